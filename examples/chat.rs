@@ -1,4 +1,5 @@
-//! A chat without a server: everyone publishes the service `chat`, and sends each line to its other instances.
+//! A chat without a server: everyone publishes the service `chat`, and sends each line to its other
+//! instances.
 //!
 //!     export HOPMESH_INVITE=$(sudo hopmesh invite --ephemeral --reusable)
 //!     cargo run --example chat alice

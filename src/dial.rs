@@ -1,4 +1,5 @@
-//! Connects to hosts by name, for a node whose machine may know neither the mesh's names nor its routes.
+//! Connects to hosts by name, for a node whose machine may know neither the mesh's names nor its
+//! routes.
 //!
 //! | name | resolved by |
 //! |---|---|
@@ -23,14 +24,16 @@ use crate::stack::Route;
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time to connect to any address of a host. It includes finding a path to a peer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time until the next address is tried beside a silent one (RFC 8305). The first packet to a peer may wait for a handshake.
+/// Time until the next address is tried beside a silent one (RFC 8305). The first packet to a peer
+/// may wait for a handshake.
 const ATTEMPT_DELAY: Duration = Duration::from_secs(1);
 /// Addresses that are tried for one connection.
 const ADDRESSES_MAX: usize = 16;
 /// Stands for the internet when we ask for a route. It is a root DNS server, and gets no packet.
 const INTERNET: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 41, 0, 4));
 
-/// Resolves names and opens connections, inside and outside the mesh. It is cheap to clone, and works on any runtime.
+/// Resolves names and opens connections, inside and outside the mesh. It is cheap to clone, and
+/// works on any runtime.
 #[derive(Debug, Clone)]
 pub struct Dialer {
     network: Network,
@@ -50,8 +53,9 @@ impl Dialer {
         }
     }
 
-    /// A dialer for programs that may mean the local network when they say `router`. It finds short names in the mesh
-    /// only if `dns.short_names` is set and the network is private: in an open one, strangers choose the names.
+    /// A dialer for programs that may mean the local network when they say `router`. It finds short
+    /// names in the mesh only if `dns.short_names` is set and the network is private: in an open
+    /// one, strangers choose the names.
     #[must_use]
     pub fn for_any_program(self) -> Self {
         Self {
@@ -60,7 +64,8 @@ impl Dialer {
         }
     }
 
-    /// A dialer that finds only the names that the network defines, and connects only through the stack.
+    /// A dialer that finds only the names that the network defines, and connects only through the
+    /// stack.
     pub(crate) fn within_mesh(self) -> Self {
         Self {
             uses_system: false,
@@ -74,7 +79,8 @@ impl Dialer {
         &self.network
     }
 
-    /// The addresses of a name or an IP address, at least one. The nearest instance of a service comes first.
+    /// The addresses of a name or an IP address, at least one. The nearest instance of a service
+    /// comes first.
     ///
     /// # Errors
     /// `NotFound` if the name has no address, `TimedOut` if the servers that know it do not answer.

@@ -1,14 +1,16 @@
-//! A node for programs that need more than [`Node`](crate::Node): a TUN device, or every command of the node. `hopmeshd`
-//! is such a program, and `Node` itself is built on this module.
+//! A node for programs that need more than [`Node`](crate::Node): a TUN device, or every command of
+//! the node. `hopmeshd` is such a program, and `Node` itself is built on this module.
 //!
 //! ```text
 //! Opened::open ─▶ become_member ─▶ Member::start ─▶ run(driver, extension) ─▶ Driver::close
 //! ```
 //!
-//! [`run`] is the only control loop. A program adds its own inputs and state to it as an [`Extension`], whose methods get the
-//! [`Driver`]. All of this needs a current-thread runtime of tokio.
+//! [`run`] is the only control loop. A program adds its own inputs and state to it as an
+//! [`Extension`], whose methods get the [`Driver`]. All of this needs a current-thread runtime of
+//! tokio.
 //!
-//! This interface exposes the types of the crates below the library, so it changes more often than `Node`.
+//! This interface exposes the types of the crates below the library, so it changes more often than
+//! `Node`.
 //!
 //! ```no_run
 //! use hopmesh::engine::{self, Driver, Event, Extension, Mode, Opened, Shutdown, StartParams};

@@ -29,7 +29,8 @@ pub struct CallError {
 /// Categories of errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallErrorKind {
-    /// The request is invalid in any state. The command line exits with status 2, and with 1 for all other kinds.
+    /// The request is invalid in any state. The command line exits with status 2, and with 1 for
+    /// all other kinds.
     InvalidArgument,
     /// The node or service does not exist.
     NotFound,

@@ -1,4 +1,5 @@
-//! The bodies of the fuzz targets for private parsers (`tests/fuzz`), and the server for the benchmark of DNS.
+//! The bodies of the fuzz targets for private parsers (`tests/fuzz`), and the server for the
+//! benchmark of DNS.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -48,7 +49,8 @@ pub fn stun(bytes: &[u8]) -> bool {
     is_answered || reported.is_some()
 }
 
-/// Runs `measure` with the loopback port of a DNS server for this zone. Returns the server's counters.
+/// Runs `measure` with the loopback port of a DNS server for this zone. Returns the server's
+/// counters.
 pub fn with_dns_server(zone: overlay::Zone, measure: impl FnOnce(u16)) -> crate::dns::Counters {
     let ipv4 = RANGES.0.parse().expect("the range is valid");
     let ipv6 = RANGES.1.parse().expect("the range is valid");

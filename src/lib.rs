@@ -1,5 +1,6 @@
-//! Makes a program a member of a Hopmesh network: it serves and calls other members by name, through encrypted
-//! peer-to-peer connections. It needs no daemon, no privileges and no network interface.
+//! Makes a program a member of a Hopmesh network: it serves and calls other members by name,
+//! through encrypted peer-to-peer connections. It needs no daemon, no privileges and no network
+//! interface.
 //!
 //! ```no_run
 //! use tokio::io::AsyncWriteExt;
@@ -28,9 +29,10 @@
 //! | learn what is wrong | [`Node::problems`] |
 //! | admit and remove machines | [`Node::invite`], [`Node::link`], [`Node::revoke`] |
 //!
-//! Call it from any tokio runtime with I/O and time enabled; all futures are `Send`. A node has its own threads, and several
-//! nodes can run in one process. The library handles no signals and prints nothing; it logs with `tracing`.
-//! `examples/` has a web server, an HTTP client and a chat. For a TUN device and every command of the node, see [`engine`].
+//! Call it from any tokio runtime with I/O and time enabled; all futures are `Send`. A node has its
+//! own threads, and several nodes can run in one process. The library handles no signals and prints
+//! nothing; it logs with `tracing`. `examples/` has a web server, an HTTP client and a chat. For a
+//! TUN device and every command of the node, see [`engine`].
 
 mod dial;
 mod discovery;

@@ -1,4 +1,5 @@
-//! Connections that reach the mesh through the kernel or through the userspace [`Stack`], whichever the node has.
+//! Connections that reach the mesh through the kernel or through the userspace [`Stack`], whichever
+//! the node has.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -15,7 +16,8 @@ use crate::stack::{self, Route, Stack};
 pub enum Network {
     /// Through the kernel and a TUN device.
     System,
-    /// Through a stack in this process. Addresses outside the mesh are still reached through the kernel.
+    /// Through a stack in this process. Addresses outside the mesh are still reached through the
+    /// kernel.
     Stack(Stack),
 }
 
@@ -51,8 +53,9 @@ impl Network {
         }
     }
 
-    /// Waits until a socket of the kernel may no longer send to `remote`, for example because an exit was chosen. Its
-    /// owner must then close it. Never returns for `None`, or if the kernel applies the node's routes itself.
+    /// Waits until a socket of the kernel may no longer send to `remote`, for example because an
+    /// exit was chosen. Its owner must then close it. Never returns for `None`, or if the kernel
+    /// applies the node's routes itself.
     pub fn diverted(&self, remote: Option<SocketAddr>) -> impl Future<Output = ()> + use<> {
         let network = self.clone();
         async move {

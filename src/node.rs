@@ -1,7 +1,7 @@
 //! The public interface of the library: a node inside a program.
 //!
-//! `builder` starts the `control` thread, which owns the driver. Every other file adds one subject to [`Node`], and
-//! reaches the driver through a [`Control`].
+//! `builder` starts the `control` thread, which owns the driver. Every other file adds one subject
+//! to [`Node`], and reaches the driver through a [`Control`].
 
 mod builder;
 mod connect;
@@ -36,11 +36,12 @@ use crate::stack::Stack;
 
 /// A running member of a network. Clones are cheap, and refer to the same node.
 ///
-/// End it with [`Node::shutdown`]. Dropping the last clone also stops the node, but blocks the thread for up to some seconds,
-/// and discards written data that has not arrived after two. Listeners, streams and sockets do not keep it running.
+/// End it with [`Node::shutdown`]. Dropping the last clone also stops the node, but blocks the
+/// thread for up to some seconds, and discards written data that has not arrived after two.
+/// Listeners, streams and sockets do not keep it running.
 ///
-/// A node stops by itself when an admin revokes it. Calls then fail with [`Error::Revoked`], and after any other stop with
-/// [`Error::Stopped`].
+/// A node stops by itself when an admin revokes it. Calls then fail with [`Error::Revoked`], and
+/// after any other stop with [`Error::Stopped`].
 #[derive(Clone)]
 pub struct Node {
     control: Control,
@@ -55,14 +56,16 @@ impl Node {
         Builder::default()
     }
 
-    /// The mesh addresses of this node, IPv4 first. They exist only in the mesh, not on the machine.
+    /// The mesh addresses of this node, IPv4 first. They exist only in the mesh, not on the
+    /// machine.
     #[must_use]
     pub fn addresses(&self) -> Vec<IpAddr> {
         self.stack.addresses()
     }
 
-    /// The current problems of this node, the worst first. Each has a [code](Problem::code) and fields for the program.
-    /// Its words are those of `hopmesh status`, so their remedy may name a command.
+    /// The current problems of this node, the worst first. Each has a [code](Problem::code) and
+    /// fields for the program. Its words are those of `hopmesh status`, so their remedy may name a
+    /// command.
     ///
     /// # Errors
     /// Only [`Error::Stopped`] and [`Error::Revoked`].
@@ -72,15 +75,18 @@ impl Node {
             .await
     }
 
-    /// Stops the node, also for its clones, and releases its state directory. Does nothing if it has stopped.
+    /// Stops the node, also for its clones, and releases its state directory. Does nothing if it
+    /// has stopped.
     ///
-    /// The node first waits for the data that was written to its streams, for as long as some of it keeps arriving. Then it
-    /// resets the streams that are still open, withdraws its services, and notifies its peers. Dropping this future stops
-    /// the node without that wait, so a timeout can limit it.
+    /// The node first waits for the data that was written to its streams, for as long as some of it
+    /// keeps arriving. Then it resets the streams that are still open, withdraws its services, and
+    /// notifies its peers. Dropping this future stops the node without that wait, so a timeout can
+    /// limit it.
     ///
     /// # Errors
-    /// [`Error::Io`] if the peers have accepted none of that data for 20 seconds, or if a connection fails during this call
-    /// before it has sent all of it. The node has stopped nevertheless. Only an answer proves that a program has read it.
+    /// [`Error::Io`] if the peers have accepted none of that data for 20 seconds, or if a
+    /// connection fails during this call before it has sent all of it. The node has stopped
+    /// nevertheless. Only an answer proves that a program has read it.
     pub async fn shutdown(&self) -> Result<()> {
         let stop = StopOnDrop(&self.control);
         let delivered = self.stack.deliver(DELIVERY_PATIENCE).await;
@@ -89,11 +95,13 @@ impl Node {
         Ok(delivered?)
     }
 
-    /// Like [`Node::shutdown`], and also gives up the membership and erases the keys in the state directory.
+    /// Like [`Node::shutdown`], and also gives up the membership and erases the keys in the state
+    /// directory.
     ///
     /// # Errors
-    /// [`Error::Denied`] for the founder of a network with other members, and [`Error::Io`] if written data does not arrive.
-    /// In both cases, the node keeps running. [`Error::Io`] also if the keys cannot be erased.
+    /// [`Error::Denied`] for the founder of a network with other members, and [`Error::Io`] if
+    /// written data does not arrive. In both cases, the node keeps running. [`Error::Io`] also if
+    /// the keys cannot be erased.
     pub async fn leave(&self) -> Result<()> {
         self.stack.deliver(DELIVERY_PATIENCE).await?;
         self.control.leave().await?;
@@ -103,7 +111,8 @@ impl Node {
     /// Waits until the node has stopped, without stopping it. Cancel-safe.
     ///
     /// # Errors
-    /// Unless the program has stopped it: [`Error::Revoked`], or [`Error::Io`] if the system has failed.
+    /// Unless the program has stopped it: [`Error::Revoked`], or [`Error::Io`] if the system has
+    /// failed.
     pub async fn stopped(&self) -> Result<()> {
         self.control.stopped().await
     }

@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 /// Delay after a socket error, for example when the process has run out of file descriptors.
 pub(crate) const SOCKET_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Accepts clients forever. `accept` must be cancel-safe. `serve` gets each client, and may spawn a task for it. Dropping
-/// the future aborts these tasks.
+/// Accepts clients forever. `accept` must be cancel-safe. `serve` gets each client, and may spawn a
+/// task for it. Dropping the future aborts these tasks.
 pub(crate) async fn accept_all<C, F>(accept: impl Fn() -> F, serve: impl Fn(C, &mut JoinSet<()>))
 where
     F: Future<Output = io::Result<C>>,

@@ -27,8 +27,8 @@ use crate::generated::wires_client::WiresClient;
 
 /// A client of the daemon behind one socket, with a client for each of its services.
 ///
-/// The client is bound to one connection. After that connection closes, calls fail with `UNAVAILABLE` and never reach
-/// another daemon that listens on the same socket by then.
+/// The client is bound to one connection. After that connection closes, calls fail with
+/// `UNAVAILABLE` and never reach another daemon that listens on the same socket by then.
 #[derive(Debug, Clone)]
 pub struct Client(Channel, Descriptors);
 
@@ -123,7 +123,8 @@ impl Client {
         WiresClient::new(self.0.clone())
     }
 
-    /// Sends a descriptor with the next request, and returns the number by which that request can name it.
+    /// Sends a descriptor with the next request, and returns the number by which that request can
+    /// name it.
     #[must_use]
     pub fn send_descriptor(&self, descriptor: Descriptor) -> u64 {
         self.1.send(descriptor)
@@ -150,7 +151,8 @@ pub enum ConnectError {
     Os(#[source] io::Error),
 }
 
-/// gRPC requires a URI, but a unix socket has none. The daemon ignores this value, which is sent as `:authority`.
+/// gRPC requires a URI, but a unix socket has none. The daemon ignores this value, which is sent as
+/// `:authority`.
 const AUTHORITY: &str = "http://hopmesh";
 
 /// Connects to the daemon that listens on the unix socket at `path`.

@@ -1,8 +1,9 @@
 //! The JSON form of the API's messages, which `hopmesh --json` prints.
 //!
-//! Every message implements [`Serialize`], and has all its fields under their names in the `.proto` files. Absent values
-//! are `null`, and 64-bit integers are numbers. The generator assigns the functions below to fields by their type. They
-//! are generic, so a program that prints no JSON contains none of this code.
+//! Every message implements [`Serialize`], and has all its fields under their names in the `.proto`
+//! files. Absent values are `null`, and 64-bit integers are numbers. The generator assigns the
+//! functions below to fields by their type. They are generic, so a program that prints no JSON
+//! contains none of this code.
 //!
 //! Requests without bytes and nested messages also implement [`Deserialize`], for the console.
 
@@ -36,7 +37,8 @@ pub(crate) fn number<'de, E: Named, D: Deserializer<'de>>(
         .ok_or_else(|| de::Error::custom(format!("unknown value {name:?}")))
 }
 
-/// Writes an empty string as `null`: it stands for an absent value in fields that are not `optional`.
+/// Writes an empty string as `null`: it stands for an absent value in fields that are not
+/// `optional`.
 pub(crate) fn text<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
     Some(text)
         .filter(|text| !text.is_empty())
@@ -59,7 +61,8 @@ pub(crate) fn base64<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok
     serializer.serialize_str(&BASE64.encode(bytes))
 }
 
-/// Writes a record's value as two fields: `value`, which is `null` unless it is UTF-8, and `value_base64`.
+/// Writes a record's value as two fields: `value`, which is `null` unless it is UTF-8, and
+/// `value_base64`.
 pub(crate) fn record_value<S: Serializer>(value: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     let mut fields = serializer.serialize_map(Some(2))?;
     fields.serialize_entry("value", &str::from_utf8(value).ok())?;

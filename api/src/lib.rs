@@ -1,11 +1,12 @@
 //! The API of the daemon for the command line and other programs.
 //!
-//! The files in `proto` define the API: one gRPC service per subject. [`connect`] returns a [`Client`] for a daemon's
-//! unix socket, which has a client for each service. This crate makes no decisions.
+//! The files in `proto` define the API: one gRPC service per subject. [`connect`] returns a
+//! [`Client`] for a daemon's unix socket, which has a client for each service. This crate makes no
+//! decisions.
 //! Every message implements `serde::Serialize`, which gives the JSON of `hopmesh --json`.
 //!
-//! The code in `src/generated` is generated from these files and committed. After a change to them, run
-//! `UPDATE=1 cargo test -p hopmesh-api`.
+//! The code in `src/generated` is generated from these files and committed. After a change to them,
+//! run `UPDATE=1 cargo test -p hopmesh-api`.
 
 mod connect;
 mod json;

@@ -24,15 +24,17 @@ pub(super) enum Command {
         clear: bool,
     },
     /// Show whether the access policy lets one machine reach another, and why
-    #[command(
-        after_help = "Example:\n  hopmesh can ana nas:443\n  hopmesh can phone 192.168.1.9:udp/53\n  \
-        hopmesh can ana exit:gateway\n  hopmesh can 'ana uid/1000' publish:garden/temperature\n\n\
-        The exit status is 0 for yes and 1 for no."
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh can ana nas:443\n  \
+            hopmesh can phone 192.168.1.9:udp/53\n  \
+            hopmesh can ana exit:gateway\n  \
+            hopmesh can 'ana uid/1000' publish:garden/temperature\n\n\
+            The exit status is 0 for yes and 1 for no.")]
     Can {
         /// A node, a guest, an address or tag:NAME
         from: String,
-        /// The same, a service or exit:NODE; optionally with :443, :udp/53 or :ping. Or a resource, such as topic:FILTER
+        /// The same, a service or exit:NODE; optionally with :443, :udp/53 or :ping. Or a resource,
+        /// such as topic:FILTER
         #[arg(value_name = "TO[:PORT]")]
         to: String,
     },
@@ -103,7 +105,8 @@ pub(super) fn decision_lines(reply: &api::AllowedReply) -> Vec<String> {
         .collect()
 }
 
-/// Splits `TO[:PORT]`. The colons of an IPv6 address, of `tag:NAME` and of a resource do not start a port.
+/// Splits `TO[:PORT]`. The colons of an IPv6 address, of `tag:NAME` and of a resource do not start
+/// a port.
 fn split_port(text: &str) -> (&str, &str) {
     const KINDS: [&str; 6] = ["node", "tag", "guest", "net", "service", "exit"];
     if policy::Resource::has_kind(text) {

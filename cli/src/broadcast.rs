@@ -42,7 +42,8 @@ impl Broadcast {
             lines.extend(text::problem(&problem, context.screen));
         }
         if reply.is_partial {
-            let problem = "This network is so large that they reach only the machines that `hopmesh peers` shows as connected.";
+            let problem = "This network is so large that they reach only the machines that \
+                `hopmesh peers` shows as connected.";
             lines.extend(text::problem(problem, context.screen));
         }
 

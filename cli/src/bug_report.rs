@@ -19,14 +19,18 @@ use crate::redact::Redactor;
 
 /// Maximum size of an included configuration, in bytes. Ours are far smaller.
 const CONFIG_SIZE_MAX: usize = 1 << 20;
-/// Maximum length of a section, in characters. The end is kept, because it is the most relevant part.
+/// Maximum length of a section, in characters. The end is kept, because it is the most relevant
+/// part.
 const SECTION_LENGTH_MAX: usize = 1 << 20;
 
 /// Write a bug report without secrets and public addresses
 #[derive(Debug, Args)]
 #[command(
-    after_help = format!("Example:\n  hopmesh bug-report\n  {SUDO}hopmesh bug-report --output /tmp/report.txt\n\n\
-    Read the report before you send it. It contains no keys or invites; public addresses and host names are masked.")
+    after_help = format!("Example:\n  \
+        hopmesh bug-report\n  \
+        {SUDO}hopmesh bug-report --output /tmp/report.txt\n\n\
+        Read the report before you send it. It contains no keys or invites; public addresses and \
+        host names are masked.")
 )]
 pub(super) struct BugReport {
     /// New file for the report (default: hopmesh-NETWORK-report.txt)
@@ -196,7 +200,8 @@ fn written(configuration: &Result<Configuration, ConfigError>) -> String {
         Ok(configuration) if configuration.text.is_empty() => "none".to_owned(),
         Ok(configuration) if configuration.text.len() > CONFIG_SIZE_MAX => "too long".to_owned(),
         Ok(configuration) => without_passwords(&configuration.text),
-        // The host names to mask come from the parsed configuration, so this text could not be masked.
+        // The host names to mask come from the parsed configuration, so this text could not be
+        // masked.
         Err(_) => "left out, because it is invalid or not readable".to_owned(),
     }
 }

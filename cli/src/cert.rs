@@ -16,12 +16,12 @@ const DAY_S: u64 = 86_400;
 
 /// Write an HTTPS certificate for your own server
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  hopmesh cert\n  hopmesh cert web --dir /etc/nginx/tls\n\n\
-    It writes a .crt file with the chain, and a .key file. The node renews the certificate every month, but not these files: \
-    run the command again every week, for example from /etc/cron.weekly, and then reload your server. \
-    `hopmesh publish --https` needs no files."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh cert\n  \
+        hopmesh cert web --dir /etc/nginx/tls\n\n\
+        It writes a .crt file with the chain, and a .key file. The node renews the certificate \
+        every month, but not these files: run the command again every week, for example from \
+        /etc/cron.weekly, and then reload your server. `hopmesh publish --https` needs no files.")]
 pub(super) struct Cert {
     /// Name of a service that this machine publishes (default: the name of this machine)
     #[arg(value_name = "SERVICE")]

@@ -10,12 +10,12 @@ use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
 use tonic::{Code, Response, Status, Streaming};
 
-/// Timeout for a response. The daemon responds immediately to all requests except pings and `down`, which waits until
-/// the changes to the host are undone.
+/// Timeout for a response. The daemon responds immediately to all requests except pings and `down`,
+/// which waits until the changes to the host are undone.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Timeout for each of several repeated requests. It is shorter, so that a live view soon shows that its data is
-/// outdated.
+/// Timeout for each of several repeated requests. It is shorter, so that a live view soon shows
+/// that its data is outdated.
 const REPEATED_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The codes of a call whose connection has failed.
 pub(super) const BROKEN: [Code; 3] = [Code::Unavailable, Code::Unknown, Code::Cancelled];
@@ -156,7 +156,8 @@ impl Daemon {
         Ok(())
     }
 
-    /// Waits for the next message of a stream, without a timeout. Returns `None` when the daemon ends the stream.
+    /// Waits for the next message of a stream, without a timeout. Returns `None` when the daemon
+    /// ends the stream.
     pub(super) fn next<R>(&self, stream: &mut Streaming<R>) -> Result<Option<R>, Status> {
         self.runtime.block_on(stream.message())
     }
@@ -167,7 +168,8 @@ impl Daemon {
             .block_on(async { tokio::time::sleep(duration).await });
     }
 
-    /// Converts this connection to one for repeated requests, which reconnects. Also returns its runtime.
+    /// Converts this connection to one for repeated requests, which reconnects. Also returns its
+    /// runtime.
     pub(super) fn into_reconnecting(self, context: &Context<'_>) -> (Runtime, Reconnecting) {
         let daemon = Reconnecting {
             socket: context.paths.socket.clone(),
@@ -198,7 +200,8 @@ impl Reconnecting {
             Ok(Err(error)) => return Err(describe(&error)),
             Err(_late) => NO_ANSWER.to_owned(),
         };
-        // The connection is broken and must be replaced. If the daemon is gone, the next attempt reports why.
+        // The connection is broken and must be replaced. If the daemon is gone, the next attempt
+        // reports why.
         self.client = None;
         Err(lost)
     }

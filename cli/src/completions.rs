@@ -1,7 +1,7 @@
 //! `version`, `completions` and `man`: commands that need no daemon.
 //!
-//! The scripts for bash, zsh and fish only call the hidden command `complete`, which also knows the network's names,
-//! and asks an add-on about its own commands.
+//! The scripts for bash, zsh and fish only call the hidden command `complete`, which also knows the
+//! network's names, and asks an add-on about its own commands.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -137,7 +137,8 @@ fn complete(words: &[String], context: &mut Context<'_>) -> Result<(), Failure> 
     }
 }
 
-/// Asks only our own add-ons: an unknown program might ignore the option and run the unfinished command.
+/// Asks only our own add-ons: an unknown program might ignore the option and run the unfinished
+/// command.
 fn ask_add_on(name: &str, words: &[String]) -> Option<Completion> {
     external::package_of(name)?;
     let program = external::find(name, &external::folders())?;
@@ -154,7 +155,8 @@ fn ask_add_on(name: &str, words: &[String]) -> Option<Completion> {
     ))
 }
 
-/// Asks the daemon that `globals` select. An error would only disturb the user's typing, so it gives `None`.
+/// Asks the daemon that `globals` select. An error would only disturb the user's typing, so it
+/// gives `None`.
 fn names(kind: Kind, globals: &[String]) -> Option<Vec<String>> {
     let arguments = ["hopmesh", "version"]
         .into_iter()
@@ -187,7 +189,8 @@ fn names(kind: Kind, globals: &[String]) -> Option<Vec<String>> {
         }
     };
 
-    // The shell inserts a name into a command line, so it must contain nothing that a shell interprets.
+    // The shell inserts a name into a command line, so it must contain nothing that a shell
+    // interprets.
     names.retain(|name| value::label(name).is_ok());
     Some(names)
 }

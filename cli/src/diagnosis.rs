@@ -1,5 +1,5 @@
-//! `netcheck` and `why`: explain the connectivity between nodes. Users run them when there is a problem, so problems
-//! and solutions come first, followed by the details.
+//! `netcheck` and `why`: explain the connectivity between nodes. Users run them when there is a
+//! problem, so problems and solutions come first, followed by the details.
 
 use std::collections::BTreeMap;
 
@@ -23,10 +23,11 @@ const ATTEMPTS_SHOWN_MAX: usize = 10;
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Show this machine's connectivity: NAT, addresses, anchors
-    #[command(
-        after_help = "Example:\n  hopmesh netcheck\n  hopmesh netcheck --json | jq .nat\n\n\
-        The information comes from other nodes of the network. The command contacts no other servers."
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh netcheck\n  \
+            hopmesh netcheck --json | jq .nat\n\n\
+            The information comes from other nodes of the network. The command contacts no other \
+            servers.")]
     Netcheck,
     /// Explain the path to a node, and how to make it direct
     #[command(
@@ -168,8 +169,8 @@ fn nat_detail(nat: &NatProfile) -> Option<String> {
 
 fn web_access(access: &api::WebAccess) -> String {
     if access.members.is_empty() {
-        return "none: no member accepts TLS on port 443, so machines in networks that allow only the web cannot \
-            connect; set `stream.url` on a member that is reachable from outside"
+        return "none: no member accepts TLS on port 443, so machines in networks that allow only \
+            the web cannot connect; set `stream.url` on a member that is reachable from outside"
             .to_owned();
     }
     format!(

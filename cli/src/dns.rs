@@ -10,8 +10,11 @@ use super::text::{self, Table};
 
 /// Add DNS records, and send domains to name servers in the mesh
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh dns add printer A 192.168.9.20\n  \
-    hopmesh dns forward office.example 192.168.9.2\n  hopmesh dns forward everything pihole\n  hopmesh dns\n\n\
+#[command(after_help = "Example:\n  \
+    hopmesh dns add printer A 192.168.9.20\n  \
+    hopmesh dns forward office.example 192.168.9.2\n  \
+    hopmesh dns forward everything pihole\n  \
+    hopmesh dns\n\n\
     A machine can refuse these entries with `dns.accept` in its configuration.")]
 pub(super) struct Dns {
     #[command(subcommand)]
@@ -24,9 +27,9 @@ enum Command {
     #[command(after_help = "Example:\n  hopmesh dns list")]
     List,
     /// Add a record (admins only)
-    #[command(
-        after_help = "Example:\n  hopmesh dns add printer A 192.168.9.20\n  hopmesh dns add git.example.com CNAME nas"
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh dns add printer A 192.168.9.20\n  \
+            hopmesh dns add git.example.com CNAME nas")]
     Add {
         /// One label in the network's zone, or a full name with dots
         name: String,
@@ -49,9 +52,9 @@ enum Command {
         value: Option<String>,
     },
     /// Send a domain, or everything, to name servers in the mesh (admins only)
-    #[command(
-        after_help = "Example:\n  hopmesh dns forward office.example 192.168.9.2\n  hopmesh dns forward everything pihole"
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh dns forward office.example 192.168.9.2\n  \
+            hopmesh dns forward everything pihole")]
     Forward {
         /// A domain, or `everything`
         domain: String,

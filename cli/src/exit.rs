@@ -13,12 +13,14 @@ const NONE: &str = "none";
 
 /// Route all internet traffic through another machine, with a kill switch
 #[derive(Debug, Subcommand)]
-#[command(
-    after_help = "Example:\n  hopmesh exit offer\n  hopmesh exit use home-server\n  hopmesh exit use none\n\n\
-    Run the first command on the machine that becomes the exit. While an exit is in use, the kill switch blocks all \
-    other traffic, even if the exit fails or the node is not running, until you select another exit or none. In \
-    userspace, all this applies only to the connections of the proxy, `forward` and `nc`."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh exit offer\n  \
+        hopmesh exit use home-server\n  \
+        hopmesh exit use none\n\n\
+        Run the first command on the machine that becomes the exit. While an exit is in use, the \
+        kill switch blocks all other traffic, even if the exit fails or the node is not running, \
+        until you select another exit or none. In userspace, all this applies only to the \
+        connections of the proxy, `forward` and `nc`.")]
 pub(super) enum Exit {
     /// Make this machine an exit for other members, now and after restarts
     #[command(after_help = "Example:\n  hopmesh exit offer")]
@@ -34,7 +36,8 @@ pub(super) enum Exit {
         /// Name, mesh address or ID prefix of a node, or `none`
         #[arg(value_name = "NODE|none", value_parser = value::node)]
         node: String,
-        /// Keep local networks reachable, such as printers and the router, but not their name servers
+        /// Keep local networks reachable, such as printers and the router, but not their name
+        /// servers
         #[arg(long)]
         allow_lan: bool,
         /// Continue even if that cuts connections from outside the mesh, such as a login over SSH
@@ -88,7 +91,8 @@ fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
     } else {
         let command = context.command_line("exit use NODE");
         format!(
-            "this machine is now an exit: to use it, run `{command}` on another machine, with the name of this one"
+            "this machine is now an exit: to use it, run `{command}` on another machine, with the \
+             name of this one"
         )
     };
     context.print(&json!({ "ok": true, "is_exit": !withdraw }), [line])

@@ -1,5 +1,5 @@
-//! Commands of other programs: like git and cargo, `hopmesh NAME` runs `hopmesh-NAME` if there is no built-in command
-//! with that name.
+//! Commands of other programs: like git and cargo, `hopmesh NAME` runs `hopmesh-NAME` if there is
+//! no built-in command with that name.
 
 use std::collections::BTreeSet;
 use std::env::consts::{EXE_SUFFIX, OS};
@@ -62,8 +62,9 @@ pub(super) fn missing(command: &str) -> Option<Failure> {
         )));
     }
     Some(Failure::Failed(format!(
-        "`hopmesh {command}` needs the package {package}, which is not installed: in Hopmesh's source tree, run \
-        `cargo xtask deb {package}`, then `sudo apt install ./target/package/{package}_*.deb`"
+        "`hopmesh {command}` needs the package {package}, which is not installed: in Hopmesh's \
+         source tree, run `cargo xtask deb {package}`, then \
+         `sudo apt install ./target/package/{package}_*.deb`"
     )))
 }
 
@@ -91,7 +92,8 @@ pub(super) fn find(name: &str, folders: &[PathBuf]) -> Option<PathBuf> {
         .find(|path| is_executable(path))
 }
 
-/// The names of all commands that installed programs provide, without the helpers that only systemd starts.
+/// The names of all commands that installed programs provide, without the helpers that only systemd
+/// starts.
 pub(super) fn installed(folders: &[PathBuf]) -> BTreeSet<String> {
     let entries = folders
         .iter()
@@ -117,7 +119,8 @@ pub(super) fn installed(folders: &[PathBuf]) -> BTreeSet<String> {
         .collect()
 }
 
-/// Runs `hopmesh NAME ARGUMENTS --json` for a network, and returns its output. The error is a message for the user.
+/// Runs `hopmesh NAME ARGUMENTS --json` for a network, and returns its output. The error is a
+/// message for the user.
 pub(super) fn ask(
     name: &str,
     arguments: &[&str],

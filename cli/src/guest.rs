@@ -1,4 +1,5 @@
-//! `guest add`, `guest list` and `guest remove`: WireGuard clients behind this machine, such as phones.
+//! `guest add`, `guest list` and `guest remove`: WireGuard clients behind this machine, such as
+//! phones.
 
 mod configuration;
 
@@ -24,11 +25,14 @@ const ADD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Add, list or remove guests: WireGuard clients without Hopmesh, such as phones
 #[derive(Debug, Subcommand)]
-#[command(
-    after_help = "Example:\n  hopmesh guest add phone\n  hopmesh guest add phone > phone.conf\n  hopmesh guest add phone --full-tunnel\n  \
-    hopmesh guest list\n  hopmesh guest remove phone\n\n\
-    A guest connects through the machine on which it was added. Choose one that is always up and reachable from outside."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh guest add phone\n  \
+        hopmesh guest add phone > phone.conf\n  \
+        hopmesh guest add phone --full-tunnel\n  \
+        hopmesh guest list\n  \
+        hopmesh guest remove phone\n\n\
+        A guest connects through the machine on which it was added. Choose one that is always up \
+        and reachable from outside.")]
 pub(super) enum Guest {
     /// Add a guest and print its configuration, for wg-quick and as a QR code for the WireGuard app
     Add(Add),
@@ -53,7 +57,8 @@ pub(super) struct Add {
     /// Public key of the guest, from `wg pubkey` (default: create a key pair and print it once)
     #[arg(long, value_name = "K", value_parser = value::guest_key, allow_hyphen_values = true)]
     public_key: Option<[u8; 32]>,
-    /// DNS name or address at which the guest reaches this machine (default: from `addresses.advertise`, or detected)
+    /// DNS name or address at which the guest reaches this machine (default: from
+    /// `addresses.advertise`, or detected)
     #[arg(long, value_name = "HOST:PORT")]
     endpoint: Option<config::HostPort>,
     /// Route all traffic of the guest through this machine, which must be an exit or use one
@@ -132,7 +137,8 @@ impl Add {
         context.print_lines(text.lines())?;
 
         if configuration.is_complete() {
-            // The QR code is commented out, so that the complete output is a valid file for wg-quick.
+            // The QR code is commented out, so that the complete output is a valid file for
+            // wg-quick.
             let code = qr::exact_lines(&text)
                 .into_iter()
                 .map(|line| format!("# {line}"));
@@ -142,7 +148,8 @@ impl Add {
     }
 }
 
-/// Creates the secret and the public key of a guest. The daemon never sees the secret key: it exists only in the output.
+/// Creates the secret and the public key of a guest. The daemon never sees the secret key: it
+/// exists only in the output.
 pub(super) fn create_keys() -> (Zeroizing<[u8; 32]>, [u8; 32]) {
     let secret = StaticSecret::from(entropy::seed());
     (

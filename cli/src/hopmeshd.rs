@@ -1,4 +1,5 @@
-//! Runs `hopmeshd`, the daemon's program, which lies beside this one. It does everything that needs the node's state.
+//! Runs `hopmeshd`, the daemon's program, which lies beside this one. It does everything that needs
+//! the node's state.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -6,8 +7,8 @@ use std::path::PathBuf;
 use cmdline::{Context, Failure};
 use platform::process;
 
-/// The path of `hopmeshd`. The PATH is not searched, because a daemon there may have another version. The error is a
-/// message for the user.
+/// The path of `hopmeshd`. The PATH is not searched, because a daemon there may have another
+/// version. The error is a message for the user.
 pub(super) fn find() -> Result<PathBuf, String> {
     let own = std::env::current_exe().map_err(|error| format!("cannot find hopmeshd: {error}"))?;
     let daemon = process::daemon_beside(&own);
@@ -20,8 +21,8 @@ pub(super) fn find() -> Result<PathBuf, String> {
     Ok(daemon)
 }
 
-/// Replaces this process with `hopmeshd`, so that signals, input and the service manager reach the daemon. Returns only
-/// if it cannot be run.
+/// Replaces this process with `hopmeshd`, so that signals, input and the service manager reach the
+/// daemon. Returns only if it cannot be run.
 pub(super) fn replace_process(arguments: &[OsString]) -> Failure {
     find().map_or_else(Failure::Failed, |daemon| {
         super::external::run(&daemon, arguments)
@@ -35,7 +36,8 @@ pub(super) fn run(context: &mut Context<'_>, command: &[&str]) -> Result<(), Fai
     output(context, &arguments).map(drop)
 }
 
-/// Runs `hopmeshd` and returns its standard output. If it fails, its messages and its exit status become ours.
+/// Runs `hopmeshd` and returns its standard output. If it fails, its messages and its exit status
+/// become ours.
 pub(super) fn output(
     context: &mut Context<'_>,
     arguments: &[OsString],

@@ -13,9 +13,10 @@ use super::hopmeshd;
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Install the service for this binary and the hopmeshd beside it; packages already include it
-    #[command(after_help = "Example:\n  hopmesh install\n\n\
-        Installs the files that the service manager needs. This does not start a node: run `hopmesh up` or \
-        `hopmesh join`.")]
+    #[command(after_help = "Example:\n  \
+        hopmesh install\n\n\
+        Installs the files that the service manager needs. This does not start a node: run \
+        `hopmesh up` or `hopmesh join`.")]
     Install(InstallLocation),
     /// Stop all nodes that run as services, and remove the files of `hopmesh install`
     #[command(after_help = "Example:\n  hopmesh uninstall\n\nKeys and state are never removed.")]

@@ -20,12 +20,13 @@ const MACHINES_SHOWN_MAX: usize = 5;
 /// Print an invite that adds machines; list or cancel invites
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-#[command(
-    after_help = "Example:\n  hopmesh invite --node-name laptop --expires 10m\n  \
-    hopmesh invite --uses 5 --tag server\n  hopmesh invite --reusable --ephemeral --expires 30d\n  \
-    hopmesh invite cancel k3vq7dma\n\n\
-    Keep the invite secret: the machines that use it first become members. It also works while this machine is off."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh invite --node-name laptop --expires 10m\n  \
+        hopmesh invite --uses 5 --tag server\n  \
+        hopmesh invite --reusable --ephemeral --expires 30d\n  \
+        hopmesh invite cancel k3vq7dma\n\n\
+        Keep the invite secret: the machines that use it first become members. It also works \
+        while this machine is off.")]
 pub(super) struct Invite {
     #[command(subcommand)]
     command: Option<Command>,
@@ -53,7 +54,8 @@ pub(super) struct Invite {
     /// Tag of the new machine, for the access policy; can be repeated
     #[arg(long, value_name = "TAG", value_parser = value::tag)]
     tag: Vec<String>,
-    /// Machine to replace: the new one gets its name, addresses and role, and the old keys are revoked
+    /// Machine to replace: the new one gets its name, addresses and role, and the old keys are
+    /// revoked
     #[arg(long, value_name = "NODE", value_parser = value::node, conflicts_with_all = ["node_name", "address", "role", "service", "tag"])]
     replace: Option<String>,
     /// Remove the new machine, with its name and address, some minutes after it was last seen
@@ -137,7 +139,8 @@ impl Invite {
             let names = sdk::clean(&reply.older_machines.join(", "));
             let _closed = writeln!(
                 err,
-                "Warning: an ephemeral machine cannot reach an older Hopmesh. These machines run one, or have not reported their version: {names}."
+                "Warning: an ephemeral machine cannot reach an older Hopmesh. These machines run \
+                 one, or have not reported their version: {names}."
             );
         }
 

@@ -13,11 +13,12 @@ use super::value;
 
 /// Print the address of this machine, of another, or of a service
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  hopmesh ip\n  hopmesh ip -6 nas\n  ssh \"$(hopmesh ip nas)\"\n\n\
-    Prints exactly one address: IPv4 if there is one. For a service, it is that of the best healthy instance. With \
-    --json, the output has all addresses."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh ip\n  \
+        hopmesh ip -6 nas\n  \
+        ssh \"$(hopmesh ip nas)\"\n\n\
+        Prints exactly one address: IPv4 if there is one. For a service, it is that of the best \
+        healthy instance. With --json, the output has all addresses.")]
 pub(super) struct Ip {
     /// Name of a node, a guest or a service (default: this machine)
     #[arg(value_name = "MACHINE|SERVICE", value_parser = value::node)]
@@ -53,7 +54,8 @@ impl Ip {
     }
 }
 
-/// The short name and the addresses of a machine or a service, or of this machine if there is no `name`.
+/// The short name and the addresses of a machine or a service, or of this machine if there is no
+/// `name`.
 pub(super) fn find(
     name: Option<&str>,
     daemon: &Daemon,
@@ -86,7 +88,8 @@ fn machine(name: &str, daemon: &Daemon) -> Result<Option<api::Machine>, Failure>
     let request = api::ListMachinesRequest {
         machine: Some(name.to_owned()),
     };
-    // The daemon also accepts the beginning of an ID, which a member could choose to look like the name of a service.
+    // The daemon also accepts the beginning of an ID, which a member could choose to look like the
+    // name of a service.
     let is_named = |machine: &api::Machine| {
         machine.name == name
             || machine.former_name == name
@@ -119,7 +122,8 @@ fn service_addresses(
             let [machines, services] =
                 ["machines", "services"].map(|command| context.command_line(command));
             Err(Failure::Failed(format!(
-                "no machine and no healthy service is called {name}: see `{machines}` and `{services}`"
+                "no machine and no healthy service is called {name}: see `{machines}` and \
+                 `{services}`"
             )))
         }
         Err(status) => Err(status.into()),

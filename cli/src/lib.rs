@@ -1,8 +1,9 @@
 //! The command `hopmesh`: parses arguments, calls the daemon's API, and prints text or JSON.
 //!
-//! There is one file per group of commands, with the arguments first and the output below. [`run`] parses the
-//! arguments. Most commands call the daemon through `client`. This program never runs a node or reads its state: it
-//! leaves that to `hopmeshd`. The crate [`cmdline`] has the options, the output and the errors of both programs.
+//! There is one file per group of commands, with the arguments first and the output below. [`run`]
+//! parses the arguments. Most commands call the daemon through `client`. This program never runs a
+//! node or reads its state: it leaves that to `hopmeshd`. The crate [`cmdline`] has the options,
+//! the output and the errors of both programs.
 
 mod access;
 mod add_ons;
@@ -142,10 +143,11 @@ enum Command {
     External(Vec<OsString>),
 }
 
-/// Runs the command in `arguments`, which start with the program's name, and returns the exit status. `screen`
-/// describes `out`.
+/// Runs the command in `arguments`, which start with the program's name, and returns the exit
+/// status. `screen` describes `out`.
 ///
-/// Commands of `hopmeshd` and of add-ons replace this process. `up` and `join` do so unless a service runs the node.
+/// Commands of `hopmeshd` and of add-ons replace this process. `up` and `join` do so unless a
+/// service runs the node.
 pub fn run(
     arguments: impl IntoIterator<Item = OsString>,
     screen: Screen,
@@ -168,8 +170,8 @@ pub fn run(
     result.map_or_else(|failure| failure.report(asked_json, out, err), |()| 0)
 }
 
-/// Replaces this process with the program that provides a command, or names the package that it needs. Returns `None`
-/// if the command is unknown.
+/// Replaces this process with the program that provides a command, or names the package that it
+/// needs. Returns `None` if the command is unknown.
 fn run_provider(name: &str, arguments: &[OsString]) -> Option<Failure> {
     match external::find(name, &external::folders()) {
         Some(program) => Some(external::run(&program, arguments)),
@@ -177,7 +179,8 @@ fn run_provider(name: &str, arguments: &[OsString]) -> Option<Failure> {
     }
 }
 
-/// Runs a command that is not built in. If it is unknown, returns the parser's error, which suggests similar commands.
+/// Runs a command that is not built in. If it is unknown, returns the parser's error, which
+/// suggests similar commands.
 fn run_external(global: &Global, external: &[OsString], arguments: &[OsString]) -> Failure {
     let name = external.first().and_then(|name| name.to_str());
     if let Some(failure) =
@@ -185,7 +188,8 @@ fn run_external(global: &Global, external: &[OsString], arguments: &[OsString]) 
     {
         return failure;
     }
-    // Without the parser for the arguments of other programs, clap knows only the built-in commands.
+    // Without the parser for the arguments of other programs, clap knows only the built-in
+    // commands.
     let built_in = Cli::command()
         .allow_external_subcommands(false)
         .external_subcommand_value_parser(Resettable::Reset);

@@ -1,9 +1,9 @@
 //! `up`, `join`, `down` and `leave`: start and stop the node of this machine.
 //!
-//! If the service is installed, `hopmeshd prepare` enrols the machine, and the service then runs the node.
-//! Enrolment and the first invite need the user's terminal, and can fail because of the user's input, so they happen
-//! outside the service. Services work only with the default paths. If the user specifies a state directory or a
-//! configuration, the node runs in the foreground.
+//! If the service is installed, `hopmeshd prepare` enrols the machine, and the service then runs
+//! the node. Enrolment and the first invite need the user's terminal, and can fail because of the
+//! user's input, so they happen outside the service. Services work only with the default paths. If
+//! the user specifies a state directory or a configuration, the node runs in the foreground.
 
 use std::ffi::OsString;
 use std::fs;
@@ -23,31 +23,35 @@ use super::{doctor, hopmeshd, invite, shares};
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Start this machine's node; create a network if it is in none
-    #[command(
-        after_help = "Example:\n  hopmesh up\n  hopmesh --network lab up --node-name desk\n\n\
-        If the service is installed, it runs the node now and after each boot. Otherwise, or with \
-        --foreground, --userspace, --state-dir or --config, the node runs in the foreground until `hopmesh down`, SIGINT or SIGTERM. \
-        For a new network, the command also prints an invite for the next machine."
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh up\n  \
+            hopmesh --network lab up --node-name desk\n\n\
+            If the service is installed, it runs the node now and after each boot. Otherwise, or \
+            with --foreground, --userspace, --state-dir or --config, the node runs in the \
+            foreground until `hopmesh down`, SIGINT or SIGTERM. For a new network, the command \
+            also prints an invite for the next machine.")]
     Up(UpArguments),
     Invite(invite::Invite),
     /// Join a network with an invite, and start this machine's node
-    #[command(
-        after_help = "Example:\n  hopmesh join\n  hopmesh join --invite-file /root/invite\n\n\
-        Without an argument, the invite comes from the file in HOPMESH_INVITE_FILE, the systemd credential \
-        hopmesh.invite, the variable HOPMESH_INVITE, or standard input, where the command prompts for it. As an \
-        argument, it would stay in your shell history, and other users could briefly see it. On a member, the command \
-        only starts the node, even with a used or expired invite. With --json, `changed` shows whether it has done anything."
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh join\n  \
+            hopmesh join --invite-file /root/invite\n\n\
+            Without an argument, the invite comes from the file in HOPMESH_INVITE_FILE, the \
+            systemd credential hopmesh.invite, the variable HOPMESH_INVITE, or standard input, \
+            where the command prompts for it. As an argument, it would stay in your shell \
+            history, and other users could briefly see it. On a member, the command only starts \
+            the node, even with a used or expired invite. With --json, `changed` shows whether it \
+            has done anything.")]
     Join(JoinArguments),
     /// Stop this machine's node; the machine remains a member
     #[command(after_help = "Example:\n  hopmesh down\n\n\
         The node stays down after a reboot, until `hopmesh up`.")]
     Down,
     /// Stop this machine's node and leave the network
-    #[command(after_help = "Example:\n  hopmesh leave\n\n\
-        It deletes this machine's keys, so the machine needs a new invite to return. To disconnect for a while, use \
-        `hopmesh down`.")]
+    #[command(after_help = "Example:\n  \
+        hopmesh leave\n\n\
+        It deletes this machine's keys, so the machine needs a new invite to return. To \
+        disconnect for a while, use `hopmesh down`.")]
     Leave(LeaveArguments),
 }
 
@@ -99,9 +103,14 @@ fn start(
 
     service::check_start()?;
     let output = hopmeshd::output(context, &[&["prepare".into()], command_line].concat())?;
-    let Prepared { network, first_invite_s, is_new } = serde_json::from_slice(&output).map_err(|error| {
+    let Prepared {
+        network,
+        first_invite_s,
+        is_new,
+    } = serde_json::from_slice(&output).map_err(|error| {
         Failure::Failed(format!(
-            "cannot parse the output of hopmeshd ({error}): install the same version of both programs"
+            "cannot parse the output of hopmeshd ({error}): install the same version of both \
+             programs"
         ))
     })?;
 
@@ -209,10 +218,12 @@ fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
 
     shares::stop_all(context);
     if starts_at_boot(context) {
-        // Ignore the result: without a membership the service does nothing, even if it remains enabled.
+        // Ignore the result: without a membership the service does nothing, even if it remains
+        // enabled.
         let _result = disable(context)?;
     }
-    // The service's user can empty its directory, but only root can remove it. A directory that is not empty is kept.
+    // The service's user can empty its directory, but only root can remove it. A directory that is
+    // not empty is kept.
     let _not_empty = fs::remove_dir(&context.paths.state_dir);
 
     let network = context.network();
@@ -244,7 +255,8 @@ fn starts_at_boot(context: &Context<'_>) -> bool {
     has_service(context) && service::is_enabled(context.network())
 }
 
-/// Stops the selected node from starting at boot, if we run as root. Returns a description of the result.
+/// Stops the selected node from starting at boot, if we run as root. Returns a description of the
+/// result.
 fn disable(context: &Context<'_>) -> Result<String, Failure> {
     if process::effective_uid() != 0 {
         return Ok(format!(

@@ -24,7 +24,8 @@ pub(super) enum Output {
     Pipe,
 }
 
-/// Prints the status, and again after each change, until a signal arrives. The daemon may restart in the meantime.
+/// Prints the status, and again after each change, until a signal arrives. The daemon may restart
+/// in the meantime.
 pub(super) fn watch_status(
     context: &mut Context<'_>,
     every: Duration,

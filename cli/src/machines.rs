@@ -7,15 +7,17 @@ use super::client;
 use super::text::{self, Table, Tone};
 use super::value;
 
-/// The table shows one role: the first of these that a machine has, or else `admin`, `member` or `guest`.
+/// The table shows one role: the first of these that a machine has, or else `admin`, `member` or
+/// `guest`.
 const SPECIAL_ROLES: [&str; 3] = ["provisional", "ephemeral", "public"];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// List all nodes and guests, and when they were last online
-    #[command(
-        after_help = "Example:\n  hopmesh machines\n  hopmesh machines --wide\n  hopmesh machines show nas"
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh machines\n  \
+            hopmesh machines --wide\n  \
+            hopmesh machines show nas")]
     Machines {
         #[command(subcommand)]
         command: Option<Machines>,

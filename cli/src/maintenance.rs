@@ -8,13 +8,16 @@ use super::client;
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Print this node's metrics in the Prometheus text format
-    #[command(after_help = "Example:\n  hopmesh metrics | grep drops\n\n\
-        To provide them over HTTP at a loopback port, set `listen` in [metrics] of the configuration.")]
+    #[command(after_help = "Example:\n  \
+        hopmesh metrics | grep drops\n\n\
+        To provide them over HTTP at a loopback port, set `listen` in [metrics] of the \
+        configuration.")]
     Metrics,
     /// Reload the configuration of this machine's node without interrupting connections
-    #[command(after_help = "Example:\n  hopmesh reload\n\n\
-        The command lists the changes that need a restart. If the new configuration is invalid, the node keeps the \
-        current one. On Linux and macOS, SIGHUP does the same.")]
+    #[command(after_help = "Example:\n  \
+        hopmesh reload\n\n\
+        The command lists the changes that need a restart. If the new configuration is invalid, \
+        the node keeps the current one. On Linux and macOS, SIGHUP does the same.")]
     Reload,
 }
 

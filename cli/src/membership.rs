@@ -18,7 +18,8 @@ pub(super) enum Command {
     #[command(after_help = "Example:\n  hopmesh rename desk\n  hopmesh rename laptop travel")]
     #[command(allow_missing_positional = true)]
     Rename {
-        /// Name, mesh address or ID prefix of another node (admins only) or of a guest of this one (default: this machine)
+        /// Name, mesh address or ID prefix of another node (admins only) or of a guest of this one
+        /// (default: this machine)
         #[arg(value_name = "MACHINE", value_parser = value::node, conflicts_with = "node")]
         other: Option<String>,
         /// The new name

@@ -1,4 +1,5 @@
-//! Improves the parser's errors: suggests one command instead of many, and shows the examples of a command.
+//! Improves the parser's errors: suggests one command instead of many, and shows the examples of a
+//! command.
 
 use std::ffi::OsString;
 
@@ -18,7 +19,8 @@ const SYNONYMS: [(&str, &[&str]); 6] = [
     ("revoke", &["remove", "rm", "delete"]),
 ];
 
-/// Explains the `error` that the parser has found in `arguments`, which start with the program's name.
+/// Explains the `error` that the parser has found in `arguments`, which start with the program's
+/// name.
 pub(super) fn explain(mut error: clap::Error, arguments: &[OsString]) -> Failure {
     let word = error
         .get(ContextKind::InvalidSubcommand)

@@ -25,10 +25,13 @@ const PROVISIONAL_SHOWN_MAX: usize = 3;
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Show the state of this node on one screen, problems first
-    #[command(
-        after_help = "Example:\n  hopmesh status\n  hopmesh status --wide\n  hopmesh status --json | jq .peers\n  hopmesh status --watch\n\n\
-        With --watch, the command runs until you interrupt it, even while the daemon is not running."
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh status\n  \
+            hopmesh status --wide\n  \
+            hopmesh status --json | jq .peers\n  \
+            hopmesh status --watch\n\n\
+            With --watch, the command runs until you interrupt it, even while the daemon is not \
+            running.")]
     Status {
         /// Print the status again after each change
         #[arg(long)]
@@ -48,14 +51,16 @@ pub(super) enum Command {
         all: bool,
     },
     /// Show the machine behind a mesh address
-    #[command(
-        after_help = "Example:\n  hopmesh whois 10.7.0.2\n  hopmesh whois 127.0.0.1:51724 --json\n\n\
-        A server can identify its clients in this way: no other machine can use the address. If this node proxies a \
-        connection, give the address and port that the server sees. Add --server and --protocol if you do not trust the \
-        other users of this machine: their connections can have the same source."
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh whois 10.7.0.2\n  \
+            hopmesh whois 127.0.0.1:51724 --json\n\n\
+            A server can identify its clients in this way: no other machine can use the address. \
+            If this node proxies a connection, give the address and port that the server sees. \
+            Add --server and --protocol if you do not trust the other users of this machine: \
+            their connections can have the same source.")]
     Whois {
-        /// Mesh address, or the source of a proxied connection: 10.7.0.2, [fd00::2]:51724, 127.0.0.1:51724
+        /// Mesh address, or the source of a proxied connection: 10.7.0.2, [fd00::2]:51724,
+        /// 127.0.0.1:51724
         #[arg(value_name = "ADDRESS", value_parser = value::address)]
         address: SocketAddr,
         /// The server's end of the proxied connection

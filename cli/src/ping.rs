@@ -102,7 +102,8 @@ impl Ping {
         let (name, addresses) = super::ip::find(Some(&self.node), daemon, context).ok()?;
         let address = addresses.first()?;
         Some(Failure::Failed(format!(
-            "{name} is a guest or a service, and only nodes answer this command: use `ping {address}`"
+            "{name} is a guest or a service, and only nodes answer this command: use \
+             `ping {address}`"
         )))
     }
 

@@ -19,7 +19,8 @@ use super::text::{self, Table, Tone};
 /// Number of characters of a version's id that people see.
 const SHORT_ID_LENGTH: usize = 10;
 /// The error of `edit` on other machines, before the user spends time in the editor.
-const NOT_ADMIN: &str = "only an admin may do this: run the command on a machine with the role admin in `hopmesh machines`";
+const NOT_ADMIN: &str = "only an admin may do this: run the command on a machine with the role \
+    admin in `hopmesh machines`";
 
 /// Show, test and change the rules for which machines may reach what
 #[derive(Debug, Subcommand)]
@@ -60,9 +61,9 @@ pub(super) enum Policy {
         yes: bool,
     },
     /// Replace the rules with a file, see the effect, and sign them
-    #[command(
-        after_help = "Example:\n  hopmesh policy set access.toml\n\nAn empty NAME.rego removes that document."
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh policy set access.toml\n\n\
+            An empty NAME.rego removes that document.")]
     Set {
         /// A TOML file, NAME.rego, or - for TOML on standard input
         file: PathBuf,
@@ -310,7 +311,11 @@ fn version_lines(version: &api::PolicyVersion) -> Vec<String> {
     )];
     lines.extend(version.changes.iter().map(|change| format!("  {change}")));
     if version.follows_gap {
-        lines.push("! The version before this one is missing: it has not arrived, or newer versions have displaced it.".to_owned());
+        lines.push(
+            "! The version before this one is missing: it has not arrived, or newer \
+            versions have displaced it."
+                .to_owned(),
+        );
     }
     lines
 }
@@ -379,8 +384,8 @@ fn short_ids(versions: &[String], separator: &str) -> Option<String> {
     (!ids.is_empty()).then(|| ids.join(separator))
 }
 
-/// A document for the user's editor, in a private temporary folder. It stays until it is removed, so that no error
-/// loses the user's work.
+/// A document for the user's editor, in a private temporary folder. It stays until it is removed,
+/// so that no error loses the user's work.
 struct Draft {
     folder: PathBuf,
     path: PathBuf,

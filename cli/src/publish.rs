@@ -17,14 +17,16 @@ const HTTPS_PORT: u16 = 443;
 
 /// Publish a service of this machine, or of a host next to it, by name
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh publish web --port 8080\n  \
+#[command(after_help = "Example:\n  \
+    hopmesh publish web --port 8080\n  \
     hopmesh publish app --port 3000 --https --health http:/healthz\n  \
     hopmesh publish db --port 5432 --version 16 --allow-publisher laptop\n  \
     hopmesh publish printer --port 631 --to 192.168.1.9:631\n\n\
-    It stays published until `hopmesh unpublish`, even after a restart. The name resolves only while a server \
-    listens on the port. If that listens only on 127.0.0.1 or ::1, this machine proxies to it, and all callers look \
-    local to it. With --to, this machine proxies connections to a host without Hopmesh, such as a printer. Health \
-    checks then go to that host, and other machines do not learn its address.")]
+    It stays published until `hopmesh unpublish`, even after a restart. The name resolves only \
+    while a server listens on the port. If that listens only on 127.0.0.1 or ::1, this machine \
+    proxies to it, and all callers look local to it. With --to, this machine proxies connections \
+    to a host without Hopmesh, such as a printer. Health checks then go to that host, and other \
+    machines do not learn its address.")]
 pub(super) struct Publish {
     /// Name of the service
     #[arg(value_name = "NAME", value_parser = value::label)]
@@ -53,7 +55,8 @@ pub(super) struct Publish {
     /// Attribute for `services resolve --label`; can be repeated
     #[arg(long, value_name = "K=V", value_parser = value::pair)]
     label: Vec<(String, String)>,
-    /// Health check: listening, tcp, http:PATH or none (default: listening; with --to: tcp, or none for UDP)
+    /// Health check: listening, tcp, http:PATH or none (default: listening; with --to: tcp, or none
+    /// for UDP)
     #[arg(long, value_name = "CHECK")]
     health: Option<HealthCheck>,
     /// How long others keep the service if this machine stops renewing it: 30s, 5m
@@ -109,8 +112,8 @@ impl Publish {
                 "the PROXY protocol"
             };
             return Err(Failure::Failed(format!(
-                "the daemon is older than this command, and has published the service without {feature}: \
-                 restart it, and publish again"
+                "the daemon is older than this command, and has published the service without \
+                 {feature}: restart it, and publish again"
             )));
         }
 
@@ -190,7 +193,8 @@ impl Unpublish {
         let mut lines = vec![format!("{name} is withdrawn{versions}")];
         if *is_configured {
             lines.push(
-                "it is also in the configuration: remove it there, or the next start publishes it again"
+                "it is also in the configuration: remove it there, or the next start publishes it \
+                 again"
                     .to_owned(),
             );
         }

@@ -1,4 +1,5 @@
-//! `record put`, `get`, `list`, `watch` and `delete`: small facts that programs share with all nodes.
+//! `record put`, `get`, `list`, `watch` and `delete`: small facts that programs share with all
+//! nodes.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read};
@@ -15,24 +16,30 @@ use super::client::{self, Daemon};
 use super::text::{self, Line, Screen, Table};
 use super::value;
 
-/// Maximum number of bytes that are read of a value. The daemon rejects a value of this length, so none is cut off.
+/// Maximum number of bytes that are read of a value. The daemon rejects a value of this length, so
+/// none is cut off.
 const READ_MAX: u64 = APP_RECORD_LENGTH_MAX as u64 + 1;
 /// Maximum number of characters of a value in tables and lines.
 const SHOWN_MAX: usize = 60;
 
 /// Share small facts with the programs on all machines: put, get, list, watch or delete records
 #[derive(Debug, Subcommand)]
-#[command(
-    after_help = "Example:\n  hopmesh record put notes/door open\n  hopmesh record put notes/backup running --ttl 10m\n  \
-    hopmesh record get notes/door\n  hopmesh record list notes\n  hopmesh record watch notes --json\n  \
-    hopmesh record delete notes/door\n\n\
-    The name of a record is a namespace, a slash and a name. Each machine has its own record for a name, and only that \
-    machine changes it. Name and value have at most 1040 bytes together."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh record put notes/door open\n  \
+        hopmesh record put notes/backup running --ttl 10m\n  \
+        hopmesh record get notes/door\n  \
+        hopmesh record list notes\n  \
+        hopmesh record watch notes --json\n  \
+        hopmesh record delete notes/door\n\n\
+        The name of a record is a namespace, a slash and a name. Each machine has its own record \
+        for a name, and only that machine changes it. Name and value have at most 1040 bytes \
+        together.")]
 pub(super) enum Records {
     /// Put a record of this machine, or replace it
-    #[command(after_help = "Example:\n  hopmesh record put notes/door open\n  \
-        hopmesh record put notes/backup running --ttl 10m\n  hopmesh record put notes/key < key.pub\n\n\
+    #[command(after_help = "Example:\n  \
+        hopmesh record put notes/door open\n  \
+        hopmesh record put notes/backup running --ttl 10m\n  \
+        hopmesh record put notes/key < key.pub\n\n\
         Without --ttl, the record stays until it is deleted, also after a restart.")]
     Put {
         /// Name of the record, such as notes/door
@@ -41,14 +48,17 @@ pub(super) enum Records {
         /// Value (default: all of standard input, unchanged)
         #[arg(value_name = "VALUE", allow_negative_numbers = true)]
         value: Option<OsString>,
-        /// End the record after this time, 5 seconds to 24 hours, unless it is put again: 60, 10m, 1h
+        /// End the record after this time, 5 seconds to 24 hours, unless it is put again: 60, 10m,
+        /// 1h
         #[arg(long, value_name = "SECONDS", value_parser = value::seconds)]
         ttl: Option<u32>,
     },
     /// Print the value of a record
-    #[command(after_help = "Example:\n  hopmesh record get notes/door\n  \
+    #[command(after_help = "Example:\n  \
+        hopmesh record get notes/door\n  \
         hopmesh record get notes/key --owner laptop > key.pub\n\n\
-        A file or a pipe gets exactly the bytes of the value. Ends with code 1 when there is no such record.")]
+        A file or a pipe gets exactly the bytes of the value. Ends with code 1 when there is no \
+        such record.")]
     Get {
         /// Name of the record
         #[arg(value_name = "NAME", value_parser = value::record)]
@@ -58,19 +68,19 @@ pub(super) enum Records {
         owner: Option<String>,
     },
     /// List the records of all machines
-    #[command(
-        after_help = "Example:\n  hopmesh record list\n  hopmesh record list notes --json | jq .records"
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh record list\n  \
+            hopmesh record list notes --json | jq .records")]
     List {
         /// Only this namespace (default: all)
         #[arg(value_name = "NAMESPACE", value_parser = value::label)]
         namespace: Option<String>,
     },
     /// Print each change of records, after what there is now
-    #[command(
-        after_help = "Example:\n  hopmesh record watch notes\n  hopmesh record watch notes/door --json\n\n\
-        Goes on until it is interrupted."
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh record watch notes\n  \
+            hopmesh record watch notes/door --json\n\n\
+            Goes on until it is interrupted.")]
     Watch {
         /// Only this record or namespace (default: all)
         #[arg(value_name = "NAME|NAMESPACE", value_parser = value::record_or_namespace)]

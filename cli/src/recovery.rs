@@ -13,12 +13,12 @@ use super::value;
 
 /// Back up the network's root key on paper, or restore it
 #[derive(Debug, Subcommand)]
-#[command(
-    after_help = "Example:\n  hopmesh recovery create\n  hopmesh recovery create --shares anna,ben,cleo\n  \
-    hopmesh recovery use\n\n\
-    Only the root key can create and revoke admins. It is on the machine that created the network: print a copy before that \
-    machine is lost."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh recovery create\n  \
+        hopmesh recovery create --shares anna,ben,cleo\n  \
+        hopmesh recovery use\n\n\
+        Only the root key can create and revoke admins. It is on the machine that created the \
+        network: print a copy before that machine is lost.")]
 pub(super) enum Recovery {
     /// Print a copy of the root key, or three shares, any two of which are enough
     Create {
@@ -64,16 +64,20 @@ fn explanation(network: &str, is_whole: bool) -> [String; 3] {
     let (what, care) = if is_whole {
         (
             format!(
-                "This line is the root key of network {network}. Anyone who reads it controls the network for good."
+                "This line is the root key of network {network}. Anyone who reads it controls the \
+                 network for good."
             ),
-            "Print it or write it down, and keep it where you keep passports. Do not store it on a computer.",
+            "Print it or write it down, and keep it where you keep passports. Do not store it on \
+             a computer.",
         )
     } else {
         (
             format!(
-                "These are three shares of the root key of network {network}. Any two recover it; one alone is useless."
+                "These are three shares of the root key of network {network}. Any two recover it; \
+                 one alone is useless."
             ),
-            "Give each holder their share on paper, and keep only your own. Do not store them on a computer.",
+            "Give each holder their share on paper, and keep only your own. Do not store them on \
+             a computer.",
         )
     };
     let purpose =

@@ -1,8 +1,8 @@
 //! Masks sensitive data in a text: secrets, public IP addresses, MAC addresses and host names.
 //!
-//! This module does no I/O. The same value gets the same mask throughout a text, so that readers can still correlate
-//! it. Private, loopback and mesh addresses are kept. **Invariant:** everything that looks like a secret is masked;
-//! masking too much does no harm.
+//! This module does no I/O. The same value gets the same mask throughout a text, so that readers
+//! can still correlate it. Private, loopback and mesh addresses are kept. **Invariant:** everything
+//! that looks like a secret is masked; masking too much does no harm.
 
 #[cfg(test)]
 mod tests;
@@ -14,18 +14,20 @@ use ipnet::IpNet;
 
 /// Every invite contains this, also one that begins with DNS names.
 const INVITE: &str = "hopmesh1";
-/// Shortest run of letters and digits that counts as a key or an ID, in characters. 16 bytes have 22 characters in
-/// base64, 26 in base32 and 32 in hexadecimal.
+/// Shortest run of letters and digits that counts as a key or an ID, in characters. 16 bytes have
+/// 22 characters in base64, 26 in base32 and 32 in hexadecimal.
 const SECRET_LENGTH_MIN: usize = 22;
 /// Longest text form of an IPv6 address, which ends in an IPv4 address.
 const IPV6_LENGTH_MAX: usize = 45;
 /// Length of a MAC address in text form.
 const MAC_LENGTH: usize = 17;
 
-/// The host names to mask and the prefixes to keep, in addition to the patterns that are always masked.
+/// The host names to mask and the prefixes to keep, in addition to the patterns that are always
+/// masked.
 #[derive(Debug, Clone)]
 pub(crate) struct Redactor {
-    /// Host names in lower case. Longer names come first, so that `example` does not match the start of `example.org`.
+    /// Host names in lower case. Longer names come first, so that `example` does not match the
+    /// start of `example.org`.
     hosts: Vec<String>,
     mesh: Vec<IpNet>,
 }
@@ -185,7 +187,8 @@ fn mac(rest: &str) -> Option<usize> {
 /// Matches the longest prefix of `rest` that is an IPv6 address.
 fn ipv6(rest: &str, before: Option<u8>) -> Option<(IpAddr, usize)> {
     let is_part = |byte: u8| byte.is_ascii_hexdigit() || matches!(byte, b':' | b'.');
-    // An address cannot start in the middle of a number. The `n` of an escaped newline in JSON may precede it.
+    // An address cannot start in the middle of a number. The `n` of an escaped newline in JSON may
+    // precede it.
     if before.is_some_and(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }
@@ -205,7 +208,8 @@ fn ipv6(rest: &str, before: Option<u8>) -> Option<(IpAddr, usize)> {
     })
 }
 
-/// Matches four numbers separated by dots, including forms with leading zeros, which standard parsers reject.
+/// Matches four numbers separated by dots, including forms with leading zeros, which standard
+/// parsers reject.
 fn ipv4(rest: &str, before: Option<u8>) -> Option<(IpAddr, usize)> {
     if before.is_some_and(|byte| byte.is_ascii_digit()) {
         return None;
@@ -223,8 +227,8 @@ fn ipv4(rest: &str, before: Option<u8>) -> Option<(IpAddr, usize)> {
     Some((Ipv4Addr::from(octets).into(), at))
 }
 
-/// Matches a run of characters from the base64, base32 and hexadecimal alphabets that is too long and too mixed to be a
-/// word or a path.
+/// Matches a run of characters from the base64, base32 and hexadecimal alphabets that is too long
+/// and too mixed to be a word or a path.
 fn secret(rest: &str, before: Option<u8>) -> Option<usize> {
     let is_part =
         |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'_' | b'-');
@@ -235,8 +239,8 @@ fn secret(rest: &str, before: Option<u8>) -> Option<usize> {
     let padding = rest[run..].bytes().take_while(|byte| *byte == b'=').count();
     let word = &rest[..run];
     let has = |is: fn(&u8) -> bool| word.bytes().any(|byte| is(&byte));
-    // Base64 contains upper-case and lower-case letters. Without both, each part between hyphens, slashes, `+` and `_`
-    // is measured separately.
+    // Base64 contains upper-case and lower-case letters. Without both, each part between hyphens,
+    // slashes, `+` and `_` is measured separately.
     let is_mixed = has(u8::is_ascii_uppercase) && has(u8::is_ascii_lowercase);
     let plain = |part: &str| part.len() < SECRET_LENGTH_MIN;
     let is_words = !is_mixed && padding == 0 && word.split(['/', '+', '-', '_']).all(plain);

@@ -18,9 +18,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Replace this machine's keys; its name and addresses stay the same
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh rotate-key\n\n\
-    An admin must approve the new keys, because a thief with the old ones could request them, too: run `hopmesh invite --replace NODE` \
-    on an admin's machine, and paste its output when asked. A machine that holds the network's root key needs no invite.")]
+#[command(after_help = "Example:\n  \
+    hopmesh rotate-key\n\n\
+    An admin must approve the new keys, because a thief with the old ones could request them, \
+    too: run `hopmesh invite --replace NODE` on an admin's machine, and paste its output when \
+    asked. A machine that holds the network's root key needs no invite.")]
 pub(super) struct RotateKey {}
 
 impl RotateKey {
@@ -32,10 +34,13 @@ impl RotateKey {
         let daemon = Daemon::reach(context)?;
         let mut reply = rotate(&daemon, None)?;
         if reply.needs_invite {
-            let prompt = "An admin must approve the new keys: run `hopmesh invite --replace NODE` on an admin's machine, and paste its output";
+            let prompt = "An admin must approve the new keys: run `hopmesh invite --replace NODE` \
+                on an admin's machine, and paste its output";
             let invite = ask_line(prompt, err)?;
             if invite.trim().is_empty() {
-                let advice = "an admin must approve the new keys: run `hopmesh invite --replace NODE` on an admin's machine, and pass its output to this command";
+                let advice = "an admin must approve the new keys: run \
+                    `hopmesh invite --replace NODE` on an admin's machine, and pass its output to \
+                    this command";
                 return Err(Failure::Usage(advice.to_owned()));
             }
             reply = rotate(&daemon, Some(invite.trim().to_owned()))?;
@@ -46,7 +51,8 @@ impl RotateKey {
             reply.id
         )];
         if reply.has_root_key {
-            let warning = "It holds the network's root key, which stays the same: if that may have been copied too, create a new network.";
+            let warning = "It holds the network's root key, which stays the same: if that may \
+                have been copied too, create a new network.";
             lines.push(warning.to_owned());
         }
         context.print(&json!({ "ok": true, "node": name, "id": reply.id }), lines)

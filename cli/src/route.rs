@@ -10,10 +10,11 @@ use super::{client, value};
 
 /// Reach subnets behind machines: advertise, approve and list routes
 #[derive(Debug, Subcommand)]
-#[command(
-    after_help = "Example:\n  hopmesh route advertise 192.168.9.0/24\n  hopmesh route approve office 192.168.9.0/24\n  \
-    hopmesh route list\n\nRun the first command on the machine in the subnet, and the second on an admin's machine."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh route advertise 192.168.9.0/24\n  \
+        hopmesh route approve office 192.168.9.0/24\n  \
+        hopmesh route list\n\n\
+        Run the first command on the machine in the subnet, and the second on an admin's machine.")]
 pub(super) enum Route {
     /// Advertise a subnet behind this machine, now and after restarts; an admin must approve it
     #[command(after_help = "Example:\n  hopmesh route advertise 192.168.1.0/24 --as 10.50.1.0/24")]
@@ -21,13 +22,16 @@ pub(super) enum Route {
         /// The subnet
         #[arg(value_name = "PREFIX", value_parser = value::prefix)]
         subnet: IpNet,
-        /// Prefix of the same length that others see instead, address for address; for subnets that exist more than once
+        /// Prefix of the same length that others see instead, address for address; for subnets that
+        /// exist more than once
         #[arg(long = "as", value_name = "PREFIX", value_parser = value::prefix)]
         known_as: Option<IpNet>,
-        /// Replace members' source addresses with this machine's, so that the subnet needs no return route (default)
+        /// Replace members' source addresses with this machine's, so that the subnet needs no
+        /// return route (default)
         #[arg(long, conflicts_with = "no_snat")]
         snat: bool,
-        /// Keep members' source addresses; the subnet then needs a route to the mesh via this machine
+        /// Keep members' source addresses; the subnet then needs a route to the mesh via this
+        /// machine
         #[arg(long)]
         no_snat: bool,
     },

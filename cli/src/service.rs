@@ -12,11 +12,12 @@ use super::{installation, swarm, value};
 /// List the services, find their instances, or follow changes
 #[derive(Debug, Args)]
 #[command(alias = "service")]
-#[command(
-    after_help = "Example:\n  hopmesh services\n  hopmesh services resolve web\n  hopmesh services watch\n  \
-    hopmesh services --json | jq '.services[].instances'\n\n\
-    If an owner is marked as unconfirmed, no admin has confirmed its claim to the name yet."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh services\n  \
+        hopmesh services resolve web\n  \
+        hopmesh services watch\n  \
+        hopmesh services --json | jq '.services[].instances'\n\n\
+        If an owner is marked as unconfirmed, no admin has confirmed its claim to the name yet.")]
 #[command(mut_subcommand("install", |former| former.hide(true)))]
 #[command(mut_subcommand("uninstall", |former| former.hide(true)))]
 pub(super) struct Services {
@@ -53,10 +54,11 @@ pub(super) enum Former {
 
 /// Print the healthy instances of a service, one ADDRESS:PORT per line, best first
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh services resolve web\n  \
+#[command(after_help = "Example:\n  \
+    hopmesh services resolve web\n  \
     hopmesh services resolve db --version 16 --label zone=eu --nearest\n\n\
-    An instance that this machine already uses comes first while it is healthy, then the nearest. The exit code is 1 \
-    if there is none.")]
+    An instance that this machine already uses comes first while it is healthy, then the nearest. \
+    The exit code is 1 if there is none.")]
 pub(super) struct Resolve {
     /// Name of the service
     #[arg(value_name = "SERVICE", value_parser = value::label)]
@@ -74,10 +76,10 @@ pub(super) struct Resolve {
 
 /// Print the current instances, then each change
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  hopmesh services watch\n  hopmesh services watch chess --rtt --json\n\n\
-    Runs until you interrupt it."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh services watch\n  \
+        hopmesh services watch chess --rtt --json\n\n\
+        Runs until you interrupt it.")]
 pub(super) struct Watch {
     /// Only this service (default: all)
     #[arg(value_name = "SERVICE", value_parser = value::label)]

@@ -1,5 +1,5 @@
-//! The shares of this machine, for `status`, `down` and `leave`. The node does not know them, so these commands run
-//! `hopmesh-share`, as a user would.
+//! The shares of this machine, for `status`, `down` and `leave`. The node does not know them, so
+//! these commands run `hopmesh-share`, as a user would.
 
 use cmdline::Context;
 use sdk::Paths;
@@ -28,7 +28,8 @@ struct Listed {
     shares: Vec<Share>,
 }
 
-/// The shares that have not ended. The list is empty if the agent does not respond, because no visitor is served then.
+/// The shares that have not ended. The list is empty if the agent does not respond, because no
+/// visitor is served then.
 pub(super) fn open(context: &Context<'_>) -> Vec<Share> {
     let listed =
         ask(context, &["list"]).and_then(|text| serde_json::from_str::<Listed>(&text).ok());
@@ -39,8 +40,8 @@ pub(super) fn open(context: &Context<'_>) -> Vec<Share> {
         .collect()
 }
 
-/// Ends all shares and disconnects their visitors. If the agent misses this request, it still admits no visitor while
-/// there is no node, and ends the shares when it connects to a new node.
+/// Ends all shares and disconnects their visitors. If the agent misses this request, it still
+/// admits no visitor while there is no node, and ends the shares when it connects to a new node.
 pub(super) fn stop_all(context: &Context<'_>) {
     for share in open(context) {
         let _ended_later = ask(context, &["stop", &share.id]);

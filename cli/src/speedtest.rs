@@ -24,11 +24,12 @@ const BAR_WIDTH: usize = 16;
 
 /// Measure the rate to and from a node, and the delay under load
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  hopmesh speedtest nas\n  hopmesh speedtest nas --seconds 20 --json\n\n\
-    The test fills the link with one TCP stream in each direction, one after the other, and uses as much data as the link \
-    carries. The access policy and the other machine must allow TCP port 41818."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh speedtest nas\n  \
+        hopmesh speedtest nas --seconds 20 --json\n\n\
+        The test fills the link with one TCP stream in each direction, one after the other, and \
+        uses as much data as the link carries. The access policy and the other machine must allow \
+        TCP port 41818.")]
 pub(super) struct Speedtest {
     /// Name, mesh address or ID prefix of a node
     #[arg(value_name = "NODE", value_parser = value::node)]

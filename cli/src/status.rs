@@ -1,5 +1,5 @@
-//! The text of `status`: problems first, then this node, then its peers, all on one screen. `--wide` adds the internals
-//! and omits nothing.
+//! The text of `status`: problems first, then this node, then its peers, all on one screen.
+//! `--wide` adds the internals and omits nothing.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use super::text::{self, Line, Screen, Table, short_id};
 const SCREEN_LINES: usize = 23;
 /// Maximum number of lines for problems, so that some peers remain visible.
 const PROBLEM_LINES_MAX: usize = 12;
-/// Lines in addition to problems and summary: two empty lines, the table headings, one peer, and the number of further
-/// peers.
+/// Lines in addition to problems and summary: two empty lines, the table headings, one peer, and
+/// the number of further peers.
 const RESERVED_LINES: usize = 5;
 /// Maximum number of services or machines in a row of the summary, so that they fit on one line.
 const NAMES_MAX: usize = 2;
@@ -57,7 +57,8 @@ impl Extras {
     }
 }
 
-/// The output of `status`. `program` is the command for the same network, for hints at omitted details.
+/// The output of `status`. `program` is the command for the same network, for hints at omitted
+/// details.
 pub(super) fn status_lines(
     reply: &StatusReply,
     extras: &Extras,

@@ -1,4 +1,5 @@
-//! `services watch --rtt`: follows all instances of a service, and measures the round-trip time to their nodes.
+//! `services watch --rtt`: follows all instances of a service, and measures the round-trip time to
+//! their nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,9 +14,11 @@ use super::client::Daemon;
 use super::service::change_line;
 use super::text;
 
-/// Maximum number of nodes to measure. Each ping needs a session, and a large swarm must not become a full mesh.
+/// Maximum number of nodes to measure. Each ping needs a session, and a large swarm must not become
+/// a full mesh.
 const MEASURED_MAX: usize = 64;
-/// Minimum time between two pings. With the timeout, this uses at most half of the daemon's simultaneous pings.
+/// Minimum time between two pings. With the timeout, this uses at most half of the daemon's
+/// simultaneous pings.
 const PING_SPACING: Duration = Duration::from_millis(100);
 /// Timeout for a response, in milliseconds. It allows for a handshake and one lost packet.
 const PING_TIMEOUT_MS: u32 = 3000;
@@ -152,7 +155,8 @@ impl Members {
         Some(change)
     }
 
-    /// Chooses the nodes whose IDs follow ours, so that each node of a large swarm gets the same number of pings.
+    /// Chooses the nodes whose IDs follow ours, so that each node of a large swarm gets the same
+    /// number of pings.
     fn choose_measured(&mut self) {
         let ring = self
             .nodes

@@ -8,7 +8,8 @@ use time::OffsetDateTime;
 
 pub(super) use sdk::{Line, Screen, Table, Tone, abbreviate, clean, width, wrap};
 
-/// Number of characters shown of an ID: enough to distinguish the nodes in any list that a person would read.
+/// Number of characters shown of an ID: enough to distinguish the nodes in any list that a person
+/// would read.
 const ID_SHOWN: usize = 10;
 
 /// Formats milliseconds with a useful precision: 0.08, 0.8, 12.4, 180.

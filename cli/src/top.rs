@@ -1,7 +1,7 @@
 //! `top`: shows peers, paths and current rates on the whole terminal.
 //!
-//! `model` contains the data and `picture` draws it. Neither does any I/O. This module handles the terminal, the keys
-//! and the clock.
+//! `model` contains the data and `picture` draws it. Neither does any I/O. This module handles the
+//! terminal, the keys and the clock.
 
 mod model;
 mod picture;
@@ -24,14 +24,16 @@ use tokio::time::{MissedTickBehavior, interval};
 use self::model::{KeyAction, Model};
 use super::client::{Daemon, Reconnecting};
 
-/// Time between two requests, in milliseconds. Rates over shorter times change too much to be readable.
+/// Time between two requests, in milliseconds. Rates over shorter times change too much to be
+/// readable.
 const INTERVAL_MS: u64 = 1000;
 
 /// Show peers, paths and rates live in the terminal
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh top\n\n\
-    Keys: q quits, left and right select the sort column, r reverses the order, up and down scroll. For pipes, \
-    use `hopmesh status --watch` or `hopmesh peers --json`.")]
+#[command(after_help = "Example:\n  \
+    hopmesh top\n\n\
+    Keys: q quits, left and right select the sort column, r reverses the order, up and down \
+    scroll. For pipes, use `hopmesh status --watch` or `hopmesh peers --json`.")]
 pub(super) struct Top {
     /// Milliseconds between updates
     #[arg(long, value_name = "MS", default_value_t = INTERVAL_MS, value_parser = clap::value_parser!(u64).range(100..=60_000))]

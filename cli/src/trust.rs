@@ -1,4 +1,5 @@
-//! `trust`: makes this machine trust the network's certificate authority (CA), or exports the CA for a phone.
+//! `trust`: makes this machine trust the network's certificate authority (CA), or exports the CA
+//! for a phone.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,8 @@ use serde_json::json;
 
 use super::client;
 
-/// Domains that are not on the internet (RFC 6761, RFC 8375, and those that ICANN has reserved or will not delegate).
+/// Domains that are not on the internet (RFC 6761, RFC 8375, and those that ICANN has reserved or
+/// will not delegate).
 const PRIVATE_DOMAINS: [&str; 7] = [
     "internal",
     "home.arpa",
@@ -24,11 +26,13 @@ const PRIVATE_DOMAINS: [&str; 7] = [
 
 /// Make browsers trust the network's HTTPS certificates
 #[derive(Debug, Args)]
-#[command(after_help = format!("Example:\n  hopmesh trust\n  hopmesh trust --remove\n  \
+#[command(after_help = format!("Example:\n  \
+    hopmesh trust\n  \
+    hopmesh trust --remove\n  \
     hopmesh trust --export home.crt\n\n\
-    Run it {WITH_PRIVILEGES}. It installs the network's certificate authority (CA) in the system's store, and in \
-    those of Chromium and Firefox of the user who runs {}. If Firefox has a primary password, you are asked for it. \
-    The CA can certify only the names of this network.", if cfg!(windows) { "it" } else { "sudo" }))]
+    Run it {WITH_PRIVILEGES}. It installs the network's certificate authority (CA) in the \
+    system's store, and in those of Chromium and Firefox of the user who runs {}. If Firefox has \
+    a primary password, you are asked for it. The CA can certify only the names of this network.", if cfg!(windows) { "it" } else { "sudo" }))]
 pub(super) struct Trust {
     /// Remove the CA again; this also works after `hopmesh leave`
     #[arg(long, conflicts_with_all = ["export", "public_zone"])]
@@ -55,8 +59,9 @@ impl Trust {
         let zone = &authority.zone;
         if !self.public_zone && !is_private(zone) {
             return Err(Failure::Failed(format!(
-                "the network's admins could then impersonate every site on the internet below {zone}: add \
-                 --public-zone if that domain is theirs, or else use the default `dns.suffix`"
+                "the network's admins could then impersonate every site on the internet below \
+                 {zone}: add --public-zone if that domain is theirs, or else use the default \
+                 `dns.suffix`"
             )));
         }
 
@@ -105,7 +110,8 @@ fn export(
             authority.zone
         ),
         &format!("  {}", authority.fingerprint),
-        "Import it in a browser, or pass it to `curl --cacert`. On a phone, compare the fingerprint.",
+        "Import it in a browser, or pass it to `curl --cacert`. On a phone, compare the \
+         fingerprint.",
         "Android: in Settings, search for \"CA certificate\", and select the file.",
         "iOS: open the file, and install the profile in Settings. Then enable it under",
         "  General, About, Certificate Trust Settings.",
@@ -123,7 +129,8 @@ fn remove(context: &mut Context<'_>) -> Result<(), Failure> {
     };
     for other in trust::installed() {
         summary += &format!(
-            " The CA of {other} is still trusted: `hopmesh --network {other} trust --remove` removes it."
+            " The CA of {other} is still trusted: `hopmesh --network {other} trust --remove` \
+             removes it."
         );
     }
     report(&changes, "Removed from", summary, context)

@@ -21,10 +21,10 @@ const CHUNK_LENGTH: usize = 64 << 10;
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Forward a local port to a machine or service, until interrupted
-    #[command(
-        after_help = "Example:\n  hopmesh forward 5432 db:5432\n  hopmesh forward --udp 5353 nas:53\n\n\
-        Only you and root can use the port, unless you allow others."
-    )]
+    #[command(after_help = "Example:\n  \
+            hopmesh forward 5432 db:5432\n  \
+            hopmesh forward --udp 5353 nas:53\n\n\
+            Only you and root can use the port, unless you allow others.")]
     Forward {
         /// Port on 127.0.0.1, or ADDRESS:PORT; 0 selects a free port
         #[arg(value_name = "LOCAL", value_parser = local)]
@@ -40,9 +40,10 @@ pub(super) enum Command {
         allow: Vec<String>,
     },
     /// Connect standard input and output to a port of a machine or service
-    #[command(after_help = "Example:\n  hopmesh nc nas 22\n\n\
-        For ssh, add `ProxyCommand hopmesh nc %h %p` to ~/.ssh/config. The command ends when both sides have \
-        stopped sending; on a terminal, when the other side has.")]
+    #[command(after_help = "Example:\n  \
+        hopmesh nc nas 22\n\n\
+        For ssh, add `ProxyCommand hopmesh nc %h %p` to ~/.ssh/config. The command ends when both \
+        sides have stopped sending; on a terminal, when the other side has.")]
     Nc {
         /// Name or address of the target
         #[arg(value_name = "MACHINE")]
@@ -161,7 +162,8 @@ fn connect(to: &HostPort, context: &Context<'_>) -> Result<TcpStream, Failure> {
     });
     let connected = match reply {
         Ok(reply) => TcpStream::connect(reply.address),
-        // Every user can use a TUN device. Without one, this connection would leave outside the mesh.
+        // Every user can use a TUN device. Without one, this connection would leave outside the
+        // mesh.
         Err(refusal) if refusal.code() == Code::PermissionDenied && has_tun() => {
             TcpStream::connect((to.host.as_str(), to.port))
         }

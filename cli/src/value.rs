@@ -31,7 +31,8 @@ pub(super) fn node(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// An IP address, possibly with a port, as programs print the address of a connection. The default port is 0.
+/// An IP address, possibly with a port, as programs print the address of a connection. The default
+/// port is 0.
 pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
     let without_port = |_| text.parse().map(|ip: IpAddr| SocketAddr::new(ip, 0));
     let address = text.parse().or_else(without_port);

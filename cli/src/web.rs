@@ -1,9 +1,10 @@
 //! `web`: serves the console, which shows and manages the network, to a browser on this machine.
 //!
-//! The command connects to the daemon through the control socket and listens on a loopback port. The daemon does not
-//! know about the console, which has only the rights of the user who runs the command. For each request, `serve` accepts
-//! the connection within limits, and `auth` authorizes it. Then `files`, `view` or `action` answers. The pages are in
-//! `web/assets`, starting at `main.js`, and their libraries in `web/vendor`.
+//! The command connects to the daemon through the control socket and listens on a loopback port.
+//! The daemon does not know about the console, which has only the rights of the user who runs the
+//! command. For each request, `serve` accepts the connection within limits, and `auth` authorizes
+//! it. Then `files`, `view` or `action` answers. The pages are in `web/assets`, starting at
+//! `main.js`, and their libraries in `web/vendor`.
 //!
 //! Must never: change anything for a request that has only the cookie.
 
@@ -32,9 +33,12 @@ use super::client::Daemon;
 
 /// Show and manage the network in a browser on this machine
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh web\n  hopmesh web --port 8080\n\n\
-    Prints a URL that works once, for one browser on this machine, and serves the console until you interrupt it. \
-    For the console of another machine: `ssh -L 8080:127.0.0.1:8080 HOST hopmesh web --port 8080`.")]
+#[command(after_help = "Example:\n  \
+    hopmesh web\n  \
+    hopmesh web --port 8080\n\n\
+    Prints a URL that works once, for one browser on this machine, and serves the console until \
+    you interrupt it. For the console of another machine: `ssh -L 8080:127.0.0.1:8080 HOST \
+    hopmesh web --port 8080`.")]
 pub(super) struct Web {
     /// Port on 127.0.0.1 (default: a free one)
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..))]
@@ -64,7 +68,8 @@ impl Selection {
 impl Web {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let daemon = Daemon::reach(context)?;
-        // Only operators may make this call. For other users, the console would offer forms that all fail.
+        // Only operators may make this call. For other users, the console would offer forms that
+        // all fail.
         daemon.call(async |client| client.diagnosis().mesh(api::MeshRequest {}).await)?;
 
         let (runtime, daemon) = daemon.into_reconnecting(context);

@@ -16,7 +16,8 @@ pub enum Effect {
     AtJoining,
 }
 
-/// Tables that a running node can reload. The others affect sockets, threads and devices that are created at the start.
+/// Tables that a running node can reload. The others affect sockets, threads and devices that are
+/// created at the start.
 const AT_ONCE: [&str; 15] = [
     "hop",
     "exit",
@@ -51,7 +52,8 @@ impl Key {
     }
 }
 
-/// The keys whose values differ, in the order of [`KEYS`]. A change of any service is reported once, as a single key.
+/// The keys whose values differ, in the order of [`KEYS`]. A change of any service is reported
+/// once, as a single key.
 #[must_use]
 pub fn changes(before: &Settings, after: &Settings) -> Vec<Key> {
     let values = |settings: &Settings| serde_json::to_value(settings).unwrap_or(Value::Null);

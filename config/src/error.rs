@@ -47,7 +47,8 @@ pub(crate) fn value(text: &str, document: &DeTable<'_>, error: &Error) -> Config
         return syntax(text, error);
     };
 
-    // The smallest invalid part of the text: a single list element if the parser reports its position.
+    // The smallest invalid part of the text: a single list element if the parser reports its
+    // position.
     let element = text
         .get(at.clone())
         .filter(|piece| !piece.trim().is_empty());

@@ -103,7 +103,8 @@ pub const KEYS: &[Key] = &[
     key(
         "addresses",
         "advertise",
-        "at most 6 hosts with ports, 2 of them DNS names of up to 94 characters, like [\"home.example:41820\", \"198.51.100.7:41820\"]",
+        "at most 6 hosts with ports, 2 of them DNS names of up to 94 characters, like \
+         [\"home.example:41820\", \"198.51.100.7:41820\"]",
     ),
     key(
         "addresses",
@@ -141,12 +142,14 @@ pub const KEYS: &[Key] = &[
     key(
         "routes",
         "accept",
-        "at most 64 prefixes without host bits, like [\"192.168.0.0/16\", \"fd00::/8\"], or [] for none",
+        "at most 64 prefixes without host bits, like [\"192.168.0.0/16\", \"fd00::/8\"], or [] \
+         for none",
     ),
     key(
         "inbound",
         "allow",
-        "at most 64 entries like \"published\", \"everything\", \"ping\", \"tcp/22\" or \"udp/53,6000-6100\", or [] for none",
+        "at most 64 entries like \"published\", \"everything\", \"ping\", \"tcp/22\" or \
+         \"udp/53,6000-6100\", or [] for none",
     ),
     key("broadcast", "enabled", "true or false"),
     key("broadcast", "default_route", "true or false"),
@@ -204,7 +207,8 @@ pub const KEYS: &[Key] = &[
     key(
         LIST,
         "labels",
-        "at most 16 keys with text values, like { zone = \"eu\" }; keys contain lower-case letters, digits, '-', '.' and '_'",
+        "at most 16 keys with text values, like { zone = \"eu\" }; keys contain lower-case \
+         letters, digits, '-', '.' and '_'",
     ),
     key(
         LIST,
@@ -224,7 +228,8 @@ pub(crate) fn heading(table: &'static str) -> &'static str {
     if table == LIST { "[service]" } else { table }
 }
 
-/// Returns an error for the first unknown table or key, or missing required key, in the order of the text.
+/// Returns an error for the first unknown table or key, or missing required key, in the order of
+/// the text.
 pub(crate) fn check(text: &str, document: &DeTable<'_>) -> Result<(), ConfigError> {
     let mut mistakes: Vec<(usize, String)> = Vec::new();
     for (table, value) in document {
@@ -286,7 +291,8 @@ pub(crate) fn spans(document: &DeTable<'_>, key: &Key) -> Vec<Range<usize>> {
     values.map(toml::Spanned::span).collect()
 }
 
-/// The tables with this name: one, or any number for `[[service]]`. Returns `None` if the value is not a table.
+/// The tables with this name: one, or any number for `[[service]]`. Returns `None` if the value is
+/// not a table.
 fn tables_in<'d, 'i>(name: &str, value: &'d DeValue<'i>) -> Option<Vec<&'d DeTable<'i>>> {
     if name == LIST {
         value
@@ -357,8 +363,8 @@ fn tables() -> impl Iterator<Item = &'static str> {
         .filter(move |table| std::mem::replace(&mut last, table) != *table)
 }
 
-/// The most similar known word. It may differ by two letters, or by a third of its length if it is long. Two swapped
-/// letters count as two.
+/// The most similar known word. It may differ by two letters, or by a third of its length if it is
+/// long. Two swapped letters count as two.
 fn nearest(wanted: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     known
         .map(|word| (strsim::levenshtein(wanted, word), word))

@@ -1,8 +1,8 @@
 //! Parses and validates the TOML configuration, and returns [`Settings`].
 //!
-//! [`parse`] returns either settings in which every value is valid, or an error that names the line, the key and the
-//! allowed values. `example.toml` in this crate lists every key with its default. This crate must never open a file,
-//! read the environment or depend on our other crates.
+//! [`parse`] returns either settings in which every value is valid, or an error that names the
+//! line, the key and the allowed values. `example.toml` in this crate lists every key with its
+//! default. This crate must never open a file, read the environment or depend on our other crates.
 
 mod changes;
 mod error;
@@ -31,11 +31,13 @@ pub use wire::{HostPort, HostPortError};
 
 use toml::de::DeTable;
 
-/// Parses the text of a configuration file. Missing keys have their defaults, so an empty text is valid.
+/// Parses the text of a configuration file. Missing keys have their defaults, so an empty text is
+/// valid.
 ///
 /// # Errors
 ///
-/// The first error, in this order: TOML syntax, unknown or missing tables and keys, invalid values, duplicate services.
+/// The first error, in this order: TOML syntax, unknown or missing tables and keys, invalid values,
+/// duplicate services.
 pub fn parse(text: &str) -> Result<Settings, ConfigError> {
     let document = DeTable::parse(text).map_err(|e| error::syntax(text, &e))?;
     let document = document.get_ref();

@@ -1,4 +1,5 @@
-//! The permissions of a program that uses the daemon's API. The program's package installs them as a small TOML file.
+//! The permissions of a program that uses the daemon's API. The program's package installs them as
+//! a small TOML file.
 
 use std::collections::BTreeSet;
 

@@ -17,7 +17,8 @@ pub struct ProxyUrl {
     pub credentials: Option<String>,
 }
 
-/// The text is not the URL of an HTTP proxy. The error does not repeat it, because it may contain a password.
+/// The text is not the URL of an HTTP proxy. The error does not repeat it, because it may contain a
+/// password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("expected an HTTP proxy, like http://proxy.example:3128")]
 pub struct ProxyUrlError;
@@ -33,7 +34,8 @@ impl FromStr for ProxyUrl {
         if !scheme.eq_ignore_ascii_case("http") {
             return Err(ProxyUrlError);
         }
-        // People often forget to encode an `@` in a password, so the host begins after the last one.
+        // People often forget to encode an `@` in a password, so the host begins after the last
+        // one.
         let (credentials, authority) = match rest.rsplit_once('@') {
             Some((user, authority)) if !user.contains(':') => (Some(format!("{user}:")), authority),
             Some((credentials, authority)) => (Some(credentials.to_owned()), authority),

@@ -21,16 +21,20 @@ pub struct Service {
     /// The port at which members reach the service.
     #[serde(deserialize_with = "value::port")]
     pub port: u16,
-    /// The host and port to which this machine proxies the service. `None` if it runs on this machine.
+    /// The host and port to which this machine proxies the service. `None` if it runs on this
+    /// machine.
     #[serde(default)]
     pub to: Option<HostPort>,
-    /// Whether this machine proxies connections to the server while that listens only at 127.0.0.1 or ::1.
+    /// Whether this machine proxies connections to the server while that listens only at 127.0.0.1
+    /// or ::1.
     #[serde(default)]
     pub proxy_loopback: bool,
-    /// Whether this machine starts each connection to the server with a header of the PROXY protocol.
+    /// Whether this machine starts each connection to the server with a header of the PROXY
+    /// protocol.
     #[serde(default)]
     pub proxy_protocol: bool,
-    /// Whether this machine serves it with HTTPS, and sends plain HTTP to `to`, or else to `port` on this machine.
+    /// Whether this machine serves it with HTTPS, and sends plain HTTP to `to`, or else to `port`
+    /// on this machine.
     #[serde(default)]
     pub https: bool,
     /// The port for HTTPS, if it is not 443. It implies `https`.
@@ -45,7 +49,8 @@ pub struct Service {
     /// Additional attributes that are published with the service.
     #[serde(default, deserialize_with = "value::labels")]
     pub labels: BTreeMap<String, String>,
-    /// The health check: `none`, `listening`, `tcp`, or `http:` and a path. `None` selects the default check.
+    /// The health check: `none`, `listening`, `tcp`, or `http:` and a path. `None` selects the
+    /// default check.
     #[serde(default, deserialize_with = "value::health")]
     pub health: Option<String>,
     /// How long other nodes keep the service without a renewal from this machine, in seconds.

@@ -1,5 +1,5 @@
-//! The settings: one struct per table. Values are validated as they are parsed. Defaults are defined next to the
-//! structs and nowhere else.
+//! The settings: one struct per table. Values are validated as they are parsed. Defaults are
+//! defined next to the structs and nowhere else.
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -45,7 +45,8 @@ pub struct Settings {
     pub lan: Switch,
     /// `[dht]`
     pub dht: Dht,
-    /// `[port_mapping]` on the router. Safe by default: it opens only our own port, on which all traffic is authenticated.
+    /// `[port_mapping]` on the router. Safe by default: it opens only our own port, on which all
+    /// traffic is authenticated.
     pub port_mapping: Switch,
     /// `[stun]`
     pub stun: Stun,
@@ -73,8 +74,8 @@ pub struct Settings {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Registry {
-    /// Maximum number of records for services, their names and other programs. If the network has more, the node stores
-    /// only a shard of them.
+    /// Maximum number of records for services, their names and other programs. If the network has
+    /// more, the node stores only a shard of them.
     #[serde(deserialize_with = "value::full_replication_max")]
     pub full_replication_max: usize,
 }
@@ -92,8 +93,9 @@ impl Default for Registry {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Routes {
-    /// Prefixes within which this node accepts routes that an admin has approved. An entry that equals the network's range
-    /// also lets members have public and local addresses. `None`: private prefixes, or none on a public member.
+    /// Prefixes within which this node accepts routes that an admin has approved. An entry that
+    /// equals the network's range also lets members have public and local addresses. `None`:
+    /// private prefixes, or none on a public member.
     #[serde(deserialize_with = "value::accept")]
     pub accept: Option<Vec<IpNet>>,
 }
@@ -104,7 +106,8 @@ pub struct Routes {
 pub struct Broadcast {
     /// Whether this machine sends and accepts them.
     pub enabled: bool,
-    /// Whether programs that choose no interface use the mesh for them, instead of the local network.
+    /// Whether programs that choose no interface use the mesh for them, instead of the local
+    /// network.
     pub default_route: bool,
 }
 
@@ -121,7 +124,8 @@ impl Default for Broadcast {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Shaping {
-    /// Whether packets to and from this machine are shaped, and their paths are chosen by measurement.
+    /// Whether packets to and from this machine are shaped, and their paths are chosen by
+    /// measurement.
     pub enabled: bool,
     /// The network interfaces over which packets are spread: none, or at least two.
     #[serde(deserialize_with = "value::combine")]
@@ -141,7 +145,8 @@ impl Default for Shaping {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Node {
-    /// The requested name of this node when it creates or joins a network: one DNS label. `None`: the host name.
+    /// The requested name of this node when it creates or joins a network: one DNS label. `None`:
+    /// the host name.
     #[serde(deserialize_with = "value::label")]
     pub name: Option<String>,
 }
@@ -160,13 +165,14 @@ pub struct Listen {
 pub struct Stream {
     /// Whether streams are used.
     pub enabled: bool,
-    /// TCP port on which this node accepts streams. `None`: the port of `url`, or else the same number as the UDP port.
-    /// 0: accept none.
+    /// TCP port on which this node accepts streams. `None`: the port of `url`, or else the same
+    /// number as the UDP port. 0: accept none.
     pub listen: Option<u16>,
     /// The URL at which other nodes open streams to this one, with TLS.
     #[serde(deserialize_with = "value::parsed", serialize_with = "value::printed")]
     pub url: Option<StreamUrl>,
-    /// The HTTP proxy through which this node opens streams. `None`: the one that the environment names.
+    /// The HTTP proxy through which this node opens streams. `None`: the one that the environment
+    /// names.
     #[serde(deserialize_with = "value::parsed")]
     pub proxy: Option<ProxyUrl>,
 }
@@ -280,7 +286,8 @@ pub enum Mode {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NetworkSettings {
-    /// The range of mesh IPv4 addresses. `None`: a range that does not overlap any route of this machine.
+    /// The range of mesh IPv4 addresses. `None`: a range that does not overlap any route of this
+    /// machine.
     #[serde(deserialize_with = "value::ipv4_range")]
     pub ipv4_range: Option<Ipv4Net>,
 }
@@ -289,7 +296,8 @@ pub struct NetworkSettings {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Addresses {
-    /// Addresses or DNS names, with UDP ports, at which this machine is reachable, in addition to those that it detects.
+    /// Addresses or DNS names, with UDP ports, at which this machine is reachable, in addition to
+    /// those that it detects.
     #[serde(deserialize_with = "value::advertise")]
     pub advertise: Vec<HostPort>,
     /// Hosts at which members may be reachable. Used while one of them is missing.
@@ -331,7 +339,8 @@ pub struct Log {
     pub level: LogLevel,
 }
 
-/// Severity of a log message, the most severe first. Its text is also the name of the level in the `tracing` crate.
+/// Severity of a log message, the most severe first. Its text is also the name of the level in the
+/// `tracing` crate.
 #[derive(
     Debug,
     Clone,
@@ -399,8 +408,8 @@ impl Default for Dht {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Stun {
-    /// Servers as `host:port`. The host is a DNS name, an IPv4 address, or an IPv6 address in brackets. Empty: STUN is
-    /// not used.
+    /// Servers as `host:port`. The host is a DNS name, an IPv4 address, or an IPv6 address in
+    /// brackets. Empty: STUN is not used.
     #[serde(deserialize_with = "value::stun_servers")]
     pub servers: Vec<String>,
 }
@@ -409,8 +418,9 @@ pub struct Stun {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Inbound {
-    /// Each entry is [`Self::PUBLISHED`], [`Self::EVERYTHING`], or one protocol with ports as in the access policy. `None`:
-    /// what is published on a public member, and everything on other members.
+    /// Each entry is [`Self::PUBLISHED`], [`Self::EVERYTHING`], or one protocol with ports as in
+    /// the access policy. `None`: what is published on a public member, and everything on other
+    /// members.
     #[serde(deserialize_with = "value::inbound")]
     pub allow: Option<Vec<String>>,
 }
@@ -431,15 +441,16 @@ pub struct Dns {
     /// The parent domain of the network's domain.
     #[serde(deserialize_with = "value::suffix")]
     pub suffix: String,
-    /// Addresses of the DNS server. `None`: port 53 at the mesh addresses and at a loopback address that is specific to
-    /// the network.
+    /// Addresses of the DNS server. `None`: port 53 at the mesh addresses and at a loopback address
+    /// that is specific to the network.
     #[serde(deserialize_with = "value::dns_listen")]
     pub listen: Option<Vec<SocketAddr>>,
     /// Whether the host's resolver is configured to use our server.
     pub host: DnsHost,
     /// Whether the host resolves short names of a private network, such as `nas`.
     pub short_names: bool,
-    /// Which of the entries of `hopmesh dns` apply. `None`: all in a private network, and none in an open one.
+    /// Which of the entries of `hopmesh dns` apply. `None`: all in a private network, and none in
+    /// an open one.
     pub accept: Option<DnsAccept>,
 }
 
@@ -497,8 +508,8 @@ impl Default for Dns {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Metrics {
-    /// Loopback address and TCP port of the HTTP endpoint. `None`: metrics are only available through the control
-    /// socket.
+    /// Loopback address and TCP port of the HTTP endpoint. `None`: metrics are only available
+    /// through the control socket.
     #[serde(deserialize_with = "value::loopback_listen")]
     pub listen: Option<SocketAddr>,
 }
@@ -507,10 +518,12 @@ pub struct Metrics {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Proxy {
-    /// Loopback address and TCP port. `None`: port 1080 or another free one in userspace, and no proxy with a TUN device.
+    /// Loopback address and TCP port. `None`: port 1080 or another free one in userspace, and no
+    /// proxy with a TUN device.
     #[serde(deserialize_with = "value::loopback_listen")]
     pub listen: Option<SocketAddr>,
-    /// Names or IDs of the users who may use it beside root and the node's own, or [`Self::EVERYONE`].
+    /// Names or IDs of the users who may use it beside root and the node's own, or
+    /// [`Self::EVERYONE`].
     #[serde(deserialize_with = "value::users")]
     pub allow: Vec<String>,
 }

@@ -1,4 +1,5 @@
-//! Validates single values. The errors here have no useful text: [`crate::key::KEYS`] contains the explanations.
+//! Validates single values. The errors here have no useful text: [`crate::key::KEYS`] contains the
+//! explanations.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,13 +18,15 @@ use crate::settings::Inbound;
 
 /// Maximum length of a node's name, in bytes: one DNS label (RFC 1035 section 2.3.4).
 const LABEL_LENGTH_MAX: usize = 63;
-/// Maximum length of a network interface's name, in bytes: Linux's `IFNAMSIZ` without the final NUL.
+/// Maximum length of a network interface's name, in bytes: Linux's `IFNAMSIZ` without the final
+/// NUL.
 const INTERFACE_NAME_LENGTH_MAX: usize = 15;
 /// Minimum MTU, in bytes: the smallest that IPv6 allows (RFC 8200 section 5).
 pub const MTU_MIN: u16 = 1280;
 /// Maximum number of combined uplinks: a cable, Wi-Fi and two modems.
 const COMBINE_LENGTH_MAX: usize = 4;
-/// Maximum MTU, in bytes: the payload of a UDP datagram over IPv4 (65507) less our header and tag (32).
+/// Maximum MTU, in bytes: the payload of a UDP datagram over IPv4 (65507) less our header and tag
+/// (32).
 const MTU_MAX: u16 = 65475;
 /// Maximum number of worker threads: each has a queue, sockets and buffers.
 const WORKERS_MAX: NonZeroUsize = NonZeroUsize::new(16).expect("16 is not zero");
@@ -33,7 +36,8 @@ const PREFIX_LENGTH_MIN: u8 = 8;
 const PREFIX_LENGTH_MAX: u8 = 30;
 /// Minimum time between rekeys, in seconds. With less, distant nodes would be permanently rekeying.
 const REKEY_AFTER_S_MIN: u64 = 2;
-/// Maximum time between rekeys, in seconds: keys older than 180 s are rejected, and a rekey needs time to succeed.
+/// Maximum time between rekeys, in seconds: keys older than 180 s are rejected, and a rekey needs
+/// time to succeed.
 pub(crate) const REKEY_AFTER_S_MAX: u64 = 120;
 /// Maximum number of manually advertised addresses: peers do not probe more of one kind.
 const ADVERTISE_LENGTH_MAX: usize = 6;
@@ -44,7 +48,8 @@ const SEEDS_LENGTH_MAX: usize = 16;
 /// Maximum number of DHT bootstrap nodes: each is contacted at every start.
 const BOOTSTRAP_LENGTH_MAX: usize = 8;
 
-/// Maximum number of STUN servers: three are enough to detect the type of NAT, and each is queried every 25 s.
+/// Maximum number of STUN servers: three are enough to detect the type of NAT, and each is queried
+/// every 25 s.
 const STUN_SERVERS_LENGTH_MAX: usize = 8;
 /// Maximum number of accepted prefixes: each route is compared with all of them.
 const ACCEPT_LENGTH_MAX: usize = 64;
@@ -54,7 +59,8 @@ const INBOUND_LENGTH_MAX: usize = 64;
 const USERS_LENGTH_MAX: usize = 64;
 /// Maximum number of DNS server addresses: each needs two sockets.
 const DNS_LISTEN_LENGTH_MAX: usize = 8;
-/// Minimum of `full_replication_max`: even if members publish as much as they may, each record still has two replicas.
+/// Minimum of `full_replication_max`: even if members publish as much as they may, each record
+/// still has two replicas.
 const FULL_REPLICATION_MIN: usize = 1000;
 /// Maximum of `full_replication_max`: about half a gigabyte of memory.
 const FULL_REPLICATION_MAX: usize = 1_000_000;
@@ -66,12 +72,13 @@ const VERSION_LENGTH_MAX: usize = 16;
 const LABELS_LENGTH_MAX: usize = 16;
 /// Maximum length of a label's key, in bytes: that of a DNS label.
 const LABEL_KEY_LENGTH_MAX: usize = 63;
-/// Maximum length of a label's value, in bytes: key and value share one string of a TXT record, which has at most 255.
+/// Maximum length of a label's value, in bytes: key and value share one string of a TXT record,
+/// which has at most 255.
 const LABEL_VALUE_LENGTH_MAX: usize = 191;
 /// Maximum length of a health check's path, in bytes: the request fits one small segment.
 const HEALTH_PATH_LENGTH_MAX: usize = 255;
-/// Minimum TTL of a service, in seconds: it is renewed several times within this period, and each renewal is sent to
-/// all members.
+/// Minimum TTL of a service, in seconds: it is renewed several times within this period, and each
+/// renewal is sent to all members.
 const TTL_S_MIN: u32 = 5;
 /// Maximum TTL of a service, in seconds: a crashed service may remain visible for this long.
 const TTL_S_MAX: u32 = 3600;
@@ -104,7 +111,8 @@ pub(crate) fn interface_name<'de, D: Deserializer<'de>>(
     input: D,
 ) -> Result<Option<String>, D::Error> {
     let text = String::deserialize(input)?;
-    // Linux rejects '/', ':' and white space, and interprets '%' as a pattern (`dev_valid_name` in net/core/dev.c).
+    // Linux rejects '/', ':' and white space, and interprets '%' as a pattern (`dev_valid_name` in
+    // net/core/dev.c).
     let inner = text
         .bytes()
         .all(|b| b.is_ascii_graphic() && !b"/:%".contains(&b));
@@ -149,7 +157,8 @@ pub(crate) fn advertise<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<HostP
     allowed(names <= ADVERTISED_NAMES_MAX, hosts)
 }
 
-/// An entry of `addresses.advertise`: an address, which may have a zone, or a name that fits into an invite.
+/// An entry of `addresses.advertise`: an address, which may have a zone, or a name that fits into
+/// an invite.
 struct Advertised(HostPort);
 
 impl<'de> Deserialize<'de> for Advertised {

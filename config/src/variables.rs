@@ -1,4 +1,5 @@
-//! Keys as environment variables, for containers: `HOPMESH_LOG_LEVEL=debug` sets `level` in `[log]`.
+//! Keys as environment variables, for containers: `HOPMESH_LOG_LEVEL=debug` sets `level` in
+//! `[log]`.
 
 use serde::Deserialize;
 use toml::de::{DeTable, DeValue, Deserializer};
@@ -6,8 +7,8 @@ use toml::de::{DeTable, DeValue, Deserializer};
 use crate::key::{KEYS, Key};
 use crate::{Settings, parse};
 
-/// A name that differs from a key's variable by at most this many letters is a mistake. Other names are ignored,
-/// because add-ons and Kubernetes set variables with the same prefix.
+/// A name that differs from a key's variable by at most this many letters is a mistake. Other names
+/// are ignored, because add-ons and Kubernetes set variables with the same prefix.
 const TYPOS_MAX: usize = 2;
 
 /// Why a variable was rejected. It never contains a key's value, which may be a password.
@@ -15,8 +16,9 @@ const TYPOS_MAX: usize = 2;
 #[error("{0}")]
 pub struct VariableError(String);
 
-/// Parses a valid configuration file, in which `variables` replace the keys that they name. A value is TOML, a text
-/// without quotes, or a list of texts separated by commas. An empty variable has no effect.
+/// Parses a valid configuration file, in which `variables` replace the keys that they name. A value
+/// is TOML, a text without quotes, or a list of texts separated by commas. An empty variable has no
+/// effect.
 ///
 /// # Errors
 /// If a variable has an invalid value, or a misspelt name.

@@ -1,4 +1,5 @@
-//! Checks that `example.toml` matches the code: the same keys, in the same order, with the same defaults.
+//! Checks that `example.toml` matches the code: the same keys, in the same order, with the same
+//! defaults.
 
 use config::{KEYS, Protocol, Settings, parse};
 
@@ -117,7 +118,8 @@ fn commented_out_values_are_valid() {
     );
 }
 
-/// The `Default: VALUE.` in each key's comment must match the value of a service that omits the key.
+/// The `Default: VALUE.` in each key's comment must match the value of a service that omits the
+/// key.
 #[test]
 fn service_defaults_match_the_example() {
     let settings = parse("[[service]]\nname = 'web'\nport = 80\n").unwrap();

@@ -13,14 +13,20 @@ fn refusal(text: &str) -> String {
 #[test]
 fn every_key_is_read() {
     let settings = parse(
-        "[node]\nname = 'laptop-2'\n[listen]\nport = 51820\n[stream]\nenabled = false\nlisten = 8443\n[hop]\nenabled = false\nmax_rate = 50\n[exit]\nmax_rate = 8\n[interface]\nname = 'hm0'\nmtu = 9000\nworkers = 3\n\
-         [network]\nipv4_range = '10.8.0.0/24'\n[addresses]\nadvertise = ['198.51.100.7:1']\nseeds = ['Host.example:7', '[2001:db8::1]:8']\n\
+        "[node]\nname = 'laptop-2'\n[listen]\nport = 51820\n[stream]\nenabled = false\nlisten = \
+         8443\n[hop]\nenabled = false\nmax_rate = 50\n[exit]\nmax_rate = 8\n[interface]\nname = \
+         'hm0'\nmtu = 9000\nworkers = 3\n\
+         [network]\nipv4_range = '10.8.0.0/24'\n[addresses]\nadvertise = \
+         ['198.51.100.7:1']\nseeds = ['Host.example:7', '[2001:db8::1]:8']\n\
          [session]\nrekey_after_s = 2\n[log]\nlevel = 'trace'\n\
-         [lan]\nenabled = false\n[dht]\nenabled = false\nbootstrap = ['dht.example:6881']\n[port_mapping]\nenabled = false\n\
+         [lan]\nenabled = false\n[dht]\nenabled = false\nbootstrap = \
+         ['dht.example:6881']\n[port_mapping]\nenabled = false\n\
          [stun]\nservers = ['stun.example.org:3478']\n\
-         [dns]\nenabled = false\nsuffix = 'mesh.example'\nlisten = ['127.0.0.1:5353']\nhost = 'off'\n\
+         [dns]\nenabled = false\nsuffix = 'mesh.example'\nlisten = ['127.0.0.1:5353']\nhost = \
+         'off'\n\
          [metrics]\nlisten = '[::1]:9469'\n\
-         [[service]]\nname = 'web'\nport = 80\nprotocol = 'udp'\nversion = '2'\nlabels = { zone = 'eu' }\n\
+         [[service]]\nname = 'web'\nport = 80\nprotocol = 'udp'\nversion = '2'\nlabels = { zone = \
+         'eu' }\n\
          health = 'http:/up'\nttl_s = 5\nwith = ['any']\n[[service]]\nname = 'web'\nport = 81\n",
     )
     .unwrap();
@@ -133,7 +139,8 @@ fn an_unknown_key_is_named_with_its_line_and_the_nearest_known_one() {
     let sentence = refusal("[node]\nname = 'a'\n\n[interface]\nmut = 1420\n");
     assert_eq!(
         sentence,
-        "line 5: unknown key `mut` in [interface]: did you mean `mtu`? Keys of [interface]: `mode`, `name`, `mtu`, `workers`, `realtime`"
+        "line 5: unknown key `mut` in [interface]: did you mean `mtu`? Keys of [interface]: \
+         `mode`, `name`, `mtu`, `workers`, `realtime`"
     );
     let sentence = refusal("[session]\nfrequency = 3\n");
     assert_eq!(
@@ -150,7 +157,14 @@ fn an_unknown_key_is_named_with_its_line_and_the_nearest_known_one() {
 #[test]
 fn an_unknown_table_is_named_with_its_line_and_the_nearest_known_one() {
     let sentence = refusal("\n[lisen]\nport = 3\n");
-    assert!(sentence.starts_with("line 2: unknown table [lisen]: did you mean [listen]? The tables are [node], [listen], [stream], [hop], [exit], [shaping], [speedtest], [interface], [network], [addresses]"), "{sentence}");
+    assert!(
+        sentence.starts_with(
+            "line 2: unknown table [lisen]: did you mean [listen]? The tables are [node], \
+             [listen], [stream], [hop], [exit], [shaping], [speedtest], [interface], [network], \
+             [addresses]"
+        ),
+        "{sentence}"
+    );
     assert!(refusal("[smtp]\n").starts_with("line 1: unknown table [smtp]"));
 }
 
@@ -189,11 +203,13 @@ fn invalid_toml_is_reported_with_its_position() {
 fn an_invalid_value_is_reported_with_the_allowed_values() {
     assert_eq!(
         refusal("[listen]\n# the port\nport = 70000\n"),
-        "line 3: `port` in [listen] cannot be 70000: expected a UDP port from 1 to 65535, or 0 to pick a free one and keep it"
+        "line 3: `port` in [listen] cannot be 70000: expected a UDP port from 1 to 65535, or 0 to \
+         pick a free one and keep it"
     );
     assert_eq!(
         refusal("listen.port = 'https'\n"),
-        "line 1: `port` in [listen] cannot be 'https': expected a UDP port from 1 to 65535, or 0 to pick a free one and keep it"
+        "line 1: `port` in [listen] cannot be 'https': expected a UDP port from 1 to 65535, or 0 \
+         to pick a free one and keep it"
     );
     let sentence = refusal("[addresses]\nseeds = ['a.example:1', 'b.example']\n");
     assert!(
@@ -256,8 +272,10 @@ fn enforces_the_limits_of_numbers_keywords_and_prefixes() {
         ),
         (
             "stream",
-            "listen = 0|listen = 65535|enabled = false|url = 'wss://a.example'|proxy = 'proxy:3128'",
-            "listen = -1|listen = 65536|listen = true|enabled = 1|enabled = 'yes'|url = 'a.example'|url = 1|proxy = ''",
+            "listen = 0|listen = 65535|enabled = false|url = 'wss://a.example'|proxy = \
+             'proxy:3128'",
+            "listen = -1|listen = 65536|listen = true|enabled = 1|enabled = 'yes'|url = \
+             'a.example'|url = 1|proxy = ''",
         ),
         (
             "hop",
@@ -303,16 +321,18 @@ fn enforces_the_limits_of_numbers_keywords_and_prefixes() {
         ),
         (
             "addresses",
-            "advertise = ['[fe80::1%2]:1']|advertise = ['a.example:1', 'b.example:1', '192.0.2.1:1']",
-            "advertise = ['192.0.2.1']|advertise = ['192.0.2.1:0']|advertise = ['0.0.0.0:1']|advertise = ['[::]:1']|\
-             advertise = ['224.0.0.1:1']|advertise = '192.0.2.1:1'|advertise = [1]|\
-             advertise = ['wss://a.example']|advertise = ['a.example:1', 'b.example:1', 'c.example:1']",
+            "advertise = ['[fe80::1%2]:1']|advertise = ['a.example:1', 'b.example:1', \
+             '192.0.2.1:1']",
+            "advertise = ['192.0.2.1']|advertise = ['192.0.2.1:0']|advertise = \
+             ['0.0.0.0:1']|advertise = ['[::]:1']|advertise = ['224.0.0.1:1']|advertise = \
+             '192.0.2.1:1'|advertise = [1]|advertise = ['wss://a.example']|advertise = \
+             ['a.example:1', 'b.example:1', 'c.example:1']",
         ),
         (
             "dns",
             "enabled = false|suffix = 'a.b-c'|listen = ['[::1]:53']|host = 'auto'",
-            "enabled = 1|suffix = ''|suffix = 'a..b'|suffix = '.a'|listen = []|listen = ['127.0.0.1']|\
-             listen = ['0.0.0.0:53']|host = 'on'|host = true",
+            "enabled = 1|suffix = ''|suffix = 'a..b'|suffix = '.a'|listen = []|listen = \
+             ['127.0.0.1']|listen = ['0.0.0.0:53']|host = 'on'|host = true",
         ),
         (
             "port_mapping",
@@ -321,11 +341,13 @@ fn enforces_the_limits_of_numbers_keywords_and_prefixes() {
         ),
         (
             "stun",
-            "servers = ['localhost:1', 'a-b.example.org:65535', '192.0.2.1:3478', '[2001:db8::1]:3478']",
-            "servers = ['stun.example.org']|servers = ['stun.example.org:0']|servers = ['stun.example.org:65536']|\
-             servers = ['stun.example.org:+1']|servers = ['stun..org:1']|servers = [':1']|servers = ['a b:1']|\
-             servers = ['stun://a:1']|servers = ['192.0.2:1']|servers = ['2001:db8::1:3478']|\
-             servers = ['0.0.0.0:1']|servers = ['192.0.2.1:0']|servers = 'a:1'",
+            "servers = ['localhost:1', 'a-b.example.org:65535', '192.0.2.1:3478', \
+             '[2001:db8::1]:3478']",
+            "servers = ['stun.example.org']|servers = ['stun.example.org:0']|servers = \
+             ['stun.example.org:65536']|servers = ['stun.example.org:+1']|servers = \
+             ['stun..org:1']|servers = [':1']|servers = ['a b:1']|servers = \
+             ['stun://a:1']|servers = ['192.0.2:1']|servers = ['2001:db8::1:3478']|servers = \
+             ['0.0.0.0:1']|servers = ['192.0.2.1:0']|servers = 'a:1'",
         ),
     ] {
         let list = |text: &str| text.split('|').map(str::to_owned).collect::<Vec<_>>();
@@ -368,7 +390,8 @@ fn enforces_the_limits_of_service_keys() {
         ),
         (
             "labels = {}|labels = { a = '' }|labels = { 'a.b_c-1' = 'x = y' }",
-            "labels = { A = 'x' }|labels = { a = \"\\u001b\" }|labels = { a = 1 }|labels = 'a=b'|labels = { '' = 'x' }",
+            "labels = { A = 'x' }|labels = { a = \"\\u001b\" }|labels = { a = 1 }|labels = \
+             'a=b'|labels = { '' = 'x' }",
         ),
         (
             "to = '192.168.1.9:631'|to = '[fd00::9]:1'|to = 'nas.office:65535'",
@@ -376,7 +399,8 @@ fn enforces_the_limits_of_service_keys() {
         ),
         (
             "health = 'none'|health = 'listening'|health = 'tcp'|health = 'http:/'",
-            "health = ''|health = 'https:/'|health = 'http:'|health = 'http:up'|health = 'http:/a b'|health = true",
+            "health = ''|health = 'https:/'|health = 'http:'|health = 'http:up'|health = 'http:/a \
+             b'|health = true",
         ),
         (
             "ttl_s = 5|ttl_s = 3600",
@@ -450,7 +474,8 @@ fn explains_malformed_and_duplicate_service_tables() {
     let sentence = refusal("[[service]]\nname = 'a'\nport = 1\nprot = 2\n");
     assert!(
         sentence.starts_with(
-            "line 4: unknown key `prot` in [[service]]: did you mean `port`? Keys of [[service]]: `name`, "
+            "line 4: unknown key `prot` in [[service]]: did you mean `port`? Keys of [[service]]: \
+             `name`, "
         ),
         "{sentence}"
     );

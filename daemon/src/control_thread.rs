@@ -1,7 +1,8 @@
 //! Calls to the control thread.
 //!
-//! The gRPC services run beside the control thread's loop and never touch its state. A call sends a [`Job`], a closure
-//! that the loop runs, and awaits the result. Each file in `grpc` implements a service for [`ControlThread`].
+//! The gRPC services run beside the control thread's loop and never touch its state. A call sends a
+//! [`Job`], a closure that the loop runs, and awaits the result. Each file in `grpc` implements a
+//! service for [`ControlThread`].
 
 use std::time::Instant;
 
@@ -15,19 +16,21 @@ use tonic::Status;
 use crate::daemon::Daemon;
 use crate::grpc::convert::{shutting_down, status};
 
-/// Jobs that can wait for the control thread. Further ones are rejected immediately, so that callers cannot exhaust the
-/// daemon's memory.
+/// Jobs that can wait for the control thread. Further ones are rejected immediately, so that
+/// callers cannot exhaust the daemon's memory.
 pub(crate) const REQUESTS_MAX: usize = 64;
-/// One in this many places in the control thread's queue is reserved for root, so that other users cannot lock root out.
+/// One in this many places in the control thread's queue is reserved for root, so that other users
+/// cannot lock root out.
 const ROOT_RESERVE_DIVISOR: usize = 8;
-/// Viewers get a place only while fewer jobs than this wait, so that they cannot lock out operators and programs.
+/// Viewers get a place only while fewer jobs than this wait, so that they cannot lock out operators
+/// and programs.
 const VIEWER_REQUESTS_MAX: usize = 16;
 
 /// Work for the control thread.
 pub(crate) type Job = Box<dyn FnOnce(&mut Daemon, &mut Driver) + Send>;
 
-/// Receives the result of a call, at any later time. If it is dropped, the caller is told that the daemon is shutting
-/// down.
+/// Receives the result of a call, at any later time. If it is dropped, the caller is told that the
+/// daemon is shutting down.
 pub(crate) type ReplySender<T> = oneshot::Sender<Result<T, Status>>;
 
 /// The control thread, for the calls of one user.
@@ -86,8 +89,8 @@ impl ControlThread {
         .await
     }
 
-    /// Like [`ControlThread::change`], for a command that changes the credential of a node. Also returns the warnings
-    /// about machines that would ignore that.
+    /// Like [`ControlThread::change`], for a command that changes the credential of a node. Also
+    /// returns the warnings about machines that would ignore that.
     pub(crate) async fn amend(
         &self,
         command: impl FnOnce(&mut Node, Instant) -> Result<Selected, CommandError> + Send + 'static,
@@ -119,7 +122,8 @@ impl ControlThread {
             .await
     }
 
-    /// Runs `work` on the control thread and waits for the result, which may be sent after `work` has returned.
+    /// Runs `work` on the control thread and waits for the result, which may be sent after `work`
+    /// has returned.
     pub(crate) async fn ask<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Daemon, &mut Driver, ReplySender<T>) + Send + 'static,

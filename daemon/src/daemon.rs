@@ -1,4 +1,5 @@
-//! Extends the library's control loop with the calls of the API, signals, and the parts that only the daemon has.
+//! Extends the library's control loop with the calls of the API, signals, and the parts that only
+//! the daemon has.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -109,8 +110,8 @@ pub(crate) async fn run(
     closed.map(|()| shutdown)
 }
 
-/// The daemon, and the callback that prints the result of the start. Jobs get only the daemon, because the callback borrows
-/// the caller's output.
+/// The daemon, and the callback that prints the result of the start. Jobs get only the daemon,
+/// because the callback borrows the caller's output.
 struct Announcing<'a, F> {
     daemon: &'a mut Daemon,
     /// Whether this start has created the network.
@@ -163,7 +164,8 @@ impl Daemon {
         let (sender, jobs) = mpsc::channel(REQUESTS_MAX);
         let daemon = Self {
             vwires: Vwires::new(driver.vwire_devices()),
-            // Every local program can reach the metrics, so they get no reserved place in the queue.
+            // Every local program can reach the metrics, so they get no reserved place in the
+            // queue.
             telemetry: Telemetry::new(
                 ControlThread::new(sender.clone(), false),
                 add_ons,
@@ -232,7 +234,8 @@ impl Daemon {
         let mut closed = driver.close(shutdown).await;
         vwires.finish(shutdown).await;
         if shutdown == Shutdown::Leave {
-            // The socket may be in the state directory. The caller still gets its answer, because its connection stays open.
+            // The socket may be in the state directory. The caller still gets its answer, because
+            // its connection stays open.
             let _absent = std::fs::remove_file(socket_path);
         }
 
@@ -244,7 +247,8 @@ impl Daemon {
         Ok(worked?)
     }
 
-    /// Adapts the wires to the node. Returns whether an end has closed, which changes the host again.
+    /// Adapts the wires to the node. Returns whether an end has closed, which changes the host
+    /// again.
     fn review_wires(&mut self, driver: &mut Driver) -> bool {
         if self.vwires.needs_guest_network() {
             self.vwires
@@ -314,7 +318,8 @@ impl Extension for Daemon {
     }
 
     fn review(&mut self, driver: &mut Driver) -> bool {
-        // Each waiting guest has its own deadline, so this one changes when a guest is given up and removed.
+        // Each waiting guest has its own deadline, so this one changes when a guest is given up and
+        // removed.
         let guest_deadline = self.new_guests.deadline();
         self.new_guests.review(driver);
         let have_guests_changed = self.new_guests.deadline() != guest_deadline;
@@ -341,7 +346,8 @@ fn first_status(daemon: &Daemon, driver: &Driver) -> api::StatusReply {
     status
 }
 
-/// The link of a network that admits anyone, or else a new invite if this node has just created its network.
+/// The link of a network that admits anyone, or else a new invite if this node has just created its
+/// network.
 fn first_invite(driver: &mut Driver, is_new: bool) -> Option<String> {
     let request = InviteRequest {
         name: None,

@@ -1,4 +1,5 @@
-//! The traffic and the delays of the last hour, for the console's charts. They are kept only in memory.
+//! The traffic and the delays of the last hour, for the console's charts. They are kept only in
+//! memory.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -107,7 +108,8 @@ impl History {
         self.sampled = now;
     }
 
-    /// The samples of one machine, or the totals. The last one is the interval that has not ended yet.
+    /// The samples of one machine, or the totals. The last one is the interval that has not ended
+    /// yet.
     pub(crate) fn samples(
         &self,
         machine: Option<IpAddr>,

@@ -26,7 +26,8 @@ pub(crate) struct LaunchParams {
     pub(crate) network: Option<String>,
     pub(crate) state_dir: Option<PathBuf>,
     pub(crate) settings: config::Settings,
-    /// The name that this machine requests when it creates or joins a network. `None`: the host name.
+    /// The name that this machine requests when it creates or joins a network. `None`: the host
+    /// name.
     pub(crate) node_name: Option<String>,
     pub(crate) launch: Launch,
     /// Whether the command line asks for userspace, whatever the configuration says.
@@ -55,7 +56,8 @@ impl LaunchParams {
             None => offline::was_userspace(state_dir),
             Some(Mode::Tun) => false,
             Some(Mode::Userspace) => true,
-            // Try it first: a start with a TUN device may change the machine before it creates the device.
+            // Try it first: a start with a TUN device may change the machine before it creates the
+            // device.
             Some(Mode::Auto) if engine::can_create_tun(&self.settings) => false,
             Some(Mode::Auto) => {
                 tracing::info!("no TUN device can be created: running in userspace");
@@ -70,9 +72,10 @@ impl LaunchParams {
     }
 }
 
-/// Runs the node until a signal or a command stops it. Calls `on_progress` for each step of the start, and `on_ready`
-/// once, when the node is connected and knows the network's names, or no other member has replied within two seconds.
-/// `on_ready` receives the node's status, and an invite or link to print. It can stop the node.
+/// Runs the node until a signal or a command stops it. Calls `on_progress` for each step of the
+/// start, and `on_ready` once, when the node is connected and knows the network's names, or no
+/// other member has replied within two seconds. `on_ready` receives the node's status, and an
+/// invite or link to print. It can stop the node.
 pub(crate) fn run(
     mut params: LaunchParams,
     on_progress: &mut dyn FnMut(&Progress),
@@ -111,8 +114,9 @@ pub(crate) fn run(
     }
 }
 
-/// Waits for a request to stop, if this is the first process of a container. The kernel ends any other process for
-/// such a signal, but discards it for the first one until the control loop listens. A join could delay that for minutes.
+/// Waits for a request to stop, if this is the first process of a container. The kernel ends any
+/// other process for such a signal, but discards it for the first one until the control loop
+/// listens. A join could delay that for minutes.
 async fn container_stops() -> Result<()> {
     if std::process::id() != 1 {
         return std::future::pending().await;
@@ -160,7 +164,8 @@ async fn start(params: &LaunchParams, on_progress: &mut dyn FnMut(&Progress)) ->
     })
 }
 
-/// Runs `work`, which needs the node's keys, to completion on this thread. Keeps the keys out of core files.
+/// Runs `work`, which needs the node's keys, to completion on this thread. Keeps the keys out of
+/// core files.
 fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     process::protect_memory().context("cannot keep keys out of core files")?;
     process::raise_descriptor_limit();

@@ -6,9 +6,8 @@
 //!                                         signals    └─▶ vwires, telemetry, supervisor, rego
 //! ```
 //!
-//! [`main`] parses the arguments in `command`. A node starts in `launch`, and `daemon` extends the library's control loop.
-//! `grpc` has one file for
-//! each service of the API.
+//! [`main`] parses the arguments in `command`. A node starts in `launch`, and `daemon` extends the
+//! library's control loop. `grpc` has one file for each service of the API.
 
 mod command;
 mod control;

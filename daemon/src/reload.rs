@@ -1,5 +1,5 @@
-//! Applies a changed configuration to a running node without closing a session. Some keys take effect only at the
-//! next start.
+//! Applies a changed configuration to a running node without closing a session. Some keys take
+//! effect only at the next start.
 
 use cmdline::configuration::ConfigFile;
 use config::{Effect, Key, Settings, changes};

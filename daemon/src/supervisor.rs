@@ -1,5 +1,5 @@
-//! Notifies the service manager. Only the control loop sends notifications, so a stuck loop sends none and the watchdog
-//! ends the process.
+//! Notifies the service manager. Only the control loop sends notifications, so a stuck loop sends
+//! none and the watchdog ends the process.
 
 use overlay::{Node, PeerState};
 use platform::clock;
@@ -44,7 +44,8 @@ impl Supervisor {
     }
 }
 
-/// The node's state in one line: its name and address, the number of connected peers, and whether there are problems.
+/// The node's state in one line: its name and address, the number of connected peers, and whether
+/// there are problems.
 fn state(node: &Node) -> String {
     let view = node.status().view(clock::now());
     let connected = view

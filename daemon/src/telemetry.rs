@@ -101,7 +101,8 @@ impl Telemetry {
     }
 }
 
-/// The metrics of the node and its add-ons, in the Prometheus text format. The control thread never waits for an add-on.
+/// The metrics of the node and its add-ons, in the Prometheus text format. The control thread never
+/// waits for an add-on.
 pub(crate) async fn scrape(thread: &ControlThread) -> Result<String, Status> {
     let (own, add_ons) = thread
         .with_daemon(|daemon, driver| {

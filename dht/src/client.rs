@@ -48,12 +48,13 @@ pub enum Output {
 /// A result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A verified item. Except for [`Client::get_versions`], its sequence is higher than earlier ones of its key.
+    /// A verified item. Except for [`Client::get_versions`], its sequence is higher than earlier
+    /// ones of its key.
     Item(Item),
     /// A node claims that these addresses were announced. An operation yields each address once.
     Peers(Vec<SocketAddrV4>),
-    /// A node claims that a visitor at this address has announced itself. Limit the traffic that you send
-    /// there.
+    /// A node claims that a visitor at this address has announced itself. Limit the traffic that
+    /// you send there.
     Visitor(SocketAddrV4),
     /// The operation has ended.
     Done {
@@ -62,7 +63,8 @@ pub enum Event {
     },
 }
 
-/// A read-only DHT node. After each input, call [`Client::poll_output`] until it returns [`Output::Wait`].
+/// A read-only DHT node. After each input, call [`Client::poll_output`] until it returns
+/// [`Output::Wait`].
 pub struct Client {
     pub(crate) rpc: Rpc,
     tasks: BTreeMap<Operation, Box<dyn Task>>,
@@ -72,7 +74,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a [thorough](Effort::Thorough) client. The seed must be secret, because transaction IDs derive from it.
+    /// Creates a [thorough](Effort::Thorough) client. The seed must be secret, because transaction
+    /// IDs derive from it.
     #[must_use]
     pub fn new(seed: [u8; 32]) -> Self {
         Self::with_effort(seed, Effort::Thorough)
@@ -109,8 +112,8 @@ impl Client {
         self.rpc.table.alive.clone()
     }
 
-    /// Our address according to the last majority vote. There is none behind a NAT that maps each destination
-    /// separately.
+    /// Our address according to the last majority vote. There is none behind a NAT that maps each
+    /// destination separately.
     #[must_use]
     pub fn reflexive(&self) -> Option<SocketAddrV4> {
         self.rpc.table.reflexive
@@ -128,7 +131,8 @@ impl Client {
         self.start(Fetch::new(Id::of(&[key, salt]), salt))
     }
 
-    /// Reads an item without a salt whose key has several writers. Yields [`Event::Item`] for each different version.
+    /// Reads an item without a salt whose key has several writers. Yields [`Event::Item`] for each
+    /// different version.
     pub fn get_versions(&mut self, key: &[u8; 32]) -> Operation {
         self.start(Versions::new(key))
     }
@@ -163,7 +167,8 @@ impl Client {
         self.start(Watch::new(mailbox, unix_seconds, now))
     }
 
-    /// Adds the entry of `key` to a topic's list. Store the entry with [`Client::put`], and repeat both.
+    /// Adds the entry of `key` to a topic's list. Store the entry with [`Client::put`], and repeat
+    /// both.
     pub fn enlist(&mut self, topic: Topic, key: &[u8; 32], unix_seconds: u64) -> Operation {
         self.start(topic.enlist(key, unix_seconds))
     }

@@ -1,4 +1,5 @@
-//! Lookups that collect what all responses contain: the versions of an item, the peers of an infohash, or just nodes.
+//! Lookups that collect what all responses contain: the versions of an item, the peers of an
+//! infohash, or just nodes.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
@@ -93,7 +94,8 @@ impl Task for Peers {
     }
 }
 
-/// Queries the known nodes, so that dead ones leave the table, and looks up a target to meet new ones.
+/// Queries the known nodes, so that dead ones leave the table, and looks up a target to meet new
+/// ones.
 pub(crate) struct Refresh {
     lookup: Lookup,
     unchecked: Vec<SocketAddrV4>,

@@ -1,4 +1,5 @@
-//! The queries that we send, the responses to them, and signed, mutable items (BEP 5, 42, 43 and 44).
+//! The queries that we send, the responses to them, and signed, mutable items (BEP 5, 42, 43 and
+//! 44).
 
 use std::net::SocketAddrV4;
 

@@ -1,7 +1,7 @@
 //! A client for BitTorrent's DHT that tolerates lying nodes, and the public directory in it.
 //!
-//! The client is read-only (BEP 43): it answers no query and stores nothing for others. It sends nothing until an
-//! operation starts. `README.md` describes the formats and their limits.
+//! The client is read-only (BEP 43): it answers no query and stores nothing for others. It sends
+//! nothing until an operation starts. `README.md` describes the formats and their limits.
 
 mod client;
 mod collect;

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 /// Size of an item's value: BEP 44 allows 1000 bytes, including the length prefix.
 pub const VALUE_BYTES_MAX: usize = 996;
-/// Interval at which owners store items and entries again. Some nodes drop announcements after 30 minutes.
+/// Interval at which owners store items and entries again. Some nodes drop announcements after 30
+/// minutes.
 pub const REPUBLISH: Duration = Duration::from_secs(10 * 60);
-/// Validity of an entry. It outlasts several failed attempts to publish, and bounds the replay of a withdrawn entry.
+/// Validity of an entry. It outlasts several failed attempts to publish, and bounds the replay of a
+/// withdrawn entry.
 pub const ENTRY_LIFETIME: Duration = Duration::from_secs(60 * 60);
 /// Size of a title or topic. It must fit on a line, and into an item together with two links.
 pub const NAME_BYTES_MAX: usize = 64;
@@ -15,33 +17,40 @@ pub const DATAGRAM_BYTES_MAX: usize = 2048;
 
 /// Size of a write token. Nodes use 4 to 20 bytes, and we send it back many times.
 pub(crate) const TOKEN_BYTES_MAX: usize = 64;
-/// After this time a query is retransmitted and its path tries the next node. Most round trips are shorter.
+/// After this time a query is retransmitted and its path tries the next node. Most round trips are
+/// shorter.
 pub(crate) const QUERY_SLOW: Duration = Duration::from_millis(400);
 /// Further time after which a slow query fails.
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_millis(1600);
-/// libtorrent bans an address for five minutes after 50 queries in ten seconds. One second is added for jitter.
+/// libtorrent bans an address for five minutes after 50 queries in ten seconds. One second is added
+/// for jitter.
 pub(crate) const RATE_WINDOW: Duration = Duration::from_secs(11);
 /// Queries to a libtorrent node in one window. Further reads fail at once.
 pub(crate) const RATE_READS_MAX: usize = 46;
-/// Once a node has received this many queries in a window, writes wait. That leaves room for lookups.
+/// Once a node has received this many queries in a window, writes wait. That leaves room for
+/// lookups.
 pub(crate) const RATE_WRITES_MAX: usize = 36;
 /// Nodes whose rate is tracked: more than a large search reaches in one window.
 pub(crate) const RATE_NODES_MAX: usize = 4096;
 
-/// Remembered nodes, counted separately for bootstrap nodes and others. Some of them will survive a long
-/// pause.
+/// Remembered nodes, counted separately for bootstrap nodes and others. Some of them will survive a
+/// long pause.
 pub(crate) const KNOWN_NODES_MAX: usize = 32;
-/// Bootstrap nodes at which a lookup starts. They get most paths, because a liar cannot choose them.
+/// Bootstrap nodes at which a lookup starts. They get most paths, because a liar cannot choose
+/// them.
 pub(crate) const ROOTS_BOOTSTRAP: usize = 8;
-/// A lookup also starts at other nodes while fewer than this many bootstrap nodes are known to answer.
+/// A lookup also starts at other nodes while fewer than this many bootstrap nodes are known to
+/// answer.
 pub(crate) const ROOTS_LEARNED: usize = 3;
-/// Recent nodes that vote on our address. The nodes of one mailbox form a majority, so polling detects a
-/// change.
+/// Recent nodes that vote on our address. The nodes of one mailbox form a majority, so polling
+/// detects a change.
 pub(crate) const VOTERS: usize = 9;
 
-/// Disjoint paths of a lookup. Each of six roots gets one per referral, so one honest root is enough.
+/// Disjoint paths of a lookup. Each of six roots gets one per referral, so one honest root is
+/// enough.
 pub(crate) const PATHS: usize = 48;
-/// Queries on one path: ten million nodes take about seven hops, and half of all referrals are dead.
+/// Queries on one path: ten million nodes take about seven hops, and half of all referrals are
+/// dead.
 pub(crate) const HOPS_MAX: usize = 16;
 /// Candidates of one path: the longest list that stock nodes send.
 pub(crate) const CANDIDATES_MAX: usize = 20;
@@ -50,20 +59,22 @@ pub(crate) const NEIGHBOURS: usize = 8;
 
 /// Paths of a light lookup, as many as Kademlia has queries in flight.
 pub(crate) const LIGHT_PATHS: usize = 3;
-/// Replaces [`NEIGHBOURS`] in a light lookup, whose few paths would find too few replicas. Older versions of Hopmesh
-/// read and write at as many.
+/// Replaces [`NEIGHBOURS`] in a light lookup, whose few paths would find too few replicas. Older
+/// versions of Hopmesh read and write at as many.
 pub(crate) const LIGHT_NEIGHBOURS: usize = 20;
-/// With this many known nodes, light lookups start at them. Public bootstrap nodes could not serve every poll.
+/// With this many known nodes, light lookups start at them. Public bootstrap nodes could not serve
+/// every poll.
 pub(crate) const LIGHT_KNOWN_MIN: usize = 8;
-/// Versions of an item that one read yields. A writer must not be able to hide another's version among many.
+/// Versions of an item that one read yields. A writer must not be able to hide another's version
+/// among many.
 pub(crate) const VERSIONS_MAX: usize = 8;
 /// Addresses that one read of an infohash yields. Anyone can announce any number.
 pub(crate) const COLLECTED_PEERS_MAX: usize = 64;
 
 /// Nodes that the owner of a mailbox polls in turn, so that each gets a query every few seconds.
 pub(crate) const MAILBOX_NODES: usize = 6;
-/// Nodes at which a visitor announces itself. This exceeds [`MAILBOX_NODES`], because the two sides see
-/// slightly different nodes.
+/// Nodes at which a visitor announces itself. This exceeds [`MAILBOX_NODES`], because the two sides
+/// see slightly different nodes.
 pub(crate) const ANNOUNCE_NODES: usize = 10;
 /// Seconds after which a mailbox moves to a new infohash, and leaves stale announcements behind.
 pub(crate) const MAILBOX_SLOT_SECONDS: u64 = 30;
@@ -79,28 +90,33 @@ pub(crate) const SAMPLE: usize = 10;
 pub(crate) const PEERS_MAX: usize = 100;
 /// Interval between lookups of a mailbox, because the closest nodes change.
 pub(crate) const MAILBOX_REFRESH: Duration = Duration::from_secs(5 * 60);
-/// Interval between lookups of a mailbox after half of its nodes have failed, as they do while we are
-/// offline.
+/// Interval between lookups of a mailbox after half of its nodes have failed, as they do while we
+/// are offline.
 pub(crate) const MAILBOX_RETRY: Duration = Duration::from_secs(3);
-/// A visitor in the current slot is reported again after this time, in case the first punch was lost.
+/// A visitor in the current slot is reported again after this time, in case the first punch was
+/// lost.
 pub(crate) const VISITOR_REPEAT: Duration = Duration::from_secs(10);
 /// Visitors that are remembered: twice as many as a node stores.
 pub(crate) const VISITORS_MAX: usize = 1024;
 
-/// Seconds after which a topic's list moves to a new infohash. Some nodes never expire announcements.
+/// Seconds after which a topic's list moves to a new infohash. Some nodes never expire
+/// announcements.
 pub(crate) const LIST_SLOT_SECONDS: u64 = 60 * 60;
-/// Owners also announce in the slots this many seconds before and after now: [`REPUBLISH`] plus clock error.
+/// Owners also announce in the slots this many seconds before and after now: [`REPUBLISH`] plus
+/// clock error.
 pub(crate) const LIST_MARGIN_SECONDS: u64 = 25 * 60;
-/// Queries to one node for one list or pointer. Six samples almost always contain all parts of a pointer.
+/// Queries to one node for one list or pointer. Six samples almost always contain all parts of a
+/// pointer.
 pub(crate) const SAMPLES_MAX: usize = 6;
 /// Pointers that a search reads from one node, within [`RATE_READS_MAX`].
 pub(crate) const POINTERS_MAX: usize = 32;
-/// Pointers of one /24 that a search reads from one node, so that one host cannot use up the search.
+/// Pointers of one /24 that a search reads from one node, so that one host cannot use up the
+/// search.
 pub(crate) const POINTERS_PER_SUBNET_MAX: usize = 4;
 /// Entries that one search fetches: more than a person reads.
 pub const FETCHES_MAX: usize = 128;
 /// Concurrent fetches. Their responses must fit into a socket's buffer.
 pub(crate) const FETCHES_AT_ONCE: usize = 4;
-/// A search ignores a node after this many of its pointers led to no item. Three hosts cannot plant that
-/// many.
+/// A search ignores a node after this many of its pointers led to no item. Three hosts cannot plant
+/// that many.
 pub(crate) const MISSES_MAX: usize = 3 * POINTERS_PER_SUBNET_MAX + 1;

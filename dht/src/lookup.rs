@@ -1,11 +1,14 @@
 //! Finds the nodes closest to a target along disjoint paths (S/Kademlia).
 //!
 //! 1. The paths are divided among the roots.
-//! 2. A path queries its closest candidate that no other path has queried, and adds that node's referrals.
-//! 3. A path ends when it gets no closer. It then queries its closest candidates, and ignores their referrals.
+//! 2. A path queries its closest candidate that no other path has queried, and adds that node's
+//!    referrals.
+//! 3. A path ends when it gets no closer. It then queries its closest candidates, and ignores their
+//!    referrals.
 //! 4. Those candidates and the path's own closest node are replicas.
 //!
-//! Referrals never move between paths. A liar can capture its own path, but cannot displace the replicas of another.
+//! Referrals never move between paths. A liar can capture its own path, but cannot displace the
+//! replicas of another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
@@ -118,7 +121,8 @@ impl Lookup {
                     self.step(path, root, context);
                 }
             } else if path.hops.contains(&reply.node) {
-                // A late response also counts. Otherwise a lookup on a slow link would make no progress.
+                // A late response also counts. Otherwise a lookup on a slow link would make no
+                // progress.
                 self.step(path, reply.node, context);
             }
         }
@@ -202,7 +206,8 @@ impl Lookup {
         });
     }
 
-    /// The replicas that are new since the last call, at most one per subnet, with their write tokens.
+    /// The replicas that are new since the last call, at most one per subnet, with their write
+    /// tokens.
     pub(crate) fn take_replicas(&mut self) -> Vec<(SocketAddrV4, Vec<u8>)> {
         let mut replicas = Vec::new();
         self.ends.retain(|node| {
@@ -240,7 +245,8 @@ impl Lookup {
             })
     }
 
-    /// Slow nodes are usually dead. The lookup waits for them only if they are the majority, as on a slow link.
+    /// Slow nodes are usually dead. The lookup waits for them only if they are the majority, as on
+    /// a slow link.
     pub(crate) fn is_done(&self) -> bool {
         let slow = self
             .nodes

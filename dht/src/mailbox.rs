@@ -1,8 +1,8 @@
 //! A mailbox gives a host behind a NAT the addresses of its visitors.
 //!
-//! Visitors announce themselves under the mailbox's infohash, and under siblings that depend on the time. The
-//! owner mostly polls the current sibling, which has no old announcements. The infohash itself is for
-//! visitors whose clock is wrong.
+//! Visitors announce themselves under the mailbox's infohash, and under siblings that depend on the
+//! time. The owner mostly polls the current sibling, which has no old announcements. The infohash
+//! itself is for visitors whose clock is wrong.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddrV4;
@@ -139,8 +139,8 @@ impl Task for Watch {
             Outcome::Answered(response) => {
                 let is_current = reply.query.target() != self.mailbox;
                 if is_current && response.peers.len() == SAMPLE {
-                    // Poll quickly for less than a full round, so that one lying node cannot keep the rate
-                    // high.
+                    // Poll quickly for less than a full round, so that one lying node cannot keep
+                    // the rate high.
                     self.quick_polls = MAILBOX_NODES / 2;
                     self.next_poll = self.next_poll.min(context.now + POLL_CROWDED);
                 }

@@ -80,7 +80,8 @@ pub fn is_public(address: SocketAddrV4) -> bool {
     address.port() != 0 && wire::address::is_internet((*address.ip()).into())
 }
 
-/// Whether `node` may make us send to `address`. A node on the internet must not direct us into a local network.
+/// Whether `node` may make us send to `address`. A node on the internet must not direct us into a
+/// local network.
 pub(crate) fn may_refer(node: SocketAddrV4, address: SocketAddrV4) -> bool {
     let is_unicast = address.port() != 0 && (1..224).contains(&address.ip().octets()[0]);
     is_public(address) || (is_unicast && !is_public(node))
@@ -98,10 +99,12 @@ pub(crate) fn subnet(address: SocketAddrV4) -> (u32, u16) {
 
 /// The nodes at which lookups start, and their vote on our address.
 ///
-/// There are no buckets. Liars refer only to each other, so a table of close or recent nodes would fill with them.
+/// There are no buckets. Liars refer only to each other, so a table of close or recent nodes would
+/// fill with them.
 #[derive(Default)]
 pub(crate) struct Table {
-    /// Nodes that the user has configured. They stay after a failure, because this host may be offline.
+    /// Nodes that the user has configured. They stay after a failure, because this host may be
+    /// offline.
     bootstrap: Vec<SocketAddrV4>,
     /// Nodes from untrusted sources.
     pub(crate) hints: Vec<SocketAddrV4>,

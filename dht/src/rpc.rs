@@ -254,11 +254,12 @@ impl Rpc {
         true
     }
 
-    /// The `mainline` crate keeps one announcement per sender ID, so each port needs its own ID. The ID also
-    /// differs per node, or one node could replace our announcements at the others.
+    /// The `mainline` crate keeps one announcement per sender ID, so each port needs its own ID.
+    /// The ID also differs per node, or one node could replace our announcements at the others.
     fn sender(&self, request: &Request) -> Id {
-        // libtorrent adds even a read-only writer to its routing table, unless the writer has the node's own ID. Visitors
-        // would then query the owner's NAT before the punch, after which some NATs change the port.
+        // libtorrent adds even a read-only writer to its routing table, unless the writer has the
+        // node's own ID. Visitors would then query the owner's NAT before the punch, after which
+        // some NATs change the port.
         if request.query.is_write()
             && let Some((id, _)) = self.rates.get(&request.node)
         {

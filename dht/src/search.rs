@@ -4,7 +4,8 @@
 //! 2. Each replica is queried for its list, then for the pointer of each tag in it.
 //! 3. Each new target is fetched and verified.
 //!
-//! The responses of different replicas are never combined, so a liar cannot spoil the list of an honest replica.
+//! The responses of different replicas are never combined, so a liar cannot spoil the list of an
+//! honest replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
@@ -154,8 +155,8 @@ impl Task for Search {
             self.sample(node, self.list, context);
         }
 
-        // Half of the fetches are reserved until all lists have arrived, because liars may be the fastest
-        // nodes.
+        // Half of the fetches are reserved until all lists have arrived, because liars may be the
+        // fastest nodes.
         let has_lists = self.pending == 0 && self.lookup.is_done();
         let started_max = if has_lists {
             FETCHES_MAX

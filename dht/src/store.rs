@@ -1,7 +1,7 @@
 //! Reads and writes at the replicas of a target.
 //!
-//! A write goes to each replica as soon as the lookup finds it. In a read, the highest sequence with a valid signature
-//! wins, so one honest replica is enough.
+//! A write goes to each replica as soon as the lookup finds it. In a read, the highest sequence
+//! with a valid signature wins, so one honest replica is enough.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;

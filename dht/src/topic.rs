@@ -1,7 +1,9 @@
-//! The public directory: entries, and a topic's list of them, encoded in the port numbers of announcements.
+//! The public directory: entries, and a topic's list of them, encoded in the port numbers of
+//! announcements.
 //!
-//! An entry's target has 160 bits. The first 16 are its *tag*, which the owner announces in the topic's list. The
-//! others are its *pointer*: twelve ports under an infohash of that tag, each with a position and twelve bits.
+//! An entry's target has 160 bits. The first 16 are its *tag*, which the owner announces in the
+//! topic's list. The others are its *pointer*: twelve ports under an infohash of that tag, each
+//! with a position and twelve bits.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,9 @@
-//! Schedules hole punching attempts to one peer: the strategy of the next attempt, its time, and the results so far.
+//! Schedules hole punching attempts to one peer: the strategy of the next attempt, its time, and
+//! the results so far.
 //!
-//! It starts with the strategy that the NAT profiles suggest and escalates when that fails. It does not run attempts
-//! and knows nothing about packets. The caller decides whether a hard attempt is worth its cost.
+//! It starts with the strategy that the NAT profiles suggest and escalates when that fails. It does
+//! not run attempts and knows nothing about packets. The caller decides whether a hard attempt is
+//! worth its cost.
 
 use crate::limits::{
     ANSWER_PAUSE, ANSWER_SLACK, EASY_PAUSE, EASY_PAUSE_IN_USE, EASY_PAUSES, HARD_PAUSES,
@@ -71,7 +73,8 @@ struct Fingerprint {
 
 impl Fingerprint {
     fn new(side: &Side) -> Self {
-        // Behind a NAT that assigns a port per destination, the port changes all the time and means nothing.
+        // Behind a NAT that assigns a port per destination, the port changes all the time and means
+        // nothing.
         let has_stable_port = matches!(
             side.profile.mapping,
             Dependence::Unknown | Dependence::EndpointIndependent
@@ -151,7 +154,8 @@ impl Escalation {
         }
     }
 
-    /// The strategy for an attempt that the peer requests; `None` if it requests too often or the sides cannot meet.
+    /// The strategy for an attempt that the peer requests; `None` if it requests too often or the
+    /// sides cannot meet.
     #[must_use]
     pub fn answer(&self, level: EscalationLevel, now: Instant) -> Option<Strategy> {
         let strategy = self.strategy(level)?;
@@ -245,8 +249,8 @@ impl Escalation {
             .map(|known| known.strategies[usize::from(level.number())])
     }
 
-    /// Restarts at the first usable level. The pause after the last attempt still applies, because the addresses of a
-    /// side may change continuously.
+    /// Restarts at the first usable level. The pause after the last attempt still applies, because
+    /// the addresses of a side may change continuously.
     pub fn restart(&mut self, now: Instant) {
         let is_viable = |level: &EscalationLevel| {
             !matches!(self.strategy(*level), None | Some(Strategy::Hopeless(_)))

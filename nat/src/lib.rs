@@ -1,8 +1,9 @@
-//! Finds and maintains the network path to each peer: candidates, probes, NAT detection, hole punching, relay routes
-//! and path MTU.
+//! Finds and maintains the network path to each peer: candidates, probes, NAT detection, hole
+//! punching, relay routes and path MTU.
 //!
-//! The crate does no I/O. Each component returns the messages to send and the next deadline, and the caller reports
-//! what arrived. It knows nothing about sessions or mesh addresses. An unauthenticated datagram never changes a path.
+//! The crate does no I/O. Each component returns the messages to send and the next deadline, and
+//! the caller reports what arrived. It knows nothing about sessions or mesh addresses. An
+//! unauthenticated datagram never changes a path.
 
 mod candidates;
 mod escalation;

@@ -1,13 +1,14 @@
-//! Measures how long the NAT keeps an idle mapping, and derives the keepalive interval. It uses a spare socket, so the
-//! measurement never risks the mapping in use.
+//! Measures how long the NAT keeps an idle mapping, and derives the keepalive interval. It uses a
+//! spare socket, so the measurement never risks the mapping in use.
 //!
 //! ```text
 //! OpenSocket ─▶ Prime, twice ─▶ Wait an interval and a margin ─▶ AskDialBack ─▶ arrived?  the interval holds, try the next
 //!                                                                             └▶ nothing?  it does not, stay below
 //! ```
 //!
-//! The module itself sends nothing. The anchor must dial back from the address that the spare socket has sent to.
-//! Packets from another address could be filtered, so their absence would prove nothing.
+//! The module itself sends nothing. The anchor must dial back from the address that the spare
+//! socket has sent to. Packets from another address could be filtered, so their absence would prove
+//! nothing.
 
 use crate::limits::{
     KEEPALIVE_FIRST, KEEPALIVE_MARGIN, KEEPALIVES, MEASURE_PAUSE, MEASURE_RETRY, MEASURE_TIMEOUT,
@@ -20,7 +21,8 @@ use std::time::{Duration, Instant};
 pub enum LifetimeOutput {
     /// Open the spare socket on a port of its own.
     OpenSocket,
-    /// Send a ping to the anchor from the spare socket. Report its answer to [`Lifetime::handle_primed`].
+    /// Send a ping to the anchor from the spare socket. Report its answer to
+    /// [`Lifetime::handle_primed`].
     Prime,
     /// From the main socket, ask the anchor to send to the observed address of the spare socket.
     AskDialBack,
@@ -109,8 +111,8 @@ impl Lifetime {
         }
     }
 
-    /// The dial-back reached the spare socket, so the interval holds. The next one is tested on a new socket, because this
-    /// mapping has just been refreshed.
+    /// The dial-back reached the spare socket, so the interval holds. The next one is tested on a
+    /// new socket, because this mapping has just been refreshed.
     pub fn handle_dial_back(&mut self, now: Instant) {
         let LifetimeState::Asking { .. } = self.state else {
             return;
@@ -187,7 +189,8 @@ impl Lifetime {
         LifetimeOutput::AskDialBack
     }
 
-    /// The interval does not hold. Falls back to the next shorter one, and tests it unless it is confirmed.
+    /// The interval does not hold. Falls back to the next shorter one, and tests it unless it is
+    /// confirmed.
     fn handle_dead(&mut self, now: Instant) {
         let below = self.tested.saturating_sub(1);
         if self.is_proved && self.held <= below {

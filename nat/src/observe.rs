@@ -1,8 +1,10 @@
-//! Derives our public address and the behaviour of our NAT from the observations of other nodes and servers.
+//! Derives our public address and the behaviour of our NAT from the observations of other nodes and
+//! servers.
 //!
-//! Observers may lie, so a single observation counts little. An address is ours if observers in different networks
-//! agree on it, and a NAT is classified by majority. The module sends nothing: it requests samples from fresh sockets,
-//! and the caller reports which observer saw which socket at which address.
+//! Observers may lie, so a single observation counts little. An address is ours if observers in
+//! different networks agree on it, and a NAT is classified by majority. The module sends nothing:
+//! it requests samples from fresh sockets, and the caller reports which observer saw which socket
+//! at which address.
 
 mod ports;
 
@@ -118,9 +120,11 @@ impl Observations {
         family.agreed = agreed(family, now);
     }
 
-    /// Records whether a requested dial-back from another port of an observer arrived at our main socket.
+    /// Records whether a requested dial-back from another port of an observer arrived at our main
+    /// socket.
     pub fn handle_dial_back(&mut self, arrived: bool, now: Instant) {
-        // One arrival proves that the NAT accepts such datagrams. A later one may have been lost, or never sent.
+        // One arrival proves that the NAT accepts such datagrams. A later one may have been lost,
+        // or never sent.
         if arrived || self.filtering(now) != Dependence::AddressDependent {
             self.dial_back = Some((arrived, now));
         }
@@ -131,8 +135,9 @@ impl Observations {
         *self = Self::default();
     }
 
-    /// Our public addresses, at most one per family. Each is confirmed by a majority of observers, and by at least two
-    /// in different networks. Behind a NAT that assigns a port per destination, there is none.
+    /// Our public addresses, at most one per family. Each is confirmed by a majority of observers,
+    /// and by at least two in different networks. Behind a NAT that assigns a port per destination,
+    /// there is none.
     #[must_use]
     pub fn reflexive(&self, now: Instant) -> Vec<Candidate> {
         [&self.v6, &self.v4]
@@ -141,8 +146,8 @@ impl Observations {
             .collect()
     }
 
-    /// The same, plus addresses reported by single observers, latest first. Use these only in requests to a particular
-    /// peer.
+    /// The same, plus addresses reported by single observers, latest first. Use these only in
+    /// requests to a particular peer.
     #[must_use]
     pub fn tentative(&self, now: Instant) -> Vec<Candidate> {
         let mut candidates = self.reflexive(now);
@@ -158,8 +163,8 @@ impl Observations {
         candidates
     }
 
-    /// Our public IPv4 address (IPv6 if there is no IPv4) according to the majority, with the latest observed port. It
-    /// is the target for a peer if either NAT assigns unpredictable ports.
+    /// Our public IPv4 address (IPv6 if there is no IPv4) according to the majority, with the
+    /// latest observed port. It is the target for a peer if either NAT assigns unpredictable ports.
     #[must_use]
     pub fn public(&self, now: Instant) -> Option<Candidate> {
         let family = self.profiled(now);
@@ -230,9 +235,10 @@ impl Observations {
         }
     }
 
-    /// Returns how many fresh sockets should query two observers each, one after the other in the order of their
-    /// numbers, to learn how our NAT assigns ports. Returns `None` if that is known or was requested recently. Call
-    /// this only when the result is needed, that is, before a punch.
+    /// Returns how many fresh sockets should query two observers each, one after the other in the
+    /// order of their numbers, to learn how our NAT assigns ports. Returns `None` if that is known
+    /// or was requested recently. Call this only when the result is needed, that is, before a
+    /// punch.
     pub fn wants_samples(&mut self, now: Instant) -> Option<u16> {
         let family = self.profiled(now);
         let varies = matches!(
@@ -246,7 +252,8 @@ impl Observations {
 
         let ports = self.ports(family, now);
         if let Ports::Sequential { .. } = ports {
-            // The next port also depends on other hosts behind the NAT, so the sample must be recent.
+            // The next port also depends on other hosts behind the NAT, so the sample must be
+            // recent.
             if asked_within(SEQUENCE_FRESH) {
                 return None;
             }
@@ -323,7 +330,8 @@ fn latest_mapping(family: &Family, ip: IpAddr, now: Instant) -> Option<&Observat
     all(family, ip, now).max_by_key(|observation| observation.since)
 }
 
-/// The latest observations, at most one per observer and per network, so that no observer counts twice.
+/// The latest observations, at most one per observer and per network, so that no observer counts
+/// twice.
 fn votes(family: &Family, now: Instant) -> impl Iterator<Item = &Observation> {
     let mut votes: Vec<&Observation> = Vec::new();
     for observation in live(&family.main, now).rev() {
@@ -348,9 +356,10 @@ fn majority<T: Ord + Copy>(votes: impl Iterator<Item = T>) -> Option<T> {
         .find(|reported| count(reported) >= VOTES_MIN && 2 * count(reported) > votes.len())
 }
 
-/// The address on which the majority agrees. An earlier result remains valid while enough observers still confirm it,
-/// even if the votes are divided or a new majority has appeared. Otherwise, a NAT that assigns a separate port for some
-/// observers would change the result with each of their observations.
+/// The address on which the majority agrees. An earlier result remains valid while enough observers
+/// still confirm it, even if the votes are divided or a new majority has appeared. Otherwise, a NAT
+/// that assigns a separate port for some observers would change the result with each of their
+/// observations.
 fn agreed(family: &Family, now: Instant) -> Option<Candidate> {
     let reports =
         |reported: Candidate| live(&family.main, now).filter(move |seen| seen.observed == reported);
@@ -373,8 +382,8 @@ fn agreed_ip(family: &Family, now: Instant) -> Option<IpAddr> {
     majority(votes(family, now).map(|vote| vote.address().ip()))
 }
 
-/// The latest observation, if all come from a single observer. Results based on it are sent only to peers that we
-/// contact.
+/// The latest observation, if all come from a single observer. Results based on it are sent only to
+/// peers that we contact.
 fn only_observer(family: &Family, now: Instant) -> Option<&Observation> {
     let latest = live(&family.main, now).next_back()?;
     live(&family.main, now)
@@ -387,8 +396,9 @@ fn likely_public_ip(family: &Family, now: Instant) -> Option<IpAddr> {
     agreed_ip(family, now).or_else(|| Some(only_observer(family, now)?.address().ip()))
 }
 
-/// Classifies the mapping from the observations of one observer at two of its ports. If they are identical, the mapping
-/// counts as endpoint-independent, because NATs that distinguish addresses but not ports are rare.
+/// Classifies the mapping from the observations of one observer at two of its ports. If they are
+/// identical, the mapping counts as endpoint-independent, because NATs that distinguish addresses
+/// but not ports are rare.
 fn mapping_at_two_ports(family: &Family, latest: &Observation, now: Instant) -> Dependence {
     let is_other_port = |seen: &&Observation| {
         seen.asked.ip() == latest.asked.ip() && seen.asked.port() != latest.asked.port()
@@ -400,8 +410,8 @@ fn mapping_at_two_ports(family: &Family, latest: &Observation, now: Instant) -> 
     }
 }
 
-/// Classifies the mapping from all observations of the main socket. An observer that sees another address than the
-/// majority is on our LAN, or lies.
+/// Classifies the mapping from all observations of the main socket. An observer that sees another
+/// address than the majority is on our LAN, or lies.
 fn mapping(family: &Family, now: Instant) -> Dependence {
     if let Some(latest) = only_observer(family, now) {
         return mapping_at_two_ports(family, latest, now);
@@ -444,8 +454,8 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
     Dependence::AddressAndPortDependent
 }
 
-/// Whether two observers at different addresses saw this address. Two ports of the same observer prove nothing about
-/// others.
+/// Whether two observers at different addresses saw this address. Two ports of the same observer
+/// prove nothing about others.
 fn is_shared(reported: &SocketAddr, family: &Family, now: Instant) -> bool {
     let reports =
         || live(&family.main, now).filter(|observation| observation.address() == *reported);

@@ -1,5 +1,5 @@
-//! Discovers the path MTU to one peer: packetization layer path MTU discovery for datagrams (RFC 8899). Probes are as
-//! long as the packets in question, and the peer answers them.
+//! Discovers the path MTU to one peer: packetization layer path MTU discovery for datagrams (RFC
+//! 8899). Probes are as long as the packets in question, and the peer answers them.
 //!
 //! ```text
 //! unknown ──traffic──▶ searching ──nothing left to try──▶ settled ──every 10 min, with traffic──▶ searching upwards
@@ -7,9 +7,10 @@
 //!    └── another path      └── probes of the settled length are lost, while short ones are answered
 //! ```
 //!
-//! Lengths are those of inner packets. Only a path that carries packets is measured, so an idle peer costs nothing.
-//! No packet is rejected for its length until a search is complete; after that, packets longer than the result are.
-//! If a path cannot even carry [`MTU_MIN`], its packets are split into two datagrams.
+//! Lengths are those of inner packets. Only a path that carries packets is measured, so an idle
+//! peer costs nothing. No packet is rejected for its length until a search is complete; after that,
+//! packets longer than the result are. If a path cannot even carry [`MTU_MIN`], its packets are
+//! split into two datagrams.
 
 use crate::limits::{
     MTU_CONFIRM_INTERVAL, MTU_CONFIRM_SILENT, MTU_PROBE_MARGIN, MTU_PROBE_TIMEOUT_MAX,
@@ -19,12 +20,14 @@ use crate::paths::Traffic;
 use crate::remote::Remote;
 use std::time::{Duration, Instant};
 
-/// The minimum length that every path supports: the minimum MTU of IPv6 (RFC 8200 section 5), inside the mesh.
+/// The minimum length that every path supports: the minimum MTU of IPv6 (RFC 8200 section 5),
+/// inside the mesh.
 pub const MTU_MIN: u16 = 1280;
-/// Assumed for a path that has not been measured: 1500 of Ethernet, less the outer IPv6 and UDP headers (48) and our
-/// header and tag (32).
+/// Assumed for a path that has not been measured: 1500 of Ethernet, less the outer IPv6 and UDP
+/// headers (48) and our header and tag (32).
 pub const MTU_ASSUMED: u16 = 1420;
-/// The maximum length on any path: the payload of one UDP datagram over IPv4 (65507), less our header and tag (32).
+/// The maximum length on any path: the payload of one UDP datagram over IPv4 (65507), less our
+/// header and tag (32).
 pub const MTU_MAX: u16 = 65_475;
 
 /// Length that every path carries in one datagram.
@@ -42,7 +45,8 @@ pub struct Mtu {
     pub length: u16,
     /// Whether a search has measured this length. If so, longer packets are rejected.
     pub is_measured: bool,
-    /// Whether one datagram cannot carry this length. Packets longer than [`Mtu::whole`] are then split in two.
+    /// Whether one datagram cannot carry this length. Packets longer than [`Mtu::whole`] are then
+    /// split in two.
     pub is_narrow: bool,
 }
 
@@ -71,20 +75,23 @@ impl Mtu {
 pub struct Measured {
     /// Its far end.
     pub remote: Remote,
-    /// Bytes around each inner packet: IP and UDP headers, our header and tag, and the label of a circuit.
+    /// Bytes around each inner packet: IP and UDP headers, our header and tag, and the label of a
+    /// circuit.
     pub overhead: u16,
 }
 
 /// State of the path, as the caller passes it to [`PathMtu::poll`].
 #[derive(Debug, Clone, Copy)]
 pub struct PathSnapshot {
-    /// The primary path; `None` if there is none, or if it is a stream, where datagram length does not matter.
+    /// The primary path; `None` if there is none, or if it is a stream, where datagram length does
+    /// not matter.
     pub path: Option<Measured>,
     /// Traffic counters.
     pub traffic: Traffic,
     /// Round trip of a short probe.
     pub round_trip: Option<Duration>,
-    /// Whether a short probe is unanswered as well. In that case, a missing answer says nothing about the length.
+    /// Whether a short probe is unanswered as well. In that case, a missing answer says nothing
+    /// about the length.
     pub is_overdue: bool,
 }
 
@@ -95,8 +102,9 @@ pub struct SizeProbe {
     pub token: u64,
     /// Length of the inner packet that the probe imitates, in bytes.
     pub length: u16,
-    /// Whether the previous probe of this length was lost. If so, call [`crate::Paths::probe_primary`]: only a short
-    /// probe can distinguish an outage from a narrow path.
+    /// Whether the previous probe of this length was lost. If so, call
+    /// [`crate::Paths::probe_primary`]: only a short probe can distinguish an outage from a narrow
+    /// path.
     pub is_retry: bool,
 }
 
@@ -106,7 +114,8 @@ struct Trial {
     probe: SizeProbe,
     /// Number of probes sent.
     sent: u32,
-    /// Whether an outage has reset that number. It does so only once, because a very slow path is overdue again and again.
+    /// Whether an outage has reset that number. It does so only once, because a very slow path is
+    /// overdue again and again.
     has_restarted: bool,
     /// When to send the next probe or give up this length.
     next: Instant,
@@ -137,13 +146,15 @@ pub struct PathMtu {
     last_received: Option<Instant>,
     /// When a probe was last answered.
     confirmed: Option<Instant>,
-    /// When the counters last suggested that we sent a packet longer than [`WHOLE`]. A confirmation clears it.
+    /// When the counters last suggested that we sent a packet longer than [`WHOLE`]. A confirmation
+    /// clears it.
     last_long_packet: Option<Instant>,
     tokens: u64,
 }
 
 impl PathMtu {
-    /// Starts without a measurement. No packet is longer than `ceiling`. Probe tokens count up from `seed`.
+    /// Starts without a measurement. No packet is longer than `ceiling`. Probe tokens count up from
+    /// `seed`.
     #[must_use]
     pub fn new(ceiling: u16, seed: u64) -> Self {
         let ceiling = ceiling.clamp(MTU_MIN, MTU_MAX);
@@ -167,7 +178,8 @@ impl PathMtu {
         self.mtu
     }
 
-    /// The latest time for the next call of [`PathMtu::poll`]; `None` if the regular polls of the path are enough.
+    /// The latest time for the next call of [`PathMtu::poll`]; `None` if the regular polls of the
+    /// path are enough.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         self.trial
@@ -234,7 +246,8 @@ impl PathMtu {
         }
     }
 
-    /// Verifies that full-length packets still arrive, if the last confirmation is older than `interval`.
+    /// Verifies that full-length packets still arrive, if the last confirmation is older than
+    /// `interval`.
     fn confirm(&mut self, interval: Duration, now: Instant) {
         if self.next_confirmation(interval).is_some_and(|at| now >= at) {
             self.last_long_packet = None;
@@ -242,7 +255,8 @@ impl PathMtu {
         }
     }
 
-    /// The time `interval` after the last confirmation; `None` while probing, or if the MTU cannot be any lower.
+    /// The time `interval` after the last confirmation; `None` while probing, or if the MTU cannot
+    /// be any lower.
     fn next_confirmation(&self, interval: Duration) -> Option<Instant> {
         let is_settled = matches!(self.state, MtuState::Settled { .. }) && self.trial.is_none();
         if !is_settled || self.mtu.is_narrow {
@@ -251,8 +265,9 @@ impl PathMtu {
         Some(self.confirmed? + interval)
     }
 
-    /// When to confirm the MTU because long packets have paused or get no replies (RFC 8899 section 4.3). This must not
-    /// wait for another packet: TCP doubles its pause after each one that is lost.
+    /// When to confirm the MTU because long packets have paused or get no replies (RFC 8899 section
+    /// 4.3). This must not wait for another packet: TCP doubles its pause after each one that is
+    /// lost.
     fn black_hole_check(&self) -> Option<Instant> {
         let silent = self.last_long_packet?.min(self.last_received?) + MTU_SILENCE;
         Some(silent.max(self.next_confirmation(MTU_CONFIRM_SILENT)?))
@@ -317,7 +332,8 @@ impl PathMtu {
             }
         };
         if !is_above {
-            // Split packets that may be too long until the search is complete, so that none is lost meanwhile.
+            // Split packets that may be too long until the search is complete, so that none is lost
+            // meanwhile.
             self.mtu = Mtu {
                 length: MTU_MIN,
                 is_measured: false,
@@ -378,7 +394,8 @@ struct Range {
 enum Step {
     /// Try this length.
     Try(u16),
-    /// The search is complete. This is the longest length that fits; `None` if not even [`MTU_MIN`] does.
+    /// The search is complete. This is the longest length that fits; `None` if not even [`MTU_MIN`]
+    /// does.
     Found(Option<u16>),
 }
 
@@ -398,8 +415,8 @@ impl Range {
         }
     }
 
-    /// Starts from an earlier result that may have grown. The first probe is only slightly longer, so an unchanged MTU
-    /// costs a single length.
+    /// Starts from an earlier result that may have grown. The first probe is only slightly longer,
+    /// so an unchanged MTU costs a single length.
     fn above(mtu: Mtu, overhead: u16, ceiling: u16) -> Self {
         let range = Self::new(overhead, ceiling);
         if mtu.is_narrow {

@@ -6,12 +6,13 @@
 //!                          └──── any answer, from any candidate: that path is primary ◀────┘
 //! ```
 //!
-//! A path of a higher rank becomes primary as soon as it answers: direct UDP ranks above TCP, and TCP above a circuit.
+//! A path of a higher rank becomes primary as soon as it answers: direct UDP ranks above TCP, and
+//! TCP above a circuit.
 //!
-//! Only a handshake or an answered probe promotes a path. An authenticated datagram from another address starts a challenge: that
-//! address and the primary path are probed at the same time, and the primary path moves only if the other one answers
-//! and it does not. A copied datagram proves nothing about the location of its sender, and of two working paths we keep
-//! the current one.
+//! Only a handshake or an answered probe promotes a path. An authenticated datagram from another
+//! address starts a challenge: that address and the primary path are probed at the same time, and
+//! the primary path moves only if the other one answers and it does not. A copied datagram proves
+//! nothing about the location of its sender, and of two working paths we keep the current one.
 //!
 //! Packets use the primary path too, unless `choice` or `uplinks` have found better ones.
 
@@ -61,7 +62,8 @@ pub enum Output {
 pub enum Announcement {
     /// The path of our packets has stalled. The peer calls [`Paths::handle_stall`].
     Stalled,
-    /// This path leaves through one of our combined uplinks. The peer calls [`Paths::handle_offer`].
+    /// This path leaves through one of our combined uplinks. The peer calls
+    /// [`Paths::handle_offer`].
     Combine,
 }
 
@@ -86,29 +88,32 @@ struct Probe {
 /// The paths to one peer.
 #[derive(Debug, Default)]
 pub struct Paths {
-    /// Addresses where the peer may be reached. They are probed when the primary path does not answer.
+    /// Addresses where the peer may be reached. They are probed when the primary path does not
+    /// answer.
     pub candidates: Candidates,
     primary: Option<Primary>,
     probes: VecDeque<Probe>,
     challenge: Option<Challenge>,
-    /// Recent challengers of the primary path. Their number is limited because each challenge probes both paths, which
-    /// may cause the peer to start the next one.
+    /// Recent challengers of the primary path. Their number is limited because each challenge
+    /// probes both paths, which may cause the peer to start the next one.
     challengers: Vec<(Remote, Instant)>,
-    /// Challengers that lost to the primary path, and when. If each side prefers a different one of two working paths,
-    /// the probes of one challenge would otherwise cause the next for ever.
+    /// Challengers that lost to the primary path, and when. If each side prefers a different one of
+    /// two working paths, the probes of one challenge would otherwise cause the next for ever.
     failed_challengers: VecDeque<(Remote, Instant)>,
     /// A circuit to the peer, either in use or as a fallback.
     circuit: Option<Remote>,
     /// Whether it has answered since the primary path last became overdue.
     has_circuit_answered: bool,
-    /// The circuit on which the peer has last sent. We keep it open: a peer that has just moved would miss its closing.
+    /// The circuit on which the peer has last sent. We keep it open: a peer that has just moved
+    /// would miss its closing.
     peer_circuit: Option<Remote>,
     /// A TCP stream that may lead to the peer.
     stream: Option<Remote>,
     queue: VecDeque<Remote>,
     announcements: VecDeque<(Announcement, Remote)>,
     choice: Choice,
-    /// Bytes per second, if the path for packets has limited them since the last round of the choice.
+    /// Bytes per second, if the path for packets has limited them since the last round of the
+    /// choice.
     saturated_rate: Option<u64>,
     unverified: UnverifiedAddressBudget,
     /// The same limit for probes that open a direct path.
@@ -116,11 +121,13 @@ pub struct Paths {
     /// Networks in which a hop observes the peer.
     observed: Vec<IpAddr>,
     suspicion: bool,
-    /// The probe interval of an idle path, once it is measured. Our NAT drops mappings that are used less often.
+    /// The probe interval of an idle path, once it is measured. Our NAT drops mappings that are
+    /// used less often.
     pub idle_interval: Option<Duration>,
     /// Traffic counters at the latest check.
     traffic: Traffic,
-    /// Whether they had changed at that check, and whether they have changed since the latest probe.
+    /// Whether they had changed at that check, and whether they have changed since the latest
+    /// probe.
     is_flowing: bool,
     has_flowed: bool,
     tokens: u64,
@@ -177,8 +184,8 @@ impl Paths {
         self.overdue_answers() > 0
     }
 
-    /// Whether no circuit has answered within one retry of the primary path, or one has answered but has not taken over
-    /// after all retries that a lossy path gets.
+    /// Whether no circuit has answered within one retry of the primary path, or one has answered
+    /// but has not taken over after all retries that a lossy path gets.
     #[must_use]
     pub fn is_circuit_silent(&self) -> bool {
         self.overdue_answers()
@@ -218,8 +225,8 @@ impl Paths {
             .collect()
     }
 
-    /// Removes targets that the peer has only announced and that did not answer often enough. The remaining ones are
-    /// charged with `times` datagrams.
+    /// Removes targets that the peer has only announced and that did not answer often enough. The
+    /// remaining ones are charged with `times` datagrams.
     pub fn limit_unverified(
         &mut self,
         targets: &mut Vec<Remote>,
@@ -245,8 +252,8 @@ impl Paths {
             .collect();
     }
 
-    /// Whether a probe that opens a direct path may be sent to an address. Few probes may go to a network that only the
-    /// peer itself has named, since that could be a victim.
+    /// Whether a probe that opens a direct path may be sent to an address. Few probes may go to a
+    /// network that only the peer itself has named, since that could be a victim.
     pub fn may_punch(&mut self, ip: IpAddr, now: Instant) -> bool {
         let network = BlockSize::SITE.block_of(ip);
         let was_reached =
@@ -262,7 +269,8 @@ impl Paths {
         self.unverified.renew(now);
     }
 
-    /// The peer answered a hole punching probe on this path. The path is probed, and used if it answers again.
+    /// The peer answered a hole punching probe on this path. The path is probed, and used if it
+    /// answers again.
     pub fn handle_reached(&mut self, remote: Remote) {
         if self.primary() != Some(remote) && !self.queue.contains(&remote) {
             self.queue.push_back(remote);
@@ -335,8 +343,8 @@ impl Paths {
             .is_some()
     }
 
-    /// A handshake succeeded on this path. It is probed at once, and becomes primary unless a path of higher rank
-    /// works.
+    /// A handshake succeeded on this path. It is probed at once, and becomes primary unless a path
+    /// of higher rank works.
     pub fn handle_handshake(&mut self, remote: Remote, now: Instant) {
         self.record_incoming_path(remote);
         if self
@@ -355,8 +363,8 @@ impl Paths {
         self.queue.push_back(remote);
     }
 
-    /// Handles an authenticated answer to a probe. Returns whether it changed the primary path; `None` if it does not
-    /// match a probe of ours.
+    /// Handles an authenticated answer to a probe. Returns whether it changed the primary path;
+    /// `None` if it does not match a probe of ours.
     pub fn handle_pong(&mut self, token: u64, remote: Remote, now: Instant) -> Option<bool> {
         let position = self
             .probes
@@ -383,8 +391,8 @@ impl Paths {
             .filter(|primary| primary.remote == remote)
         {
             primary.quality.note_round_trip(round_trip);
-            // An answer counts if one was awaited, or if it ends an outage. Other probes, as for upgrades, are lost
-            // unnoticed, so their answers would hide losses.
+            // An answer counts if one was awaited, or if it ends an outage. Other probes, as for
+            // upgrades, are lost unnoticed, so their answers would hide losses.
             if is_primary && (was_awaited || !primary.quality.has_answered()) {
                 primary.quality.note(true);
             }
@@ -395,8 +403,9 @@ impl Paths {
         Some(is_needed && !is_primary)
     }
 
-    /// How many answers of the primary path must be overdue before `remote` replaces it. With only one, a lossy path
-    /// would alternate with the others, and a short pause would move it to an address that may be metered.
+    /// How many answers of the primary path must be overdue before `remote` replaces it. With only
+    /// one, a lossy path would alternate with the others, and a short pause would move it to an
+    /// address that may be metered.
     fn retries_before_switch_to(&self, remote: Remote) -> u32 {
         let is_lossy = self
             .primary
@@ -415,9 +424,9 @@ impl Paths {
         self.choice.is_enabled && self.primary.is_some_and(outranks)
     }
 
-    /// Our own addresses or routes have changed. The primary path is probed at once, so that the peer learns our new
-    /// address; the others follow soon if it does not answer. Such changes arrive in bursts, and later ones do not
-    /// extend the deadline.
+    /// Our own addresses or routes have changed. The primary path is probed at once, so that the
+    /// peer learns our new address; the others follow soon if it does not answer. Such changes
+    /// arrive in bursts, and later ones do not extend the deadline.
     pub fn handle_local_change(&mut self, now: Instant) {
         self.unverified.forget();
         self.punched.forget();

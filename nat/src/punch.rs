@@ -5,10 +5,10 @@
 //!                  until the start   from the start on          all but the one that won
 //! ```
 //!
-//! The module returns each probe with its socket and destination, and the caller reports which probes arrived and which
-//! were answered. The caller also builds and authenticates the probes. The module sends only to addresses that the peer
-//! named or sent from, and to other ports of the address that the peer named as its own. It never sends more than its
-//! strategy allows.
+//! The module returns each probe with its socket and destination, and the caller reports which
+//! probes arrived and which were answered. The caller also builds and authenticates the probes. The
+//! module sends only to addresses that the peer named or sent from, and to other ports of the
+//! address that the peer named as its own. It never sends more than its strategy allows.
 
 mod plan;
 mod side;
@@ -118,7 +118,8 @@ pub struct Punch {
 }
 
 impl Punch {
-    /// Prepares an attempt. [`Punch::poll_output`] may request sockets and openers before the start.
+    /// Prepares an attempt. [`Punch::poll_output`] may request sockets and openers before the
+    /// start.
     #[must_use]
     pub fn new(params: &PunchParams) -> Self {
         let plan = PunchPlan::new(params);
@@ -145,8 +146,8 @@ impl Punch {
         self.probes
     }
 
-    /// An authenticated probe from the peer arrived on this socket. The caller answers it like any other. We also send
-    /// probes in return, because the peer's NAT may let ours through now.
+    /// An authenticated probe from the peer arrived on this socket. The caller answers it like any
+    /// other. We also send probes in return, because the peer's NAT may let ours through now.
     pub fn handle_probe(&mut self, socket: SocketId, address: SocketAddr, now: Instant) {
         let is_known = |known: &Answered| known.socket == socket && known.address == address;
         let is_over = matches!(self.state, PunchPhase::Over(_));
@@ -160,8 +161,8 @@ impl Punch {
         }
     }
 
-    /// The peer answered a probe from this socket to this address. The attempt has succeeded, and the other sockets are
-    /// closed.
+    /// The peer answered a probe from this socket to this address. The attempt has succeeded, and
+    /// the other sockets are closed.
     pub fn handle_success(&mut self, socket: SocketId, address: SocketAddr) {
         if !matches!(self.state, PunchPhase::Over(_)) {
             self.finish(PunchResult::Won { socket, address });

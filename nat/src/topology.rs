@@ -1,8 +1,8 @@
 //! Computes the fastest relay routes from the link states of all members.
 //!
-//! A link exists if either of its ends advertises it; nodes cannot advertise links between others. A route that failed
-//! recently costs more for a while. Another route is then tried first, and the failed one again if there is no
-//! alternative.
+//! A link exists if either of its ends advertises it; nodes cannot advertise links between others.
+//! A route that failed recently costs more for a while. Another route is then tried first, and the
+//! failed one again if there is no alternative.
 
 use crate::limits::{HOP_COST_MS, HOPS_MAX, PENALTY_MS, PENALTY_TIME};
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,8 +76,8 @@ impl Topology {
             .extend(hops.iter().map(|hop| (*hop, now + PENALTY_TIME)));
     }
 
-    /// The fastest route to every node that can be reached over hops. `own` are our direct links, with round trips in
-    /// milliseconds.
+    /// The fastest route to every node that can be reached over hops. `own` are our direct links,
+    /// with round trips in milliseconds.
     #[must_use]
     pub fn routes(&self, own: &[(NodeId, u32)], now: Instant) -> BTreeMap<NodeId, Route> {
         let edges = self.edges();
@@ -131,15 +131,16 @@ impl Topology {
         best
     }
 
-    /// The best relay route to a node that we also reach directly, as a fallback for the direct path.
+    /// The best relay route to a node that we also reach directly, as a fallback for the direct
+    /// path.
     #[must_use]
     pub fn route_around(&self, own: &[(NodeId, u32)], to: &NodeId, now: Instant) -> Option<Route> {
         let others: Vec<_> = own.iter().copied().filter(|(node, _)| node != to).collect();
         self.routes(&others, now).remove(to)
     }
 
-    /// The nodes in `start`, and those to which links lead from them without passing a node in `gone`. A node that
-    /// advertises no link uses only circuits, so it counts unless it is gone.
+    /// The nodes in `start`, and those to which links lead from them without passing a node in
+    /// `gone`. A node that advertises no link uses only circuits, so it counts unless it is gone.
     #[must_use]
     pub fn reachable(&self, start: BTreeSet<NodeId>, gone: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let edges = self.edges();

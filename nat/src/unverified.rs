@@ -1,8 +1,8 @@
 //! Limits the datagrams sent to addresses that a peer has only announced.
 //!
-//! A malicious member could announce a victim's addresses and leave; all other members would then look for it there. A
-//! network that has never answered therefore receives a few datagrams at once, then ever fewer, and finally none.
-//! Addresses at which the peer was reached are not limited.
+//! A malicious member could announce a victim's addresses and leave; all other members would then
+//! look for it there. A network that has never answered therefore receives a few datagrams at once,
+//! then ever fewer, and finally none. Addresses at which the peer was reached are not limited.
 
 use crate::limits::{
     UNVERIFIED_BURST, UNVERIFIED_BURST_ISOLATED, UNVERIFIED_NETWORKS_MAX, UNVERIFIED_PAUSE,
@@ -29,8 +29,9 @@ struct ProbedNetwork {
 }
 
 impl UnverifiedAddressBudget {
-    /// Returns whether this number of datagrams may be sent to an address now, and counts them. A node without other
-    /// peers has a higher limit, because no other node can help it find the peer.
+    /// Returns whether this number of datagrams may be sent to an address now, and counts them. A
+    /// node without other peers has a higher limit, because no other node can help it find the
+    /// peer.
     pub(crate) fn take(
         &mut self,
         ip: IpAddr,

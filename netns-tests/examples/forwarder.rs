@@ -1,6 +1,6 @@
-//! A plain forwarder, the baseline of `netns-tests/bench hop`. `forwarder PORT ADDRESS` sends datagrams from ADDRESS to
-//! the most recent other sender, and all others to ADDRESS. It uses the daemon's sockets, batches and loop, but does
-//! none of a hop's other work.
+//! A plain forwarder, the baseline of `netns-tests/bench hop`. `forwarder PORT ADDRESS` sends
+//! datagrams from ADDRESS to the most recent other sender, and all others to ADDRESS. It uses the
+//! daemon's sockets, batches and loop, but does none of a hop's other work.
 
 use std::error::Error;
 use std::net::SocketAddr;

@@ -1,7 +1,8 @@
-//! `freeze FOLDER` lets the binaries of `$HOPMESH_BIN` create three networks, and copies their state to a new folder.
+//! `freeze FOLDER` lets the binaries of `$HOPMESH_BIN` create three networks, and copies their
+//! state to a new folder.
 //!
-//! tests/compatibility/README.md describes the result. `netns-tests/tests/compatibility` depends on the names and the
-//! order of the machines, because the state contains their addresses.
+//! tests/compatibility/README.md describes the result. `netns-tests/tests/compatibility` depends on
+//! the names and the order of the machines, because the state contains their addresses.
 
 use std::fs;
 use std::path::Path;
@@ -104,7 +105,8 @@ fn main() {
     .expect("the test's folder must be writable");
 }
 
-/// Creates the private network, with a service, a record, two versions of the policy and a revocation.
+/// Creates the private network, with a service, a record, two versions of the policy and a
+/// revocation.
 fn enrol(admin: &Machine, others: [&Machine; 4], facts: &mut Value) {
     let [member, _, laptop, revoked] = others;
     facts["nodes"]["admin"] = describe(&admin.up());
@@ -231,7 +233,8 @@ fn fill_work(member: &Machine, facts: &mut Value) {
     facts["kubeconfig"] = member.json(&["work", "kubeconfig"])["kubeconfig"].take();
 }
 
-/// A link that one visitor has used up, a stopped link, and a link for browsers with its certificate.
+/// A link that one visitor has used up, a stopped link, and a link for browsers with its
+/// certificate.
 fn fill_share(member: &Machine, friend: &Machine, facts: &mut Value) {
     let folder = member.folder().to_string_lossy();
     let script = format!(

@@ -55,8 +55,8 @@ pub fn portable_hopmesh() -> PathBuf {
     path
 }
 
-/// The `hopmesh` of the oldest supported version, with its add-ons in the same folder: `$HOPMESH_OLDEST_BIN`, or the
-/// one that `cargo xtask test` has built from the git history.
+/// The `hopmesh` of the oldest supported version, with its add-ons in the same folder:
+/// `$HOPMESH_OLDEST_BIN`, or the one that `cargo xtask test` has built from the git history.
 ///
 /// # Panics
 /// If there is none.

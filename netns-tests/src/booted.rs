@@ -1,4 +1,5 @@
-//! A complete Debian system that boots on a machine's network: systemd-nspawn with a tree that debootstrap has created.
+//! A complete Debian system that boots on a machine's network: systemd-nspawn with a tree that
+//! debootstrap has created.
 
 use std::ffi::OsString;
 use std::fs;
@@ -15,13 +16,13 @@ use crate::{Done, Machine, Process, wait_until};
 const BOOT: Duration = Duration::from_secs(60);
 /// Timeout for a command. Installing packages takes longest.
 const COMMAND: Duration = Duration::from_secs(120);
-/// Runs its arguments in the separate control group `$0`, with cgroups v1 or v2. Two systemds in one group would stop
-/// each other's units.
+/// Runs its arguments in the separate control group `$0`, with cgroups v1 or v2. Two systemds in
+/// one group would stop each other's units.
 const IN_OWN_CGROUP: &str = r#"for top in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
     [ ! -e "$top/cgroup.procs" ] || { mkdir -p "$top/$0" && echo $$ > "$top/$0/cgroup.procs"; } || exit 1
 done; exec "$@""#;
-/// Like the script above, for the controllers of cgroups v1. The new groups are nested in the current ones, whose
-/// limits still apply.
+/// Like the script above, for the controllers of cgroups v1. The new groups are nested in the
+/// current ones, whose limits still apply.
 const CONTROLLERS: &str = r#"grep '^[0-9]*:[a-z_,]\+:' /proc/self/cgroup | while IFS=: read -r _ top own; do
     cd "/sys/fs/cgroup/$top$own" && mkdir -p "$0"
     [ "$top" != cpuset ] || cp cpuset.cpus cpuset.mems "$0"
@@ -30,8 +31,8 @@ done; exec "$@""#;
 /// Removes those control groups.
 const REMOVE_CGROUPS: &str =
     r#"find /sys/fs/cgroup -depth -type d '(' -name "$0" -o -path "*/$0/*" ')' -delete"#;
-/// Runs its arguments with the layers `$1` mounted at `$0`. Copies the layers if the file system does not support
-/// overlays.
+/// Runs its arguments with the layers `$1` mounted at `$0`. Copies the layers if the file system
+/// does not support overlays.
 const LAYERED: &str = r#"mkdir -p "$0" "$0.work"
 [ -e "$0/usr" ] || mount -t overlay -o "lowerdir=$1,upperdir=$0.upper,workdir=$0.work" root "$0" ||
     echo "$0.upper:$1" | tr : '\n' | tac | xargs -I{} cp --archive {}/. "$0"
@@ -44,7 +45,8 @@ const ENVIRONMENT: [&str; 4] = [
     "DEBIAN_FRONTEND=noninteractive",
 ];
 
-/// A Debian system that has booted on the network of a [`Machine`]. It uses nothing else of that machine.
+/// A Debian system that has booted on the network of a [`Machine`]. It uses nothing else of that
+/// machine.
 pub struct Booted {
     tree: PathBuf,
     /// Its control group.
@@ -64,7 +66,8 @@ impl Booted {
         Self::boot(machine, &[&debian()])
     }
 
-    /// Like [`Self::start`], with SSH, WireGuard, and the user `ada`, who may use sudo and log in on all such machines.
+    /// Like [`Self::start`], with SSH, WireGuard, and the user `ada`, who may use sudo and log in
+    /// on all such machines.
     #[must_use]
     pub fn desktop(machine: &Machine) -> Self {
         Self::boot(machine, &[&desktop(), &debian()])

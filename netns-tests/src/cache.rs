@@ -1,4 +1,5 @@
-//! Folders that take long to create, and that many tests share: Debian trees, packages, and clients in other languages.
+//! Folders that take long to create, and that many tests share: Debian trees, packages, and clients
+//! in other languages.
 
 use std::fs::{self, File};
 use std::io;
@@ -8,7 +9,8 @@ use std::process::Command;
 /// Their parent, relative to this crate.
 const FOLDER: &str = "../target/lab";
 
-/// Creates the folder `name` unless it exists with this recipe, and returns it. Other threads and programs wait for it.
+/// Creates the folder `name` unless it exists with this recipe, and returns it. Other threads and
+/// programs wait for it.
 pub(crate) fn once(
     name: &str,
     recipe: &str,

@@ -91,7 +91,8 @@ impl Capture<'_> {
     }
 }
 
-/// The payloads of all complete UDP datagrams in an Ethernet capture (libpcap format, native byte order).
+/// The payloads of all complete UDP datagrams in an Ethernet capture (libpcap format, native byte
+/// order).
 #[must_use]
 pub fn captured_udp(pcap: &[u8]) -> Vec<Vec<u8>> {
     let mut found = Vec::new();

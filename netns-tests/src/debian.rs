@@ -1,4 +1,5 @@
-//! The tree that [`crate::Booted`] machines start from, and its layers. Each is created once per checkout.
+//! The tree that [`crate::Booted`] machines start from, and its layers. Each is created once per
+//! checkout.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,23 +8,25 @@ use std::process::Command;
 use crate::cache::{once, run};
 
 /// Packages in the tree, in addition to a minimal Debian.
-const PACKAGES: &str = "ca-certificates,curl,dbus,dnsmasq,iproute2,libnss-resolve,libnss-systemd,libpam-systemd,nftables,\
-    nginx-light,polkitd,systemd,systemd-resolved,systemd-sysv";
+const PACKAGES: &str = "ca-certificates,curl,dbus,dnsmasq,iproute2,libnss-resolve,libnss-systemd,libpam-systemd,nftables,nginx-light,polkitd,systemd,systemd-resolved,systemd-sysv";
 /// Services of these packages that are disabled. Tests start them if they need them.
 const OFF: [&str; 2] = ["dnsmasq", "nginx"];
-/// Prepares the tree `$0` for its many copies. With the mirror's lists, each run of apt would take seconds.
+/// Prepares the tree `$0` for its many copies. With the mirror's lists, each run of apt would take
+/// seconds.
 const FINISH: &str = r#"cd "$0"
 rm -f etc/systemd/system/timers.target.wants/* var/cache/apt/archives/*.deb
 rm -rf var/lib/apt/lists/*"#;
 const DESKTOP: &str = include_str!("desktop.sh");
-/// Runs the script `$2` with the argument `$3` on an overlay of the tree `$1`, and saves its changes as the layer `$0`.
+/// Runs the script `$2` with the argument `$3` on an overlay of the tree `$1`, and saves its
+/// changes as the layer `$0`.
 const NEW_LAYER: &str = r#"mkdir -p "$0.new" && mount -t tmpfs new "$0.new" && cd "$0.new" && mkdir upper work root
 mount -t overlay -o "lowerdir=$1,upperdir=upper,workdir=work" root root
 sh -ec "$2" "$PWD/root" "$3"
 # Not every file system can store the marks of deleted files.
 find upper -type c -delete
 cp --archive upper "$0""#;
-/// Runs the script `$1` in the tree `$0`, with the host's resolver, and with lists of apt that do not stay.
+/// Runs the script `$1` in the tree `$0`, with the host's resolver, and with lists of apt that do
+/// not stay.
 const INSIDE: &str = r#"mount -t tmpfs run "$0/run"
 mount -t tmpfs lists "$0/var/lib/apt/lists"
 install -D /etc/resolv.conf "$0/run/systemd/resolve/stub-resolv.conf"
@@ -41,7 +44,8 @@ pub fn debian() -> PathBuf {
         run(Command::new("debootstrap")
             .args(["--variant=minbase", &include, release()])
             .arg(tree))?;
-        // nspawn makes the device accessible to root only, but Debian's default mode permits all users.
+        // nspawn makes the device accessible to root only, but Debian's default mode permits all
+        // users.
         fs::write(
             tree.join("etc/tmpfiles.d/tun.conf"),
             "z /dev/net/tun 0666\n",
@@ -85,7 +89,8 @@ fn recipe() -> String {
     [release(), PACKAGES, FINISH].concat()
 }
 
-/// The release of the tree. Programs that were built on a newer system than Debian 12 need a newer C library.
+/// The release of the tree. Programs that were built on a newer system than Debian 12 need a newer
+/// C library.
 fn release() -> &'static str {
     let system = fs::read_to_string("/etc/os-release").unwrap_or_default();
     if system.contains("VERSION_CODENAME=bookworm") {

@@ -1,5 +1,5 @@
-//! A whole computer in QEMU, with its own kernel and an ext4 disk. Unlike a namespace, it can lose power and be
-//! suspended. It uses software emulation, so it runs everywhere, and slowly.
+//! A whole computer in QEMU, with its own kernel and an ext4 disk. Unlike a namespace, it can lose
+//! power and be suspended. It uses software emulation, so it runs everywhere, and slowly.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -22,7 +22,8 @@ use crate::{Done, Machine, Process, Up, wait_for};
 pub const EMULATED_DEADLINE: Duration = Duration::from_secs(300);
 const UNPACK: &str = include_str!("emulator.sh");
 const UNPACK_PACKAGES: &str = include_str!("../../xtask/src/setup/unpack.sh");
-/// Adds the programs `$@` and their libraries to the guest's files in the tree `$0`, and creates an empty disk.
+/// Adds the programs `$@` and their libraries to the guest's files in the tree `$0`, and creates an
+/// empty disk.
 const PREPARE: &str = r#"cp -a "$0/guest" guest
 for program; do
     program=$(command -v "$program")
@@ -38,7 +39,8 @@ END
 (cd guest && find . | busybox cpio -o -H newc >../initrd)
 truncate -s 32M disk
 mkfs.ext4 -q -b 4096 disk"#;
-/// Replaces the disk with the layers `$0` of a Debian tree and the package `$1`. A unit takes over the shell.
+/// Replaces the disk with the layers `$0` of a Debian tree and the package `$1`. A unit takes over
+/// the shell.
 const DEBIAN: &str = r#"mkdir -p root upper work
 mount -t overlay -o "lowerdir=$0,upperdir=upper,workdir=work" root root ||
     echo "$0" | tr : '\n' | tac | xargs -I{} cp --archive {}/. root
@@ -51,7 +53,8 @@ ln -s /dev/null root/etc/systemd/system/serial-getty@.service
 echo 0123456789abcdef0123456789abcdef >root/etc/machine-id
 truncate -s 2G disk
 mkfs.ext4 -Fq -d root disk"#;
-/// Runs QEMU from the tree `$0`, with the program and options `$1`, and the kernel's arguments `$2`.
+/// Runs QEMU from the tree `$0`, with the program and options `$1`, and the kernel's arguments
+/// `$2`.
 const QEMU: &str = r#"export LD_LIBRARY_PATH="$0/host/usr/lib/x86_64-linux-gnu:$0/host/lib/x86_64-linux-gnu"
 export QEMU_MODULE_DIR="$0/host/usr/lib/x86_64-linux-gnu/qemu"
 exec "$0"/host/usr/bin/$1 -L "$0/host/usr/share/qemu" -L "$0/host/usr/share/seabios" \
@@ -81,11 +84,13 @@ const PC: Model = Model {
 };
 const ARM: Model = Model {
     packages: ["qemu-system-arm", "arm64", "linux-image-cloud-arm64"],
-    qemu: "qemu-system-aarch64 -machine virt -cpu cortex-a53 -serial stdio -device pci-serial,chardev=shell",
+    qemu: "qemu-system-aarch64 -machine virt -cpu cortex-a53 -serial stdio -device \
+        pci-serial,chardev=shell",
     ports: "console=ttyAMA0 shell=ttyS0",
 };
 
-/// A computer that takes over the cable and the IPv4 address of a machine. Its disk outlasts each [`Running`].
+/// A computer that takes over the cable and the IPv4 address of a machine. Its disk outlasts each
+/// [`Running`].
 pub struct Emulated {
     machine: Machine,
     model: &'static Model,
@@ -95,7 +100,8 @@ pub struct Emulated {
 }
 
 impl Emulated {
-    /// Prepares a computer with BusyBox, `hopmesh`, `hopmeshd` and `wg`, and an empty disk at `/disk`.
+    /// Prepares a computer with BusyBox, `hopmesh`, `hopmeshd` and `wg`, and an empty disk at
+    /// `/disk`.
     ///
     /// # Panics
     /// If QEMU or the kernel cannot be downloaded.
@@ -110,8 +116,8 @@ impl Emulated {
         Self::with(&ARM, machine, programs)
     }
 
-    /// Like [`Emulated::new`], with Debian, a [layer](crate::debian::layer) and one of our packages on the disk.
-    /// `exec switch_root /disk /sbin/init` boots it.
+    /// Like [`Emulated::new`], with Debian, a [layer](crate::debian::layer) and one of our packages
+    /// on the disk. `exec switch_root /disk /sbin/init` boots it.
     ///
     /// # Panics
     /// Also if the disk cannot be written.
@@ -207,14 +213,16 @@ impl Emulated {
     }
 }
 
-/// A computer that is switched on. Dropping it cuts the power: the disk keeps only what the kernel has written to it.
+/// A computer that is switched on. Dropping it cuts the power: the disk keeps only what the kernel
+/// has written to it.
 pub struct Running {
     qemu: Mutex<Process>,
     shell: Mutex<BufReader<UnixStream>>,
 }
 
 impl Running {
-    /// Runs one line in the shell. Its `stdout` includes standard error. Returns `None` if the power was cut first.
+    /// Runs one line in the shell. Its `stdout` includes standard error. Returns `None` if the
+    /// power was cut first.
     #[must_use]
     pub fn try_shell(&self, line: &str) -> Option<Done> {
         writeln!(self.shell.lock().ok()?.get_ref(), "{line}").ok()?;
@@ -229,7 +237,8 @@ impl Running {
         self.try_shell(line).unwrap_or_else(|| self.fail(line)).ok()
     }
 
-    /// Runs a command of `hopmesh`, and returns its JSON. Returns `None` if the power was cut first.
+    /// Runs a command of `hopmesh`, and returns its JSON. Returns `None` if the power was cut
+    /// first.
     ///
     /// # Panics
     /// If it fails.

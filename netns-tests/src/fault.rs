@@ -26,7 +26,8 @@ pub fn with_mount(mount: &str) -> [String; 6] {
     ["unshare", "-m", "sh", "-c", &script, "sh"].map(str::to_owned)
 }
 
-/// Runs a command as if nftables were not installed. Changing `PATH` would not do: the daemon sets its own.
+/// Runs a command as if nftables were not installed. Changing `PATH` would not do: the daemon sets
+/// its own.
 #[must_use]
 pub fn without_nftables() -> [&'static str; 6] {
     [
@@ -56,9 +57,9 @@ impl Machine {
     /// If it cannot be copied.
     #[must_use]
     pub fn public_binary(&self) -> PathBuf {
-        // A separate process copies the files. If this process had one open for writing, a child that another test
-        // starts at that moment would inherit the descriptor, and the kernel refuses to execute files that are open for
-        // writing.
+        // A separate process copies the files. If this process had one open for writing, a child
+        // that another test starts at that moment would inherit the descriptor, and the kernel
+        // refuses to execute files that are open for writing.
         let mut install = Command::new("install");
         let copied = install
             .args(programs())

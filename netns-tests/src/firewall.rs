@@ -1,8 +1,10 @@
-//! The real ufw and firewalld on a machine. Their packages are unpacked in a mount namespace, so the host has neither.
+//! The real ufw and firewalld on a machine. Their packages are unpacked in a mount namespace, so
+//! the host has neither.
 
 use crate::{DEADLINE, Machine, Process, wait_until};
 
-/// Unpacks the packages over `/usr` and `/etc`, with our profiles. `$0` is the repository. Keeps the namespace alive.
+/// Unpacks the packages over `/usr` and `/etc`, with our profiles. `$0` is the repository. Keeps
+/// the namespace alive.
 const UNPACK: &str = r#"mount -t tmpfs none /run
 mount -t tmpfs none /var/log
 mkdir -p /run/tree/usr/lib /run/tree/lib /run/work /run/dbus

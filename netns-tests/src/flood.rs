@@ -21,8 +21,8 @@ pub struct Flood {
 }
 
 impl Machine {
-    /// Restarts this machine's node, and returns its initiation to the node on `other`, as an attacker on the path
-    /// could capture it.
+    /// Restarts this machine's node, and returns its initiation to the node on `other`, as an
+    /// attacker on the path could capture it.
     ///
     /// # Panics
     /// If they do not establish a session, or if one of them has no IPv4 address.
@@ -75,8 +75,8 @@ impl Machine {
 }
 
 impl Flood {
-    /// Stops the flood and returns its actual rate in datagrams per second. On a busy machine, this can be lower than
-    /// requested.
+    /// Stops the flood and returns its actual rate in datagrams per second. On a busy machine, this
+    /// can be lower than requested.
     ///
     /// # Panics
     /// If the sender has panicked.

@@ -5,7 +5,8 @@ use std::ops::Range;
 /// Length of an Ethernet header without tags, in bytes.
 const ETHERNET: usize = 14;
 
-/// Positions of the UDP header and its payload, if the frame contains a complete, unfragmented IPv4 or IPv6 datagram.
+/// Positions of the UDP header and its payload, if the frame contains a complete, unfragmented IPv4
+/// or IPv6 datagram.
 pub(crate) fn udp(frame: &[u8]) -> Option<(usize, Range<usize>)> {
     let packet = frame.get(ETHERNET..)?;
     let header = match (frame.get(12..ETHERNET)?, packet.first()? >> 4) {
@@ -27,8 +28,8 @@ pub(crate) fn udp_payload(frame: &[u8]) -> Option<&[u8]> {
     Some(&frame[udp(frame)?.1])
 }
 
-/// Flips bits of one payload byte and corrects the checksum, so that no network stack notices. Does nothing to frames
-/// without UDP payload. `position` wraps around at the end of the payload.
+/// Flips bits of one payload byte and corrects the checksum, so that no network stack notices. Does
+/// nothing to frames without UDP payload. `position` wraps around at the end of the payload.
 pub(crate) fn alter_udp(frame: &mut [u8], position: usize, flip: u8) {
     let Some((header, payload)) = udp(frame) else {
         return;

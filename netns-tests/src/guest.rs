@@ -1,4 +1,5 @@
-//! A device that runs WireGuard instead of Hopmesh: wireguard-go with the configuration from `hopmesh guest add`.
+//! A device that runs WireGuard instead of Hopmesh: wireguard-go with the configuration from
+//! `hopmesh guest add`.
 
 use std::fs;
 use std::net::IpAddr;
@@ -11,7 +12,8 @@ use crate::{DEADLINE, Machine, Process, captured_udp, wait_until};
 /// The first bytes of WireGuard's initiation.
 const INITIATION: [u8; 4] = [1, 0, 0, 0];
 
-/// Makes interface names unique, because all namespaces share the folder of wireguard-go's control sockets.
+/// Makes interface names unique, because all namespaces share the folder of wireguard-go's control
+/// sockets.
 static NUMBER: AtomicU32 = AtomicU32::new(1);
 
 /// A wireguard-go tunnel on a machine.
@@ -40,8 +42,8 @@ impl<'a> Guest<'a> {
         let mut process = start();
         wait_until("wireguard-go has its interface", DEADLINE, || {
             if !process.runs() {
-                // If several instances start at the same time, one of them can fail to create the folder for the
-                // control sockets.
+                // If several instances start at the same time, one of them can fail to create the
+                // folder for the control sockets.
                 process = start();
             }
             (machine.run(&["wg", "show", &interface]).code == Some(0)).then_some(())
@@ -78,8 +80,9 @@ impl<'a> Guest<'a> {
         }
     }
 
-    /// Like [`Guest::up`], and waits until `member` answers a ping. Also returns the tunnel's initiation. Its MAC stays
-    /// valid in a replay: only a cookie would prove that the sender does not own its source address.
+    /// Like [`Guest::up`], and waits until `member` answers a ping. Also returns the tunnel's
+    /// initiation. Its MAC stays valid in a replay: only a cookie would prove that the sender does
+    /// not own its source address.
     ///
     /// # Panics
     /// Also if no ping is answered.
@@ -123,13 +126,15 @@ impl<'a> Guest<'a> {
     }
 }
 
-/// Routes all traffic of one IP version through the tunnel, except the tunnel's own datagrams, like wg-quick(8).
+/// Routes all traffic of one IP version through the tunnel, except the tunnel's own datagrams, like
+/// wg-quick(8).
 fn lead_all(machine: &Machine, interface: &str, family: &str) {
     let mark = "51820";
     let table = "51820";
     let commands = format!(
-        "wg set {interface} fwmark {mark} && ip {family} route add default dev {interface} table {table} \
-        && ip {family} rule add not fwmark {mark} table {table} && ip {family} rule add table main suppress_prefixlength 0"
+        "wg set {interface} fwmark {mark} && ip {family} route add default dev {interface} table \
+         {table} && ip {family} rule add not fwmark {mark} table {table} && ip {family} rule add \
+         table main suppress_prefixlength 0"
     );
     let _ = machine.run(&["sh", "-c", &commands]).ok();
 }

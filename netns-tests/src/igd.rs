@@ -9,7 +9,8 @@ use crate::{Process, Router};
 /// Timeout until miniupnpd listens.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The chains that miniupnpd fills. The rules of all NAT kinds accept the traffic that these chains redirect.
+/// The chains that miniupnpd fills. The rules of all NAT kinds accept the traffic that these chains
+/// redirect.
 const CHAINS: &str = "
 table inet mini {
   chain forward { type filter hook forward priority filter; policy accept; }

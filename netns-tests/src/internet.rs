@@ -1,4 +1,5 @@
-//! A simulated internet: a core that routes between networks with public machines and routers of all kinds.
+//! A simulated internet: a core that routes between networks with public machines and routers of
+//! all kinds.
 //!
 //! ```text
 //!  machine ─ eth0 ══ lan │router│ wan ══ 11.10.0.0/16 ┐
@@ -6,9 +7,9 @@
 //!                  machine ─ eth0 ══════ 21.10.0.0/16 ┘
 //! ```
 //!
-//! Each public machine and each router has its own network in a different /8, so that nodes count them as independent
-//! observers. The addresses look like those of real hosts, because programs treat documentation and private ranges
-//! specially. No traffic leaves the namespaces.
+//! Each public machine and each router has its own network in a different /8, so that nodes count
+//! them as independent observers. The addresses look like those of real hosts, because programs
+//! treat documentation and private ranges specially. No traffic leaves the namespaces.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use crate::{LinkConditions, Machine, Plan, Router, Underlay};
 /// First octets of the networks: allocated ranges that are hardly announced on the real internet.
 const FIRST_OCTETS: [u8; 10] = [11, 12, 21, 22, 26, 28, 29, 30, 33, 55];
 
-/// The number of hops for which the core counts, although it is a single namespace. Real paths are long, so a datagram
-/// with a low TTL that passes the sender's NATs must not reach the receiver's.
+/// The number of hops for which the core counts, although it is a single namespace. Real paths are
+/// long, so a datagram with a low TTL that passes the sender's NATs must not reach the receiver's.
 const CORE_HOPS: u8 = 4;
 
 /// A simulated internet.
@@ -68,7 +69,8 @@ impl Internet {
         self.public_on(name, Underlay::V4, None)
     }
 
-    /// Adds a machine with public addresses of the given IP versions, and optionally with link conditions.
+    /// Adds a machine with public addresses of the given IP versions, and optionally with link
+    /// conditions.
     #[must_use]
     pub fn public_on(
         &self,
@@ -108,8 +110,8 @@ impl Internet {
         self.change("delete", one, other);
     }
 
-    /// Reduces the MTU of all current networks without ICMP errors from the core. Packets that may be fragmented are
-    /// fragmented, and all other packets above `mtu` bytes are lost.
+    /// Reduces the MTU of all current networks without ICMP errors from the core. Packets that may
+    /// be fragmented are fragmented, and all other packets above `mtu` bytes are lost.
     pub fn narrow(&self, mtu: u16) {
         let networks = 1..=self.networks.load(Ordering::Relaxed);
         self.core.ip(&networks

@@ -1,7 +1,8 @@
 //! The simple lab: a switch with two subnets and a router between them, in a separate namespace.
 //!
-//! Machines start in the first subnet, 192.0.2.0/24 and 2001:db8::/64. [`Machine::roam`] moves a machine to the second,
-//! 198.51.100.0/24 and 2001:db8:1::/64. There is no filter and no NAT; for those, see [`crate::Internet`].
+//! Machines start in the first subnet, 192.0.2.0/24 and 2001:db8::/64. [`Machine::roam`] moves a
+//! machine to the second, 198.51.100.0/24 and 2001:db8:1::/64. There is no filter and no NAT; for
+//! those, see [`crate::Internet`].
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -67,14 +68,15 @@ impl Lab {
         Machine::new(name, here, self.number(), underlay, None).roaming_to(Arc::clone(there))
     }
 
-    /// Adds two IPv4 machines that are connected by one cable, for measurements: there is nothing else on the path, and
-    /// all measurements use the same IP version.
+    /// Adds two IPv4 machines that are connected by one cable, for measurements: there is nothing
+    /// else on the path, and all measurements use the same IP version.
     #[must_use]
     pub fn crossover(&self, names: [&str; 2]) -> [Machine; 2] {
         Machine::crossover(names, &self.subnets[0], || self.number())
     }
 
-    /// Like [`Lab::crossover`], with link conditions. [`Machine::on_wire`] of the first machine changes them.
+    /// Like [`Lab::crossover`], with link conditions. [`Machine::on_wire`] of the first machine
+    /// changes them.
     #[must_use]
     pub fn wired(&self, names: [&str; 2], conditions: &crate::LinkConditions) -> [Machine; 2] {
         let pair = self.crossover(names);

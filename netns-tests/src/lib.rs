@@ -1,15 +1,16 @@
 //! Runs the real `hopmesh` binary on machines made of network namespaces.
 //!
-//! A [`Lab`] is a switch with two subnets and a router. An [`Internet`] routes between networks with [`Router`]s of
-//! every [`NatKind`]. A [`Machine`] is a namespace in one of them, with its own state directory. It runs the binary,
-//! `ping`, `iperf3` and the sockets of the test itself. Dropping a lab removes everything that it created, even after a
-//! panic, and all processes end with the test.
+//! A [`Lab`] is a switch with two subnets and a router. An [`Internet`] routes between networks
+//! with [`Router`]s of every [`NatKind`]. A [`Machine`] is a namespace in one of them, with its own
+//! state directory. It runs the binary, `ping`, `iperf3` and the sockets of the test itself.
+//! Dropping a lab removes everything that it created, even after a panic, and all processes end
+//! with the test.
 //!
-//! If the lab itself fails, it panics with a sentence for the reader of the test's output. When a test panics, each
-//! machine prints the logs of its daemons.
+//! If the lab itself fails, it panics with a sentence for the reader of the test's output. When a
+//! test panics, each machine prints the logs of its daemons.
 //!
-//! Must never: change the host's own network namespace, signal a process that it did not start, or know an
-//! add-on by name. The harness of an add-on is in its folder `netns-tests`.
+//! Must never: change the host's own network namespace, signal a process that it did not start, or
+//! know an add-on by name. The harness of an add-on is in its folder `netns-tests`.
 
 mod add_on;
 pub mod bench;
@@ -98,8 +99,9 @@ pub use wire::{Bottleneck, Fault, LinkConditions, Wire, WireCounters};
 
 /// Polling interval for conditions outside this process.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A long wait polls after a tenth of its duration so far, up to this interval. Most polls start a program, so a test
-/// that always polled at [`POLL_INTERVAL`] would occupy half a core while it waits.
+/// A long wait polls after a tenth of its duration so far, up to this interval. Most polls start a
+/// program, so a test that always polled at [`POLL_INTERVAL`] would occupy half a core while it
+/// waits.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// Calls `look` until it returns a value, and returns that value.
@@ -111,7 +113,8 @@ pub fn wait_until<T>(what: &str, patience: Duration, look: impl FnMut() -> Optio
         .unwrap_or_else(|| panic!("timed out after {patience:?} waiting until {what}"))
 }
 
-/// Calls `look` until it returns a value, and returns that value, or `None` if this takes longer than `patience`.
+/// Calls `look` until it returns a value, and returns that value, or `None` if this takes longer
+/// than `patience`.
 pub fn wait_for<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let start = Instant::now();
     loop {

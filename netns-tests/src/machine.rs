@@ -30,8 +30,8 @@ pub struct Machine {
     /// The segment that [`Machine::roam`] moves it to.
     elsewhere: RefCell<Option<Arc<Segment>>>,
     wire: RefCell<Option<Wire>>,
-    // This field is last because fields are dropped in order: the namespace must outlive the machine, and the lab's
-    // folder must outlive the namespace.
+    // This field is last because fields are dropped in order: the namespace must outlive the
+    // machine, and the lab's folder must outlive the namespace.
     namespace: Namespace,
 }
 
@@ -78,7 +78,8 @@ impl Machine {
         self
     }
 
-    /// Two machines with IPv4 addresses of a segment, but with a direct cable between their `eth0` interfaces.
+    /// Two machines with IPv4 addresses of a segment, but with a direct cable between their `eth0`
+    /// interfaces.
     pub(crate) fn crossover(
         names: [&str; 2],
         segment: &Arc<Segment>,
@@ -109,8 +110,8 @@ impl Machine {
             .for_each(|machine| machine.plug.borrow().address(&machine.namespace, "eth0"));
     }
 
-    /// Adds a direct wire to another machine. Both get the interface `ethNUMBER`: this one with 10.200.NUMBER.1, and the
-    /// other with 10.200.NUMBER.2.
+    /// Adds a direct wire to another machine. Both get the interface `ethNUMBER`: this one with
+    /// 10.200.NUMBER.1, and the other with 10.200.NUMBER.2.
     #[must_use]
     pub fn link_to(&self, other: &Self, number: u8, conditions: &LinkConditions) -> Wire {
         let link = format!("eth{number}");
@@ -151,8 +152,9 @@ impl Machine {
         self.namespace.name()
     }
 
-    /// Waits until duplicate address detection has ended, up to two seconds after `eth0` came up. The link-local
-    /// address appears only then, and Chromium aborts the connections that it is opening when an address appears.
+    /// Waits until duplicate address detection has ended, up to two seconds after `eth0` came up.
+    /// The link-local address appears only then, and Chromium aborts the connections that it is
+    /// opening when an address appears.
     pub fn await_stable_addresses(&self) {
         let show = |filter: &str| {
             self.run(&["sh", "-c", &format!("ip -6 address show {filter}")])
@@ -201,7 +203,8 @@ impl Machine {
             .expect("this machine was plugged in by a wire"))
     }
 
-    /// Moves a machine of a simple lab to the other subnet, which replaces its addresses and default routes.
+    /// Moves a machine of a simple lab to the other subnet, which replaces its addresses and
+    /// default routes.
     ///
     /// # Panics
     /// If the lab has no other subnet.
@@ -215,7 +218,8 @@ impl Machine {
         plug.address(&self.namespace, "eth0");
     }
 
-    /// Moves the machine behind another router. It gets a new `eth0` with new addresses, without link conditions.
+    /// Moves the machine behind another router. It gets a new `eth0` with new addresses, without
+    /// link conditions.
     pub fn carry_to(&self, router: &Router) {
         self.ip("link del eth0");
         self.wire.replace(None);
@@ -294,7 +298,8 @@ impl Machine {
         Process::start(&[&enter, words].concat(), input)
     }
 
-    /// Runs `work` in a thread that has entered the machine's namespace. Sockets that it opens remain there.
+    /// Runs `work` in a thread that has entered the machine's namespace. Sockets that it opens
+    /// remain there.
     ///
     /// # Panics
     /// If the namespace cannot be entered, or if `work` panics.

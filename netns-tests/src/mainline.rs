@@ -1,17 +1,18 @@
-//! A Mainline DHT inside the lab, in place of the one on the internet: twenty nodes of two independent implementations,
-//! each with a public address in a separate network.
+//! A Mainline DHT inside the lab, in place of the one on the internet: twenty nodes of two
+//! independent implementations, each with a public address in a separate network.
 //!
-//! libtorrent nodes can bootstrap only from other libtorrent nodes, because the crate behind `hopmesh dht-node` answers
-//! only four-byte transaction IDs, and libtorrent uses two bytes. Queries in the other direction are answered, so a
-//! client that bootstraps from one of our nodes reaches both.
+//! libtorrent nodes can bootstrap only from other libtorrent nodes, because the crate behind
+//! `hopmesh dht-node` answers only four-byte transaction IDs, and libtorrent uses two bytes.
+//! Queries in the other direction are answered, so a client that bootstraps from one of our nodes
+//! reaches both.
 
 use std::path::Path;
 use std::time::Duration;
 
 use crate::{Internet, Machine, Process};
 
-/// Number of nodes of each kind: twenty in total, the size of the closest set of a lookup, so that most nodes store
-/// each value.
+/// Number of nodes of each kind: twenty in total, the size of the closest set of a lookup, so that
+/// most nodes store each value.
 const OURS: usize = 12;
 const LIBTORRENTS: usize = 8;
 /// Number of bootstrap nodes of each kind.

@@ -9,7 +9,8 @@ pub fn cpu_seconds(pid: u32) -> f64 {
     stat_ticks(&stat, 2) / rustix::param::clock_ticks_per_second() as f64
 }
 
-/// The sum of the first `fields` values of utime, stime, cutime and cstime in the text of `/proc/PID/stat`.
+/// The sum of the first `fields` values of utime, stime, cutime and cstime in the text of
+/// `/proc/PID/stat`.
 #[must_use]
 pub fn stat_ticks(stat: &str, fields: usize) -> f64 {
     // The second field is the name in parentheses, which may contain spaces. utime is field 14.
@@ -22,8 +23,8 @@ pub fn stat_ticks(stat: &str, fields: usize) -> f64 {
         .sum()
 }
 
-/// User and system time of all current threads of a process, in seconds. It comes from the scheduler and is exact,
-/// whereas [`cpu_seconds`] counts clock ticks. 0 if the process has ended.
+/// User and system time of all current threads of a process, in seconds. It comes from the
+/// scheduler and is exact, whereas [`cpu_seconds`] counts clock ticks. 0 if the process has ended.
 #[must_use]
 pub fn cpu_seconds_exact(pid: u32) -> f64 {
     let Ok(threads) = read_dir(format!("/proc/{pid}/task")) else {
@@ -85,7 +86,8 @@ pub fn median(values: &[f64]) -> f64 {
     }
 }
 
-/// The smallest value that is not exceeded by a `share` of the values, from 0 to 1. There is no interpolation.
+/// The smallest value that is not exceeded by a `share` of the values, from 0 to 1. There is no
+/// interpolation.
 ///
 /// # Panics
 /// If there are no values.

@@ -1,12 +1,13 @@
 //! The kinds of routers, each defined by a file of nftables rules in `rules/`.
 //!
-//! In these files, `$W` is the router's WAN address, `$L` the prefix of its LAN, `$SEQUENCE` the port list of a
-//! sequential NAT, `$SCATTERED` that of a NAT that hashes, and `300s` the lifetime of idle mappings.
+//! In these files, `$W` is the router's WAN address, `$L` the prefix of its LAN, `$SEQUENCE` the
+//! port list of a sequential NAT, `$SCATTERED` that of a NAT that hashes, and `300s` the lifetime
+//! of idle mappings.
 
 use std::net::Ipv4Addr;
 
-/// How a router treats IPv4, named after its treatment of UDP: (mapping / filtering) in the terms of RFC 4787, and
-/// ports.
+/// How a router treats IPv4, named after its treatment of UDP: (mapping / filtering) in the terms
+/// of RFC 4787, and ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NatKind {
     /// Only routes. Machines behind it have public addresses.
@@ -17,7 +18,8 @@ pub enum NatKind {
     FullCone,
     /// Like `FullCone`, with translated ports.
     FullConeX,
-    /// Like `FullCone`, with hairpinning: machines behind it can reach each other through their mappings.
+    /// Like `FullCone`, with hairpinning: machines behind it can reach each other through their
+    /// mappings.
     FullConeHairpin,
     /// (endpoint-independent / address-dependent), ports preserved.
     AddrRestricted,
@@ -29,14 +31,17 @@ pub enum NatKind {
     PortRestrictedX,
     /// Like `PortRestricted`, with hairpinning.
     PortRestrictedHairpin,
-    /// A Linux host with masquerading and an open INPUT chain. It behaves like `PortRestricted` until an unsolicited
-    /// packet arrives. That packet then occupies the port, so that traffic to its sender leaves from another port.
+    /// A Linux host with masquerading and an open INPUT chain. It behaves like `PortRestricted`
+    /// until an unsolicited packet arrives. That packet then occupies the port, so that traffic to
+    /// its sender leaves from another port.
     LinuxOpenInput,
-    /// (address-and-port-dependent / address-and-port-dependent), each mapping uses the port after the previous one.
+    /// (address-and-port-dependent / address-and-port-dependent), each mapping uses the port after
+    /// the previous one.
     SymSeq,
     /// (address-and-port-dependent / address-and-port-dependent), random ports.
     SymRandom,
-    /// Like `SymRandom`, but with a block of 512 ports, as carrier-grade NATs assign to one customer.
+    /// Like `SymRandom`, but with a block of 512 ports, as carrier-grade NATs assign to one
+    /// customer.
     SymBlock512,
     /// Like `SymBlock512`, with 2048 ports.
     SymBlock2048,
@@ -83,7 +88,8 @@ impl NatKind {
         !matches!(self, Self::Open | Self::Firewall)
     }
 
-    /// The rules for a router with this WAN address and LAN, whose idle mappings live for `lifetime_s` seconds.
+    /// The rules for a router with this WAN address and LAN, whose idle mappings live for
+    /// `lifetime_s` seconds.
     pub(crate) fn rules(self, wan: Ipv4Addr, lan: &str, lifetime_s: u32) -> String {
         let sequence = (0..SEQUENCE).map(|n| SEQUENCE_FIRST + n);
         let scattered = (0..SCATTERED).map(|n| SCATTERED_FIRST + 2 * n);
@@ -125,8 +131,8 @@ impl NatKind {
     }
 }
 
-/// The elements of a map from 0, 1, 2 and so on to ports. NAT cannot take the result of `numgen` or `jhash` directly:
-/// nft 1.0 passes it in the wrong byte order, and nft 1.1 refuses it.
+/// The elements of a map from 0, 1, 2 and so on to ports. NAT cannot take the result of `numgen` or
+/// `jhash` directly: nft 1.0 passes it in the wrong byte order, and nft 1.1 refuses it.
 fn port_map(ports: impl Iterator<Item = u32>) -> String {
     let elements: Vec<String> = ports
         .enumerate()

@@ -38,7 +38,8 @@ pub struct Up {
 }
 
 impl Up {
-    /// Parses the line that `up` and `join` print when the node is up. Returns `None` for other lines.
+    /// Parses the line that `up` and `join` print when the node is up. Returns `None` for other
+    /// lines.
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
         Self::read(serde_json::from_str(line).ok()?)
@@ -79,13 +80,15 @@ impl Up {
 }
 
 impl Lab {
-    /// Creates the machines a and b in one network, and waits until they can ping each other over IPv4 and IPv6.
+    /// Creates the machines a and b in one network, and waits until they can ping each other over
+    /// IPv4 and IPv6.
     #[must_use]
     pub fn pair(&self) -> (Machine, Up, Machine, Up) {
         self.pair_on(Underlay::Dual)
     }
 
-    /// Like [`Lab::pair`]. With only one address family below the mesh, a measured path MTU does not change.
+    /// Like [`Lab::pair`]. With only one address family below the mesh, a measured path MTU does
+    /// not change.
     #[must_use]
     pub fn pair_on(&self, underlay: Underlay) -> (Machine, Up, Machine, Up) {
         let a = self.machine_on("a", underlay);
@@ -99,8 +102,9 @@ impl Lab {
 }
 
 impl Internet {
-    /// Creates public machines whose nodes form one network and can ping each other. The first is the founder and can
-    /// invite. They accept TCP on port 443, the only port that networks without UDP permit.
+    /// Creates public machines whose nodes form one network and can ping each other. The first is
+    /// the founder and can invite. They accept TCP on port 443, the only port that networks without
+    /// UDP permit.
     #[must_use]
     pub fn anchors<const N: usize>(&self, names: [&str; N]) -> [Machine; N] {
         let machines = names.map(|name| self.public(name));
@@ -126,8 +130,8 @@ impl Machine {
         self.folder.join("state")
     }
 
-    /// Sets the configuration file for daemons that start later. They do not change the host's resolver settings, which
-    /// all namespaces share.
+    /// Sets the configuration file for daemons that start later. They do not change the host's
+    /// resolver settings, which all namespaces share.
     ///
     /// # Panics
     /// If the file cannot be written.
@@ -142,8 +146,8 @@ impl Machine {
         );
     }
 
-    /// Like [`Machine::configure`], but for daemons that have their own `/etc` and `/run`, so they may change the
-    /// resolver settings.
+    /// Like [`Machine::configure`], but for daemons that have their own `/etc` and `/run`, so they
+    /// may change the resolver settings.
     ///
     /// # Panics
     /// If the file cannot be written.
@@ -153,8 +157,8 @@ impl Machine {
         *self.config.borrow_mut() = Some(path);
     }
 
-    /// Selects the `hopmesh` binary for all later commands, with the add-ons next to it. `wrap` is a command that runs
-    /// its arguments, or empty.
+    /// Selects the `hopmesh` binary for all later commands, with the add-ons next to it. `wrap` is
+    /// a command that runs its arguments, or empty.
     pub fn install(&self, wrap: &[String], binary: &Path) {
         let words = wrap.iter().map(Into::into).chain([binary.into()]);
         self.command.replace(Some(words.collect()));
@@ -216,7 +220,8 @@ impl Machine {
         words
     }
 
-    /// The drop counters of the daemon, for the output of a failed test; empty if the daemon does not answer.
+    /// The drop counters of the daemon, for the output of a failed test; empty if the daemon does
+    /// not answer.
     pub(crate) fn drops(&self) -> String {
         // The daemon may hang, which must not hide the original failure.
         let told = self

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use crate::cache::{once, run};
 
-/// Returns a folder whose `node_modules` has the packages of `manifest`, the text of a `package.json`.
-/// They are installed once per checkout, which takes up to half a minute.
+/// Returns a folder whose `node_modules` has the packages of `manifest`, the text of a
+/// `package.json`. They are installed once per checkout, which takes up to half a minute.
 ///
 /// # Errors
 /// Returns the reason if this machine cannot install the packages.

@@ -10,11 +10,11 @@ use crate::Machine;
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time by which an earlier datagram on another path can arrive after the last one.
 const REORDER_WAIT: Duration = Duration::from_millis(50);
-/// Number of new sockets whose ports are compared. With a block of ports, the highest and lowest are then more than
-/// half a block apart.
+/// Number of new sockets whose ports are compared. With a block of ports, the highest and lowest
+/// are then more than half a block apart.
 const SOCKETS: u16 = 24;
-/// First local port of the measuring sockets. The ports are constant, because a NAT that computes an occupied port
-/// drops the packet: with random ports, a few per cent of the runs would fail.
+/// First local port of the measuring sockets. The ports are constant, because a NAT that computes
+/// an occupied port drops the packet: with random ports, a few per cent of the runs would fail.
 const FIRST_PORT: u16 = 41_000;
 /// If the ports of a NAT span more than the largest common block, they are regarded as random.
 const LARGEST_BLOCK: u16 = 4096;
@@ -217,8 +217,8 @@ pub fn mapping(inside: &UdpSocket, outside: &UdpSocket) -> SocketAddr {
     }
 }
 
-/// Whether a datagram from `stranger` to `mapped` reaches `inside`. `known` may send to `mapped`, and proves that the
-/// mapping still exists.
+/// Whether a datagram from `stranger` to `mapped` reaches `inside`. `known` may send to `mapped`,
+/// and proves that the mapping still exists.
 ///
 /// # Panics
 /// If the datagram from `known` does not arrive.

@@ -70,8 +70,9 @@ impl Office {
         let own4 = v4.host(number);
         let own6 = v6.host(number);
         machine.ip(&format!(
-            "link add eth1 type veth peer name {port} netns {}\nlink set eth1 up\naddr add {own4}/{} dev eth1\n\
-            addr add {own6}/{} dev eth1 nodad\n",
+            "link add eth1 type veth peer name {port} netns {}\nlink set eth1 up\naddr add \
+             {own4}/{} dev eth1\n\
+             addr add {own6}/{} dev eth1 nodad\n",
             namespace.name(),
             v4.bits,
             v6.bits
@@ -83,7 +84,8 @@ impl Office {
 }
 
 impl Machine {
-    /// The host settings that a node must restore: addresses, routes, rules, nftables, and network sysctls.
+    /// The host settings that a node must restore: addresses, routes, rules, nftables, and network
+    /// sysctls.
     ///
     /// # Panics
     /// If a command fails.
@@ -101,8 +103,8 @@ impl Machine {
         let kept = said
             .lines()
             .filter(|line| !VOLATILE_LINES.iter().any(|word| line.contains(word)));
-        let switches = "grep -rs . /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv4/conf /proc/sys/net/ipv6/conf \
-            | grep -v stable_secret | sort";
+        let switches = "grep -rs . /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv4/conf \
+            /proc/sys/net/ipv6/conf | grep -v stable_secret | sort";
         format!(
             "{}\n{}",
             kept.collect::<Vec<_>>().join("\n"),

@@ -1,5 +1,5 @@
-//! A separate wall clock for the programs on a machine, with libfaketime. The monotonic clock and file timestamps
-//! remain correct.
+//! A separate wall clock for the programs on a machine, with libfaketime. The monotonic clock and
+//! file timestamps remain correct.
 
 use std::fs;
 use std::path::PathBuf;
@@ -21,7 +21,8 @@ impl OwnClock {
         clock
     }
 
-    /// Sets the offset to the correct time, such as `+1h` or `-50y`. Running programs see the change immediately.
+    /// Sets the offset to the correct time, such as `+1h` or `-50y`. Running programs see the
+    /// change immediately.
     ///
     /// # Panics
     /// If the file cannot be written.

@@ -48,7 +48,8 @@ impl OwnDht {
     #[must_use]
     pub fn toml(&self) -> String {
         format!(
-            "[lan]\nenabled = false\n[dht]\nbootstrap = [\"{}\"]\n[port_mapping]\nenabled = false\n",
+            "[lan]\nenabled = false\n[dht]\nbootstrap = [\"{}\"]\n[port_mapping]\nenabled = \
+             false\n",
             self.entry
         )
     }

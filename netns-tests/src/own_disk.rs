@@ -1,5 +1,5 @@
-//! A separate disk for a machine's state. It is small, so that tests can fill it, and mounted in a private mount
-//! namespace.
+//! A separate disk for a machine's state. It is small, so that tests can fill it, and mounted in a
+//! private mount namespace.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ const FILL: &str =
 /// Timeout for commands.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The disk exists until this value is dropped. Programs that run under [`OwnDisk::wrap`] end with the machine.
+/// The disk exists until this value is dropped. Programs that run under [`OwnDisk::wrap`] end with
+/// the machine.
 pub struct OwnDisk {
     keeper: Process,
     path: String,

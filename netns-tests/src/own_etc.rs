@@ -12,8 +12,9 @@ const SCRIPT: &str = r#"mount --bind "$0" /etc && mount -t tmpfs none /run && ex
 pub struct OwnEtc(PathBuf);
 
 impl OwnEtc {
-    /// Creates an `/etc` with this resolv.conf and the host's nsswitch.conf and users. From now on, the machine's daemons may
-    /// change resolver settings, so they must be launched under [`OwnEtc::wrap`].
+    /// Creates an `/etc` with this resolv.conf and the host's nsswitch.conf and users. From now on,
+    /// the machine's daemons may change resolver settings, so they must be launched under
+    /// [`OwnEtc::wrap`].
     ///
     /// # Panics
     /// If it cannot be created.

@@ -17,7 +17,8 @@ pub const HOST: [&str; 10] = [
     "ls -l /etc/resolv.conf; cat /etc/resolv.conf; resolvectl domain; resolvectl dns",
     "cat /etc/passwd /etc/group",
     "find /etc /usr /var/lib /run -name '*hopmesh*' | sort",
-    "ls /etc/systemd/system /etc/systemd/system/*.wants; systemctl list-units --all --plain --no-legend 'hopmesh*'",
+    "ls /etc/systemd/system /etc/systemd/system/*.wants; systemctl list-units --all --plain \
+     --no-legend 'hopmesh*'",
     "ss --no-header --tcp --udp --listening --numeric | sort",
 ];
 
@@ -80,7 +81,8 @@ pub fn install(machine: &Booted, package: &str) {
     ));
 }
 
-/// Makes a signed release the only source of packages of `booted`, which runs on `machine`. Returns its web server.
+/// Makes a signed release the only source of packages of `booted`, which runs on `machine`. Returns
+/// its web server.
 pub fn add_repository(booted: &Booted, machine: &Machine, release: &Path) -> Process {
     const URL: &str = "http://127.0.0.1:8090";
     const KEY: &str = "/etc/apt/keyrings/hopmesh.gpg";

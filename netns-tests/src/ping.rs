@@ -82,8 +82,8 @@ impl Ping {
             .collect()
     }
 
-    /// Returns how many seconds after `moment_s` (in seconds since 1970) the first request that was sent after that
-    /// moment was answered.
+    /// Returns how many seconds after `moment_s` (in seconds since 1970) the first request that was
+    /// sent after that moment was answered.
     #[must_use]
     pub fn answered_after_s(&self, moment_s: f64) -> Option<f64> {
         let replies = self.at_s.iter().zip(&self.rtt_ms);
@@ -109,13 +109,13 @@ fn replied_at(line: &str) -> Option<f64> {
     rest.contains("bytes from").then(|| time.parse().ok())?
 }
 
-/// Sends a ping every 100 ms until `count` are answered, or until 2 s after the time that this takes without loss.
-/// [`Ping::lost`] returns the unanswered ones.
+/// Sends a ping every 100 ms until `count` are answered, or until 2 s after the time that this
+/// takes without loss. [`Ping::lost`] returns the unanswered ones.
 #[must_use]
 pub fn ping(from: &Machine, to: IpAddr, count: u32) -> Ping {
     let to = to.to_string();
-    // Without a deadline, `ping` waits for the last reply only twice as long as for the others, and then reports it as
-    // lost.
+    // Without a deadline, `ping` waits for the last reply only twice as long as for the others, and
+    // then reports it as lost.
     let deadline = (count.div_ceil(10) + 2).to_string();
     let count = count.to_string();
     let done = from.run(&[
@@ -181,7 +181,8 @@ pub fn stop_ping(mut running: Process) -> Ping {
     Ping::parse(&running.done(Duration::from_secs(10)).stdout)
 }
 
-/// Sends a ping every 20 ms while `happens` runs. Returns how many seconds after its end a new ping was answered.
+/// Sends a ping every 20 ms while `happens` runs. Returns how many seconds after its end a new ping
+/// was answered.
 ///
 /// # Panics
 /// If no pings are answered before the event, or none within a minute after it.

@@ -5,7 +5,8 @@ use std::process::Command;
 
 use crate::{Done, Machine};
 
-/// The default limits exceed those that a sandbox may raise. Unlike crun, runc works with both versions of cgroups mounted.
+/// The default limits exceed those that a sandbox may raise. Unlike crun, runc works with both
+/// versions of cgroups mounted.
 const SETTINGS: &str = r#"[containers]
 default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
 http_proxy = false

@@ -1,6 +1,7 @@
 //! The foundation of a lab: its folder, its network namespaces, and commands that run in them.
 //!
-//! Namespaces are named `hm<process>x<lab><name>`, so that those of a killed process can be recognized and removed.
+//! Namespaces are named `hm<process>x<lab><name>`, so that those of a killed process can be
+//! recognized and removed.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -134,7 +135,8 @@ impl Namespace {
     pub(crate) fn forward(&self) {
         self.set("ipv4/ip_forward", "1");
         self.set("ipv6/conf/all/forwarding", "1");
-        // A router does not resolve its neighbours while duplicate address detection for its own address is running.
+        // A router does not resolve its neighbours while duplicate address detection for its own
+        // address is running.
         self.set("ipv6/conf/default/accept_dad", "0");
         // nftables must not filter packets that a bridge only switches.
         self.set("bridge/bridge-nf-call-iptables", "0");
@@ -165,8 +167,8 @@ impl Drop for Namespace {
     }
 }
 
-/// Lets a test of the group `urgent` in `.config/nextest.toml` get the processor before other tests. Its threads and
-/// programs inherit the priority.
+/// Lets a test of the group `urgent` in `.config/nextest.toml` get the processor before other
+/// tests. Its threads and programs inherit the priority.
 fn raise_priority_if_urgent() {
     if std::env::var("NEXTEST_TEST_GROUP").is_ok_and(|group| group == "urgent") {
         // Root in a container may not. The test then runs like any other.

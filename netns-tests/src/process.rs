@@ -1,4 +1,5 @@
-//! A child process. Its output is captured continuously, every wait has a timeout, and it ends with the test.
+//! A child process. Its output is captured continuously, every wait has a timeout, and it ends with
+//! the test.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{Read, Write};
@@ -47,7 +48,8 @@ impl CapturedOutput {
             .into_owned()
     }
 
-    /// Waits until `look` finds something in the text. Returns `None` if the stream ends or time runs out.
+    /// Waits until `look` finds something in the text. Returns `None` if the stream ends or time
+    /// runs out.
     fn wait<T>(&self, patience: Duration, mut look: impl FnMut(&str) -> Option<T>) -> Option<T> {
         let deadline = Instant::now() + patience;
         let mut state = self.0.said.lock().expect("no holder of this lock panics");
@@ -145,7 +147,8 @@ impl Process {
         }
     }
 
-    /// The process ID of the program itself, because the wrapping commands replace themselves with exec.
+    /// The process ID of the program itself, because the wrapping commands replace themselves with
+    /// exec.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
@@ -169,7 +172,8 @@ impl Process {
         &self.what
     }
 
-    /// Waits until `look` finds something in standard output. Returns `None` if the output ends or time runs out.
+    /// Waits until `look` finds something in standard output. Returns `None` if the output ends or
+    /// time runs out.
     pub fn wait_stdout<T>(
         &self,
         patience: Duration,
@@ -178,7 +182,8 @@ impl Process {
         self.stdout.wait(patience, look)
     }
 
-    /// Waits until `look` finds something in standard error. Returns `None` if the output ends or time runs out.
+    /// Waits until `look` finds something in standard error. Returns `None` if the output ends or
+    /// time runs out.
     pub fn wait_stderr<T>(
         &self,
         patience: Duration,

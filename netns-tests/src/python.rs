@@ -28,7 +28,8 @@ impl Python {
     pub fn interpreter(self) -> Result<PathBuf, String> {
         let Self { name, packages } = self;
         let environment = once(name, packages, |folder| {
-            // Use Debian's Python, for which the package python3-venv is installed. PATH may contain another one.
+            // Use Debian's Python, for which the package python3-venv is installed. PATH may
+            // contain another one.
             run(Command::new("/usr/bin/python3")
                 .args(["-m", "venv"])
                 .arg(folder))?;

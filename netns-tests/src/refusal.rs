@@ -16,9 +16,10 @@ impl Machine {
     }
 }
 
-/// Checks that a command with `--json` has failed correctly: with exit code 1, `hopmesh: …` on standard error and
-/// `{"error":…}` on standard output, or with exit code 2 for wrong usage. For each entry of `words`, the message must
-/// contain one of the alternatives, which are separated by `|`.
+/// Checks that a command with `--json` has failed correctly: with exit code 1, `hopmesh: …` on
+/// standard error and `{"error":…}` on standard output, or with exit code 2 for wrong usage. For
+/// each entry of `words`, the message must contain one of the alternatives, which are separated by
+/// `|`.
 ///
 /// # Panics
 /// If any of these conditions is not met.

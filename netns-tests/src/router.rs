@@ -1,5 +1,5 @@
-//! A router between a network and the machines behind it, with the interfaces `wan` and `lan` and the rules of a
-//! [`NatKind`].
+//! A router between a network and the machines behind it, with the interfaces `wan` and `lan` and
+//! the rules of a [`NatKind`].
 
 use std::cell::{Cell, RefCell};
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -12,8 +12,8 @@ use crate::preconditions::Namespace;
 use crate::segment::{Plug, Segment, Subnet4, Subnet6};
 use crate::{LinkConditions, Machine, NatKind, Underlay, Wire};
 
-/// The LAN of every home. It is always the same, so that nodes must distinguish homes behind one carrier by other
-/// means.
+/// The LAN of every home. It is always the same, so that nodes must distinguish homes behind one
+/// carrier by other means.
 const HOME: Subnet4 = Subnet4 {
     router: Ipv4Addr::new(192, 168, 1, 1),
     bits: 24,
@@ -213,7 +213,8 @@ impl Router {
         self.plug.borrow().put();
     }
 
-    /// Sets the lifetime of idle UDP mappings, with and without replies. Existing mappings end immediately.
+    /// Sets the lifetime of idle UDP mappings, with and without replies. Existing mappings end
+    /// immediately.
     pub fn set_lifetime_s(&self, seconds: u32) {
         self.lifetime_s.set(seconds);
         for timeout in [

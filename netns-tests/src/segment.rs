@@ -5,8 +5,8 @@
 //! machine b ─ eth0 ══ cable ══ p2 ┴ bridge: the addresses of the router that owns the namespace
 //! ```
 //!
-//! The bridge has the router's name for the segment, so that `iifname "lan"` in its rules matches all machines behind
-//! it.
+//! The bridge has the router's name for the segment, so that `iifname "lan"` in its rules matches
+//! all machines behind it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -56,15 +56,18 @@ pub(crate) struct Segment {
     /// The highest host number so far.
     hosts: AtomicU32,
     pub(crate) namespace: Arc<Namespace>,
-    /// The segment that the router is connected to. It must exist as long as anything behind the router.
+    /// The segment that the router is connected to. It must exist as long as anything behind the
+    /// router.
     _uplink: Option<Uplink>,
 }
 
-/// The next segment towards the internet, and the wire that leads to it if there are link conditions.
+/// The next segment towards the internet, and the wire that leads to it if there are link
+/// conditions.
 pub(crate) type Uplink = (Arc<Segment>, Option<Arc<Wire>>);
 
 impl Segment {
-    /// Creates the bridge, or uses the existing one, and adds the router's addresses. The first host has number 2.
+    /// Creates the bridge, or uses the existing one, and adds the router's addresses. The first
+    /// host has number 2.
     pub(crate) fn new(
         namespace: &Arc<Namespace>,
         bridge: &str,
@@ -78,7 +81,8 @@ impl Segment {
         });
         if !exists {
             namespace.ip(&format!(
-                "link add {bridge} type bridge stp_state 0 forward_delay 0 mcast_snooping 0\nlink set {bridge} up"
+                "link add {bridge} type bridge stp_state 0 forward_delay 0 mcast_snooping 0\nlink \
+                 set {bridge} up"
             ));
         }
         let mut lines = format!("addr add {}/{} dev {bridge}\n", v4.router, v4.bits);
@@ -171,7 +175,8 @@ impl Plug {
         if let Some(address) = self.v4() {
             let Subnet4 { router, bits } = self.segment.v4;
             lines += &format!(
-                "addr add {address}/{bits} dev {link}\nroute replace default via {router} dev {link}\n"
+                "addr add {address}/{bits} dev {link}\nroute replace default via {router} dev \
+                 {link}\n"
             );
         }
         if let (Some(address), Some(Subnet6 { router, bits })) = (self.v6(), self.segment.v6) {

@@ -1,5 +1,5 @@
-//! Generates traffic between two machines: iperf3 to measure throughput, a hashed stream to check the content, and
-//! single datagrams.
+//! Generates traffic between two machines: iperf3 to measure throughput, a hashed stream to check
+//! the content, and single datagrams.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -68,7 +68,8 @@ pub fn iperf_server(on: &Machine, address: IpAddr) -> Process {
     server
 }
 
-/// Sends `size` random bytes over TCP in blocks of random size, and checks that both ends compute the same SHA-256.
+/// Sends `size` random bytes over TCP in blocks of random size, and checks that both ends compute
+/// the same SHA-256.
 ///
 /// # Panics
 /// If the stream breaks or stalls, or if the hashes differ.
@@ -101,7 +102,8 @@ fn send(target: SocketAddr, size: usize) -> Digest {
     let mut block = vec![0; 1 << 18];
     let mut left = size;
     while left > 0 {
-        // The block size varies, so that some data leaves in large superpackets and some in single segments.
+        // The block size varies, so that some data leaves in large superpackets and some in single
+        // segments.
         let most = if rng.below(4) == 0 { 2000 } else { block.len() };
         let part = &mut block[..left.min(rng.below(most) + 1)];
         rng.fill(part);
@@ -130,8 +132,8 @@ fn receive(listener: &TcpListener) -> (Digest, usize) {
     }
 }
 
-/// Sends datagrams with the source address `source` to `target`, then others from `honest` until one of those arrives.
-/// Returns the datagrams that arrived before.
+/// Sends datagrams with the source address `source` to `target`, then others from `honest` until
+/// one of those arrives. Returns the datagrams that arrived before.
 ///
 /// # Panics
 /// If no datagram from `honest` arrives.

@@ -1,8 +1,8 @@
 //! A cable with link conditions: delay, jitter, loss, and deliberate faults.
 //!
-//! This works without netem in the kernel: both ends are TAP devices, and a thread of this process copies frames
-//! between them. A wire transmits at most some ten thousand frames per second, so it can measure throughput only with a
-//! [`Bottleneck`] below that.
+//! This works without netem in the kernel: both ends are TAP devices, and a thread of this process
+//! copies frames between them. A wire transmits at most some ten thousand frames per second, so it
+//! can measure throughput only with a [`Bottleneck`] below that.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -20,8 +20,8 @@ use crate::preconditions::Namespace;
 
 /// Maximum length of an Ethernet frame with an MTU of 1500 and a VLAN tag, in bytes.
 const FRAME: usize = 1518;
-/// Maximum number of frames in transit in both directions, half a second at full rate. Further frames are lost, as in
-/// any queue.
+/// Maximum number of frames in transit in both directions, half a second at full rate. Further
+/// frames are lost, as in any queue.
 const IN_FLIGHT: usize = 16_384;
 /// Number of frames to read from one end before reading from the other.
 const BATCH: usize = 64;
@@ -60,7 +60,8 @@ impl LinkConditions {
         }
     }
 
-    /// A wire with a rate in Mbit/s, a round trip, and a queue in which a frame waits for at most `queue_ms`.
+    /// A wire with a rate in Mbit/s, a round trip, and a queue in which a frame waits for at most
+    /// `queue_ms`.
     #[must_use]
     pub fn limited(mbit_s: u32, round_trip_ms: u64, queue_ms: u64) -> Self {
         let bottleneck = Bottleneck {
@@ -134,7 +135,8 @@ struct Shared {
 }
 
 impl Wire {
-    /// Creates an interface in each namespace and starts to copy frames between them. Both interfaces are still down.
+    /// Creates an interface in each namespace and starts to copy frames between them. Both
+    /// interfaces are still down.
     pub(crate) fn new(
         near: (&Namespace, &str),
         far: (&Namespace, &str),

@@ -1,4 +1,5 @@
-//! Cost of encrypting and decrypting a packet, compared with `ring` alone, and of rejecting an unauthenticated datagram.
+//! Cost of encrypting and decrypting a packet, compared with `ring` alone, and of rejecting an
+//! unauthenticated datagram.
 
 use crate::pair::{Pair, SEGMENT, SEGMENTS, remote};
 use divan::Bencher;
@@ -75,7 +76,8 @@ fn seal_superpacket(bencher: Bencher, suite: Suite) {
         .bench_local(seal);
 }
 
-/// Joins 46 decrypted packets of one flow and prepares them for writing. The time is for all of them.
+/// Joins 46 decrypted packets of one flow and prepares them for writing. The time is for all of
+/// them.
 #[divan::bench]
 fn merge(bencher: Bencher) {
     let pair = Pair::connected(Suite::Aes256Gcm);
@@ -159,8 +161,8 @@ fn open(bencher: Bencher, case: &Case) {
         .bench_local_refs(|datagram| inbound(receiver, datagram, remote(0)));
 }
 
-/// Unauthenticated datagrams, by their first byte: another protocol, a guessed session, and a handshake without the
-/// network secret.
+/// Unauthenticated datagrams, by their first byte: another protocol, a guessed session, and a
+/// handshake without the network secret.
 #[divan::bench(args = [0x16, 0xa4, 0xa1])]
 fn refuse(bencher: Bencher, first: u8) {
     let pair = Pair::connected(Suite::Aes256Gcm);
@@ -179,8 +181,8 @@ fn refuse(bencher: Bencher, first: u8) {
         .bench_local(|| inbound(&pair.tables[0], divan::black_box(&mut datagram), remote(1)));
 }
 
-/// A handshake without any network secret, while a node also keeps this many previous ones. Its epoch mark is that of
-/// the latest.
+/// A handshake without any network secret, while a node also keeps this many previous ones. Its
+/// epoch mark is that of the latest.
 #[divan::bench(args = [0, 16])]
 fn refuse_beside_earlier_secrets(bencher: Bencher, earlier: u32) {
     let tables = Pair::with_earlier_secrets(earlier);

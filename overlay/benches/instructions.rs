@@ -1,10 +1,11 @@
-//! Counts the instructions of the fast path with valgrind's callgrind. The count does not depend on the machine's load,
-//! so it shows regressions of a few per cent that a clock would miss.
+//! Counts the instructions of the fast path with valgrind's callgrind. The count does not depend on
+//! the machine's load, so it shows regressions of a few per cent that a clock would miss.
 //!
-//! `cargo bench -p hopmesh-overlay --bench instructions` compares the counts with `instructions.txt`, and fails if one
-//! is more than [`TOLERANCE_PERCENT`] higher. With `-- --write`, it updates that file. The counts are valid for one
-//! compiler and one version of each dependency, which the repository pins. For each line, this program runs itself
-//! twice, with few packets and with more; the difference is the cost of the packets alone.
+//! `cargo bench -p hopmesh-overlay --bench instructions` compares the counts with
+//! `instructions.txt`, and fails if one is more than [`TOLERANCE_PERCENT`] higher. With
+//! `-- --write`, it updates that file. The counts are valid for one compiler and one version of
+//! each dependency, which the repository pins. For each line, this program runs itself twice, with
+//! few packets and with more; the difference is the cost of the packets alone.
 
 #![expect(
     clippy::disallowed_methods,
@@ -159,7 +160,8 @@ fn report(counted: &[u64]) -> ExitCode {
     verdict
 }
 
-/// Two nodes, optionally with an access policy. All rules concern both nodes, and only the last allows the packets.
+/// Two nodes, optionally with an access policy. All rules concern both nodes, and only the last
+/// allows the packets.
 fn pair_with(rules: Option<u16>) -> Pair {
     let mut pair = Pair::connected(Suite::Aes256Gcm);
     let Some(rules) = rules else { return pair };
@@ -227,7 +229,8 @@ fn open_flows(rules: u16, rounds: u64) {
     open_from_ports(&pair_with(Some(rules)), 64, |round| round as u16, rounds);
 }
 
-/// Both runs encrypt the same number of datagrams, so that encryption does not contribute to the difference.
+/// Both runs encrypt the same number of datagrams, so that encryption does not contribute to the
+/// difference.
 fn open_from_ports(pair: &Pair, length: usize, port: fn(u64) -> u16, rounds: u64) {
     let [sender, receiver] = &pair.tables;
     let mut packet = pair.packet(0, length);

@@ -207,8 +207,8 @@ impl Pair {
         )
     }
 
-    /// The segments of a superpacket after decryption, in one buffer, with the headers and tags of their datagrams
-    /// between them.
+    /// The segments of a superpacket after decryption, in one buffer, with the headers and tags of
+    /// their datagrams between them.
     pub(crate) fn parts(&self) -> (Vec<u8>, Vec<Opened>) {
         let tables = &self.tables[0];
         let mut batches = SegmentBatches::new();

@@ -6,8 +6,8 @@ use divan::counter::ItemsCount;
 use wire::Chain;
 use wire::handshake::Suite;
 
-/// From the initiation until both nodes are connected, have each other's records and send nothing more. Includes the
-/// work of both sides.
+/// From the initiation until both nodes are connected, have each other's records and send nothing
+/// more. Includes the work of both sides.
 #[divan::bench]
 fn handshake(bencher: Bencher) {
     bencher

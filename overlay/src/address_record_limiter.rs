@@ -1,6 +1,8 @@
-//! Verifies that an address record comes from a member, or a datagram from a DHT node that we queried.
+//! Verifies that an address record comes from a member, or a datagram from a DHT node that we
+//! queried.
 //!
-//! The number of datagrams that pass is limited, so that a flood of replayed address records leaves room for handshakes.
+//! The number of datagrams that pass is limited, so that a flood of replayed address records leaves
+//! room for handshakes.
 
 use crate::drops::DropReason;
 use crate::limits::EARLIER_HANDED_OVER_MAX;
@@ -10,12 +12,14 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use wire::address_record::SealKey;
 use wire::datagram::{AddressRecordMessage, AddressRecordStage};
 
-/// Address records that workers may queue each time before the Node runs: a fraction of their channel's capacity.
+/// Address records that workers may queue each time before the Node runs: a fraction of their
+/// channel's capacity.
 const HANDED_OVER_MAX: u32 = 16;
 
 /// The current keys, and a counter for queued datagrams.
 pub(crate) struct AddressRecordLimiter {
-    /// Keys of queries, under the current and previous network secrets, in the order of [`crate::Secrets::all`].
+    /// Keys of queries, under the current and previous network secrets, in the order of
+    /// [`crate::Secrets::all`].
     pub(crate) asks: Vec<SealKey>,
     /// Keys of the replies to our latest queries.
     pub(crate) answers: Vec<SealKey>,

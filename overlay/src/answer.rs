@@ -1,5 +1,6 @@
-//! The fourth message of an enrolment, encrypted with a key that is derived from the Noise handshake. If a joiner
-//! repeats its request, the issuer replies again, possibly with different content, so each reply has its own nonce.
+//! The fourth message of an enrolment, encrypted with a key that is derived from the Noise
+//! handshake. If a joiner repeats its request, the issuer replies again, possibly with different
+//! content, so each reply has its own nonce.
 
 use crate::noise::RawKeys;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};

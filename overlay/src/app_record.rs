@@ -1,4 +1,5 @@
-//! Application records: small facts that programs publish on their node, and that all nodes replicate.
+//! Application records: small facts that programs publish on their node, and that all nodes
+//! replicate.
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -57,8 +58,8 @@ pub struct AppRecords {
 }
 
 impl AppRecords {
-    /// Sorts records. `known` is the shard of which this node holds all records, and `found` are the other names for
-    /// which it does.
+    /// Sorts records. `known` is the shard of which this node holds all records, and `found` are
+    /// the other names for which it does.
     pub(crate) fn new(
         mut records: Vec<AppRecord>,
         known: Shard,
@@ -68,7 +69,8 @@ impl AppRecords {
             (record.name(), record.owner(), record.expires.is_none())
         }
         records.sort_by(|one, other| place(one).cmp(&place(other)));
-        // While an owner replaces a permanent record with a lease or the other way round, both exist. The lease counts.
+        // While an owner replaces a permanent record with a lease or the other way round, both
+        // exist. The lease counts.
         records.dedup_by(|next, kept| (next.name(), next.owner()) == (kept.name(), kept.owner()));
         Self {
             records,
@@ -77,7 +79,8 @@ impl AppRecords {
         }
     }
 
-    /// All records whose names start with a prefix, ordered by name. The empty prefix selects all records.
+    /// All records whose names start with a prefix, ordered by name. The empty prefix selects all
+    /// records.
     #[must_use]
     pub fn with_prefix(&self, prefix: &str) -> &[AppRecord] {
         let start = self
@@ -94,14 +97,15 @@ impl AppRecords {
         &records[..records.partition_point(|record| record.name() == name.as_str())]
     }
 
-    /// Whether all existing records with this name are here. If not, [`crate::DirectoryCommands::find_record`] fetches them.
+    /// Whether all existing records with this name are here. If not,
+    /// [`crate::DirectoryCommands::find_record`] fetches them.
     #[must_use]
     pub fn is_complete_for(&self, name: &AppRecordName) -> bool {
         self.known.covers(ShardKey::of_name(name.as_str())) || self.found.contains(name)
     }
 
-    /// Whether all existing records are here, so that lists by prefix are complete. This is the case unless the network
-    /// is so large that each node holds only a shard.
+    /// Whether all existing records are here, so that lists by prefix are complete. This is the
+    /// case unless the network is so large that each node holds only a shard.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.known == Shard::WHOLE

@@ -39,11 +39,13 @@ reasons! {
     SourceCheck = "source_check",
     /// The inner destination is not ours.
     Destination = "destination",
-    /// The access policy does not allow the packet. Rules only allow, so the default of this document has decided.
+    /// The access policy does not allow the packet. Rules only allow, so the default of this
+    /// document has decided.
     Policy = "policy:access.toml",
     /// The inbound filter of this machine does not allow the packet.
     InboundFilter = "inbound_filter",
-    /// A multicast or broadcast packet that the mesh does not carry: the setting is off, or this kind never crosses.
+    /// A multicast or broadcast packet that the mesh does not carry: the setting is off, or this
+    /// kind never crosses.
     Multicast = "multicast",
     /// This node or a peer exceeded the rate for broadcast and multicast.
     BroadcastBudget = "broadcast_budget",
@@ -55,7 +57,8 @@ reasons! {
     PeerOffline = "peer_offline",
     /// Too many packets are staged.
     StagedFull = "staged_full",
-    /// A shaped packet has waited for too long, or its peer's memory is full. The drop tells its sender to slow down.
+    /// A shaped packet has waited for too long, or its peer's memory is full. The drop tells its
+    /// sender to slow down.
     Queue = "queue",
     /// The queue to the Node is full.
     SlowPathFull = "slow_path_full",

@@ -1,13 +1,15 @@
-//! The fast path: how workers process packets and datagrams, over one snapshot of [`crate::Tables`].
+//! The fast path: how workers process packets and datagrams, over one snapshot of
+//! [`crate::Tables`].
 //!
 //! ```text
 //! outbound   packet → parse → source behind its port? → route → session → fit, segment, encrypt in place → batch of datagrams
 //! inbound    datagram → receiver index → decrypt in place → replay window → parse → source check → policy → coalesce
 //! ```
 //!
-//! These are pure functions: no clock, no lock and no allocation per packet, except for packets that arrive in two
-//! halves ([`Inbound::Fragment`]) and for shaped ones ([`Shaper`]). Anything that they cannot decide becomes a [`SlowInput`] for the Node, and only then
-//! are bytes copied. Datagrams of unauthenticated senders are dropped and counted here.
+//! These are pure functions: no clock, no lock and no allocation per packet, except for packets
+//! that arrive in two halves ([`Inbound::Fragment`]) and for shaped ones ([`Shaper`]). Anything
+//! that they cannot decide becomes a [`SlowInput`] for the Node, and only then are bytes copied.
+//! Datagrams of unauthenticated senders are dropped and counted here.
 
 mod broadcast;
 mod coalescer;
@@ -45,13 +47,14 @@ use wire::transport::Transport;
 /// The result for a packet that entered through a port.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outbound {
-    /// Encrypted into a [`SegmentBatch`], which has been sent if it was full; or kept for a [`Shaper`], see
-    /// [`SegmentBatches::take_queued`].
+    /// Encrypted into a [`SegmentBatch`], which has been sent if it was full; or kept for a
+    /// [`Shaper`], see [`SegmentBatches::take_queued`].
     Sealed,
-    /// The peer at this position owns the destination, but has no session or has used up its exit budget. Pass the
-    /// packet to the Node, see [`whole_packets`].
+    /// The peer at this position owns the destination, but has no session or has used up its exit
+    /// budget. Pass the packet to the Node, see [`whole_packets`].
     Stage(usize),
-    /// A broadcast or multicast packet. Pass it to [`crate::BroadcastCommands::handle_broadcast`], see [`whole_packets`].
+    /// A broadcast or multicast packet. Pass it to [`crate::BroadcastCommands::handle_broadcast`],
+    /// see [`whole_packets`].
     Broadcast,
     /// The packet leaves through this port: see [`for_guest`] if it is a guest's.
     Deliver(Port),
@@ -59,7 +62,8 @@ pub enum Outbound {
     Unreachable(Unreachable, DropReason),
     /// Drop the packet, and report this MTU, in bytes, to the source.
     TooBig(u16),
-    /// Like [`Outbound::Sealed`], but a TCP segment exceeded this measured MTU and was split. Report the MTU to the source.
+    /// Like [`Outbound::Sealed`], but a TCP segment exceeded this measured MTU and was split.
+    /// Report the MTU to the source.
     Split(u16),
     /// Drop the packet.
     Drop(DropReason),
@@ -104,15 +108,15 @@ impl Opened {
 pub enum Inbound {
     /// A packet for one of our ports, and possibly a notice for the Node.
     Packet(Opened, Option<(SlowInput, Remote)>),
-    /// One half of a packet, and possibly a notice for the Node. If the other half had already arrived, this contains
-    /// the packet and its buffer.
+    /// One half of a packet, and possibly a notice for the Node. If the other half had already
+    /// arrived, this contains the packet and its buffer.
     Fragment(Option<(Opened, Vec<u8>)>, Option<(SlowInput, Remote)>),
     /// A datagram for a [`Shaper`], and possibly a notice for the Node.
     Shaped(Box<Arrival>, Option<(SlowInput, Remote)>),
     /// A message for the Node, and its remote: a circuit, if one ends here.
     Slow(SlowInput, Remote),
-    /// Forward the whole buffer, which now has the next label, to this remote. If the budget is exhausted, the Node
-    /// must be notified.
+    /// Forward the whole buffer, which now has the next label, to this remote. If the budget is
+    /// exhausted, the Node must be notified.
     Forward(Remote, Option<SlowInput>),
     /// Send this reply to the datagram's source.
     Answer(Vec<u8>),
@@ -122,8 +126,8 @@ pub enum Inbound {
     Drop(DropReason),
 }
 
-/// Input that only the Node can process. It comes from a member or from the holder of an invite, which the MAC proves,
-/// or from the address of a DHT node that we queried.
+/// Input that only the Node can process. It comes from a member or from the holder of an invite,
+/// which the MAC proves, or from the address of a DHT node that we queried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SlowInput {
     /// A handshake, enrolment or discovery message that passed the checks of the fast path.
@@ -158,8 +162,8 @@ pub enum SlowInput {
         /// Position in the tables.
         peer: usize,
     },
-    /// A session was used for the first time, or a datagram of its peer came from another address, which is not verified
-    /// yet.
+    /// A session was used for the first time, or a datagram of its peer came from another address,
+    /// which is not verified yet.
     Notice {
         /// Index of the session.
         session: u32,

@@ -1,19 +1,21 @@
-//! Labels, budgets and duplicate detection for datagrams that workers relay for other members, and the budgets of
-//! members that use this node as an exit.
+//! Labels, budgets and duplicate detection for datagrams that workers relay for other members, and
+//! the budgets of members that use this node as an exit.
 //!
-//! A hop replaces the label and changes nothing else. Workers read no clock: the Node refills the budgets.
+//! A hop replaces the label and changes nothing else. Workers read no clock: the Node refills the
+//! budgets.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
-/// Bits of a label that hold its position in the table. The others are random, so that labels cannot be guessed.
+/// Bits of a label that hold its position in the table. The others are random, so that labels
+/// cannot be guessed.
 const POSITION_BITS: u32 = 16;
 /// Labels that are copied for the workers together.
 const CHUNK: usize = 32;
-/// Datagrams per circuit that are remembered to detect duplicates: some tens of milliseconds at full rate. Later
-/// duplicates are only dropped by the replay window at the end of the circuit.
+/// Datagrams per circuit that are remembered to detect duplicates: some tens of milliseconds at
+/// full rate. Later duplicates are only dropped by the replay window at the end of the circuit.
 const MARKS: usize = 512;
 
 /// The meaning of a label that this node has assigned: how it handles datagrams with that label.
@@ -37,7 +39,8 @@ pub(crate) struct Forward {
     pub(crate) carried: Arc<Relayed>,
 }
 
-/// Remaining budgets of a member that uses this exit. Both count inner packets, including whole superpackets.
+/// Remaining budgets of a member that uses this exit. Both count inner packets, including whole
+/// superpackets.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExitShare {
     /// For packets to the internet.
@@ -75,8 +78,8 @@ impl Budget {
         self.is_notified.store(false, Relaxed);
     }
 
-    /// Refills a budget that is refilled anyway, so that the Node needs no notice. A superpacket may exceed several
-    /// refills, so any overdraft is deducted.
+    /// Refills a budget that is refilled anyway, so that the Node needs no notice. A superpacket
+    /// may exceed several refills, so any overdraft is deducted.
     pub(crate) fn top_up(&self, bytes: i64) {
         let unused = self.left().max(0);
         self.left.fetch_add(bytes.saturating_sub(unused), Relaxed);
@@ -187,7 +190,8 @@ impl<T> LabelTable<T> {
             .map(|(label, value)| (*label, value))
     }
 
-    /// Updates the changed chunks of the workers' copy. A hop has thousands of labels, and each circuit changes only two.
+    /// Updates the changed chunks of the workers' copy. A hop has thousands of labels, and each
+    /// circuit changes only two.
     pub(crate) fn bring_up_to_date(
         &mut self,
         labels: &mut Labels,

@@ -1,5 +1,5 @@
-//! Guests of a node: WireGuard clients that use the network through it. The Node does not handle their tunnels; its
-//! caller does.
+//! Guests of a node: WireGuard clients that use the network through it. The Node does not handle
+//! their tunnels; its caller does.
 
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
@@ -53,6 +53,7 @@ pub struct HostedGuest {
     pub v4: Option<Ipv4Addr>,
     /// Its IPv6 mesh address.
     pub v6: Ipv6Addr,
-    /// Whether it ends with this node. Such a guest is a virtual wire, and has a device instead of a tunnel.
+    /// Whether it ends with this node. Such a guest is a virtual wire, and has a device instead of
+    /// a tunnel.
     pub is_transient: bool,
 }

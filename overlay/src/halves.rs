@@ -1,12 +1,13 @@
-//! Joins packets that were sent in two halves, because the path is too narrow for one datagram (`nat::Mtu::whole`).
+//! Joins packets that were sent in two halves, because the path is too narrow for one datagram
+//! (`nat::Mtu::whole`).
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use wire::datagram::Fragment;
 
-/// Halves of one session that wait for their other half; the oldest is dropped first. Both are sent one after the
-/// other, so a half only waits if datagrams were reordered or lost. This limits the memory to some 20 KB per session,
-/// and only members can use it.
+/// Halves of one session that wait for their other half; the oldest is dropped first. Both are sent
+/// one after the other, so a half only waits if datagrams were reordered or lost. This limits the
+/// memory to some 20 KB per session, and only members can use it.
 const WAITING_MAX: usize = 16;
 
 /// A half that waits for the other one.
@@ -19,13 +20,14 @@ struct Waiting {
     bytes: Vec<u8>,
 }
 
-/// The waiting halves of one session. The lock is only taken for halves, so other packets do not pay for it.
+/// The waiting halves of one session. The lock is only taken for halves, so other packets do not
+/// pay for it.
 #[derive(Default)]
 pub(crate) struct Halves(Mutex<VecDeque<Waiting>>);
 
 impl Halves {
-    /// Adds a half that was decrypted with this counter, and returns the packet if the other half was waiting. Each
-    /// counter may be used only once.
+    /// Adds a half that was decrypted with this counter, and returns the packet if the other half
+    /// was waiting. Each counter may be used only once.
     pub(crate) fn join(
         &self,
         port: Option<u32>,

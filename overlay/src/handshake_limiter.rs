@@ -1,15 +1,18 @@
-//! Limits the datagrams that workers pass to the Node, so that a flood of one kind leaves room for the others.
+//! Limits the datagrams that workers pass to the Node, so that a flood of one kind leaves room for
+//! the others.
 //!
-//! Workers call it, so it takes no lock. Every message was authenticated with a network secret or an invite
-//! (`mac1_keys`), or is checked here. The limits protect against replayed messages and misbehaving members:
+//! Workers call it, so it takes no lock. Every message was authenticated with a network secret or
+//! an invite (`mac1_keys`), or is checked here. The limits protect against replayed messages and
+//! misbehaving members:
 //!
-//! * Messages are recognised by their MAC. The same message is passed on only a few times per second, and an initiation that
-//!   the Node has processed is never passed on again.
-//! * Initiations with a valid cookie have their own budget, and each address range has a share of it.
-//! * Initiations with a valid cookie from the address of an existing session have a separate, reserved budget, so
-//!   that rekeying always works.
-//! * For other initiations, the worker sends a cookie reply once there are too many, or if the response would exceed half of
-//!   the initiation's length.
+//! * Messages are recognised by their MAC. The same message is passed on only a few times per
+//!   second, and an initiation that the Node has processed is never passed on again.
+//! * Initiations with a valid cookie have their own budget, and each address range has a share of
+//!   it.
+//! * Initiations with a valid cookie from the address of an existing session have a separate,
+//!   reserved budget, so that rekeying always works.
+//! * For other initiations, the worker sends a cookie reply once there are too many, or if the
+//!   response would exceed half of the initiation's length.
 
 mod copies;
 mod link;
@@ -80,7 +83,8 @@ struct Counts {
     /// Number of the current second.
     second: AtomicU32,
     copies: Copies,
-    /// Budgets of address ranges, peers and invites. Owners whose hash selects the same counter share its budget.
+    /// Budgets of address ranges, peers and invites. Owners whose hash selects the same counter
+    /// share its budget.
     shares: CounterTable,
     latest: Seen,
     earlier: Seen,
@@ -122,8 +126,9 @@ impl HandshakeLimiter {
         }
     }
 
-    /// Authenticates an initiation and applies the limits. `reply_is_long` states whether the response would exceed
-    /// half of its length, and `has_session` whether there is a session with the peer at `remote`.
+    /// Authenticates an initiation and applies the limits. `reply_is_long` states whether the
+    /// response would exceed half of its length, and `has_session` whether there is a session with
+    /// the peer at `remote`.
     pub(crate) fn admit(
         &self,
         mac1_keys: &Mac1Keys,
@@ -136,8 +141,8 @@ impl HandshakeLimiter {
         let shows_cookie = macs.mac2 != [0; MAC_LENGTH];
         let has_too_many_copies =
             self.counts.copies.of(&macs.mac1, self.second()) >= COPIES_PER_SECOND;
-        // Replays are dropped here, before any cryptography. A message that was already processed is useless even with
-        // a cookie.
+        // Replays are dropped here, before any cryptography. A message that was already processed
+        // is useless even with a cookie.
         if self.counts.copies.is_processed(&macs.mac1) || (has_too_many_copies && !shows_cookie) {
             return Verdict::Refuse(DropReason::Handshake);
         }
@@ -206,8 +211,9 @@ impl HandshakeLimiter {
         Ok(())
     }
 
-    /// Charges the budgets of an authentic enrolment datagram's source and invite. Returns `false` if one is exhausted.
-    /// Each stage has its own, so that new joiners do not hold up those that are almost done.
+    /// Charges the budgets of an authentic enrolment datagram's source and invite. Returns `false`
+    /// if one is exhausted. Each stage has its own, so that new joiners do not hold up those that
+    /// are almost done.
     pub(crate) fn take_enrolment(&self, message: &Enrolment<'_>, source: impl Hash) -> bool {
         self.take_share(
             (message.invite, message.stage, source),
@@ -243,8 +249,8 @@ impl HandshakeLimiter {
         self.counts.second.load(Relaxed)
     }
 
-    /// Creates a cookie reply. Its nonce is derived from the content, so it needs no randomness and is never reused for
-    /// another one.
+    /// Creates a cookie reply. Its nonce is derived from the content, so it needs no randomness and
+    /// is never reused for another one.
     fn cookie_reply(
         &self,
         initiation: &Initiation<'_>,
@@ -263,7 +269,8 @@ impl HandshakeLimiter {
         now >= self.renewed + PERIOD
     }
 
-    /// Starts the next second. Returns whether the cookie secret has changed, which the workers must know.
+    /// Starts the next second. Returns whether the cookie secret has changed, which the workers
+    /// must know.
     pub(crate) fn renew(&mut self, random: &mut Random, now: Instant) -> bool {
         self.renewed = now;
         self.counts.second.fetch_add(1, Relaxed);
@@ -285,7 +292,8 @@ impl HandshakeLimiter {
     }
 }
 
-/// The address that represents a remote in cookies and budgets. For circuits and streams, it is derived from their number.
+/// The address that represents a remote in cookies and budgets. For circuits and streams, it is
+/// derived from their number.
 pub(crate) fn address_of(remote: Remote) -> SocketAddr {
     let number = match remote {
         Remote::Udp { address, .. } => return address,

@@ -15,10 +15,11 @@ pub struct Identity {
     pub signing: SigningKey,
     /// X25519 key for Noise handshakes.
     pub noise: StaticSecret,
-    /// Number of starts. It is the upper part of the timestamps in initiations, so that these grow even if the clock is
-    /// set back.
+    /// Number of starts. It is the upper part of the timestamps in initiations, so that these grow
+    /// even if the clock is set back.
     pub starts: u64,
-    /// Seconds that are added to the time since the start; see [`Identity::start_uncounted`]. It is not saved.
+    /// Seconds that are added to the time since the start; see [`Identity::start_uncounted`]. It is
+    /// not saved.
     pub(crate) head_start_s: u64,
     /// The key that guests use for this machine, if it is older than the other keys.
     pub(crate) kept_guest_key: Option<StaticSecret>,
@@ -38,9 +39,10 @@ impl Identity {
         }
     }
 
-    /// Prepares a start whose count could not be saved. It continues the last counted start, as if that had been in 1970.
-    /// Its timestamps and sequences are then above those of earlier runs, and below those of the next counted start.
-    /// If the clock is wrong, peers correct them as they do after a backup was restored.
+    /// Prepares a start whose count could not be saved. It continues the last counted start, as if
+    /// that had been in 1970. Its timestamps and sequences are then above those of earlier runs,
+    /// and below those of the next counted start. If the clock is wrong, peers correct them as they
+    /// do after a backup was restored.
     pub fn start_uncounted(&mut self, unix_s: u64) {
         self.head_start_s = unix_s.min(HEAD_START_S_MAX);
     }

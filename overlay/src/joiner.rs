@@ -1,9 +1,10 @@
 //! The joiner's side of an enrolment, which turns an invite into a credential.
 //!
-//! The joiner contacts all addresses of the invite at the same time: those of the issuer, and those of members that
-//! relay the enrolment or answer it themselves (`members`). It continues with the first that replies. A lost message only costs a retry. If the
-//! chosen address stops replying, the joiner starts over at all of them. If none replies, it publishes a rendezvous
-//! record in the DHT, and contacts the issuer at the addresses in the issuer's reply (`rendezvous`).
+//! The joiner contacts all addresses of the invite at the same time: those of the issuer, and those
+//! of members that relay the enrolment or answer it themselves (`members`). It continues with the
+//! first that replies. A lost message only costs a retry. If the chosen address stops replying, the
+//! joiner starts over at all of them. If none replies, it publishes a rendezvous record in the DHT,
+//! and contacts the issuer at the addresses in the issuer's reply (`rendezvous`).
 
 mod link;
 mod members;
@@ -41,17 +42,24 @@ pub enum JoinError {
     Refused(#[from] EnrolmentRefusal),
     /// There was no reply at any address.
     #[error(
-        "no answer at any address in the invite, neither from the machine that created it nor from other members: check that the inviting machine is running and connected to a network, and that its UDP port or theirs is reachable from here; if the invite is old, create a new one"
+        "no answer at any address in the invite, neither from the machine that created it nor \
+         from other members: check that the inviting machine is running and connected to a \
+         network, and that its UDP port or theirs is reachable from here; if the invite is old, \
+         create a new one"
     )]
     NoAnswer,
-    /// There was no reply at any address, and the issuer did not reply to our rendezvous record in the DHT.
+    /// There was no reply at any address, and the issuer did not reply to our rendezvous record in
+    /// the DHT.
     #[error(
-        "no answer at any address in the invite, nor through the DHT: check that the machine that created the invite is running, connected to the internet, and has `dht.enabled`; if the invite is old, create a new one"
+        "no answer at any address in the invite, nor through the DHT: check that the machine that \
+         created the invite is running, connected to the internet, and has `dht.enabled`; if the \
+         invite is old, create a new one"
     )]
     NoRendezvous,
     /// The reply is authentic but invalid.
     #[error(
-        "the answer of the inviting machine is not valid: install the same version of Hopmesh on both machines"
+        "the answer of the inviting machine is not valid: install the same version of Hopmesh on \
+         both machines"
     )]
     Unusable,
 }
@@ -72,11 +80,13 @@ pub enum JoinOutput {
         /// UDP payload.
         bytes: Vec<u8>,
     },
-    /// Send a datagram to the multicast group on all local networks, where the issuer or another member may receive it.
+    /// Send a datagram to the multicast group on all local networks, where the issuer or another
+    /// member may receive it.
     Group(Vec<u8>),
     /// Send a request to the DHT, and pass the results to [`Joiner::handle_dht`].
     Dht(DhtRequest),
-    /// The enrolment succeeded. Contains our membership, and the nodes to contact first, starting with the issuer.
+    /// The enrolment succeeded. Contains our membership, and the nodes to contact first, starting
+    /// with the issuer.
     Done(Box<Network>, Vec<Contact>),
     /// The enrolment failed.
     Failed(JoinError),
@@ -126,7 +136,8 @@ pub struct Joiner {
 }
 
 impl Joiner {
-    /// Starts an enrolment that requests `name`. If `requires_exact_name`, the joiner accepts no other name.
+    /// Starts an enrolment that requests `name`. If `requires_exact_name`, the joiner accepts no
+    /// other name.
     #[must_use]
     pub fn new(
         invite: Invite,
@@ -172,8 +183,9 @@ impl Joiner {
         &self.invite.addresses
     }
 
-    /// Adds the addresses of one of the invite's names. They alternate with its own, so that neither kind displaces the
-    /// other: the name may be any member's, and the invite's addresses may be outdated.
+    /// Adds the addresses of one of the invite's names. They alternate with its own, so that
+    /// neither kind displaces the other: the name may be any member's, and the invite's addresses
+    /// may be outdated.
     pub fn handle_resolved(&mut self, candidates: Vec<Candidate>, now: Instant) {
         let addresses = &mut self.invite.addresses;
         for candidate in candidates {
@@ -363,7 +375,8 @@ impl Joiner {
         self.outputs.push_back(output);
     }
 
-    /// The first contacts of the new member. The responder gets all addresses of the invite that belong to no other member.
+    /// The first contacts of the new member. The responder gets all addresses of the invite that
+    /// belong to no other member.
     fn contacts(
         &self,
         issuer: NoisePublicKey,
@@ -404,12 +417,14 @@ impl Joiner {
         let claims = chain.claims();
         let is_ours =
             claims.node == self.identity.node() && claims.noise_key == self.identity.noise_key();
-        // An invited member accepts routes and opens its ports, to which the holder of a link has not agreed.
+        // An invited member accepts routes and opens its ports, to which the holder of a link has
+        // not agreed.
         let is_link = self.link.is_some() || self.invite.role == wire::invite::InviteRole::Public;
         let has_expected_role = !is_link || claims.roles.is_public();
         let secrets = Secrets::new(secret);
         (is_ours && has_expected_role).then_some(Network {
-            // The name selects a DNS zone and firewall rules, and only the one in the invite has been checked.
+            // The name selects a DNS zone and firewall rules, and only the one in the invite has
+            // been checked.
             name: self.invite.network_name.clone(),
             chain,
             secrets,

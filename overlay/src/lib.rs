@@ -1,8 +1,10 @@
-//! Sessions, handshakes and enrolment, and the [`Node`], which combines `nat`, `routing` and `registry`.
+//! Sessions, handshakes and enrolment, and the [`Node`], which combines `nat`, `routing` and
+//! `registry`.
 //!
-//! A node has two halves. The slow path is [`Node`], one state machine that makes every decision. The fast path is
-//! [`fastpath`], pure functions over the [`Tables`] that the Node publishes. Neither may use a clock, a socket or a
-//! file: bytes, time and a seed go in; bytes and deadlines come out.
+//! A node has two halves. The slow path is [`Node`], one state machine that makes every decision.
+//! The fast path is [`fastpath`], pure functions over the [`Tables`] that the Node publishes.
+//! Neither may use a clock, a socket or a file: bytes, time and a seed go in; bytes and deadlines
+//! come out.
 
 mod address_record_limiter;
 mod answer;

@@ -6,8 +6,8 @@
 //! versions of the policy ────────────────┴─▶ gaps
 //! ```
 //!
-//! The log is a pure function of signed records. It must depend neither on the order in which they arrived, nor on the
-//! node that reads them or its clock.
+//! The log is a pure function of signed records. It must depend neither on the order in which they
+//! arrived, nor on the node that reads them or its clock.
 
 mod credentials;
 mod entries;
@@ -70,7 +70,8 @@ pub struct LogEvent {
 pub struct Actor {
     /// Its id.
     pub node: NodeId,
-    /// The name in its latest credential. Entries do not contain it, so that no admin can pose as another.
+    /// The name in its latest credential. Entries do not contain it, so that no admin can pose as
+    /// another.
     pub name: String,
 }
 
@@ -111,7 +112,8 @@ pub enum GapReason {
     Backdated,
     /// Entries repeat the numbers of others, so their dates cannot be checked.
     Forked,
-    /// The seal names as many last entries as it can. Any further ones were deleted, with their ancestors.
+    /// The seal names as many last entries as it can. Any further ones were deleted, with their
+    /// ancestors.
     Pruned,
     /// Signed changes have no entry.
     Unlogged,
@@ -216,8 +218,9 @@ fn unlogged_gaps(events: &[LogEvent]) -> impl Iterator<Item = Gap> {
 }
 
 impl Log {
-    /// Keeps the events in which a machine acted or was affected, also under its other names and after it is gone.
-    /// `selector` is a name that it had, or its short or whole id. `node` is the member that the selector names now.
+    /// Keeps the events in which a machine acted or was affected, also under its other names and
+    /// after it is gone. `selector` is a name that it had, or its short or whole id. `node` is the
+    /// member that the selector names now.
     pub fn retain_machine(&mut self, selector: &str, node: Option<NodeId>) {
         let is_named = |node: &NodeId, name: &str| {
             name == selector

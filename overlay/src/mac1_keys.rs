@@ -1,9 +1,10 @@
-//! The keys with which workers verify that a handshake message comes from a member, under the current and previous
-//! network secrets.
+//! The keys with which workers verify that a handshake message comes from a member, under the
+//! current and previous network secrets.
 //!
-//! An unauthenticated message costs one HMAC, however many secrets there are: its header identifies the epoch, which
-//! selects the key. A revoked node still has previous secrets, so its messages pass this check. Their number is
-//! limited, so that a flood of them leaves room for handshakes under the latest secret.
+//! An unauthenticated message costs one HMAC, however many secrets there are: its header identifies
+//! the epoch, which selects the key. A revoked node still has previous secrets, so its messages
+//! pass this check. Their number is limited, so that a flood of them leaves room for handshakes
+//! under the latest secret.
 
 use crate::drops::DropReason;
 use crate::limits::EARLIER_HANDED_OVER_MAX;
@@ -33,7 +34,8 @@ impl Mac1Keys {
         }
     }
 
-    /// Verifies that a message with this epoch mark comes from a member, and that the limit allows it.
+    /// Verifies that a message with this epoch mark comes from a member, and that the limit allows
+    /// it.
     pub(crate) fn admit(
         &self,
         mark: u8,
@@ -51,8 +53,9 @@ impl Mac1Keys {
         }
     }
 
-    /// Index in [`Secrets::all`] of the secret that authenticates a message. Marks repeat every 256 epochs, and when
-    /// two disconnected admins create the same epoch. Only then is the MAC verified again.
+    /// Index in [`Secrets::all`] of the secret that authenticates a message. Marks repeat every 256
+    /// epochs, and when two disconnected admins create the same epoch. Only then is the MAC
+    /// verified again.
     pub(crate) fn place(&self, mark: u8, passes: impl Fn(&MacKeys) -> bool) -> Option<usize> {
         let mut bearing = self
             .keys

@@ -1,8 +1,8 @@
 //! Membership: the credentials of all nodes, and revocations.
 //!
-//! Every node computes the same result from the same records, whatever their order. If a node has several credentials,
-//! one that the root key signed takes precedence, then the one with the highest serial. If two nodes have the same
-//! address or name, [`Claims::precedence`] decides.
+//! Every node computes the same result from the same records, whatever their order. If a node has
+//! several credentials, one that the root key signed takes precedence, then the one with the
+//! highest serial. If two nodes have the same address or name, [`Claims::precedence`] decides.
 
 mod demotion;
 mod invites;
@@ -27,7 +27,8 @@ use std::net::IpAddr;
 use wire::credential::{Chain, Claims, Roles, SERIAL_BITS};
 use wire::{InviteId, Name, NetworkId, NetworkSecret, NodeId, Revisions};
 
-/// Creates a network with this node as its founder: the root key, the network secret and the founder's credential.
+/// Creates a network with this node as its founder: the root key, the network secret and the
+/// founder's credential.
 ///
 /// # Panics
 /// If `range` has no host address. The configuration only allows prefixes up to /30.
@@ -77,8 +78,8 @@ pub fn found(
     }
 }
 
-/// The serial of a node's first credential. The lower bits are random, because two admins may issue credentials in the
-/// same second.
+/// The serial of a node's first credential. The lower bits are random, because two admins may issue
+/// credentials in the same second.
 pub(crate) fn serial(unix_s: u64, random: &mut Random) -> u64 {
     unix_s << SERIAL_BITS | u64::from(random.u32() >> (u32::BITS - SERIAL_BITS))
 }
@@ -102,7 +103,8 @@ pub(crate) struct Members {
     /// Number of void revocations that count without being in `revocations`.
     untracked_revocations: u32,
     book: AddressBook<NodeId>,
-    /// Public members whose member record we hold, and when its credential expires, in seconds since 1970.
+    /// Public members whose member record we hold, and when its credential expires, in seconds
+    /// since 1970.
     listed: BTreeMap<NodeId, u64>,
     invites: BTreeMap<InviteId, KnownInvite>,
     /// Nodes whose provisional chains do not make them members at present.
@@ -184,9 +186,9 @@ impl Members {
         better
     }
 
-    /// Whether the first of two credentials of a node takes precedence. Those of a revoked or demoted admin rank
-    /// lowest, then provisional ones, those signed by the root key highest, and otherwise the higher serial wins. A permanent member never
-    /// becomes ephemeral.
+    /// Whether the first of two credentials of a node takes precedence. Those of a revoked or
+    /// demoted admin rank lowest, then provisional ones, those signed by the root key highest, and
+    /// otherwise the higher serial wins. A permanent member never becomes ephemeral.
     pub(crate) fn outranks(&self, first: &Chain, second: &Chain) -> bool {
         let rank = |chain: &Chain| {
             let Claims { roles, serial, .. } = *chain.claims();
@@ -198,14 +200,16 @@ impl Members {
                 serial,
             )
         };
-        // Two admins may use the same serial for one node. Then any order will do that all nodes compute alike.
+        // Two admins may use the same serial for one node. Then any order will do that all nodes
+        // compute alike.
         rank(first)
             .cmp(&rank(second))
             .then_with(|| first.encode().cmp(&second.encode()))
             .is_gt()
     }
 
-    /// The credential of a node that takes precedence: the one that it presents, or the one that we know.
+    /// The credential of a node that takes precedence: the one that it presents, or the one that we
+    /// know.
     pub(crate) fn best<'a>(&'a self, shown: &'a Chain) -> &'a Chain {
         let known = self.chains.get(&shown.claims().node);
         known
@@ -251,9 +255,9 @@ impl Members {
         self.book = book;
     }
 
-    /// Number of known revocations. Revocations of one node count once if it left by itself, once if any admin revoked
-    /// it, and once if the root key did. The number only grows, and nodes that know the same revocations have the
-    /// same number.
+    /// Number of known revocations. Revocations of one node count once if it left by itself, once
+    /// if any admin revoked it, and once if the root key did. The number only grows, and nodes that
+    /// know the same revocations have the same number.
     pub(crate) fn revocation_count(&self) -> u32 {
         let count = |revocation: &Revocation| {
             let Revocation {
@@ -269,8 +273,9 @@ impl Members {
             .fold(self.untracked_revocations, u32::saturating_add)
     }
 
-    /// Whether a credential is invalid because the node left or was revoked, or because the admin that signed it was
-    /// revoked or demoted. Only the root key can revoke an admin. A suspended provisional member counts as revoked.
+    /// Whether a credential is invalid because the node left or was revoked, or because the admin
+    /// that signed it was revoked or demoted. Only the root key can revoke an admin. A suspended
+    /// provisional member counts as revoked.
     pub(crate) fn is_revoked(&self, chain: &Chain) -> bool {
         let is_suspended = chain.is_provisional() && self.suspended.contains(&chain.claims().node);
         is_suspended || self.is_revoked_itself(chain.claims()) || self.signer_is_revoked(chain)
@@ -283,14 +288,15 @@ impl Members {
             .is_some_and(|revocation| revocation.by_itself)
     }
 
-    /// Whether the node itself left or was revoked, so that no new credential can restore it. Revocations by an admin
-    /// that the root key revoked or demoted do not count, because that admin could continue to issue them.
+    /// Whether the node itself left or was revoked, so that no new credential can restore it.
+    /// Revocations by an admin that the root key revoked or demoted do not count, because that
+    /// admin could continue to issue them.
     pub(crate) fn is_revoked_itself(&self, claims: &Claims) -> bool {
         self.has_left(&claims.node) || self.is_revoked_by_others(&claims.node, claims.roles.admin)
     }
 
-    /// Whether others have revoked a node. If it is an admin, the credentials that it signed are then invalid too,
-    /// unlike after it left by itself.
+    /// Whether others have revoked a node. If it is an admin, the credentials that it signed are
+    /// then invalid too, unlike after it left by itself.
     pub(crate) fn is_revoked_by_others(&self, node: &NodeId, is_admin: bool) -> bool {
         let Some(own) = self.revocations.get(node) else {
             return false;
@@ -303,9 +309,9 @@ impl Members {
         own.by_root || (!is_admin && by_admin())
     }
 
-    /// Whether a member may know more about a node that was revoked by admins but not by the root key: those admins may
-    /// have been revoked themselves. This is only assumed of members whose credential the root key signed, and not of
-    /// those admins.
+    /// Whether a member may know more about a node that was revoked by admins but not by the root
+    /// key: those admins may have been revoked themselves. This is only assumed of members whose
+    /// credential the root key signed, and not of those admins.
     pub(crate) fn may_know_better(&self, member: &NodeId, revoked: &NodeId) -> bool {
         let Some(revocation) = self.revocations.get(revoked) else {
             return false;
@@ -315,7 +321,8 @@ impl Members {
         !is_final && self.chains.get(member).is_some_and(Chain::is_of_root)
     }
 
-    /// Whether the root key has revoked or demoted the admin that signed a credential, or voided the credential itself.
+    /// Whether the root key has revoked or demoted the admin that signed a credential, or voided
+    /// the credential itself.
     pub(crate) fn signer_is_revoked(&self, chain: &Chain) -> bool {
         chain
             .admin()
@@ -398,8 +405,8 @@ impl Members {
             .map(|(node, _)| *node)
     }
 
-    /// Whether we know a node's credential to be revoked. If an admin revokes another admin without the root key, that has
-    /// no effect.
+    /// Whether we know a node's credential to be revoked. If an admin revokes another admin without
+    /// the root key, that has no effect.
     pub(crate) fn is_former(&self, node: &NodeId) -> bool {
         self.chain(node).is_some_and(|chain| self.is_revoked(chain))
     }
@@ -411,8 +418,8 @@ impl Members {
             .map_or_else(short, |chain| chain.claims().name.clone())
     }
 
-    /// Whether it is this admin's task to sign the successor of a credential. An ephemeral member does not live long
-    /// enough to wait for a particular admin.
+    /// Whether it is this admin's task to sign the successor of a credential. An ephemeral member
+    /// does not live long enough to wait for a particular admin.
     pub(crate) fn signs(&self, chain: &Chain) -> bool {
         match chain.admin() {
             Some(_) if chain.is_provisional() => false,
@@ -446,7 +453,8 @@ impl Members {
         self.chains.values().filter(is_signed).cloned().collect()
     }
 
-    /// Prefixes outside the network's own, and the nodes whose credentials permit them to route each of them, in order.
+    /// Prefixes outside the network's own, and the nodes whose credentials permit them to route
+    /// each of them, in order.
     pub(crate) fn routers(&self) -> BTreeMap<IpNet, Vec<NodeId>> {
         let mut routers = BTreeMap::<IpNet, Vec<NodeId>>::new();
         for claims in self.iter() {
@@ -477,7 +485,8 @@ impl Members {
         self.book.owner(prefix) == Some(*node) && !self.is_enclosed(prefix, node)
     }
 
-    /// Whether a prefix of an ephemeral member lies in a guest block that another node has got while it was away.
+    /// Whether a prefix of an ephemeral member lies in a guest block that another node has got
+    /// while it was away.
     fn is_enclosed(&self, prefix: IpNet, node: &NodeId) -> bool {
         let claims = self.chain(node).map(Chain::claims);
         let Some(claims) = claims.filter(|it| it.roles.is_ephemeral && prefix.addr().is_ipv4())

@@ -7,24 +7,28 @@
 //!                                   naming().zone, status().view, …               its queries
 //! ```
 //!
-//! Bytes, time and a seed go in; bytes and deadlines come out. The Node must never read a clock, draw entropy or do I/O.
+//! Bytes, time and a seed go in; bytes and deadlines come out. The Node must never read a clock,
+//! draw entropy or do I/O.
 //!
-//! `Node` itself only passes events between its components, in `router`. Each component is one folder with its state, its
-//! commands and its queries, so a new command adds no method to `Node`. Six of them are state machines of their own, which
-//! can be tested alone: events go in, and they return what the Node must do. They never call each other.
+//! `Node` itself only passes events between its components, in `router`. Each component is one
+//! folder with its state, its commands and its queries, so a new command adds no method to `Node`.
+//! Six of them are state machines of their own, which can be tested alone: events go in, and they
+//! return what the Node must do. They never call each other.
 //!
-//! * `peering`: sessions, and paths to other nodes. It borrows `transport`, the tables of peers and circuits.
+//! * `peering`: sessions, and paths to other nodes. It borrows `transport`, the tables of peers and
+//!   circuits.
 //! * `directory`: records, and how they spread.
 //! * `membership`: credentials, invites, revocations and network secrets.
 //! * `naming`: names, services, guests, and routes to subnets and exits.
 //! * `access`: the access policy, the owner's inbound filter, and the workers' filters.
 //! * `certificates`: the certificates of mesh names.
 //!
-//! `broadcast` chooses the peers that get a broadcast, `presence` tells which machines are online, and `clock` agrees on the
-//! date with peers. `status` describes the whole Node to people, and changes nothing.
+//! `broadcast` chooses the peers that get a broadcast, `presence` tells which machines are online,
+//! and `clock` agrees on the date with peers. `status` describes the whole Node to people, and
+//! changes nothing.
 //!
-//! The commands of membership are still methods of `Node`, in `administration`, `invites`, `roles`, `open`, `ephemeral` and
-//! `log`. `command` contains the errors of all commands.
+//! The commands of membership are still methods of `Node`, in `administration`, `invites`, `roles`,
+//! `open`, `ephemeral` and `log`. `command` contains the errors of all commands.
 
 mod access;
 mod administration;
@@ -138,7 +142,8 @@ pub struct Params {
     pub rekey_after: Duration,
     /// Ciphers that are fast on this machine, best first.
     pub suites: Vec<Suite>,
-    /// Protocol revisions that the node speaks. Use [`Revisions::OURS`], except to imitate an earlier or later version.
+    /// Protocol revisions that the node speaks. Use [`Revisions::OURS`], except to imitate an
+    /// earlier or later version.
     pub revisions: Revisions,
     /// Settings for relaying circuits of other members.
     pub hop: HopParams,
@@ -166,7 +171,8 @@ pub struct Node {
     random: Random,
     drops: Arc<Drops>,
     outputs: VecDeque<Output>,
-    /// Names and records. They are returned after the tables, because a program may connect to a new address at once.
+    /// Names and records. They are returned after the tables, because a program may connect to a
+    /// new address at once.
     outputs_for_programs: VecDeque<Output>,
     files: StateFiles,
     tables: TableState,
@@ -186,7 +192,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Creates a Node. At the first poll it starts handshakes with the known peers that it wants to keep.
+    /// Creates a Node. At the first poll it starts handshakes with the known peers that it wants to
+    /// keep.
     #[must_use]
     pub fn new(params: Params, now: Instant) -> Self {
         let mut random = Random::new(params.seed);
@@ -371,8 +378,8 @@ impl Node {
         self.drops.clone()
     }
 
-    /// Applies changed settings: the age at which sessions are rekeyed, the limits for relaying, and those for exit
-    /// traffic.
+    /// Applies changed settings: the age at which sessions are rekeyed, the limits for relaying,
+    /// and those for exit traffic.
     pub fn handle_settings(
         &mut self,
         rekey_after: Duration,
@@ -389,7 +396,8 @@ impl Node {
         self.naming.handle_exit_params(exit);
     }
 
-    /// Returns the next action. Call it after each input, or batch of inputs, until it returns [`Output::Wait`].
+    /// Returns the next action. Call it after each input, or batch of inputs, until it returns
+    /// [`Output::Wait`].
     pub fn poll_output(&mut self, now: Instant) -> Output {
         if self.outputs.is_empty() && self.outputs_for_programs.is_empty() {
             self.run_timers(now);
@@ -414,9 +422,11 @@ impl Node {
         }
     }
 
-    /// Does everything that is due. It is called at every poll, so each part must cost little if nothing is due.
+    /// Does everything that is due. It is called at every poll, so each part must cost little if
+    /// nothing is due.
     ///
-    /// Changes of members and neighbours decide which sessions are needed, and names depend on all of them.
+    /// Changes of members and neighbours decide which sessions are needed, and names depend on all
+    /// of them.
     fn run_timers(&mut self, now: Instant) {
         self.with_membership(
             |membership, context| membership.handle_timeout(context, now),
@@ -461,7 +471,8 @@ impl Node {
     }
 }
 
-/// The components. A command borrows the whole Node, so that its effects reach the other components before it returns.
+/// The components. A command borrows the whole Node, so that its effects reach the other components
+/// before it returns.
 impl Node {
     /// Sessions, paths, and the ways to find peers.
     #[must_use]

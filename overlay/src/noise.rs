@@ -1,7 +1,7 @@
 //! The two Noise handshakes, implemented with snow: IKpsk2 for sessions and XXpsk3 for enrolments.
 //!
-//! This module makes no decisions, and payloads are plain bytes. A message that does not verify changes no state: snow
-//! restores its own, and callers keep theirs until they receive `Ok`.
+//! This module makes no decisions, and payloads are plain bytes. A message that does not verify
+//! changes no state: snow restores its own, and callers keep theirs until they receive `Ok`.
 
 use crate::random::Random;
 use snow::{Builder, HandshakeState};
@@ -115,7 +115,8 @@ impl Handshake {
         Ok(message)
     }
 
-    /// Replaces the pre-shared key of a session handshake, which is used only for the second message.
+    /// Replaces the pre-shared key of a session handshake, which is used only for the second
+    /// message.
     pub(crate) fn set_psk(&mut self, psk: &[u8; 32]) {
         self.0
             .set_psk(2, psk)
@@ -129,7 +130,8 @@ impl Handshake {
             .expect("a key has 32 bytes, and 3 is a place for one");
     }
 
-    /// Decrypts the second message with this pre-shared key. If that fails, another key may be tried.
+    /// Decrypts the second message with this pre-shared key. If that fails, another key may be
+    /// tried.
     pub(crate) fn read_under(
         &mut self,
         psk: &[u8; 32],

@@ -1,8 +1,10 @@
-//! The decisions of an open network that need no Node: its settings, an admin's places, and a member's uplinks.
+//! The decisions of an open network that need no Node: its settings, an admin's places, and a
+//! member's uplinks.
 //!
-//! A machine that joins with the public link is a *public* member. Its credential is a short lease, which it renews with
-//! another enrolment. It is *unlisted* unless its credential says otherwise: it has no records, so only its admin and the
-//! nodes that it connects to ever learn of it. Joining and leaving therefore cost other members nothing.
+//! A machine that joins with the public link is a *public* member. Its credential is a short lease,
+//! which it renews with another enrolment. It is *unlisted* unless its credential says otherwise:
+//! it has no records, so only its admin and the nodes that it connects to ever learn of it. Joining
+//! and leaving therefore cost other members nothing.
 
 mod places;
 mod settings;

@@ -83,9 +83,9 @@ impl TimedSession {
 pub(crate) struct Sessions {
     /// The session that encrypts. It also decrypts.
     current: Option<TimedSession>,
-    /// Sessions that only decrypt, in the order in which they were added. The peer may still encrypt with any of them:
-    /// if both nodes initiate at once, there are two sessions, and an ML-KEM exchange can add a third before each node
-    /// knows which one the other uses.
+    /// Sessions that only decrypt, in the order in which they were added. The peer may still
+    /// encrypt with any of them: if both nodes initiate at once, there are two sessions, and an
+    /// ML-KEM exchange can add a third before each node knows which one the other uses.
     others: Vec<TimedSession>,
 }
 
@@ -94,13 +94,15 @@ impl Sessions {
         self.current.as_ref()
     }
 
-    /// Adds a session that encrypts from now on. Returns the session that must be removed for it, if any.
+    /// Adds a session that encrypts from now on. Returns the session that must be removed for it,
+    /// if any.
     pub(crate) fn install_current(&mut self, held: TimedSession) -> Option<TimedSession> {
         let before = self.current.replace(held)?;
         self.keep(before)
     }
 
-    /// Adds a session that waits for the peer's first datagram. Returns the session that must be removed for it, if any.
+    /// Adds a session that waits for the peer's first datagram. Returns the session that must be
+    /// removed for it, if any.
     pub(crate) fn install_next(&mut self, held: TimedSession) -> Option<TimedSession> {
         self.keep(TimedSession {
             is_awaited: true,
@@ -114,11 +116,12 @@ impl Sessions {
         oldest
     }
 
-    /// Notes that the peer has used the session with this index. Returns whether the session was waiting for that; if
-    /// so, it encrypts from now on.
+    /// Notes that the peer has used the session with this index. Returns whether the session was
+    /// waiting for that; if so, it encrypts from now on.
     ///
-    /// If both nodes initiated at once, there are two new sessions. Both nodes must encrypt with the same one, or they
-    /// would also rekey at the same instant. `we_go_first` selects the one that we initiated.
+    /// If both nodes initiated at once, there are two new sessions. Both nodes must encrypt with
+    /// the same one, or they would also rekey at the same instant. `we_go_first` selects the one
+    /// that we initiated.
     pub(crate) fn confirm(&mut self, index: u32, we_go_first: bool) -> bool {
         let is_next = |held: &TimedSession| held.is_awaited && held.session.local_index == index;
         let Some(place) = self.others.iter().position(is_next) else {
@@ -199,7 +202,8 @@ pub(crate) struct SentInitiation {
     /// Its network secret, and the peer's MAC keys under that secret.
     pub(crate) secret: NetworkSecret,
     pub(crate) macs: MacKeys,
-    /// The id of the ML-KEM secret that it names, and the pre-shared key that also depends on that secret.
+    /// The id of the ML-KEM secret that it names, and the pre-shared key that also depends on that
+    /// secret.
     pub(crate) hybrid: Option<(u32, Zeroizing<[u8; 32]>)>,
     pub(crate) local_index: u32,
     /// The Noise message, which is sent again if a cookie is required.
@@ -211,7 +215,8 @@ pub(crate) struct SentInitiation {
 }
 
 impl SentInitiation {
-    /// Decrypts a response. Returns its payload, and whether it used the ML-KEM secret that we named.
+    /// Decrypts a response. Returns its payload, and whether it used the ML-KEM secret that we
+    /// named.
     pub(crate) fn read_response(&mut self, noise: &[u8]) -> Result<(Vec<u8>, bool), NoiseError> {
         if let Some((_, psk)) = &self.hybrid
             && let Ok(payload) = self.handshake.read_under(psk, noise)
@@ -304,13 +309,14 @@ pub(crate) struct Peer {
     pub(crate) sessions: Sessions,
     pub(crate) connect_state: ConnectState,
     pub(crate) attempts: VecDeque<SentInitiation>,
-    /// When we last sent an initiation, unless that has led to a session. `attempts` forgets refused ones.
+    /// When we last sent an initiation, unless that has led to a session. `attempts` forgets
+    /// refused ones.
     pub(crate) last_initiation: Option<Instant>,
-    /// When its address record made us send initiations at short intervals: two NATs open for each other only if both
-    /// ends send at the same time.
+    /// When its address record made us send initiations at short intervals: two NATs open for each
+    /// other only if both ends send at the same time.
     pub(crate) urgent_since: Option<Instant>,
-    /// A new path over TCP. One initiation is sent only there, because a responder answers only the first copy, and a
-    /// firewall may let a copy out over UDP but drop the response.
+    /// A new path over TCP. One initiation is sent only there, because a responder answers only the
+    /// first copy, and a firewall may let a copy out over UDP but drop the response.
     pub(crate) untried_fallback: Option<Remote>,
     /// Whether the last initiation was sent only on a fallback.
     has_tried_fallback: bool,
@@ -430,7 +436,8 @@ impl Peer {
         self.sessions.current().map(|held| held.terms.revision)
     }
 
-    /// Whether the keys of the current session depend on an ML-KEM secret; `None` without a session.
+    /// Whether the keys of the current session depend on an ML-KEM secret; `None` without a
+    /// session.
     pub(crate) fn is_post_quantum(&self) -> Option<bool> {
         self.sessions
             .current()
@@ -475,7 +482,8 @@ impl Peer {
         self.retry_now(now);
     }
 
-    /// Starts to send initiations at once, or continues if it already does. Becomes idle if no session is needed.
+    /// Starts to send initiations at once, or continues if it already does. Becomes idle if no
+    /// session is needed.
     pub(crate) fn start_handshake(&mut self, now: Instant) {
         match (self.is_wanted(now), self.connect_state) {
             (false, _) => self.connect_state = ConnectState::Idle,
@@ -490,7 +498,8 @@ impl Peer {
         }
     }
 
-    /// Sends the next initiation now instead of after a long wait, but at most one per [`HANDSHAKE_RETRY`].
+    /// Sends the next initiation now instead of after a long wait, but at most one per
+    /// [`HANDSHAKE_RETRY`].
     pub(crate) fn retry_now(&mut self, now: Instant) {
         self.start_handshake(now);
         let soon = self
@@ -515,7 +524,8 @@ impl Peer {
         self.reset_backoff(now);
     }
 
-    /// Notes an attempt to connect. The wait for the next one doubles, unless packets are staged or it is urgent.
+    /// Notes an attempt to connect. The wait for the next one doubles, unless packets are staged or
+    /// it is urgent.
     pub(crate) fn note_initiation(
         &mut self,
         jitter: impl FnOnce(Duration) -> Duration,
@@ -542,8 +552,8 @@ impl Peer {
         }
     }
 
-    /// The only path for the next initiation, if any. Never returns one twice in a row: a hop that keeps opening dead
-    /// circuits must not hide the peer's addresses.
+    /// The only path for the next initiation, if any. Never returns one twice in a row: a hop that
+    /// keeps opening dead circuits must not hide the peer's addresses.
     pub(crate) fn take_fallback(&mut self) -> Option<Remote> {
         let fallback = self.untried_fallback.take_if(|_| !self.has_tried_fallback);
         let fallback = fallback.filter(|remote| !self.is_connected() && self.paths.uses(*remote));

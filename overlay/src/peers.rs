@@ -1,8 +1,9 @@
 //! All peers, and the times at which each needs attention.
 //!
-//! Only peers that were modified or whose deadline has passed are processed, so a node with many peers stays cheap.
-//! Mutable access marks a peer as modified, so no change can be missed. In the same way, the sets of connected and
-//! missing peers are kept up to date without iterating over all peers, most of which are idle.
+//! Only peers that were modified or whose deadline has passed are processed, so a node with many
+//! peers stays cheap. Mutable access marks a peer as modified, so no change can be missed. In the
+//! same way, the sets of connected and missing peers are kept up to date without iterating over all
+//! peers, most of which are idle.
 
 use crate::limits::{ANCHORS_TARGET, UNUSED_SESSION_LIFE};
 use crate::members::Members;
@@ -51,10 +52,12 @@ pub(crate) struct Peers {
     by_node: BTreeMap<NodeId, Peer>,
     modified: Modified,
     deadlines: BTreeSet<(Instant, NodeId)>,
-    /// Connected peers and missing peers. Both sets are only valid for peers that were not modified since.
+    /// Connected peers and missing peers. Both sets are only valid for peers that were not modified
+    /// since.
     connected: BTreeSet<NodeId>,
     missing: BTreeSet<NodeId>,
-    /// The peers by their position in the workers' tables. Positions of removed peers are used again.
+    /// The peers by their position in the workers' tables. Positions of removed peers are used
+    /// again.
     positions: Vec<Option<NodeId>>,
 }
 
@@ -154,7 +157,8 @@ impl Peers {
         links
     }
 
-    /// Anchors that we have a direct path to, nearest first. Nodes that cannot dial us can reach us through them.
+    /// Anchors that we have a direct path to, nearest first. Nodes that cannot dial us can reach us
+    /// through them.
     pub(crate) fn anchors(&self, topology: &Topology) -> Vec<NodeId> {
         let mut links = self.links();
         links.retain(|(node, _)| topology.is_anchor(node));
@@ -208,8 +212,8 @@ impl Peers {
         }
     }
 
-    /// The state file with the addresses at which we reached our peers. Ephemeral members are left out, because a contact
-    /// would outlive its member's lease.
+    /// The state file with the addresses at which we reached our peers. Ephemeral members are left
+    /// out, because a contact would outlive its member's lease.
     pub(crate) fn encoded_contacts(&self, members: &Members) -> Zeroizing<Vec<u8>> {
         let contact = |peer: &Peer| Contact {
             node: peer.node,
@@ -306,8 +310,9 @@ impl Peers {
         touched
     }
 
-    /// Returns the peers that were modified or whose deadline has passed. If one of them needs a path probe, peers
-    /// whose probe is due within `early` are included, so that the node wakes up less often.
+    /// Returns the peers that were modified or whose deadline has passed. If one of them needs a
+    /// path probe, peers whose probe is due within `early` are included, so that the node wakes up
+    /// less often.
     pub(crate) fn take_due(&mut self, early: Duration, now: Instant) -> BTreeSet<NodeId> {
         let mut due: BTreeSet<NodeId> = self.take_touched().into_iter().collect();
         let is_probe_due = |node: &NodeId| {

@@ -1,7 +1,7 @@
 //! The only source of randomness: a ChaCha20 generator with a seed from the caller.
 //!
-//! The daemon takes the seed from the kernel, and the simulator from its scenario. With the same seed and the same
-//! inputs, a Node does exactly the same.
+//! The daemon takes the seed from the kernel, and the simulator from its scenario. With the same
+//! seed and the same inputs, a Node does exactly the same.
 
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};

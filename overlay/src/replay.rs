@@ -1,8 +1,9 @@
-//! The replay window: each counter of a session is accepted once. It is the ring of RFC 6479, without a lock.
+//! The replay window: each counter of a session is accepted once. It is the ring of RFC 6479,
+//! without a lock.
 //!
-//! The ring has 512 words. The upper 32 bits of a word contain the number of the ring's turn, and the lower 32 bits
-//! show which of the word's 32 counters were seen. So one compare-and-swap both marks a counter and clears bits of a
-//! previous turn, and several workers can share a session.
+//! The ring has 512 words. The upper 32 bits of a word contain the number of the ring's turn, and
+//! the lower 32 bits show which of the word's 32 counters were seen. So one compare-and-swap both
+//! marks a counter and clears bits of a previous turn, and several workers can share a session.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -27,8 +28,8 @@ impl Default for ReplayWindow {
 }
 
 impl ReplayWindow {
-    /// Marks an authenticated counter as seen. Returns false if it was seen before or is too old. Counters must be
-    /// below [`crate::limits::REJECT_AFTER_COUNTER`].
+    /// Marks an authenticated counter as seen. Returns false if it was seen before or is too old.
+    /// Counters must be below [`crate::limits::REJECT_AFTER_COUNTER`].
     pub fn accept(&self, counter: u64) -> bool {
         let highest = self.highest.fetch_max(counter, Relaxed);
         if counter + WINDOW <= highest {

@@ -1,6 +1,6 @@
-//! Detects two machines with the same keys, for example after a virtual machine was cloned. Each start of a node
-//! chooses a random run number, which its initiations contain. A restarted machine has a new number; if a previous
-//! number returns, two machines are running.
+//! Detects two machines with the same keys, for example after a virtual machine was cloned. Each
+//! start of a node chooses a random run number, which its initiations contain. A restarted machine
+//! has a new number; if a previous number returns, two machines are running.
 
 use crate::limits::{DUPLICATE_REPORT_TIME, RUNS_REMEMBERED};
 use std::collections::VecDeque;

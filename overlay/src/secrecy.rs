@@ -1,8 +1,10 @@
-//! Secrets that two nodes exchange with ML-KEM-768 (FIPS 203), in addition to the X25519 of every handshake.
+//! Secrets that two nodes exchange with ML-KEM-768 (FIPS 203), in addition to the X25519 of every
+//! handshake.
 //!
-//! They are part of the pre-shared key of later handshakes. An attacker who records all traffic now and can break
-//! X25519 in the future still lacks them. They are never written to disk: after a restart, the first session does
-//! without one, and another exchange follows. `node/peering/secrecy.rs` decides when they are exchanged and used.
+//! They are part of the pre-shared key of later handshakes. An attacker who records all traffic now
+//! and can break X25519 in the future still lacks them. They are never written to disk: after a
+//! restart, the first session does without one, and another exchange follows.
+//! `node/peering/secrecy.rs` decides when they are exchanged and used.
 
 use crate::limits::{KEM_ANSWERS_MAX, KEM_ATTEMPTS_MAX, KEM_RETRY};
 use crate::random::Random;
@@ -36,8 +38,8 @@ pub(crate) struct Secrecy {
     /// Seed of our key pair, until the peer replies to its public key.
     seed: Option<Zeroizing<[u8; 64]>>,
     answer: Option<Encapsulation>,
-    /// Counters of the current session: how often we sent our key, when we last did, and the number of keys to which we
-    /// replied.
+    /// Counters of the current session: how often we sent our key, when we last did, and the number
+    /// of keys to which we replied.
     asks: u32,
     asked: Option<Instant>,
     answers: u32,
@@ -49,14 +51,16 @@ impl Secrecy {
         (self.asks, self.asked, self.answers) = (0, None, 0);
     }
 
-    /// When to send our key next, if an exchange may start at `begin`. `None` after the last attempt.
+    /// When to send our key next, if an exchange may start at `begin`. `None` after the last
+    /// attempt.
     pub(crate) fn next_ask(&self, begin: Instant) -> Option<Instant> {
         let again =
             |asked: Instant| begin.max(asked + KEM_RETRY * (1 << self.asks.saturating_sub(1)));
         (self.asks < KEM_ATTEMPTS_MAX).then(|| self.asked.map_or(begin, again))
     }
 
-    /// Returns our encapsulation key and counts it as sent. The key stays the same until the peer replies.
+    /// Returns our encapsulation key and counts it as sent. The key stays the same until the peer
+    /// replies.
     pub(crate) fn ask(&mut self, random: &mut Random, now: Instant) -> Vec<u8> {
         (self.asks, self.asked) = (self.asks + 1, Some(now));
         let seed = self
@@ -65,8 +69,8 @@ impl Secrecy {
         key_pair(seed).encapsulation_key().to_bytes().to_vec()
     }
 
-    /// Creates a secret for a peer's encapsulation key. Returns its id, and the ciphertext from which the peer derives
-    /// it. `None` if the key is invalid or exceeds the limit.
+    /// Creates a secret for a peer's encapsulation key. Returns its id, and the ciphertext from
+    /// which the peer derives it. `None` if the key is invalid or exceeds the limit.
     pub(crate) fn answer(&mut self, key: &[u8], random: &mut Random) -> Option<(u32, Vec<u8>)> {
         if self.answer.as_ref().is_none_or(|answer| answer.to != key) {
             let encapsulation_key = EncapsulationKey768::new_from_slice(key).ok()?;
@@ -88,7 +92,8 @@ impl Secrecy {
             .map(|answer| (answer.id, answer.ciphertext.clone()))
     }
 
-    /// Processes the reply to our key. Returns whether there is a new secret. Only one ciphertext is accepted for each key.
+    /// Processes the reply to our key. Returns whether there is a new secret. Only one ciphertext
+    /// is accepted for each key.
     pub(crate) fn take_answer(&mut self, id: u32, ciphertext: &[u8]) -> bool {
         let Some(seed) = self.seed.take() else {
             return false;
@@ -97,7 +102,8 @@ impl Secrecy {
             return false;
         };
         let key: Zeroizing<[u8; 32]> = Zeroizing::new(secret.into());
-        // Decapsulating a ciphertext for another key also yields a secret, but one that the peer does not have.
+        // Decapsulating a ciphertext for another key also yields a secret, but one that the peer
+        // does not have.
         shared_secret_id(&key) == id && self.learn(key, true) == id
     }
 
@@ -218,8 +224,8 @@ mod tests {
         assert!(a.latest().is_none());
     }
 
-    /// The seed stands for the attacker's quantum computer: all secret X25519 keys of the handshake follow from it,
-    /// including the ephemeral ones.
+    /// The seed stands for the attacker's quantum computer: all secret X25519 keys of the handshake
+    /// follow from it, including the ephemeral ones.
     #[test]
     fn all_x25519_keys_and_the_network_secret_do_not_reveal_the_session_keys() {
         let a = StaticSecret::from([1; 32]);
@@ -247,7 +253,8 @@ mod tests {
         };
         let hybrid = secret.hybrid_psk(&[6; 32]);
         let (recorded, keys) = handshake(&hybrid, &hybrid).unwrap();
-        // Without the exchanged secret, the recorded response cannot be decrypted, and the derived keys differ.
+        // Without the exchanged secret, the recorded response cannot be decrypted, and the derived
+        // keys differ.
         for guess in [psk, *secret.hybrid_psk(&[7; 32])] {
             assert_eq!(handshake(&guess, &hybrid).unwrap_err(), NoiseError);
             let (response, derived) = handshake(&guess, &guess).unwrap();

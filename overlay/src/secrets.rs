@@ -1,8 +1,9 @@
 //! The current network secret and previous ones.
 //!
-//! A member that was offline during a revocation returns with a previous secret. It can still connect with that, within
-//! narrow limits, and then receives the latest one. Therefore a limited number of previous secrets is kept. They do
-//! not expire, because a wrong clock would then lock such a member out.
+//! A member that was offline during a revocation returns with a previous secret. It can still
+//! connect with that, within narrow limits, and then receives the latest one. Therefore a limited
+//! number of previous secrets is kept. They do not expire, because a wrong clock would then lock
+//! such a member out.
 
 use crate::limits::EARLIER_SECRETS_MAX;
 use wire::NetworkSecret;
@@ -11,7 +12,8 @@ use wire::NetworkSecret;
 #[derive(Debug, Clone)]
 pub(crate) struct PreviousSecret {
     pub(crate) secret: NetworkSecret,
-    /// When it was replaced, in seconds since 1970. Only older versions read this from the state file.
+    /// When it was replaced, in seconds since 1970. Only older versions read this from the state
+    /// file.
     pub(crate) until_s: u64,
 }
 
@@ -53,7 +55,8 @@ impl Secrets {
         std::iter::once(&self.current).chain(self.earlier.iter().map(|earlier| &earlier.secret))
     }
 
-    /// The secret for an attempt with this number, if attempts try all of them in turn. Attempt 0 uses the current one.
+    /// The secret for an attempt with this number, if attempts try all of them in turn. Attempt 0
+    /// uses the current one.
     pub(crate) fn in_turn(&self, attempt: usize) -> &NetworkSecret {
         self.all()
             .nth(attempt % (self.earlier.len() + 1))

@@ -1,4 +1,5 @@
-//! Counts the datagrams that the Node itself sends, by kind, to explain the traffic of an idle node.
+//! Counts the datagrams that the Node itself sends, by kind, to explain the traffic of an idle
+//! node.
 //!
 //! Data packets and relayed datagrams are not included, because workers send them.
 
@@ -42,7 +43,8 @@ impl TrafficStats {
 pub struct Handshakes {
     /// Initiations of ours to which a peer responded.
     pub initiated: u64,
-    /// Initiations of peers to which we responded. Only the peer's first datagram proves that the response arrived.
+    /// Initiations of peers to which we responded. Only the peer's first datagram proves that the
+    /// response arrived.
     pub answered: u64,
 }
 

@@ -9,7 +9,8 @@ use wire::service::{Protocol, Sharing, Version};
 /// The label of a service whose proxy accepts HTTPS, and sends plain HTTP to the target.
 const HTTPS_LABEL: &str = "hopmesh.https";
 
-/// A service of which this node publishes an instance. There is at most one for each combination of name and version.
+/// A service of which this node publishes an instance. There is at most one for each combination of
+/// name and version.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct PublishedService {
     /// Name of the service.
@@ -30,27 +31,28 @@ pub struct PublishedService {
     /// Seconds after which other nodes delete it unless it is renewed.
     #[n(5)]
     pub ttl_s: u32,
-    /// The other nodes that may publish under this name, if we own it. This is a property of the name: the latest
-    /// service decides for all versions.
+    /// The other nodes that may publish under this name, if we own it. This is a property of the
+    /// name: the latest service decides for all versions.
     #[n(6)]
     pub sharing: Sharing,
     /// How this node checks its health.
     #[n(7)]
     pub health: HealthCheck,
-    /// The host to which this node proxies connections; `None` if the service runs on this machine. Other nodes do not
-    /// receive it. The field was added later, so a file without it means `None`.
+    /// The host to which this node proxies connections; `None` if the service runs on this machine.
+    /// Other nodes do not receive it. The field was added later, so a file without it means `None`.
     #[n(8)]
     pub target: Option<Target>,
-    /// Whether this node proxies connections to the server while that listens only at 127.0.0.1 or ::1. The field was
-    /// added later, so a file without it means `false`.
+    /// Whether this node proxies connections to the server while that listens only at 127.0.0.1 or
+    /// ::1. The field was added later, so a file without it means `false`.
     #[cbor(n(9), skip_if = "std::ops::Not::not")]
     pub proxies_loopback: bool,
-    /// Set by [`PublishedService::with_https`], so that earlier versions refuse the file. They would ignore the label,
-    /// and proxy plain TCP to an application that trusts the proxy's headers.
+    /// Set by [`PublishedService::with_https`], so that earlier versions refuse the file. They
+    /// would ignore the label, and proxy plain TCP to an application that trusts the proxy's
+    /// headers.
     #[cbor(n(10), skip_if = "std::ops::Not::not")]
     pub has_https_guard: bool,
-    /// Whether the proxy starts each connection with a PROXY header. Earlier versions refuse a file that sets this:
-    /// without the header, callers could send their own.
+    /// Whether the proxy starts each connection with a PROXY header. Earlier versions refuse a file
+    /// that sets this: without the header, callers could send their own.
     #[cbor(n(11), skip_if = "std::ops::Not::not")]
     pub sends_proxy_header: bool,
 }
@@ -74,8 +76,8 @@ impl PublishedService {
                 .is_some_and(|value| value == "true")
     }
 
-    /// The same service behind HTTPS on `port`. Without a target, requests go to its former port on this machine.
-    /// `None` unless it is a TCP service with a port that does not run on a guest.
+    /// The same service behind HTTPS on `port`. Without a target, requests go to its former port on
+    /// this machine. `None` unless it is a TCP service with a port that does not run on a guest.
     #[must_use]
     pub fn with_https(mut self, port: u16) -> Option<Self> {
         if self.protocol != Protocol::Tcp || self.guest().is_some() {
@@ -105,8 +107,8 @@ impl PublishedService {
         })
     }
 
-    /// The same service behind a proxy that sends a PROXY header. `None` unless it is a TCP service that does not run
-    /// on a guest.
+    /// The same service behind a proxy that sends a PROXY header. `None` unless it is a TCP service
+    /// that does not run on a guest.
     #[must_use]
     pub fn with_proxy_header(self) -> Option<Self> {
         let is_possible = self.protocol == Protocol::Tcp && self.guest().is_none();

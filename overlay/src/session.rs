@@ -1,8 +1,8 @@
 //! Sessions: two transport keys, a send counter and a replay window.
 //!
-//! The Node and the workers share a [`Session`] through an `Arc`. All of its methods take `&self`, and none locks or
-//! allocates, except for the one that joins halves of packets. A session does not know its age: the Node removes
-//! expired sessions from the tables.
+//! The Node and the workers share a [`Session`] through an `Arc`. All of its methods take `&self`,
+//! and none locks or allocates, except for the one that joins halves of packets. A session does not
+//! know its age: the Node removes expired sessions from the tables.
 
 use crate::halves::Halves;
 use crate::limits::REJECT_AFTER_COUNTER;
@@ -99,17 +99,19 @@ impl Session {
             inbound,
             counter: AtomicU64::new(0),
             window: ReplayWindow::default(),
-            // The initiator has received a response, so the session is confirmed. The responder waits for the first datagram.
+            // The initiator has received a response, so the session is confirmed. The responder
+            // waits for the first datagram.
             confirmed: AtomicBool::new(role == Role::Initiator),
             halves: Halves::default(),
         }
     }
 
-    /// Encrypts in place. `buffer` consists of [`HEADER_LENGTH`] free bytes, the plaintext, and [`TAG_LENGTH`] free
-    /// bytes. Afterwards, it contains the datagram.
+    /// Encrypts in place. `buffer` consists of [`HEADER_LENGTH`] free bytes, the plaintext, and
+    /// [`TAG_LENGTH`] free bytes. Afterwards, it contains the datagram.
     ///
     /// # Errors
-    /// [`SessionError::Exhausted`] after 2^46 datagrams; [`SessionError::Malformed`] if `buffer` is too short.
+    /// [`SessionError::Exhausted`] after 2^46 datagrams; [`SessionError::Malformed`] if `buffer` is
+    /// too short.
     pub fn seal(&self, kind: PlaintextKind, buffer: &mut [u8]) -> Result<(), SessionError> {
         let counter = self.take_counters(1)?;
         self.seal_under(counter, kind, buffer)
@@ -174,7 +176,8 @@ impl Session {
         Ok(())
     }
 
-    /// Decrypts a datagram in place, and returns the range of the plaintext. `sealed` is the parsed header.
+    /// Decrypts a datagram in place, and returns the range of the plaintext. `sealed` is the parsed
+    /// header.
     ///
     /// # Errors
     /// Any [`SessionError`] except `Exhausted`. A rejected datagram does not change the session.
@@ -191,7 +194,8 @@ impl Session {
         self.open_behind::<SHAPED_CLEAR_LENGTH>(sealed, datagram)
     }
 
-    /// Marks the counter of an earlier transmission as seen. Returns false if it was seen before, or is too old.
+    /// Marks the counter of an earlier transmission as seen. Returns false if it was seen before,
+    /// or is too old.
     pub(crate) fn accept(&self, counter: u64) -> bool {
         self.window.accept(counter)
     }
@@ -219,8 +223,8 @@ impl Session {
         Ok(LENGTH..LENGTH + plaintext)
     }
 
-    /// Adds one half of a packet that was decrypted with this counter. Returns the packet if the other half had already
-    /// arrived for the same wire's port, or for the mesh.
+    /// Adds one half of a packet that was decrypted with this counter. Returns the packet if the
+    /// other half had already arrived for the same wire's port, or for the mesh.
     pub(crate) fn join(
         &self,
         port: Option<u32>,

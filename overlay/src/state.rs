@@ -1,9 +1,10 @@
 //! State that survives a restart: eleven files, each of which is one canonical CBOR value.
 //!
-//! The caller writes the files and verifies their integrity, so this module only decodes complete contents. Keys and
-//! secrets are in `identity`, `network` and `invites`. `services`, `guests` and `app-records` contain what the user and
-//! programs have published and added on this machine. `records`, `contacts`, `leases`, `last-seen` and
-//! `certificates` can be received again from other nodes.
+//! The caller writes the files and verifies their integrity, so this module only decodes complete
+//! contents. Keys and secrets are in `identity`, `network` and `invites`. `services`, `guests` and
+//! `app-records` contain what the user and programs have published and added on this machine.
+//! `records`, `contacts`, `leases`, `last-seen` and `certificates` can be received again from other
+//! nodes.
 
 mod lease;
 
@@ -36,7 +37,8 @@ pub enum StateFile {
     Contacts,
     /// Services that the user has published on this machine.
     Services,
-    /// Claims to names, the guests and permanent application records of all members, and the sequences of leases.
+    /// Claims to names, the guests and permanent application records of all members, and the
+    /// sequences of leases.
     Leases,
     /// Guests of this machine.
     Guests,
@@ -77,7 +79,8 @@ pub enum StateError {
     /// The credential does not verify or belongs to another node.
     #[error("the credentials in it do not belong to this node's keys")]
     Credential,
-    /// The credential has the format from before key bindings. It cannot be converted, because it is signed.
+    /// The credential has the format from before key bindings. It cannot be converted, because it
+    /// is signed.
     #[error("it was written by a version of Hopmesh that is no longer supported")]
     Obsolete,
 }
@@ -88,7 +91,8 @@ impl From<CborError> for StateError {
     }
 }
 
-/// Encodes a file that needs no conversion: a list of invites, contacts, services, guests or application records.
+/// Encodes a file that needs no conversion: a list of invites, contacts, services, guests or
+/// application records.
 #[must_use]
 pub fn encode(value: &impl Encode<()>) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(cbor::encode(value))
@@ -157,14 +161,16 @@ pub struct Network {
     pub chain: Chain,
     /// The current network secret and previous ones.
     pub secrets: Secrets,
-    /// The network's root key, on the machine that founded the network and on those that have recovered the key.
+    /// The network's root key, on the machine that founded the network and on those that have
+    /// recovered the key.
     pub root: Option<SigningKey>,
     /// Whether a copy of the root key was ever printed.
     pub has_root_copy: bool,
-    /// The former id of this machine, if it replaced its keys without needing an invite. That node must be revoked.
+    /// The former id of this machine, if it replaced its keys without needing an invite. That node
+    /// must be revoked.
     pub replaces: Option<NodeId>,
-    /// The number of the latest version of the access policy, if there is one. Without that version, the node denies
-    /// everything.
+    /// The number of the latest version of the access policy, if there is one. Without that
+    /// version, the node denies everything.
     pub policy_number: Option<u64>,
 }
 
@@ -182,8 +188,8 @@ struct NetworkForm {
     secret: ByteArray<32>,
     #[n(5)]
     root: Option<ByteArray<32>>,
-    /// Epoch, secret and `until_s` of previous secrets, the latest first. `None` before the first revocation, and in files
-    /// of versions without epochs.
+    /// Epoch, secret and `until_s` of previous secrets, the latest first. `None` before the first
+    /// revocation, and in files of versions without epochs.
     #[n(6)]
     earlier: Option<Vec<(u32, ByteArray<32>, u64)>>,
     /// `Some(true)` or `None`.
@@ -271,7 +277,8 @@ impl Network {
     }
 }
 
-/// Whether an encoded chain ends with a credential, which is longer than the signature that now follows it.
+/// Whether an encoded chain ends with a credential, which is longer than the signature that now
+/// follows it.
 fn lacks_key_binding(chain: &[u8]) -> bool {
     let parts: Vec<ByteVec> = cbor::decode(chain).unwrap_or_default();
     parts
@@ -303,14 +310,15 @@ pub struct IssuedInvite {
     /// The node that used it, if it is for one machine. Records count the uses of other invites.
     #[n(6)]
     pub used_by: Option<NodeId>,
-    /// The credential that this node received, so that it is known before the node's first record arrives, even after a
-    /// restart.
+    /// The credential that this node received, so that it is known before the node's first record
+    /// arrives, even after a restart.
     #[n(7)]
     pub chain: Option<ByteVec>,
     /// The service names that it delegates, if any.
     #[n(8)]
     pub services: Option<Vec<Name>>,
-    /// The node that the joiner replaces. The joiner takes over that node's name, addresses and role, and the node is revoked.
+    /// The node that the joiner replaces. The joiner takes over that node's name, addresses and
+    /// role, and the node is revoked.
     #[n(9)]
     pub replaces: Option<NodeId>,
     /// The tags that it grants, if any.

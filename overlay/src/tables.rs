@@ -1,7 +1,7 @@
 //! The immutable snapshot with which workers process packets without asking the Node.
 //!
-//! The Node publishes a new snapshot whenever a route, a session, a path or an invite changes. Lookups map a prefix or
-//! an index to a position in a vector, without hashing or locking.
+//! The Node publishes a new snapshot whenever a route, a session, a path or an invite changes.
+//! Lookups map a prefix or an index to a position in a vector, without hashing or locking.
 
 use crate::address_record_limiter::AddressRecordLimiter;
 use crate::fastpath::Destination;
@@ -22,8 +22,8 @@ use wire::address::is_internet;
 use wire::datagram::{HEADER_LENGTH, TAG_LENGTH};
 use wire::{InviteId, NodeId};
 
-/// Bits of a session index that hold its position in the table. The others are random, so that a guessed index or one
-/// of a previous session does not match.
+/// Bits of a session index that hold its position in the table. The others are random, so that a
+/// guessed index or one of a previous session does not match.
 const POSITION_BITS: u32 = 16;
 /// Maximum number of sessions.
 pub(crate) const SESSIONS_MAX: usize = 1 << POSITION_BITS;
@@ -41,13 +41,14 @@ pub struct PeerShared {
     pub tx_packets: AtomicU64,
     /// Packets that the policy has rejected since the Node last reset this counter.
     pub rejections: AtomicU32,
-    /// Set by a worker that has notified the Node of a new remote address, and cleared by the Node when it has
-    /// processed the notice.
+    /// Set by a worker that has notified the Node of a new remote address, and cleared by the Node
+    /// when it has processed the notice.
     pub roaming_reported: AtomicBool,
     pub(crate) shaping: SharedFigures,
 }
 
-/// The shaper's measurements of the packets to a peer. All but `repairs` are zero while there are none.
+/// The shaper's measurements of the packets to a peer. All but `repairs` are zero while there are
+/// none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ShapingFigures {
     /// Bytes per second that arrived in the last second, with the outer headers.
@@ -162,7 +163,8 @@ pub enum Port {
     Host,
     /// The tunnel or device of the guest at this position.
     Guest(u32),
-    /// The device of a wire, by the number from [`crate::PeeringCommands::open_vwire`]. No address is behind it.
+    /// The device of a wire, by the number from [`crate::PeeringCommands::open_vwire`]. No address
+    /// is behind it.
     Vwire(u32),
 }
 
@@ -197,23 +199,26 @@ pub struct Routes {
     pub subnets: RouteTable<usize>,
     /// All routers of each subnet. Packets are sent to one of them and accepted from any.
     pub routers: Vec<Vec<usize>>,
-    /// The network's own prefixes. Addresses in them never count as internet addresses, even if they are public.
+    /// The network's own prefixes. Addresses in them never count as internet addresses, even if
+    /// they are public.
     pub network: Vec<IpNet>,
     /// Whether we are an exit, which accepts packets to the internet and sends packets from there.
     pub is_exit: ByFamily<bool>,
-    /// Exit budgets of the peers that may use us as an exit, by position. Empty if we are not an exit or have no rate limit.
+    /// Exit budgets of the peers that may use us as an exit, by position. Empty if we are not an
+    /// exit or have no rate limit.
     pub(crate) shares: Vec<Option<ExitShare>>,
     /// Position of the exit that we use, for each family that it offers.
     pub exit: ByFamily<Option<usize>>,
     /// The broadcast address of the network's IPv4 range.
     pub(crate) broadcast_address: Option<IpAddr>,
-    /// The peers with which we exchange broadcasts, by position, and their own addresses. Empty while broadcast is off.
+    /// The peers with which we exchange broadcasts, by position, and their own addresses. Empty
+    /// while broadcast is off.
     pub(crate) broadcast_peers: BTreeMap<usize, ByFamily<IpAddr>>,
 }
 
 impl Routes {
-    /// Whether packets to this address are for this machine: it is one of our own, in a subnet for which we are a
-    /// router, or on the internet while we are an exit.
+    /// Whether packets to this address are for this machine: it is one of our own, in a subnet for
+    /// which we are a router, or on the internet while we are an exit.
     #[must_use]
     pub fn is_behind_host(&self, address: IpAddr) -> bool {
         self.own.contains(&address)
@@ -221,7 +226,8 @@ impl Routes {
             || self.is_exit_traffic(address)
     }
 
-    /// Whether a destination is a multicast group, or the limited or the directed broadcast address.
+    /// Whether a destination is a multicast group, or the limited or the directed broadcast
+    /// address.
     pub(crate) fn is_group(&self, destination: IpAddr) -> bool {
         destination.is_multicast()
             || destination == Ipv4Addr::BROADCAST
@@ -266,9 +272,9 @@ impl Routes {
             && self.table.lookup(address).is_none()
     }
 
-    /// The source check: whether the peer at a position may send packets from this inner source. Addresses in a subnet
-    /// are accepted from all of its approved routers, because return traffic may take another route. Internet addresses
-    /// are only accepted from our exit.
+    /// The source check: whether the peer at a position may send packets from this inner source.
+    /// Addresses in a subnet are accepted from all of its approved routers, because return traffic
+    /// may take another route. Internet addresses are only accepted from our exit.
     #[must_use]
     pub fn permits(&self, source: IpAddr, peer: usize) -> bool {
         match self.table.lookup(source) {
@@ -297,8 +303,8 @@ pub struct Tables {
     pub(crate) inbound_filter: Option<Arc<InboundFilter>>,
     pub(crate) mac1_keys: Arc<Mac1Keys>,
     pub(crate) handshake_limiter: Arc<HandshakeLimiter>,
-    /// Whether our response to an initiation would exceed half of its length. Then the sender needs a cookie first, to
-    /// limit amplification.
+    /// Whether our response to an initiation would exceed half of its length. Then the sender needs
+    /// a cookie first, to limit amplification.
     pub(crate) response_is_long: bool,
     pub(crate) address_records: Arc<AddressRecordLimiter>,
     /// Invites with which an enrolment may start, and their MAC keys.
@@ -335,14 +341,16 @@ impl Tables {
         self.routes.exit.of(address).is_some()
     }
 
-    /// Number of slots for sessions, used or free: the highest number of simultaneous sessions and handshakes so far.
+    /// Number of slots for sessions, used or free: the highest number of simultaneous sessions and
+    /// handshakes so far.
     #[must_use]
     pub fn session_slots(&self) -> usize {
         self.sessions.len()
     }
 
-    /// A modified copy for tests: its worker treats `source` as our own address, and sends packets for `destination` to
-    /// the peer that owns `receiver`. This simulates a malicious member, to test the checks at the other end.
+    /// A modified copy for tests: its worker treats `source` as our own address, and sends packets
+    /// for `destination` to the peer that owns `receiver`. This simulates a malicious member, to
+    /// test the checks at the other end.
     #[doc(hidden)]
     #[must_use]
     pub fn with_spoofed_route(
@@ -365,8 +373,8 @@ impl Tables {
         }
     }
 
-    /// Encrypts arbitrary bytes as a control message for the peer that owns a mesh address. `None` without a session or
-    /// a direct path. For tests that simulate a malicious member.
+    /// Encrypts arbitrary bytes as a control message for the peer that owns a mesh address. `None`
+    /// without a session or a direct path. For tests that simulate a malicious member.
     #[doc(hidden)]
     #[must_use]
     pub fn seal_control(&self, receiver: IpAddr, message: &[u8]) -> Option<(Remote, Vec<u8>)> {

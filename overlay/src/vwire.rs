@@ -1,4 +1,5 @@
-//! The ends of virtual wires, as the fast path finds them. The Node's caller owns their devices and leases.
+//! The ends of virtual wires, as the fast path finds them. The Node's caller owns their devices and
+//! leases.
 
 use crate::peers::Peers;
 use nat::MTU_MIN;
@@ -47,7 +48,8 @@ impl VwirePath {
     }
 }
 
-/// Our ends of the wires to one node, sorted by address. Snapshots share them; a change copies 12 bytes for each.
+/// Our ends of the wires to one node, sorted by address. Snapshots share them; a change copies 12
+/// bytes for each.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct VwireEnds(Arc<Vec<Entry>>);
 

@@ -1,10 +1,13 @@
-//! The X.509 certificates of a zone: its CA, an intermediate for each admin, and a certificate for each name.
+//! The X.509 certificates of a zone: its CA, an intermediate for each admin, and a certificate for
+//! each name.
 //!
-//! Each has a fixed form, so a [`Signed`] is enough to build it again. A node verifies a certificate by building it, and
-//! never parses one. Signatures are deterministic (RFC 6979), and keys are derived from keys that the node already has.
+//! Each has a fixed form, so a [`Signed`] is enough to build it again. A node verifies a
+//! certificate by building it, and never parses one. Signatures are deterministic (RFC 6979), and
+//! keys are derived from keys that the node already has.
 //!
-//! Must never change a byte of these forms: other nodes would reject the signatures. `x509/samples.pem` has frozen samples.
-//! A [`Signed`] does not name its form, so another form needs a new message in a new protocol revision.
+//! Must never change a byte of these forms: other nodes would reject the signatures.
+//! `x509/samples.pem` has frozen samples. A [`Signed`] does not name its form, so another form
+//! needs a new message in a new protocol revision.
 
 mod form;
 #[cfg(test)]
@@ -44,7 +47,8 @@ impl Key {
         Self::derive(node, &format!("admin {zone}"))
     }
 
-    /// The key for a name, from the key of its node. `day` is the day of the request, so each renewal has a new key.
+    /// The key for a name, from the key of its node. `day` is the day of the request, so each
+    /// renewal has a new key.
     pub(crate) fn of_name(
         node: &ed25519_dalek::SigningKey,
         zone: &str,
@@ -96,8 +100,8 @@ pub(crate) enum Level<'a> {
 }
 
 impl Level<'_> {
-    /// The day at whose beginning a certificate expires. A leaf never outlasts its intermediate, so the whole
-    /// chain is valid until the leaf's date.
+    /// The day at whose beginning a certificate expires. A leaf never outlasts its intermediate, so
+    /// the whole chain is valid until the leaf's date.
     pub(crate) fn end_day(self, first_day: u16) -> u32 {
         let after = |life_days| u32::from(first_day) + life_days;
         match self {

@@ -1,4 +1,5 @@
-//! The only place in Hopmesh that reads the clock. Code below `src/` receives the time as an argument.
+//! The only place in Hopmesh that reads the clock. Code below `src/` receives the time as an
+//! argument.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -10,8 +11,8 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Wall-clock time in seconds since 1970, or 0 if the clock is set to an earlier time. Credentials and invites expire
-/// by it. It jumps when the clock is set.
+/// Wall-clock time in seconds since 1970, or 0 if the clock is set to an earlier time. Credentials
+/// and invites expire by it. It jumps when the clock is set.
 #[must_use]
 pub fn unix_s() -> u64 {
     since_1970().as_secs()

@@ -1,8 +1,8 @@
 //! Limits the connections of a server so that idle ones never block a new one.
 //!
-//! A server accepts every connection at once and adds it here. If one caller has too many connections, or all callers
-//! together do, an open connection is closed in favour of the new one. A caller with many connections can therefore
-//! harm only itself.
+//! A server accepts every connection at once and adds it here. If one caller has too many
+//! connections, or all callers together do, an open connection is closed in favour of the new one.
+//! A caller with many connections can therefore harm only itself.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -25,7 +25,8 @@ struct Open<K> {
 }
 
 impl<K: Copy + PartialEq> Connections<K> {
-    /// Allows this many connections for each caller, and this many in total. Both must be at least 1.
+    /// Allows this many connections for each caller, and this many in total. Both must be at
+    /// least 1.
     #[must_use]
     pub fn new(per_caller_max: usize, all_max: usize) -> Self {
         Self {
@@ -35,8 +36,8 @@ impl<K: Copy + PartialEq> Connections<K> {
         }
     }
 
-    /// Adds a connection that `task` serves and on which `calls` are answered. Closes another connection if a limit
-    /// is reached.
+    /// Adds a connection that `task` serves and on which `calls` are answered. Closes another
+    /// connection if a limit is reached.
     pub fn add(&mut self, caller: K, task: AbortHandle, calls: Calls) {
         self.open.retain(|open| !open.task.is_finished());
         let crowded = if self.count(caller) >= self.per_caller_max {

@@ -1,7 +1,8 @@
 //! The device through which IP packets enter and leave the mesh on this machine.
 //!
-//! Workers are generic over it, so a packet costs no dynamic dispatch. A batch is a superpacket: up to 64 KiB of one
-//! flow with an [`Offload`] that describes its segments. A device without offloads passes one packet at a time.
+//! Workers are generic over it, so a packet costs no dynamic dispatch. A batch is a superpacket: up
+//! to 64 KiB of one flow with an [`Offload`] that describes its segments. A device without offloads
+//! passes one packet at a time.
 
 use std::io;
 
@@ -26,21 +27,22 @@ pub trait Device: Send + Sized + 'static {
     /// `Unsupported` if the device has only one queue, or any system error.
     fn another_queue(&self) -> io::Result<Self>;
 
-    /// Wakes the worker for as long as [`Device::recv`] has a packet or an error. A device that the system does not
-    /// know owns a [`crate::poll::Wake`], and returns the readiness of that.
+    /// Wakes the worker for as long as [`Device::recv`] has a packet or an error. A device that the
+    /// system does not know owns a [`crate::poll::Wake`], and returns the readiness of that.
     fn readiness(&self) -> Readiness<'_>;
 
-    /// Reads one packet or superpacket into `buffer`, after the first [`wire::offload::OFFLOAD_LENGTH`] bytes, which
-    /// the device may overwrite. Returns its offload information and its length in bytes.
+    /// Reads one packet or superpacket into `buffer`, after the first
+    /// [`wire::offload::OFFLOAD_LENGTH`] bytes, which the device may overwrite. Returns its offload
+    /// information and its length in bytes.
     ///
     /// # Errors
-    /// `WouldBlock` if there is no packet, and `InvalidInput` if an unusable packet was dropped. Any other error means
-    /// that the device is gone, and ends the node.
+    /// `WouldBlock` if there is no packet, and `InvalidInput` if an unusable packet was dropped.
+    /// Any other error means that the device is gone, and ends the node.
     fn recv(&self, buffer: &mut [u8]) -> io::Result<(Offload, usize)>;
 
-    /// Writes one packet or superpacket, which is composed of up to [`wire::offload::RUN_MAX`] parts. With
-    /// [`Offloads::None`], it is always a single packet with complete checksums. Returns the number of bytes written,
-    /// including any header of the device.
+    /// Writes one packet or superpacket, which is composed of up to [`wire::offload::RUN_MAX`]
+    /// parts. With [`Offloads::None`], it is always a single packet with complete checksums.
+    /// Returns the number of bytes written, including any header of the device.
     ///
     /// # Errors
     /// Any error means that this packet was dropped.
@@ -51,7 +53,8 @@ pub trait Device: Send + Sized + 'static {
     ) -> io::Result<usize>;
 }
 
-/// The offloads of a device: it segments the superpackets that we write, and completes their checksums.
+/// The offloads of a device: it segments the superpackets that we write, and completes their
+/// checksums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Offloads {
     /// None: packets are read and written one by one.

@@ -1,4 +1,5 @@
-//! The sockets of the DNS server: UDP and TCP at the same address. On Linux, the machine may not have it yet.
+//! The sockets of the DNS server: UDP and TCP at the same address. On Linux, the machine may not
+//! have it yet.
 
 use problem::{ListenObstacle, Problem};
 use std::io;
@@ -29,8 +30,8 @@ pub fn bind(address: SocketAddr) -> Result<(UdpSocket, TcpListener), Problem> {
     bind_first_free(std::iter::repeat_n(address, attempts))
 }
 
-/// Like [`bind`], at a free port that only privileged programs can bind. A redirect to this port outlives a killed
-/// node, and must not give the machine's queries to another user then.
+/// Like [`bind`], at a free port that only privileged programs can bind. A redirect to this port
+/// outlives a killed node, and must not give the machine's queries to another user then.
 ///
 /// # Errors
 /// See [`explain`].

@@ -10,7 +10,8 @@ pub fn seed() -> [u8; 32] {
     seed
 }
 
-/// Fills `bytes` with random data. Right after boot, this waits until the kernel's generator is initialised.
+/// Fills `bytes` with random data. Right after boot, this waits until the kernel's generator is
+/// initialised.
 pub fn fill(bytes: &mut [u8]) {
     // A node must not run without randomness, and there is no fallback.
     SystemRandom::new()

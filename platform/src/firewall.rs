@@ -6,7 +6,8 @@ use ipnet::IpNet;
 
 pub use crate::network::firewall::{Findings, Watch, has_legacy_rules, inspect};
 
-/// The TCP port at which a node answers speed tests. A firewall that closes only this port is no problem.
+/// The TCP port at which a node answers speed tests. A firewall that closes only this port is no
+/// problem.
 pub const SPEEDTEST_PORT: u16 = 41818;
 
 /// The traffic of a node.
@@ -20,13 +21,15 @@ pub struct Needs {
     pub port: u16,
     /// The TCP port on which it accepts streams.
     pub stream_port: Option<u16>,
-    /// The prefixes that it forwards packets to, each with its real subnet. Those of an exit have the length 0.
+    /// The prefixes that it forwards packets to, each with its real subnet. Those of an exit have
+    /// the length 0.
     pub routes: BTreeMap<IpNet, IpNet>,
     /// Those of these prefixes whose hosts may open connections to members.
     pub two_way: Vec<IpNet>,
 }
 
-/// The machines that depend on reaching this one. A laptop that only opens connections works behind a closed firewall.
+/// The machines that depend on reaching this one. A laptop that only opens connections works behind
+/// a closed firewall.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Audience {
     /// Whether other machines must be able to send to the node's ports first.

@@ -1,5 +1,5 @@
-//! The settings that a node makes on its machine. The node describes them as one value, [`HostState`], and a [`Host`]
-//! makes the machine match it.
+//! The settings that a node makes on its machine. The node describes them as one value,
+//! [`HostState`], and a [`Host`] makes the machine match it.
 //!
 //! To support another system, implement [`Host`]. `linux/reconciler.rs` is the model.
 
@@ -26,26 +26,30 @@ pub use async_trait::async_trait;
 use ipnet::IpNet;
 use problem::Problem;
 
-/// Applies a desired state to the machine, repairs it, and undoes it. The text of an error says what to do.
+/// Applies a desired state to the machine, repairs it, and undoes it. The text of an error says
+/// what to do.
 ///
-/// **Must never** make a change that outlives the process before it is in the journal, or open the kill switch anywhere
-/// but in [`Host::open_kill_switch`].
+/// **Must never** make a change that outlives the process before it is in the journal, or open the
+/// kill switch anywhere but in [`Host::open_kill_switch`].
 #[async_trait]
 pub trait Host: Send + Sync {
     /// Applies the parts of `desired` that differ from the last call, in the order of its fields.
     ///
     /// # Errors
-    /// [`HostError::Interface`] if the interface cannot be set up for the first time; nothing else is tried then.
-    /// [`HostError::KillSwitch`] after trying the other parts. Other failures only appear in [`Host::status`].
+    /// [`HostError::Interface`] if the interface cannot be set up for the first time; nothing else
+    /// is tried then. [`HostError::KillSwitch`] after trying the other parts. Other failures only
+    /// appear in [`Host::status`].
     async fn apply(&mut self, desired: &HostState, journal: &dyn Journal) -> Result<(), HostError>;
 
-    /// Waits until [`Host::repair`] may have work, usually because another program has changed the machine. Cancel-safe.
+    /// Waits until [`Host::repair`] may have work, usually because another program has changed the
+    /// machine. Cancel-safe.
     async fn changed(&mut self);
 
     /// Restores the applied state where it may have been changed.
     async fn repair(&mut self, journal: &dyn Journal);
 
-    /// The abilities of the machine, and the parts of the desired state that are not in effect. Makes no system call.
+    /// The abilities of the machine, and the parts of the desired state that are not in effect.
+    /// Makes no system call.
     fn status(&self) -> HostStatus;
 
     /// Why this kind of host can never provide a feature, and what to do instead. `None` if it may.
@@ -53,20 +57,21 @@ pub trait Host: Send + Sync {
         None
     }
 
-    /// Undoes the applied state when the node ends, and logs failures. With `is_restart`, packets for the mesh are still
-    /// dropped afterwards.
+    /// Undoes the applied state when the node ends, and logs failures. With `is_restart`, packets
+    /// for the mesh are still dropped afterwards.
     async fn undo(&mut self, is_restart: bool, journal: &dyn Journal);
 
-    /// Like [`Host::undo`], for the changes that a killed node left in the journal. Returns a name, such as "resolver
-    /// configuration", or an error for each part that had changes. Changes that cannot be undone stay in the journal.
+    /// Like [`Host::undo`], for the changes that a killed node left in the journal. Returns a name,
+    /// such as "resolver configuration", or an error for each part that had changes. Changes that
+    /// cannot be undone stay in the journal.
     async fn recover(
         &mut self,
         is_restart: bool,
         journal: &dyn Journal,
     ) -> Vec<Result<&'static str>>;
 
-    /// Closes a kill switch after a reboot, before there is a node. One that is still in place keeps its exceptions. Needs
-    /// no journal, because the state directory may be damaged.
+    /// Closes a kill switch after a reboot, before there is a node. One that is still in place
+    /// keeps its exceptions. Needs no journal, because the state directory may be damaged.
     async fn close_kill_switch(&mut self, plan: &KillSwitch) -> Result<()>;
 
     /// Opens the kill switch with this [`KillSwitch::name`], whichever process has closed it.
@@ -91,13 +96,15 @@ pub struct HostStatus {
     pub is_ipv4_only: bool,
     /// Whether the machine could forward IPv6 packets.
     pub can_forward_ipv6: bool,
-    /// The prefixes of [`Routing::served`] to which the machine does not forward, because it refuses a rule or a setting.
+    /// The prefixes of [`Routing::served`] to which the machine does not forward, because it
+    /// refuses a rule or a setting.
     pub refused_routes: Vec<IpNet>,
     /// Whether [`Routing::port_redirects`] and [`Routing::service_redirects`] are in effect.
     pub redirects_ports: bool,
     /// Whether the firewall keeps musl's queries for mesh names from other servers.
     pub confines_names: bool,
-    /// Whether the machine's resolver sends us all queries, because it cannot choose a server by zone.
+    /// Whether the machine's resolver sends us all queries, because it cannot choose a server by
+    /// zone.
     pub sends_all_queries: bool,
     /// How the machine resolves names of the mesh. `None` if its resolver is left alone.
     pub resolver: Option<String>,

@@ -1,7 +1,8 @@
 //! The boundary to the operating system, and the only `unsafe` code of Hopmesh.
 //!
-//! The library, the daemon and the command line reach the system only through this crate; `tests/architecture` checks
-//! that. It makes no protocol decisions, depends on no crate of ours but `wire`, and its errors say what to do.
+//! The library, the daemon and the command line reach the system only through this crate;
+//! `tests/architecture` checks that. It makes no protocol decisions, depends on no crate of ours
+//! but `wire`, and its errors say what to do.
 //!
 //! # Three interfaces
 //!
@@ -15,8 +16,9 @@
 //!
 //! # Folders
 //!
-//! Every public module has the same name and items on every system. This file selects the implementations under four
-//! aliases. No trait describes a module: its version for Linux is the specification.
+//! Every public module has the same name and items on every system. This file selects the
+//! implementations under four aliases. No trait describes a module: its version for Linux is the
+//! specification.
 //!
 //! | alias | has | Linux | macOS | Windows |
 //! |---|---|---|---|---|
@@ -40,10 +42,11 @@
 //! | `roots` | adding and removing a root certificate that is trusted only for servers |
 //! | `service` | the functions that [`service`] exports: installing, starting and stopping a node |
 //!
-//! Then follow `target_os = "macos"` and `cfg!(windows)` through `portable/` and `unix/folders.rs`: they mark socket
-//! options, paths and advice. Refuse a feature that the system lacks with a clear error, and never skip it silently. Add the
-//! target to `cargo xtask test platforms`, and let [`is_experimental`] name it until it has run. The cargo feature `portable`
-//! selects `portable/` on Linux, where the namespace tests run it.
+//! Then follow `target_os = "macos"` and `cfg!(windows)` through `portable/` and `unix/folders.rs`:
+//! they mark socket options, paths and advice. Refuse a feature that the system lacks with a clear
+//! error, and never skip it silently. Add the target to `cargo xtask test platforms`, and let
+//! [`is_experimental`] name it until it has run. The cargo feature `portable` selects `portable/`
+//! on Linux, where the namespace tests run it.
 //!
 //! The add-ons, `systemd/`, the packages, `xtask/` and the tests that need root assume Linux.
 
@@ -97,8 +100,8 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
-// `system` has what differs on every system, `family` what Linux and macOS share, and `extras` what only Linux has
-// in full.
+// `system` has what differs on every system, `family` what Linux and macOS share, and `extras` what
+// only Linux has in full.
 cfg_select! {
     target_os = "linux" => { use {linux as system, unix as family, linux as extras}; }
     target_os = "macos" => { use {macos as system, unix as family, portable::extras}; }
@@ -134,8 +137,8 @@ pub use system::resolver;
 #[cfg(target_os = "linux")]
 pub use linux::netlink;
 
-/// Whether nodes on this system have only been compiled and never run, with a TUN device or in userspace mode. The table
-/// in README.md has the evidence.
+/// Whether nodes on this system have only been compiled and never run, with a TUN device or in
+/// userspace mode. The table in README.md has the evidence.
 #[must_use]
 pub const fn is_experimental(has_tun: bool) -> bool {
     cfg!(target_os = "macos") || (cfg!(windows) && has_tun)

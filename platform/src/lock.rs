@@ -1,4 +1,5 @@
-//! Allows only one daemon per state directory. The lock ends with its process, even if that is killed.
+//! Allows only one daemon per state directory. The lock ends with its process, even if that is
+//! killed.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};

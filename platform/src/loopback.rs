@@ -1,7 +1,9 @@
-//! A minimal HTTP/1.1 server on a loopback port. It serves one request per connection, and everything is bounded.
+//! A minimal HTTP/1.1 server on a loopback port. It serves one request per connection, and
+//! everything is bounded.
 //!
-//! Every program on this machine can reach such a port. So can every web site in a local browser, if it resolves its
-//! own name to 127.0.0.1 (DNS rebinding). Handlers must therefore check each request with [`has_allowed_host`].
+//! Every program on this machine can reach such a port. So can every web site in a local browser,
+//! if it resolves its own name to 127.0.0.1 (DNS rebinding). Handlers must therefore check each
+//! request with [`has_allowed_host`].
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -38,8 +40,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The response to a request.
 pub type HttpResponse = Response<Full<Bytes>>;
 
-/// Answers requests until `end`, then closes all connections. A handler that reads the body of a request
-/// must limit its size.
+/// Answers requests until `end`, then closes all connections. A handler that reads the body of a
+/// request must limit its size.
 pub async fn serve<F>(
     listener: TcpListener,
     answer: impl Fn(Parts, Incoming) -> F + Clone + Send + 'static,
@@ -98,7 +100,8 @@ pub fn hosts(address: SocketAddr) -> [String; 2] {
     [address.to_string(), format!("localhost:{}", address.port())]
 }
 
-/// Whether a request names exactly one host, and that host is one of `hosts`. Checks the request line as well.
+/// Whether a request names exactly one host, and that host is one of `hosts`. Checks the request
+/// line as well.
 #[must_use]
 pub fn has_allowed_host(request: &Parts, hosts: &[String]) -> bool {
     let is_ours = |host: &str| hosts.iter().any(|ours| ours.eq_ignore_ascii_case(host));

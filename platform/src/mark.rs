@@ -1,16 +1,17 @@
-//! The mark for datagrams that carry the mesh itself. Marked packets ignore the routes of the mesh and use the
-//! machine's own. Only Linux has marks; `portable/diversion.rs` explains what other systems do instead.
+//! The mark for datagrams that carry the mesh itself. Marked packets ignore the routes of the mesh
+//! and use the machine's own. Only Linux has marks; `portable/diversion.rs` explains what other
+//! systems do instead.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 pub use crate::network::mark::mark;
 
-/// The mark (`SO_MARK`, socket(7)): "HM" in ASCII. All networks on a machine share it, because none of them carries
-/// another's datagrams.
+/// The mark (`SO_MARK`, socket(7)): "HM" in ASCII. All networks on a machine share it, because none
+/// of them carries another's datagrams.
 pub const MARK: u32 = 0x484d;
 
-/// The local addresses from which this machine sends marked datagrams to the internet, at most one per family. Sends
-/// nothing.
+/// The local addresses from which this machine sends marked datagrams to the internet, at most one
+/// per family. Sends nothing.
 #[must_use]
 pub fn addresses_to_internet() -> Vec<IpAddr> {
     // Root DNS servers. Any other internet address would work too.

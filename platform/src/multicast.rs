@@ -1,9 +1,9 @@
 //! Multicast on the machine's local networks.
 //!
-//! There is one socket per interface and family. Each datagram therefore has a known interface,
-//! and leaves only through the intended one. Several programs, and several Hopmesh networks, share the port. We also
-//! receive our own datagrams, which the caller has to recognise. On Windows and macOS, unicast to the port arrives too, from
-//! any interface.
+//! There is one socket per interface and family. Each datagram therefore has a known interface, and
+//! leaves only through the intended one. Several programs, and several Hopmesh networks, share the
+//! port. We also receive our own datagrams, which the caller has to recognise. On Windows and
+//! macOS, unicast to the port arrives too, from any interface.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -23,11 +23,11 @@ use crate::underlay::Interface;
 pub const GROUP_V4: Ipv4Addr = Ipv4Addr::new(239, 255, 104, 109);
 /// The IPv6 group: link-local and unassigned (RFC 4291, RFC 3307).
 pub const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff12, 0, 0, 0, 0, 0, 0xe86f, 0x706d);
-/// The UDP port of both groups. It is below the first port that a node listens on, because the port above that one is
-/// its test port.
+/// The UDP port of both groups. It is below the first port that a node listens on, because the port
+/// above that one is its test port.
 pub const PORT: u16 = 41_819;
-/// Maximum number of interfaces to use. A machine with hundreds of containers has hundreds of interfaces, and no
-/// user's machine behind them.
+/// Maximum number of interfaces to use. A machine with hundreds of containers has hundreds of
+/// interfaces, and no user's machine behind them.
 pub const INTERFACES_MAX: usize = 32;
 /// Datagrams do not leave the local network.
 const TTL: u32 = 1;
@@ -59,10 +59,10 @@ struct Joined {
 }
 
 impl Multicast {
-    /// Joins the group on these interfaces, up to [`INTERFACES_MAX`], and leaves it on all others. Must be called in
-    /// a tokio runtime, at the start and whenever links or addresses change. If joining fails in one family, the next
-    /// call tries again: a new interface often has no address yet. Returns the interfaces on which neither family
-    /// works, with the error.
+    /// Joins the group on these interfaces, up to [`INTERFACES_MAX`], and leaves it on all others.
+    /// Must be called in a tokio runtime, at the start and whenever links or addresses change. If
+    /// joining fails in one family, the next call tries again: a new interface often has no address
+    /// yet. Returns the interfaces on which neither family works, with the error.
     pub fn join(&mut self, interfaces: &[Interface]) -> Vec<(Interface, io::Error)> {
         let wanted = &interfaces[..interfaces.len().min(INTERFACES_MAX)];
         self.joined.retain(|index, joined| {
@@ -105,23 +105,25 @@ impl Multicast {
         working.map(|(index, joined)| (*index, joined.name.as_str()))
     }
 
-    /// Sends a datagram to the group on every interface, in both families. Returns how many were sent. Single
-    /// failures are normal: an interface may have no address, no cable or a full queue.
+    /// Sends a datagram to the group on every interface, in both families. Returns how many were
+    /// sent. Single failures are normal: an interface may have no address, no cable or a full
+    /// queue.
     pub fn send(&self, bytes: &[u8]) -> usize {
         let mut sent = 0;
         for (index, joined) in &self.joined {
             for (socket, group) in joined.sockets.iter().zip(groups(*index)) {
                 let Ok(socket) = socket else { continue };
-                // Do not use tokio's method: it waits for a notification that a new socket is writable, but an idle
-                // socket always is.
+                // Do not use tokio's method: it waits for a notification that a new socket is
+                // writable, but an idle socket always is.
                 sent += usize::from(SockRef::from(socket).send_to(bytes, &group.into()).is_ok());
             }
         }
         sent
     }
 
-    /// Waits for a datagram to the group. Truncates it if it is longer than the buffer. Cancel-safe. Without
-    /// interfaces, this waits forever, so call it again after [`Multicast::join`].
+    /// Waits for a datagram to the group. Truncates it if it is longer than the buffer.
+    /// Cancel-safe. Without interfaces, this waits forever, so call it again after
+    /// [`Multicast::join`].
     pub async fn receive(&mut self, buffer: &mut [u8]) -> ReceivedBeacon {
         poll_fn(|context| self.poll(context, buffer)).await
     }
@@ -144,8 +146,8 @@ impl Multicast {
     }
 }
 
-/// Sends requests to the group and receives unicast answers. It has its own sockets, because those of [`Multicast`]
-/// receive only datagrams to the group.
+/// Sends requests to the group and receives unicast answers. It has its own sockets, because those
+/// of [`Multicast`] receive only datagrams to the group.
 #[derive(Debug, Default)]
 pub struct MulticastClient(Vec<(std::net::UdpSocket, SocketAddr)>);
 
@@ -168,7 +170,8 @@ impl MulticastClient {
         self.0.is_empty()
     }
 
-    /// Sends a datagram to the group on every interface, in both families. Returns how many were sent.
+    /// Sends a datagram to the group on every interface, in both families. Returns how many were
+    /// sent.
     pub fn send(&self, bytes: &[u8]) -> usize {
         self.0
             .iter()
@@ -176,8 +179,8 @@ impl MulticastClient {
             .count()
     }
 
-    /// Returns the length and sender of an answer, if one has arrived. Never waits. Truncates the answer if it is
-    /// longer than the buffer.
+    /// Returns the length and sender of an answer, if one has arrived. Never waits. Truncates the
+    /// answer if it is longer than the buffer.
     pub fn receive(&self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
         self.0
             .iter()
@@ -191,7 +194,8 @@ fn poll_one(
     context: &mut Context<'_>,
     buffer: &mut [u8],
 ) -> Poll<(usize, SocketAddr)> {
-    /// Maximum number of consecutive errors to skip: one if the device is gone, and some in reserve.
+    /// Maximum number of consecutive errors to skip: one if the device is gone, and some in
+    /// reserve.
     const ERRORS_MAX: usize = 4;
     for _ in 0..ERRORS_MAX {
         let mut bytes = ReadBuf::new(buffer);

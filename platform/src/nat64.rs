@@ -1,8 +1,9 @@
 //! NAT64 (RFC 6052): reaches IPv4 addresses from a network that has only IPv6.
 //!
-//! The sockets of `udp` and `stream` translate at the last moment, and back at the first. All other code sees the IPv4
-//! address, so it **can never** pass a synthesised one on to other machines. Like the routing table that it completes,
-//! the translation belongs to the machine, so all sockets of the process share it.
+//! The sockets of `udp` and `stream` translate at the last moment, and back at the first. All other
+//! code sees the IPv4 address, so it **can never** pass a synthesised one on to other machines.
+//! Like the routing table that it completes, the translation belongs to the machine, so all sockets
+//! of the process share it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -35,8 +36,9 @@ pub struct Nat64 {
 }
 
 impl Nat64 {
-    /// Finds the prefix in the addresses of [`DISCOVERY_NAME`]. `None` if none of them is synthesised. `direct` are the
-    /// networks that the machine has a route to, such as those of its containers.
+    /// Finds the prefix in the addresses of [`DISCOVERY_NAME`]. `None` if none of them is
+    /// synthesised. `direct` are the networks that the machine has a route to, such as those of its
+    /// containers.
     #[must_use]
     pub fn from_addresses(addresses: &[IpAddr], mut direct: Vec<IpNet>) -> Option<Self> {
         direct.retain(|network| network.addr().is_ipv4());

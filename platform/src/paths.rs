@@ -1,4 +1,5 @@
-//! The paths of a network's files on this machine. The command line and the daemon both use them, so that they agree.
+//! The paths of a network's files on this machine. The command line and the daemon both use them,
+//! so that they agree.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,12 +14,13 @@ use crate::{durable, spare};
 
 /// The name of a new network, and the network that commands use on a machine in several.
 pub const DEFAULT_NETWORK: &str = "home";
-/// The folders with the permissions of programs: the administrator's, and the one of packages. A file in the first
-/// replaces the file with the same name in the second. Windows has none.
+/// The folders with the permissions of programs: the administrator's, and the one of packages. A
+/// file in the first replaces the file with the same name in the second. Windows has none.
 pub const CALLER_FOLDERS: &[&str] = crate::family::folders::CALLER_FOLDERS;
 /// Name of the control socket inside a state directory that was given explicitly.
 const SOCKET_NAME: &str = "control.sock";
-/// The file that a state directory contains while the machine is a member. The systemd unit tests it too.
+/// The file that a state directory contains while the machine is a member. The systemd unit tests
+/// it too.
 const MEMBERSHIP_NAME: &str = "network.state";
 
 /// The sorted names of the networks that this machine is in, whether or not their nodes run.
@@ -36,7 +38,8 @@ pub fn default_network(networks: &[String]) -> &str {
     }
 }
 
-/// Creates the directory of all state directories so that every user can list it, as the package does.
+/// Creates the directory of all state directories so that every user can list it, as the package
+/// does.
 pub fn create_state_root() {
     // If the node needs the directory, it reports the error itself.
     let _reported_later = durable::create_directory(&state_root(), 0o755);
@@ -64,8 +67,9 @@ fn networks_in(state_root: &Path, run_root: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Whether this machine is in a network, given the `error` from looking for its membership. Other users cannot look
-/// into a state directory, which may be left from a failed `join`. For them, only networks with a running node count, unless none runs.
+/// Whether this machine is in a network, given the `error` from looking for its membership. Other
+/// users cannot look into a state directory, which may be left from a failed `join`. For them, only
+/// networks with a running node count, unless none runs.
 fn is_member(network: &str, error: Option<io::ErrorKind>, running: &BTreeSet<String>) -> bool {
     error.is_none_or(|error| {
         error == PermissionDenied && (running.is_empty() || running.contains(network))
@@ -84,9 +88,10 @@ pub struct Paths {
 }
 
 impl Paths {
-    /// The paths of `network` (`None`: [`DEFAULT_NETWORK`]), which must be a valid name. An explicit `state_dir` also
-    /// contains the control socket, so that a test or a second network of the same name needs only a directory.
-    /// If [`Paths::bind`] had to put the socket elsewhere, this finds it there.
+    /// The paths of `network` (`None`: [`DEFAULT_NETWORK`]), which must be a valid name. An
+    /// explicit `state_dir` also contains the control socket, so that a test or a second network of
+    /// the same name needs only a directory. If [`Paths::bind`] had to put the socket elsewhere,
+    /// this finds it there.
     #[must_use]
     pub fn new(network: Option<&str>, state_dir: Option<&Path>) -> Self {
         let network = network.unwrap_or(DEFAULT_NETWORK);
@@ -111,8 +116,8 @@ impl Paths {
         }
     }
 
-    /// Creates the control socket. If it belongs in the state directory, whose disk is full or read-only or whose path is
-    /// too long for a socket, it moves to the [`spare`] directory.
+    /// Creates the control socket. If it belongs in the state directory, whose disk is full or
+    /// read-only or whose path is too long for a socket, it moves to the [`spare`] directory.
     ///
     /// # Errors
     /// Like [`Socket::bind`].

@@ -1,5 +1,5 @@
-//! Lets a worker wait until its device or a UDP socket is readable, a [`Wake`] is triggered, or a timeout has passed; and
-//! the control thread until a [`Timer`] expires.
+//! Lets a worker wait until its device or a UDP socket is readable, a [`Wake`] is triggered, or a
+//! timeout has passed; and the control thread until a [`Timer`] expires.
 
 use rustix::fd::BorrowedFd;
 use wire::SocketId;
@@ -13,8 +13,8 @@ pub use crate::network::poll::{Poll, Timer, Wake};
 #[derive(Debug, Clone, Copy)]
 pub struct Readiness<'a>(pub(crate) BorrowedFd<'a>);
 
-/// The reasons why a wait ended. All are unset after a timeout. A descriptor with an error counts as ready, so that
-/// the next read returns the error.
+/// The reasons why a wait ended. All are unset after a timeout. A descriptor with an error counts
+/// as ready, so that the next read returns the error.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Ready<'a> {
     /// The device has a packet from this machine.
@@ -23,7 +23,8 @@ pub struct Ready<'a> {
     pub vwires: bool,
     /// Another thread called [`Wake::wake`]. The wake has been reset.
     pub wake: bool,
-    /// The sockets with datagrams. They are reported again until their datagrams are read, and may have been closed since.
+    /// The sockets with datagrams. They are reported again until their datagrams are read, and may
+    /// have been closed since.
     pub sockets: &'a [(SocketId, Family)],
 }
 

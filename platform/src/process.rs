@@ -1,4 +1,5 @@
-//! This process: its user, its limits and its priority, and the other programs of Hopmesh that it runs.
+//! This process: its user, its limits and its priority, and the other programs of Hopmesh that it
+//! runs.
 
 use std::env::consts::EXE_SUFFIX;
 use std::path::{Path, PathBuf};
@@ -8,8 +9,8 @@ pub use crate::system::process::*;
 /// Maximum length of a DNS label in bytes (RFC 1035).
 const LABEL_LENGTH_MAX: usize = 63;
 
-/// The machine's name as a DNS label in lower case, as a default for the node's name. `None` if the machine has no
-/// meaningful name.
+/// The machine's name as a DNS label in lower case, as a default for the node's name. `None` if the
+/// machine has no meaningful name.
 #[must_use]
 pub fn hostname() -> Option<String> {
     label(&machine_name()?)
@@ -39,11 +40,13 @@ pub fn daemon_beside(command: &Path) -> PathBuf {
     command.with_file_name(format!("hopmeshd{EXE_SUFFIX}"))
 }
 
-/// Closes standard output, so that its reader sees the end. Afterwards, this process must neither print nor open a file.
+/// Closes standard output, so that its reader sees the end. Afterwards, this process must neither
+/// print nor open a file.
 #[expect(unsafe_code, reason = "the standard library never closes it")]
 pub fn close_stdout() {
     let stdout = std::io::stdout().lock();
-    // SAFETY: no value owns standard output, and the lock, which is never released, keeps other threads from it.
+    // SAFETY: no value owns standard output, and the lock, which is never released, keeps other
+    // threads from it.
     #[cfg(unix)]
     drop(unsafe {
         <std::fs::File as std::os::fd::FromRawFd>::from_raw_fd(std::os::fd::AsRawFd::as_raw_fd(

@@ -1,8 +1,10 @@
-//! Sockets that accept traffic from only one interface: TCP or UDP at an address that the machine may not have yet.
+//! Sockets that accept traffic from only one interface: TCP or UDP at an address that the machine
+//! may not have yet.
 //!
-//! Linux accepts a packet for any of its addresses on any interface (the weak host model, RFC 1122 section 3.3.4.2),
-//! so binding to an address alone does not restrict the senders. Other systems can neither bind a server to an interface
-//! nor to an absent address, so servers must also check each client with [`admits`].
+//! Linux accepts a packet for any of its addresses on any interface (the weak host model, RFC 1122
+//! section 3.3.4.2), so binding to an address alone does not restrict the senders. Other systems
+//! can neither bind a server to an interface nor to an absent address, so servers must also check
+//! each client with [`admits`].
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -32,7 +34,8 @@ pub fn listen(address: SocketAddr, interface: Option<&str>) -> io::Result<TcpLis
     listen_with_backlog(address, interface, BACKLOG)
 }
 
-/// Like [`listen`], even if a node accepts streams on this port at all addresses. Connections to `address` come here.
+/// Like [`listen`], even if a node accepts streams on this port at all addresses. Connections to
+/// `address` come here.
 ///
 /// # Errors
 /// Any system error.
@@ -105,8 +108,8 @@ pub fn prepare(stream: &impl AsFd) -> io::Result<()> {
     socket.set_tcp_keepalive(&keepalive)
 }
 
-/// Makes a connection end with a reset when it is closed, even if data is still queued, so that the other end notices
-/// at once.
+/// Makes a connection end with a reset when it is closed, even if data is still queued, so that the
+/// other end notices at once.
 pub fn reset_when_closed(stream: &impl AsFd) {
     // If this fails, the connection ends normally.
     let _refused = SockRef::from(&stream.as_fd()).set_linger(Some(Duration::ZERO));

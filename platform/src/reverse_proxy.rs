@@ -1,11 +1,13 @@
-//! The changes that each of our reverse proxies makes to HTTP messages between a browser and a service.
+//! The changes that each of our reverse proxies makes to HTTP messages between a browser and a
+//! service.
 
 use std::net::IpAddr;
 
 use hyper::header::{CONNECTION, HOST, HeaderName, HeaderValue, UPGRADE};
 use hyper::{HeaderMap, Request, Response, Uri, Version};
 
-/// Headers that apply to one connection (RFC 9110, section 7.6.1). hyper handles `Transfer-Encoding` itself.
+/// Headers that apply to one connection (RFC 9110, section 7.6.1). hyper handles
+/// `Transfer-Encoding` itself.
 const HOP_BY_HOP: [&str; 6] = [
     "connection",
     "keep-alive",
@@ -15,11 +17,11 @@ const HOP_BY_HOP: [&str; 6] = [
     "upgrade",
 ];
 
-/// Prepares a request that arrived over HTTPS from `address`: replaces the client's claims about its origin, and
-/// removes the headers whose names match `is_reserved`.
+/// Prepares a request that arrived over HTTPS from `address`: replaces the client's claims about
+/// its origin, and removes the headers whose names match `is_reserved`.
 ///
-/// `is_reserved` gets names in lower case, with a hyphen for each punctuation mark: CGI and its successors cannot tell
-/// `X_Name` or `X.Name` from `X-Name`.
+/// `is_reserved` gets names in lower case, with a hyphen for each punctuation mark: CGI and its
+/// successors cannot tell `X_Name` or `X.Name` from `X-Name`.
 pub fn prepare_request<B>(
     request: &mut Request<B>,
     address: IpAddr,
@@ -79,8 +81,8 @@ pub fn host(headers: &HeaderMap) -> Option<&str> {
     headers.get(HOST)?.to_str().ok()?.split(':').next()
 }
 
-/// Removes hop-by-hop headers, except for upgrades to WebSocket. After an upgrade to HTTP/2, requests would
-/// bypass rewriting.
+/// Removes hop-by-hop headers, except for upgrades to WebSocket. After an upgrade to HTTP/2,
+/// requests would bypass rewriting.
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let upgrade = headers
         .remove(UPGRADE)

@@ -1,4 +1,5 @@
-//! The service manager, which runs the node of a network now and after each boot: systemd, launchd or that of Windows.
+//! The service manager, which runs the node of a network now and after each boot: systemd, launchd
+//! or that of Windows.
 //!
 //! The functions in `linux/service.rs` are the specification.
 
@@ -7,7 +8,8 @@ pub use crate::system::service::{
     disable, install, is_active, is_available, is_enabled, name, show_log, start, uninstall,
 };
 
-/// Runs the daemon's main function, and returns its exit status. On Windows, it also reports to the service manager.
+/// Runs the daemon's main function, and returns its exit status. On Windows, it also reports to the
+/// service manager.
 pub fn host(main: fn() -> u8) -> u8 {
     cfg_select! {
         windows => { crate::system::service::host(main) }
@@ -26,7 +28,8 @@ pub fn check_start() -> anyhow::Result<()> {
     }
 }
 
-/// A warning after the start of a service, on a system whose firewall blocks it by default and cannot be inspected.
+/// A warning after the start of a service, on a system whose firewall blocks it by default and
+/// cannot be inspected.
 #[must_use]
 pub fn firewall_warning() -> Option<String> {
     cfg_select! {

@@ -1,4 +1,5 @@
-//! TCP sockets for the streams between nodes. Like the UDP sockets, they bypass the routes of the mesh.
+//! TCP sockets for the streams between nodes. Like the UDP sockets, they bypass the routes of the
+//! mesh.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,8 +14,8 @@ use crate::network::sockets::{reuse_address, share_port};
 /// The port that streams share with the node's HTTPS services, which listen only at mesh addresses.
 const HTTPS_PORT: u16 = 443;
 
-/// Listens on `local`, with room for `backlog` waiting connections. On `[::]`, accepts IPv4 too. Must be called in a
-/// tokio runtime.
+/// Listens on `local`, with room for `backlog` waiting connections. On `[::]`, accepts IPv4 too.
+/// Must be called in a tokio runtime.
 ///
 /// # Errors
 /// Any system error, for example if the port is in use or privileged.
@@ -40,8 +41,8 @@ pub fn listen(local: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Fails if a socket listens on this port at all addresses. With `SO_REUSEPORT`, we would share its connections if it
-/// belongs to our user, like that of another network's node.
+/// Fails if a socket listens on this port at all addresses. With `SO_REUSEPORT`, we would share its
+/// connections if it belongs to our user, like that of another network's node.
 fn check_free(port: u16) -> io::Result<()> {
     match std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => Err(error),

@@ -21,7 +21,8 @@ use crate::clock;
 const TIME_MAX: Duration = Duration::from_secs(5);
 /// Maximum size of its output in bytes. The rest is discarded.
 const OUTPUT_SIZE_MAX: u64 = 8 << 20;
-/// `PATH` includes the directories of administrative programs, which that of an ordinary user lacks.
+/// `PATH` includes the directories of administrative programs, which that of an ordinary user
+/// lacks.
 const ENVIRONMENT: [(&str, &str); 2] = [("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), ("LC_ALL", "C")];
 /// Maximum length of a program's error message in our own errors, in characters.
 pub(crate) const ERROR_TEXT_LENGTH_MAX: usize = 200;
@@ -44,7 +45,8 @@ pub fn run_path(program: &Path, arguments: &[OsString]) -> Result<String, String
     run_within(program, arguments, TIME_MAX)
 }
 
-/// Like [`run`], with `input` on its standard input and without its output. Does not block the thread.
+/// Like [`run`], with `input` on its standard input and without its output. Does not block the
+/// thread.
 pub(crate) async fn feed(program: &str, arguments: &[&str], input: &str) -> Result<(), String> {
     exchange(program, arguments, input).await.map(drop)
 }
@@ -73,7 +75,8 @@ pub(crate) async fn exchange(
     }
 }
 
-/// Runs a command with `input` on its standard input, and collects its error output. Cancelling this kills the program.
+/// Runs a command with `input` on its standard input, and collects its error output. Cancelling
+/// this kills the program.
 pub(crate) async fn output(
     command: &mut tokio::process::Command,
     input: &str,
@@ -128,7 +131,8 @@ pub(crate) fn run_command(
     let mut child = spawned.map_err(|error| not_run(program, &error))?;
 
     if let Some(mut stdin) = child.stdin.take() {
-        // A program that does not read its input may have ended already. Only its exit status matters.
+        // A program that does not read its input may have ended already. Only its exit status
+        // matters.
         let _ = stdin.write_all(input.as_bytes());
     }
     // Both pipes are read while the program runs, because a full pipe would block it.
@@ -184,8 +188,8 @@ pub(crate) fn first_error_line(stderr: &[u8], length_max: usize) -> String {
         .collect()
 }
 
-/// Reads a stream to its end and discards everything beyond the limit, so that the program never blocks on its
-/// output.
+/// Reads a stream to its end and discards everything beyond the limit, so that the program never
+/// blocks on its output.
 fn collect(mut stream: impl Read + Send + 'static) -> mpsc::Receiver<Vec<u8>> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {

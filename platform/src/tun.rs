@@ -12,9 +12,9 @@ pub const NAME_LENGTH_MAX: usize = 15;
 pub enum Queues {
     /// One.
     One,
-    /// Several, each with its own queue ([`crate::device::Device::another_queue`]). Only Linux has them. It sends a flow's packets to the queue that
-    /// last received the flow's other direction. For such a device, the kernel allocates a queueing discipline for
-    /// each of 256 queues.
+    /// Several, each with its own queue ([`crate::device::Device::another_queue`]). Only Linux has
+    /// them. It sends a flow's packets to the queue that last received the flow's other direction.
+    /// For such a device, the kernel allocates a queueing discipline for each of 256 queues.
     Several,
 }
 

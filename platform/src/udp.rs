@@ -1,11 +1,13 @@
-//! The node's UDP sockets. The main pair, IPv4 and IPv6 on the same port, carries all traffic between nodes. A second
-//! pair on the test port lets peers observe how a NAT treats another port of ours. Spare IPv4 sockets are for
-//! punching through hard NATs. Additional threads have their own sockets on the main port ([`Lane`]).
+//! The node's UDP sockets. The main pair, IPv4 and IPv6 on the same port, carries all traffic
+//! between nodes. A second pair on the test port lets peers observe how a NAT treats another port
+//! of ours. Spare IPv4 sockets are for punching through hard NATs. Additional threads have their
+//! own sockets on the main port ([`Lane`]).
 //!
-//! All methods take `&self`, so the workers and the control thread share one [`Udp`]. There is no allocation per
-//! datagram. On Linux, only datagrams that must be sent whole or in fragments take a lock, and the kernel provides batches,
-//! segmentation (UDP_SEGMENT) and coalescing (UDP_GRO). By default, the kernel fragments a datagram that is longer
-//! than the path MTU it knows. Callers can forbid fragmentation, or allow it on the whole path.
+//! All methods take `&self`, so the workers and the control thread share one [`Udp`]. There is no
+//! allocation per datagram. On Linux, only datagrams that must be sent whole or in fragments take a
+//! lock, and the kernel provides batches, segmentation (UDP_SEGMENT) and coalescing (UDP_GRO). By
+//! default, the kernel fragments a datagram that is longer than the path MTU it knows. Callers can
+//! forbid fragmentation, or allow it on the whole path.
 
 mod batch;
 mod pair;
@@ -32,10 +34,11 @@ pub use spares::{SPARE_FIRST, SPARES_MAX};
 
 /// The pair of sockets on the test port. The main pair is [`SocketId::MAIN`].
 pub const TEST: SocketId = SocketId(1);
-/// Buffer size in bytes of a socket that carries data. 4 MiB hold the traffic of 30 ms at 1 Gbit/s, while a worker is
-/// busy.
+/// Buffer size in bytes of a socket that carries data. 4 MiB hold the traffic of 30 ms at 1 Gbit/s,
+/// while a worker is busy.
 const SOCKET_BUFFER_SIZE: usize = 4 << 20;
-/// Buffer size of the test port in bytes. It receives some dozens of requests and answers, but never data.
+/// Buffer size of the test port in bytes. It receives some dozens of requests and answers, but
+/// never data.
 const TEST_BUFFER_SIZE: usize = 128 << 10;
 
 /// The address family, which selects a socket of a pair.
@@ -50,11 +53,11 @@ pub enum Family {
 /// The treatment of datagrams that are too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fragmenting {
-    /// The kernel fragments them if it knows that they are too long, from the interface's MTU or from a router's
-    /// report.
+    /// The kernel fragments them if it knows that they are too long, from the interface's MTU or
+    /// from a router's report.
     WhereKnown,
-    /// Sending fails with EMSGSIZE if they are too long for the interface. No router may fragment them, and earlier
-    /// reports of routers are ignored.
+    /// Sending fails with EMSGSIZE if they are too long for the interface. No router may fragment
+    /// them, and earlier reports of routers are ignored.
     Never,
     /// Like [`Fragmenting::WhereKnown`], but over IPv4 routers may fragment them too.
     Anywhere,
@@ -75,7 +78,8 @@ pub struct Udp {
 pub enum BindError {
     /// Another program uses the port, for IPv4 or IPv6.
     #[error(
-        "UDP port {port} is in use by another program: set another `listen.port`, or 0 for any free one"
+        "UDP port {port} is in use by another program: set another `listen.port`, or 0 for any \
+         free one"
     )]
     PortInUse {
         /// The requested port.
@@ -95,8 +99,9 @@ pub enum BindError {
 }
 
 impl Udp {
-    /// Opens the main sockets on `port` of every address. 0 selects a port that is free in both families. The test
-    /// port is the next one, so that a firewall can allow it, or any other port if that is in use.
+    /// Opens the main sockets on `port` of every address. 0 selects a port that is free in both
+    /// families. The test port is the next one, so that a firewall can allow it, or any other port
+    /// if that is in use.
     ///
     /// # Errors
     /// [`BindError`].
@@ -121,15 +126,15 @@ impl Udp {
     /// Sends one datagram to `remote` from the main socket.
     ///
     /// # Errors
-    /// Normal results in a network, which the caller counts as drops: `WouldBlock` (socket buffer full),
-    /// `InvalidInput` (not a possible destination), ECONNREFUSED, ENETUNREACH, EHOSTUNREACH, EMSGSIZE (longer than
-    /// any datagram), EAFNOSUPPORT (IPv6 on a machine without it).
+    /// Normal results in a network, which the caller counts as drops: `WouldBlock` (socket buffer
+    /// full), `InvalidInput` (not a possible destination), ECONNREFUSED, ENETUNREACH, EHOSTUNREACH,
+    /// EMSGSIZE (longer than any datagram), EAFNOSUPPORT (IPv6 on a machine without it).
     pub fn send(&self, remote: SocketAddr, bytes: &[u8]) -> io::Result<()> {
         self.send_from(SocketId::MAIN, remote, bytes, None)
     }
 
-    /// Sends `bytes` to `remote` from any of the sockets, as datagrams of `segment_size` bytes; the last one may be
-    /// shorter. Uses one system call if the kernel supports that.
+    /// Sends `bytes` to `remote` from any of the sockets, as datagrams of `segment_size` bytes; the
+    /// last one may be shorter. Uses one system call if the kernel supports that.
     ///
     /// # Errors
     /// See [`Udp::send_from`]. `InvalidInput` if `segment_size` is 0.
@@ -157,12 +162,12 @@ impl Udp {
         self.with(socket, remote, send)
     }
 
-    /// Sends one datagram to `remote` from any of the sockets. `ttl` replaces the system's default for this datagram
-    /// only, even if other threads are sending at the same time.
+    /// Sends one datagram to `remote` from any of the sockets. `ttl` replaces the system's default
+    /// for this datagram only, even if other threads are sending at the same time.
     ///
     /// # Errors
-    /// See [`Udp::send`]. In addition, `NotFound` if there is no such socket, `InvalidInput` if `ttl` is 0, and
-    /// EAFNOSUPPORT for IPv6 from a spare socket.
+    /// See [`Udp::send`]. In addition, `NotFound` if there is no such socket, `InvalidInput` if
+    /// `ttl` is 0, and EAFNOSUPPORT for IPv6 from a spare socket.
     pub fn send_from(
         &self,
         socket: SocketId,
@@ -179,8 +184,9 @@ impl Udp {
         self.with(socket, remote, send)
     }
 
-    /// Like [`Udp::send_segments`], for datagrams that may be longer than the path's MTU. Over IPv4, any router may
-    /// fragment them. Over IPv6, only the kernel can, if it knows the path MTU.
+    /// Like [`Udp::send_segments`], for datagrams that may be longer than the path's MTU. Over
+    /// IPv4, any router may fragment them. Over IPv6, only the kernel can, if it knows the path
+    /// MTU.
     ///
     /// # Errors
     /// See [`Udp::send_segments`].
@@ -197,8 +203,8 @@ impl Udp {
         })
     }
 
-    /// Sends one datagram to `remote` and forbids fragmentation on the whole path. Returns false if the datagram is
-    /// too long for the interface.
+    /// Sends one datagram to `remote` and forbids fragmentation on the whole path. Returns false if
+    /// the datagram is too long for the interface.
     ///
     /// # Errors
     /// See [`Udp::send_from`].
@@ -243,8 +249,8 @@ impl Udp {
         }
     }
 
-    /// Waits in the current tokio runtime until any of the sockets has a datagram. Cancel-safe. Each call takes
-    /// several system calls, so workers use [`super::poll::Poll`] instead.
+    /// Waits in the current tokio runtime until any of the sockets has a datagram. Cancel-safe.
+    /// Each call takes several system calls, so workers use [`super::poll::Poll`] instead.
     ///
     /// # Errors
     /// When the process has no free descriptors, or the runtime is shutting down.
@@ -252,8 +258,9 @@ impl Udp {
         self.set.readable().await
     }
 
-    /// Receives one batch from a socket, and calls `each` with every datagram and its sender. Returns the number of
-    /// datagrams, or 0 if the socket is empty or does not exist. A sender is never an IPv4-mapped IPv6 address.
+    /// Receives one batch from a socket, and calls `each` with every datagram and its sender.
+    /// Returns the number of datagrams, or 0 if the socket is empty or does not exist. A sender is
+    /// never an IPv4-mapped IPv6 address.
     ///
     /// # Errors
     /// Any error of the kernel. The socket remains usable.
@@ -275,8 +282,8 @@ impl Udp {
         Ok(datagrams)
     }
 
-    /// Receives one batch from any of the sockets. Returns the number of segment batches in `buffers`, or 0 if the socket is
-    /// empty.
+    /// Receives one batch from any of the sockets. Returns the number of segment batches in
+    /// `buffers`, or 0 if the socket is empty.
     ///
     /// # Errors
     /// See [`Udp::receive`].
@@ -295,14 +302,15 @@ impl Udp {
         half.map_or(Ok(0), receive)
     }
 
-    /// Opens an additional lane of the main port. The caller must receive from it from now on, because the datagrams
-    /// of some remotes arrive only there.
+    /// Opens an additional lane of the main port. The caller must receive from it from now on,
+    /// because the datagrams of some remotes arrive only there.
     ///
     /// # Errors
     /// [`BindError`]. The existing lanes keep working.
     pub fn open_lane(&self) -> Result<Lane, BindError> {
-        // The first lane was bound without SO_REUSEPORT, which proves that no other program had the port. The kernel
-        // still rejects programs that do not set this option, and those of other users.
+        // The first lane was bound without SO_REUSEPORT, which proves that no other program had the
+        // port. The kernel still rejects programs that do not set this option, and those of other
+        // users.
         self.main.share()?;
         let pair = Pair::bind(self.port(), PortUse::Shared, SOCKET_BUFFER_SIZE)?;
         let set = SocketSet::new()?;
@@ -310,19 +318,22 @@ impl Udp {
         Ok(Lane { pair, set })
     }
 
-    /// Opens a spare IPv4 socket on a free port. The caller chooses its id, from [`SPARE_FIRST`] on. A thread that
-    /// sleeps on these sockets ([`super::poll::Poll`]) includes the new one immediately.
+    /// Opens a spare IPv4 socket on a free port. The caller chooses its id, from [`SPARE_FIRST`]
+    /// on. A thread that sleeps on these sockets ([`super::poll::Poll`]) includes the new one
+    /// immediately.
     ///
     /// # Errors
-    /// `InvalidInput` for an id below [`SPARE_FIRST`], `AlreadyExists` for one that is in use, `QuotaExceeded` if
-    /// there are [`SPARES_MAX`] already, or any error of the kernel, especially EMFILE.
+    /// `InvalidInput` for an id below [`SPARE_FIRST`], `AlreadyExists` for one that is in use,
+    /// `QuotaExceeded` if there are [`SPARES_MAX`] already, or any error of the kernel, especially
+    /// EMFILE.
     pub fn open_spare(&self, id: SocketId) -> io::Result<()> {
         self.spares.open(id, &self.set)
     }
 
-    /// Opens a socket on the main port for each of these local addresses, and closes those for all others. Replies
-    /// then leave from the address that received the request, even if the kernel would choose another source.
-    /// Failures are logged, and such addresses use the main socket as before.
+    /// Opens a socket on the main port for each of these local addresses, and closes those for all
+    /// others. Replies then leave from the address that received the request, even if the kernel
+    /// would choose another source. Failures are logged, and such addresses use the main socket as
+    /// before.
     pub fn answer_from(&self, addresses: &[IpAddr]) {
         if !addresses.is_empty()
             && let Err(error) = self.main.share()
@@ -332,9 +343,10 @@ impl Udp {
         self.spares.keep_at(addresses, self.port(), &self.set);
     }
 
-    /// Opens a socket for each family on each of these interfaces, at most 128, and closes those on all others. Their
-    /// datagrams leave through that interface, whatever the best route is. Returns the open ones, whose ids are
-    /// [`SocketId::uplink`] of the interface's position; an interface that does not exist has none.
+    /// Opens a socket for each family on each of these interfaces, at most 128, and closes those on
+    /// all others. Their datagrams leave through that interface, whatever the best route is.
+    /// Returns the open ones, whose ids are [`SocketId::uplink`] of the interface's position; an
+    /// interface that does not exist has none.
     pub fn keep_uplinks(&self, interfaces: &[String]) -> Vec<SocketId> {
         let indices: Vec<Option<u32>> = interfaces
             .iter()
@@ -343,13 +355,14 @@ impl Udp {
         self.spares.keep_uplinks(&indices, &self.set)
     }
 
-    /// Closes a spare socket and discards its received datagrams. Does nothing if there is no such socket.
+    /// Closes a spare socket and discards its received datagrams. Does nothing if there is no such
+    /// socket.
     pub fn close_spare(&self, id: SocketId) {
         self.spares.close(id, &self.set);
     }
 
-    /// Gives a spare socket buffers as large as the main ones, because it will carry data after a successful hole
-    /// punch. Does nothing if there is no such socket.
+    /// Gives a spare socket buffers as large as the main ones, because it will carry data after a
+    /// successful hole punch. Does nothing if there is no such socket.
     pub fn enlarge_spare(&self, id: SocketId) {
         let _absent = self
             .spares
@@ -403,11 +416,11 @@ impl Udp {
     }
 }
 
-/// An additional lane of the main port. It is only for receiving. All threads send through the first lane, because
-/// that takes no lock and the source port is the same.
+/// An additional lane of the main port. It is only for receiving. All threads send through the
+/// first lane, because that takes no lock and the source port is the same.
 ///
-/// The kernel distributes datagrams among the lanes by their source and destination (SO_REUSEPORT), so that all datagrams
-/// of a remote arrive at the same lane, in order.
+/// The kernel distributes datagrams among the lanes by their source and destination (SO_REUSEPORT),
+/// so that all datagrams of a remote arrive at the same lane, in order.
 #[derive(Debug)]
 pub struct Lane {
     pair: Pair,
@@ -415,7 +428,8 @@ pub struct Lane {
 }
 
 impl Lane {
-    /// Receives one batch. Returns the number of segment batches in `buffers`, or 0 if the socket is empty.
+    /// Receives one batch. Returns the number of segment batches in `buffers`, or 0 if the socket
+    /// is empty.
     ///
     /// # Errors
     /// Any error of the kernel. The socket remains usable.
@@ -426,9 +440,10 @@ impl Lane {
     }
 }
 
-/// Converts `remote` to the form that the sockets expect. Fails if the kernel would reject it as a destination: sending
-/// would fail with EINVAL, which quinn-udp takes as a sign that the socket does not support segmentation. An
-/// unauthenticated sender could disable segmentation with such a candidate.
+/// Converts `remote` to the form that the sockets expect. Fails if the kernel would reject it as a
+/// destination: sending would fail with EINVAL, which quinn-udp takes as a sign that the socket
+/// does not support segmentation. An unauthenticated sender could disable segmentation with such a
+/// candidate.
 fn reachable(remote: SocketAddr) -> io::Result<SocketAddr> {
     let remote = canonical(remote);
     let valid = match remote {

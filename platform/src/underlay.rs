@@ -1,4 +1,5 @@
-//! The network below the mesh: the machine's own addresses, links and routes, and the sockets that use them.
+//! The network below the mesh: the machine's own addresses, links and routes, and the sockets that
+//! use them.
 //!
 //! An [`Underlay`] never changes the machine, and needs no privileges.
 
@@ -15,38 +16,42 @@ use crate::udp::{BindError, Udp};
 
 pub(crate) use reached::{InterfaceRole, NAME_START, is_choosable};
 
-/// Opens UDP sockets, and reports how the machine is connected. [`crate::open_underlay`] returns the one of this system.
+/// Opens UDP sockets, and reports how the machine is connected. [`crate::open_underlay`] returns
+/// the one of this system.
 ///
-/// `interface` is the name of the node's own device. The system need not have such an interface. The text of an error
-/// names the failed action.
+/// `interface` is the name of the node's own device. The system need not have such an interface.
+/// The text of an error names the failed action.
 #[async_trait]
 pub trait Underlay: Send + Sync {
-    /// Opens the node's sockets on `port` of every address; 0 selects a free port. Their datagrams bypass the routes
-    /// of the mesh.
+    /// Opens the node's sockets on `port` of every address; 0 selects a free port. Their datagrams
+    /// bypass the routes of the mesh.
     ///
     /// # Errors
     /// [`BindError`].
     fn bind(&self, port: u16) -> Result<Udp, BindError>;
 
-    /// The addresses at which other machines may dial this one: usable, of global scope, and on interfaces that are
-    /// up, except for `interface` and those of other meshes. The addresses that this machine uses towards the internet
-    /// come first, because there may be dozens of container networks.
+    /// The addresses at which other machines may dial this one: usable, of global scope, and on
+    /// interfaces that are up, except for `interface` and those of other meshes. The addresses that
+    /// this machine uses towards the internet come first, because there may be dozens of container
+    /// networks.
     async fn local_addresses(&self, interface: &str) -> io::Result<Vec<LocalAddress>>;
 
-    /// The interfaces that are up and have neighbours that can receive multicast, ordered by index. Excludes
-    /// loopback, and tunnels, because the operator of the remote end would see the beacons.
+    /// The interfaces that are up and have neighbours that can receive multicast, ordered by index.
+    /// Excludes loopback, and tunnels, because the operator of the remote end would see the
+    /// beacons.
     async fn lan_interfaces(&self) -> io::Result<Vec<Interface>>;
 
-    /// Every prefix that the machine has a route to or an address in, sorted. A new network must not overlap with
-    /// them. Excludes default routes, loopback, link-local and multicast prefixes, and routes to the internet, from
-    /// which no network is chosen.
+    /// Every prefix that the machine has a route to or an address in, sorted. A new network must
+    /// not overlap with them. Excludes default routes, loopback, link-local and multicast prefixes,
+    /// and routes to the internet, from which no network is chosen.
     async fn routes(&self) -> io::Result<Vec<IpNet>>;
 
     /// The networks that this machine reaches through interfaces other than `interface`.
     async fn reached_beside(&self, interface: &str) -> io::Result<Reached>;
 
-    /// The gateway of the best IPv4 default route. `None` if there is no default route, or if the best one has no
-    /// gateway, as with a tunnel: then our traffic does not pass a router on the local network.
+    /// The gateway of the best IPv4 default route. `None` if there is no default route, or if the
+    /// best one has no gateway, as with a tunnel: then our traffic does not pass a router on the
+    /// local network.
     async fn default_gateway(&self) -> io::Result<Option<DefaultGateway>>;
 
     /// Subscribes to changes of addresses, links and routes. Must be called in a tokio runtime.
@@ -56,7 +61,8 @@ pub trait Underlay: Send + Sync {
     fn changes(&self) -> io::Result<Box<dyn NetworkChanges>>;
 }
 
-/// A subscription to changes of the machine's network. It does not say what has changed: query the [`Underlay`] again.
+/// A subscription to changes of the machine's network. It does not say what has changed: query the
+/// [`Underlay`] again.
 #[async_trait]
 pub trait NetworkChanges: Send + Sync {
     /// Waits for the next change. A burst of changes counts as one. Cancel-safe.
@@ -68,15 +74,15 @@ pub trait NetworkChanges: Send + Sync {
 pub struct LocalAddress {
     /// The address.
     pub ip: IpAddr,
-    /// Whether the kernel probably uses this address as the source of its replies to datagrams that arrive there. For
-    /// further addresses of an interface, and for addresses on an interface without neighbours, it uses another
-    /// source.
+    /// Whether the kernel probably uses this address as the source of its replies to datagrams that
+    /// arrive there. For further addresses of an interface, and for addresses on an interface
+    /// without neighbours, it uses another source.
     pub is_answered_from: bool,
 }
 
 impl LocalAddress {
-    /// `is_first_of_lan`: `ip` is the first address of its family on an interface with neighbours. `outward` are the
-    /// source addresses of packets to the internet.
+    /// `is_first_of_lan`: `ip` is the first address of its family on an interface with neighbours.
+    /// `outward` are the source addresses of packets to the internet.
     pub(crate) fn new(ip: IpAddr, is_first_of_lan: bool, outward: &[IpAddr]) -> Self {
         // Without a route to the internet, only neighbours can send datagrams.
         let is_nearby =
@@ -104,7 +110,8 @@ pub struct Bridge {
     pub name: String,
     /// The kernel's index of the interface.
     pub index: u32,
-    /// The prefixes of its containers or virtual machines. Empty if it may also lead to other machines.
+    /// The prefixes of its containers or virtual machines. Empty if it may also lead to other
+    /// machines.
     pub containers: Vec<IpNet>,
 }
 
@@ -129,17 +136,17 @@ pub struct DefaultGateway {
     pub local: Ipv4Addr,
 }
 
-/// The networks that this machine reaches through interfaces other than ours, and its name servers. The lists of networks
-/// are sorted.
+/// The networks that this machine reaches through interfaces other than ours, and its name servers.
+/// The lists of networks are sorted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reached {
     /// All prefixes that have a route.
     pub routes: Vec<IpNet>,
-    /// Networks in which the machine has an address, or which it reaches through a tunnel. A DHCP server can add
-    /// routes, but none of these.
+    /// Networks in which the machine has an address, or which it reaches through a tunnel. A DHCP
+    /// server can add routes, but none of these.
     pub attached: Vec<IpNet>,
-    /// Prefixes that a mesh holds, even without a usable route, each with the number of its table. This includes our
-    /// own table.
+    /// Prefixes that a mesh holds, even without a usable route, each with the number of its table.
+    /// This includes our own table.
     pub held: Vec<(u32, IpNet)>,
     /// Those of them that belong to no mesh, and the address of the default gateway.
     pub local: Vec<IpNet>,
@@ -155,7 +162,8 @@ pub struct Reached {
     pub mesh_addresses: Vec<IpAddr>,
     /// The addresses of our interface.
     pub own_addresses: Vec<IpAddr>,
-    /// The name servers that the machine queries, and those behind a resolver that runs on it. Ours may be among them.
+    /// The name servers that the machine queries, and those behind a resolver that runs on it. Ours
+    /// may be among them.
     pub name_servers: Vec<IpAddr>,
     /// The domains that the machine appends to short names, in lower case and without a final dot.
     pub search_domains: Vec<String>,

@@ -6,7 +6,8 @@
 //! | a user without a home | `/var/tmp/hopmesh-UID` | the same |
 //! | Windows | `%LOCALAPPDATA%\hopmesh` | the same |
 //!
-//! The control socket is in the state directory. `XDG_RUNTIME_DIR` would hide it from cron, and delete it at logout.
+//! The control socket is in the state directory. `XDG_RUNTIME_DIR` would hide it from cron, and
+//! delete it at logout.
 
 use std::path::{Path, PathBuf};
 use std::{env, io};
@@ -75,7 +76,8 @@ impl UserDirs {
         };
         let path = self.state_root.display();
         Err(io::Error::other(format!(
-            "cannot keep the state in {path} ({problem}): set {STATE_VARIABLE} to a directory of your own"
+            "cannot keep the state in {path} ({problem}): set {STATE_VARIABLE} to a directory of \
+             your own"
         )))
     }
 
@@ -100,7 +102,8 @@ impl UserDirs {
         names
     }
 
-    /// The paths of a network. Use them only after [`UserDirs::create`], or for one of [`UserDirs::networks`].
+    /// The paths of a network. Use them only after [`UserDirs::create`], or for one of
+    /// [`UserDirs::networks`].
     #[must_use]
     pub fn paths(&self, network: &str) -> Paths {
         let config = self.config_root.join(format!("{network}.toml"));
@@ -123,7 +126,8 @@ impl UserDirs {
     }
 }
 
-/// Whether this user owns `path` or, if it does not exist, its nearest parent. A link counts if it is the user's or root's.
+/// Whether this user owns `path` or, if it does not exist, its nearest parent. A link counts if it
+/// is the user's or root's.
 #[must_use]
 pub fn is_own(path: &Path) -> bool {
     // Only administrators keep state in the machine's folder, whoever has created it.

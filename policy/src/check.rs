@@ -1,4 +1,5 @@
-//! Checks a document against the network: its expectations, probable mistakes, and the effect of a change.
+//! Checks a document against the network: its expectations, probable mistakes, and the effect of a
+//! change.
 
 use crate::document::{Section, SectionKind};
 use crate::selector::{Destination, Selector};
@@ -152,7 +153,8 @@ impl Table {
         self.resolve(to)
             .into_iter()
             .find_map(|(ports, mut destinations)| {
-                // Otherwise a new private replica would break every expectation that a machine reaches everyone.
+                // Otherwise a new private replica would break every expectation that a machine
+                // reaches everyone.
                 destinations.retain(|party| !expects_allowed || !self.is_private[*party]);
                 let destinations = samples(&destinations, &self.as_destination);
                 let pairs = sources
@@ -161,7 +163,8 @@ impl Table {
                 pairs
                     .filter(|(from, to)| from != to)
                     .find_map(|(from, to)| {
-                        // The links between programs connect all nodes, so they would decide every expectation without ports.
+                        // The links between programs connect all nodes, so they would decide every
+                        // expectation without ports.
                         if ports.is_none()
                             && self
                                 .rows(from, to)
@@ -196,7 +199,8 @@ impl Table {
     }
 }
 
-/// The access that parties gain or lose. Gains come first: they are the greater risk, and callers shorten the list.
+/// The access that parties gain or lose. Gains come first: they are the greater risk, and callers
+/// shorten the list.
 ///
 /// # Panics
 /// If the tables have different parties; see [`Table::compile`].
@@ -260,7 +264,8 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     changes
 }
 
-/// Groups parties that the rules treat alike, so that the work does not grow with the square of their number.
+/// Groups parties that the rules treat alike, so that the work does not grow with the square of
+/// their number.
 fn groups<K: Ord>(
     parties: impl Iterator<Item = usize>,
     key: impl Fn(usize) -> K,

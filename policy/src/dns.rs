@@ -1,7 +1,8 @@
 //! The DNS records and name servers that admins have entered.
 //!
-//! They are files in the versions of the policy, so they are signed, replicated, merged and handed over like its rules.
-//! Each name has its own file, so that concurrent changes of different names never conflict.
+//! They are files in the versions of the policy, so they are signed, replicated, merged and handed
+//! over like its rules. Each name has its own file, so that concurrent changes of different names
+//! never conflict.
 //!
 //! | file | each line |
 //! |---|---|
@@ -52,7 +53,8 @@ pub enum Change {
 pub enum DnsError {
     /// The text is not a name.
     #[error(
-        "{0:?} is not a DNS name: use letters, digits, hyphens and underscores, with dots between labels"
+        "{0:?} is not a DNS name: use letters, digits, hyphens and underscores, with dots between \
+         labels"
     )]
     Name(String),
     /// The name contains `wpad`, `isatap` or `localhost`.
@@ -78,7 +80,8 @@ pub enum DnsError {
     Server(String),
     /// The address does not lead into the mesh.
     #[error(
-        "{0} is neither the address of a machine nor in an approved subnet: see `hopmesh route --help` to reach its subnet"
+        "{0} is neither the address of a machine nor in an approved subnet: see \
+         `hopmesh route --help` to reach its subnet"
     )]
     OutsideMesh(IpAddr),
     /// A name would have a CNAME and other records (RFC 1034 section 3.6.2).

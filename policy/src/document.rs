@@ -149,7 +149,8 @@ impl Document {
             .any(Resource::is_for_workloads)
     }
 
-    /// The first protocol revision whose nodes can read this document. Older nodes deny all traffic.
+    /// The first protocol revision whose nodes can read this document. Older nodes deny all
+    /// traffic.
     #[must_use]
     pub fn revision(&self) -> Revision {
         let selectors = self.sections.iter().flat_map(Section::selectors);
@@ -238,7 +239,8 @@ impl Parser<'_> {
             || document.expectations().flat_map(Section::pairs).count() > EXPECTATIONS_MAX
         {
             let message = format!(
-                "a document can have {DESTINATIONS_MAX} destinations and {EXPECTATIONS_MAX} expectations: combine them with tags"
+                "a document can have {DESTINATIONS_MAX} destinations and {EXPECTATIONS_MAX} \
+                 expectations: combine them with tags"
             );
             return Err(self.error(self.text.len(), message));
         }

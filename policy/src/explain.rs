@@ -1,4 +1,5 @@
-//! Explains a decision: the rule that allows the traffic, or the closest rule and why it does not match.
+//! Explains a decision: the rule that allows the traffic, or the closest rule and why it does not
+//! match.
 
 use crate::document::Section;
 use crate::files::RULES;
@@ -34,8 +35,8 @@ pub struct Explanation {
 }
 
 impl Table {
-    /// Interprets names, addresses or selectors. Returns one question for each pair of parties that they match; there is
-    /// at least one.
+    /// Interprets names, addresses or selectors. Returns one question for each pair of parties that
+    /// they match; there is at least one.
     ///
     /// # Errors
     /// A message for the user if a text matches nothing.
@@ -72,7 +73,8 @@ impl Table {
         }
         if address.is_some() {
             return Err(format!(
-                "no machine or approved subnet has the address {text}: for the internet, write exit:NODE"
+                "no machine or approved subnet has the address {text}: for the internet, write \
+                 exit:NODE"
             ));
         }
 
@@ -91,7 +93,8 @@ impl Table {
 
         if found.is_empty() {
             return Err(format!(
-                "{text:?} matches nothing in this network: `hopmesh peers`, `hopmesh guest list` and `hopmesh services` list the names"
+                "{text:?} matches nothing in this network: `hopmesh peers`, `hopmesh guest list` \
+                 and `hopmesh services` list the names"
             ));
         }
         Ok(found)
@@ -174,29 +177,55 @@ impl Table {
         match origin {
             Origin::Default => {
                 let line = self.document.default_line;
-                (format!("the default is allow ({RULES} line {line})"), Some(RULES.to_owned()), Some(line))
+                (
+                    format!("the default is allow ({RULES} line {line})"),
+                    Some(RULES.to_owned()),
+                    Some(line),
+                )
             }
             Origin::Rule { line, to } => {
                 let rule = self.document.rules().find(|rule| rule.line == *line);
-                let source =
-                    rule.and_then(|rule| self.source_in(rule, from)).expect("the row comes from this rule");
-                (format!("{RULES} line {line} allows {source} → {to}"), Some(RULES.to_owned()), Some(*line))
+                let source = rule
+                    .and_then(|rule| self.source_in(rule, from))
+                    .expect("the row comes from this rule");
+                (
+                    format!("{RULES} line {line} allows {source} → {to}"),
+                    Some(RULES.to_owned()),
+                    Some(*line),
+                )
             }
             Origin::Replicas => (
-                "replicas may always reach the private ones of their set, and a host may reach its own replicas".to_owned(),
+                "replicas may always reach the private ones of their set, and a host may reach \
+                 its own replicas"
+                    .to_owned(),
                 None,
                 None,
             ),
-            Origin::GuestDns => ("a guest may always resolve names at its host".to_owned(), None, None),
-            Origin::Links { links, document, line } => {
-                let place = line.map_or_else(|| document.clone(), |line| format!("{document} line {line}"));
+            Origin::GuestDns => (
+                "a guest may always resolve names at its host".to_owned(),
+                None,
+                None,
+            ),
+            Origin::Links {
+                links,
+                document,
+                line,
+            } => {
+                let place = line.map_or_else(
+                    || document.clone(),
+                    |line| format!("{document} line {line}"),
+                );
                 let why = format!(
                     "{place} grants {}, so the {} of all nodes may connect",
                     links.resources, links.programs
                 );
                 (why, Some(document.clone()), *line)
             }
-            Origin::Rego(document) => (format!("{document} allows it"), Some(document.clone()), None),
+            Origin::Rego(document) => (
+                format!("{document} allows it"),
+                Some(document.clone()),
+                None,
+            ),
         }
     }
 
@@ -206,8 +235,8 @@ impl Table {
             .find(|selector| self.matching(selector).contains(&party))
     }
 
-    /// Describes the rule that differs from the question in the fewest of source, destination and ports. Among equals,
-    /// a rule for the right destination is closest.
+    /// Describes the rule that differs from the question in the fewest of source, destination and
+    /// ports. Among equals, a rule for the right destination is closest.
     fn closest_rule(&self, question: &Question) -> Option<String> {
         let all = self
             .document

@@ -1,5 +1,5 @@
-//! The files in a version of the policy: the document with the rules, Rego documents, the tags of guests, and DNS
-//! entries ([`crate::dns`]).
+//! The files in a version of the policy: the document with the rules, Rego documents, the tags of
+//! guests, and DNS entries ([`crate::dns`]).
 //!
 //! A guest has no credential that could carry its tags, so they are signed as part of the policy.
 
@@ -40,7 +40,8 @@ pub fn rego(files: &PolicyFiles) -> PolicyFiles {
         .collect()
 }
 
-/// Whether a Rego document may define `data.hopmesh.grants`. Otherwise no evaluation is spent on grants.
+/// Whether a Rego document may define `data.hopmesh.grants`. Otherwise no evaluation is spent on
+/// grants.
 #[must_use]
 pub fn may_grant(files: &PolicyFiles) -> bool {
     files
@@ -48,8 +49,8 @@ pub fn may_grant(files: &PolicyFiles) -> bool {
         .any(|(name, text)| is_rego(name) && text.contains("grants"))
 }
 
-/// The name of the file with a guest's tags. It contains the IPv6 address, which is derived from the host and the guest's
-/// key, so another device under the same name does not inherit the tags.
+/// The name of the file with a guest's tags. It contains the IPv6 address, which is derived from
+/// the host and the guest's key, so another device under the same name does not inherit the tags.
 #[must_use]
 pub fn of_guest(name: &Name, addresses: &[IpAddr]) -> String {
     let address = addresses.iter().find(|address| address.is_ipv6());
@@ -84,7 +85,8 @@ pub fn with(files: &PolicyFiles, name: &str, text: &str) -> PolicyFiles {
     files
 }
 
-/// Combines two concurrent changes. Also returns the names of files that cannot be merged; for them, `ours` applies.
+/// Combines two concurrent changes. Also returns the names of files that cannot be merged; for
+/// them, `ours` applies.
 #[must_use]
 pub fn merge(
     base: &PolicyFiles,

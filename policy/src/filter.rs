@@ -4,12 +4,13 @@
 //!
 //! * **UDP, ping and other protocols:** this side has recently sent a request that a rule allows.
 //!   Of broadcasts, only a client's query has replies. They may come from any port.
-//! * **TCP:** this side has sent the SYN. Connections must outlive the daemon, so without that memory a segment is also
-//!   accepted if a rule allows the opposite direction, unless the ports show that this side is the server. Such a segment
-//!   cannot open a connection.
+//! * **TCP:** this side has sent the SYN. Connections must outlive the daemon, so without that
+//!   memory a segment is also accepted if a rule allows the opposite direction, unless the ports
+//!   show that this side is the server. Such a segment cannot open a connection.
 //! * **ICMP errors:** they quote a packet that this side has sent or may send.
 //!
-//! Every packet is checked, so a new policy applies to open connections too. A cache of verdicts makes that cheap.
+//! Every packet is checked, so a new policy applies to open connections too. A cache of verdicts
+//! makes that cheap.
 
 mod flow;
 mod flow_table;
@@ -39,8 +40,8 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// `internet` is a number from [`Table::internet_behind`]. Successive filters share `flows`. `keys` must be secret
-    /// random numbers.
+    /// `internet` is a number from [`Table::internet_behind`]. Successive filters share `flows`.
+    /// `keys` must be secret random numbers.
     #[must_use]
     pub fn new(
         table: Arc<Table>,
@@ -55,8 +56,8 @@ impl Filter {
         }
     }
 
-    /// Whether a packet may be delivered. The caller has verified its source; `is_senders` tells whether another
-    /// address belongs to the same sender.
+    /// Whether a packet may be delivered. The caller has verified its source; `is_senders` tells
+    /// whether another address belongs to the same sender.
     #[inline]
     pub fn accepts(
         &self,
@@ -74,8 +75,9 @@ impl Filter {
             .note_sent(packet, bytes, |flow| self.allows(flow));
     }
 
-    /// Whether a machine may see a broadcast of this side, because a rule allows it or the request that it may answer.
-    /// Records a query, so that replies are accepted. The destination in `copy` must be that machine.
+    /// Whether a machine may see a broadcast of this side, because a rule allows it or the request
+    /// that it may answer. Records a query, so that replies are accepted. The destination in `copy`
+    /// must be that machine.
     #[must_use]
     pub fn release_broadcast(&self, copy: &Packet, bytes: &[u8]) -> bool {
         let Some((flow, role)) = Flow::of(copy, bytes) else {
@@ -115,7 +117,8 @@ impl Filter {
             Role::Reply => self.is_requested(&request),
             Role::Either => self.allows(&flow) || self.is_requested(&request),
             Role::Segment => self.allows(&flow) || self.is_our_connection(&request),
-            // A reset reveals nothing and reaches no program, and it must arrive when a connection is forbidden.
+            // A reset reveals nothing and reaches no program, and it must arrive when a connection
+            // is forbidden.
             Role::Reset => {
                 self.is_machine(flow.destination)
                     || self.allows(&flow)
@@ -145,14 +148,16 @@ impl Filter {
         is_accepted
     }
 
-    /// Without the check of the rules, two forbidden machines could talk by sending to each other at the same time.
+    /// Without the check of the rules, two forbidden machines could talk by sending to each other
+    /// at the same time.
     fn is_requested(&self, request: &Flow) -> bool {
         let flows = &self.tracker.flows;
         (flows.was_sent(request) && (self.allows(request) || self.may_be_service(request)))
             || (flows.was_sent(&request.as_broadcast()) && self.allows_any(request))
     }
 
-    /// A recorded connection needs no check of the rules: the server's node decides, and no SYN can pose as a reply.
+    /// A recorded connection needs no check of the rules: the server's node decides, and no SYN can
+    /// pose as a reply.
     fn is_our_connection(&self, request: &Flow) -> bool {
         self.tracker.flows.was_sent(request)
             || (request.may_be_from_client()
@@ -160,8 +165,8 @@ impl Filter {
                 && (self.allows(request) || self.may_be_service(request)))
     }
 
-    /// Whether the flow may go to an allowed service whose instances this node does not know. The receiving node knows
-    /// them, and decides.
+    /// Whether the flow may go to an allowed service whose instances this node does not know. The
+    /// receiving node knows them, and decides.
     fn may_be_service(&self, flow: &Flow) -> bool {
         [TCP, UDP].contains(&flow.protocol)
             && self.is_machine(flow.destination)

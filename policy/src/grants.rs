@@ -1,4 +1,5 @@
-//! Decisions about resources: the grants of a machine, their explanation, expectations, and the effect of a change.
+//! Decisions about resources: the grants of a machine, their explanation, expectations, and the
+//! effect of a change.
 
 use crate::document::Section;
 use crate::files::RULES;
@@ -43,7 +44,8 @@ impl Table {
             && self.rego_grants == other.rego_grants
     }
 
-    /// Decides whether the machines that a text matches may use a resource. Explains the first that may not, if any.
+    /// Decides whether the machines that a text matches may use a resource. Explains the first that
+    /// may not, if any.
     ///
     /// # Errors
     /// A message for the user if the text matches nothing.
@@ -226,7 +228,8 @@ impl Table {
         }
     }
 
-    /// Describes the rule that differs least from a missing grant. Among equals, one for the right resource is closest.
+    /// Describes the rule that differs least from a missing grant. Among equals, one for the right
+    /// resource is closest.
     fn closest_grant(&self, machine: usize, missing: &Grant) -> Option<String> {
         let wanted = Grant {
             uid: None,

@@ -1,7 +1,8 @@
 //! The signed versions of the policy, and the files that result from them.
 //!
-//! Versions that no other version replaces are *heads*. There are several if admins have made changes without seeing
-//! each other's. All nodes then merge them in the same way, and the next version replaces them all.
+//! Versions that no other version replaces are *heads*. There are several if admins have made
+//! changes without seeing each other's. All nodes then merge them in the same way, and the next
+//! version replaces them all.
 
 use crate::files;
 use crate::limits::HEADS_MAX;
@@ -18,7 +19,8 @@ pub struct History {
 }
 
 impl History {
-    /// The history that consists of these chunks. Versions that `self` contains are not verified again.
+    /// The history that consists of these chunks. Versions that `self` contains are not verified
+    /// again.
     #[must_use]
     pub fn updated(&self, chunks: impl Iterator<Item = PolicyChunk>, network: &NetworkId) -> Self {
         let chunks: BTreeMap<ChunkId, PolicyChunk> =
@@ -55,7 +57,8 @@ impl History {
             .max()
     }
 
-    /// Whether a parent of this version is missing: it has not arrived yet, or newer versions have displaced it.
+    /// Whether a parent of this version is missing: it has not arrived yet, or newer versions have
+    /// displaced it.
     #[must_use]
     pub fn follows_gap(&self, version: &PolicyVersion) -> bool {
         !version
@@ -107,8 +110,8 @@ impl History {
         (merged, conflicts)
     }
 
-    /// The files that two admins both started from, given the versions that both knew. These were already a merge if
-    /// the previous changes had been concurrent too.
+    /// The files that two admins both started from, given the versions that both knew. These were
+    /// already a merge if the previous changes had been concurrent too.
     fn base(&self, common: &BTreeSet<ChunkId>) -> PolicyFiles {
         let latest =
             |ids: BTreeSet<ChunkId>| self.latest_first(&ids).first().map(|version| version.id);

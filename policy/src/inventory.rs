@@ -41,7 +41,8 @@ pub struct Machine {
     pub is_exit: bool,
     /// Whether it is a node with the admin role.
     pub is_admin: bool,
-    /// Whether that node is a provisional member. It then gets no grants for workloads, which hold secrets.
+    /// Whether that node is a provisional member. It then gets no grants for workloads, which hold
+    /// secrets.
     pub is_provisional: bool,
 }
 
@@ -63,7 +64,8 @@ pub struct ServicePort {
 pub enum Party {
     /// The machine at this position of the [`Inventory`].
     Machine(usize),
-    /// The hosts in this part of a subnet, except those that belong to a party with a longer prefix.
+    /// The hosts in this part of a subnet, except those that belong to a party with a longer
+    /// prefix.
     Subnet(IpNet),
     /// The internet behind the exit at this position of the [`Inventory`].
     Internet(usize),
@@ -98,7 +100,8 @@ impl Inventory {
             .position(|machine| machine.node == node && machine.host.is_none())
     }
 
-    /// The position of the machine with this label or mesh address, or of the only guest with this name.
+    /// The position of the machine with this label or mesh address, or of the only guest with this
+    /// name.
     #[must_use]
     pub fn find(&self, text: &str) -> Option<usize> {
         let has_address =

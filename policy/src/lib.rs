@@ -1,4 +1,5 @@
-//! The access policy: which machines may reach what. `docs/guide/policy.md` describes it for operators.
+//! The access policy: which machines may reach what. `docs/guide/policy.md` describes it for
+//! operators.
 //!
 //! ```text
 //! records ─▶ History ─▶ files ─▶ Document ─┐            ┌─▶ Filter          decides for each packet
@@ -6,8 +7,8 @@
 //! members, guests, services ─▶ Inventory ──┘            └─▶ check, compare  expectations, and the effect of a change
 //! ```
 //!
-//! Packets, explanations and previews all use the same [`Table`], so they cannot disagree. Rules only allow, so their
-//! order does not matter.
+//! Packets, explanations and previews all use the same [`Table`], so they cannot disagree. Rules
+//! only allow, so their order does not matter.
 
 mod check;
 pub mod dns;

@@ -1,7 +1,8 @@
 //! Merges concurrent changes to the document, without conflicts.
 //!
-//! The unit is a statement: one source with one destination. Statements and ports that either admin has added are kept,
-//! and those that either has removed are removed. A merge of lines would report a conflict whenever both append a rule.
+//! The unit is a statement: one source with one destination. Statements and ports that either admin
+//! has added are kept, and those that either has removed are removed. A merge of lines would report
+//! a conflict whenever both append a rule.
 
 use crate::Ports;
 use crate::document::{Document, Section, SectionKind};
@@ -11,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The ports of each statement of a document.
 struct Statements<'a>(BTreeMap<Subject<'a>, Ports>);
 
-/// Kind, source and destination. Expectations also have their text here, because they are merged as a whole.
+/// Kind, source and destination. Expectations also have their text here, because they are merged as
+/// a whole.
 type Subject<'a> = (SectionKind, &'a Selector, &'a Selector, Option<&'a str>);
 
 impl<'a> Statements<'a> {
@@ -36,8 +38,8 @@ impl<'a> Statements<'a> {
     }
 }
 
-/// Applies the changes from `base` to `theirs` to the text `ours`. `None` if a text or the result is not a valid
-/// document.
+/// Applies the changes from `base` to `theirs` to the text `ours`. `None` if a text or the result
+/// is not a valid document.
 pub(crate) fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
     let parse = |text| Document::parse(text).ok();
     let old = parse(base)?;
@@ -119,7 +121,8 @@ fn ports(to: &Destination) -> Ports {
     to.ports.clone().unwrap_or_else(Ports::all)
 }
 
-/// The lines of all sections with the comments above them. `keep` returns the ports that remain of each statement.
+/// The lines of all sections with the comments above them. `keep` returns the ports that remain of
+/// each statement.
 fn sections<'a>(
     text: &str,
     document: &'a Document,

@@ -18,7 +18,8 @@ impl Traffic {
     /// An echo request of ICMP or ICMPv6.
     pub const PING: Self = Self::new(ICMP, u16::MAX);
 
-    /// `protocol` is an IANA number; ICMPv6 counts as ICMP. The port is 0 for protocols other than TCP and UDP.
+    /// `protocol` is an IANA number; ICMPv6 counts as ICMP. The port is 0 for protocols other than
+    /// TCP and UDP.
     #[must_use]
     pub const fn new(protocol: u8, port: u16) -> Self {
         let protocol = if protocol == ICMPV6 { ICMP } else { protocol };
@@ -164,7 +165,8 @@ impl FromStr for Ports {
     fn from_str(text: &str) -> Result<Self, String> {
         let invalid = |word| {
             format!(
-                "{word:?} is not a protocol with ports from 1 to 65535: write tcp/443, tcp/80,443, udp/6000-6100, tcp, ping, icmp or proto/47"
+                "{word:?} is not a protocol with ports from 1 to 65535: write tcp/443, \
+                 tcp/80,443, udp/6000-6100, tcp, ping, icmp or proto/47"
             )
         };
         text.split_whitespace()

@@ -1,7 +1,8 @@
 //! Sets of replicas: the guests `NAME-0`, `NAME-1` and so on, which rules select with `work:NAME`.
 //!
-//! Any member can add a guest with such a name, so it counts only on a node with the grant `host:NAME`. A set can have
-//! *private replicas*, such as a store without passwords. They accept only their set and its hosts, regardless of the rules.
+//! Any member can add a guest with such a name, so it counts only on a node with the grant
+//! `host:NAME`. A set can have *private replicas*, such as a store without passwords. They accept
+//! only their set and its hosts, regardless of the rules.
 
 use crate::selector::Selector;
 use crate::table::Origin;
@@ -9,8 +10,8 @@ use crate::{Ports, Table};
 use std::collections::BTreeMap;
 use wire::Name;
 
-/// Follows the name of a set in the names of its private replicas. It is a part of the protocol, because all versions must
-/// protect the same guests.
+/// Follows the name of a set in the names of its private replicas. It is a part of the protocol,
+/// because all versions must protect the same guests.
 const PRIVATE_SUFFIX: &str = "-etcd";
 
 /// The parties of one set.

@@ -1,4 +1,5 @@
-//! Named resources, such as topics. No packet shows them, so the program that serves a resource enforces its grants.
+//! Named resources, such as topics. No packet shows them, so the program that serves a resource
+//! enforces its grants.
 
 use crate::Ports;
 use crate::limits::PATTERN_LENGTH_MAX;
@@ -189,7 +190,8 @@ impl FromStr for Resource {
                 "a resource has no ports"
             }
             Syntax::Filter if !is_filter(pattern) => {
-                "write + for one whole level, and # at the end for all remaining levels, as in garden/+/sensor/#"
+                "write + for one whole level, and # at the end for all remaining levels, as in \
+                 garden/+/sensor/#"
             }
             Syntax::Word if pattern.contains(['+', '#', '*', ' ']) => {
                 "write one name, or * for all"
@@ -229,7 +231,8 @@ impl fmt::Display for Resource {
 }
 
 impl Grant {
-    /// Whether it allows an action on a name, or on all names of a filter. Without `uid`, it must do so for all users.
+    /// Whether it allows an action on a name, or on all names of a filter. Without `uid`, it must
+    /// do so for all users.
     #[must_use]
     pub fn allows(&self, action: &str, name: &str, uid: Option<u32>) -> bool {
         if self.action != action || (self.uid.is_some() && self.uid != uid) {

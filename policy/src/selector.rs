@@ -16,7 +16,8 @@ pub(crate) enum Selector {
     Tag(Name),
     /// The replicas of a set.
     Work(Name),
-    /// Any member can add a guest under any free name, so a guest's name counts only together with its host.
+    /// Any member can add a guest under any free name, so a guest's name counts only together with
+    /// its host.
     Guest {
         name: Option<Name>,
         host: Option<Name>,
@@ -44,8 +45,8 @@ pub(crate) struct Destination {
 }
 
 impl Selector {
-    /// The first protocol revision whose nodes can parse this. New syntax needs a new revision, so that `policy set` can
-    /// name the nodes that lack it.
+    /// The first protocol revision whose nodes can parse this. New syntax needs a new revision, so
+    /// that `policy set` can name the nodes that lack it.
     pub(crate) fn revision(&self) -> wire::Revision {
         match self {
             Self::Everyone
@@ -130,7 +131,8 @@ pub fn split_user(text: &str) -> Result<(&str, Option<u32>), String> {
     {
         Some(uid) => Ok((machines, Some(uid))),
         None => Err(format!(
-            "{text:?}: a source can only be followed by a user's number, such as uid/1000; only destinations have ports"
+            "{text:?}: a source can only be followed by a user's number, such as uid/1000; only \
+             destinations have ports"
         )),
     }
 }
@@ -168,7 +170,8 @@ impl FromStr for Selector {
             Some(("exit", node)) => pattern(node).map(Self::Exit),
             Some(_) if Resource::has_kind(text) => text.parse().map(Self::Resource),
             Some(_) | None => Err(format!(
-                "{text:?} is not understood: write everyone, node:NAME, tag:NAME, work:NAME, guest:NAME@NODE, net:PREFIX, service:NAME, exit:NODE or a resource ({})",
+                "{text:?} is not understood: write everyone, node:NAME, tag:NAME, work:NAME, \
+                 guest:NAME@NODE, net:PREFIX, service:NAME, exit:NODE or a resource ({})",
                 Resource::forms()
             )),
         }

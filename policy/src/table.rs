@@ -1,8 +1,9 @@
 //! The compiled policy, which decides the access between any two parties.
 //!
-//! Each destination of each rule becomes a *row* with ports. Each party has two bit sets: the rows that name it as a
-//! source, and as a destination. Their intersection gives the rows of a pair (Lakshman and Stiliadis, "High-Speed
-//! Policy-based Packet Forwarding Using Efficient Multi-dimensional Range Matching", SIGCOMM 1998).
+//! Each destination of each rule becomes a *row* with ports. Each party has two bit sets: the rows
+//! that name it as a source, and as a destination. Their intersection gives the rows of a pair
+//! (Lakshman and Stiliadis, "High-Speed Policy-based Packet Forwarding Using Efficient
+//! Multi-dimensional Range Matching", SIGCOMM 1998).
 //!
 //! Parties are numbered, and the first numbers are the positions of the machines in the inventory.
 
@@ -21,8 +22,8 @@ use wire::packet::protocol::{TCP, UDP};
 
 const DNS_PORT: u16 = 53;
 
-/// The answer of the Rego documents for one source and one destination. The entry that pairs a machine with itself
-/// holds the machine's grants.
+/// The answer of the Rego documents for one source and one destination. The entry that pairs a
+/// machine with itself holds the machine's grants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegoResult {
     /// The document that defines `data.hopmesh.allow`.
@@ -113,8 +114,8 @@ pub struct Table {
 }
 
 impl Table {
-    /// Compiles a document. Subnets are divided at the document's prefixes and at `prefixes`, which gives the tables
-    /// of two documents the same parties.
+    /// Compiles a document. Subnets are divided at the document's prefixes and at `prefixes`, which
+    /// gives the tables of two documents the same parties.
     #[must_use]
     pub fn compile(document: Arc<Document>, inventory: Inventory, prefixes: &[IpNet]) -> Self {
         let parties = inventory.parties(document.prefixes().chain(prefixes.iter().copied()));
@@ -340,7 +341,8 @@ impl Table {
             .ok()
     }
 
-    /// The number of the party with an address. Addresses outside the mesh and its subnets belong to `internet`.
+    /// The number of the party with an address. Addresses outside the mesh and its subnets belong
+    /// to `internet`.
     #[must_use]
     pub fn party_at(&self, address: IpAddr, internet: Option<usize>) -> Option<usize> {
         self.addresses.lookup(address).unwrap_or(internet)
@@ -375,7 +377,8 @@ impl Table {
             .map_or(&[], Vec::as_slice)
     }
 
-    /// The parties of a destination, grouped by their ports: each instance of a service can have another port.
+    /// The parties of a destination, grouped by their ports: each instance of a service can have
+    /// another port.
     pub(crate) fn resolve(&self, to: &Destination) -> BTreeMap<Option<Ports>, Vec<usize>> {
         let parties = self.matching(&to.selector);
         let Selector::Service(name) = &to.selector else {

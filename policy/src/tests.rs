@@ -11,8 +11,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use wire::NodeId;
 
-/// Builds a network from lines like `nas server git=3000 exit`: a name (`phone@nas` for a guest), tags, TCP services, and
-/// whether it is an exit or an admin. The machine at position N has the addresses 10.7.0.N+1 and fd07::N+1.
+/// Builds a network from lines like `nas server git=3000 exit`: a name (`phone@nas` for a guest),
+/// tags, TCP services, and whether it is an exit or an admin. The machine at position N has the
+/// addresses 10.7.0.N+1 and fd07::N+1.
 pub(crate) fn network(lines: &[&str]) -> Inventory {
     let prefixes = |texts: [&str; 2]| texts.map(|text| text.parse().unwrap()).to_vec();
     let subnets = prefixes(["192.168.9.0/24", "fd09:0:0:9::/64"]);
@@ -62,7 +63,8 @@ pub(crate) fn network(lines: &[&str]) -> Inventory {
     inventory
 }
 
-/// A document that denies everything except these sources and destinations. Rule N starts in line 3 × N + 2.
+/// A document that denies everything except these sources and destinations. Rule N starts in line 3
+/// × N + 2.
 pub(crate) fn deny_except(rules: &[(&str, &str)]) -> String {
     let rules: String = rules
         .iter()

@@ -8,8 +8,9 @@ use crate::{
 
 /// A condition that the owner of a machine should know about. It lasts until its cause ends.
 ///
-/// The name of a variant is its [code](Problem::code), and scripts rely on it and on its fields: never rename either. A field
-/// that ends in `_s` is in seconds, and `reason` is a message of the system. Its `Display` has the words for people.
+/// The name of a variant is its [code](Problem::code), and scripts rely on it and on its fields:
+/// never rename either. A field that ends in `_s` is in seconds, and `reason` is a message of the
+/// system. Its `Display` has the words for people.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "code", content = "fields", rename_all = "kebab-case")]
 #[non_exhaustive]

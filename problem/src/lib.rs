@@ -1,9 +1,10 @@
 //! The problems that a node reports, as data.
 //!
-//! Every crate that finds a problem returns a [`Problem`]. The API and `--json` carry its code and its fields, and only the
-//! edges turn it into words. Nothing may parse those words.
+//! Every crate that finds a problem returns a [`Problem`]. The API and `--json` carry its code and
+//! its fields, and only the edges turn it into words. Nothing may parse those words.
 //!
-//! To add a problem, add a variant in `kind.rs`, its words in `words.rs`, and a row in `docs/reference/problems.md`.
+//! To add a problem, add a variant in `kind.rs`, its words in `words.rs`, and a row in
+//! `docs/reference/problems.md`.
 
 mod detail;
 mod kind;

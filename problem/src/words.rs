@@ -1,4 +1,5 @@
-//! The words for each problem. Only the edges use them: the API's server, the command line and the log.
+//! The words for each problem. Only the edges use them: the API's server, the command line and the
+//! log.
 
 use wire::rough_time;
 
@@ -45,7 +46,7 @@ impl Problem {
                 let machines = listed(machines);
                 warning(format!(
                     "In {left}, this machine's credentials expire for the older Hopmesh on \
-                 {machines}."
+                     {machines}."
                 ))
                 .remedy("Upgrade it there, or start an admin's machine, which renews them.")
             }
@@ -136,7 +137,7 @@ impl Problem {
                 ))
                 .remedy(
                     "Set the clock that is wrong. Until then, invites and links may expire at the \
-                 wrong time.",
+                     wrong time.",
                 )
             }
             Self::NoCommonRevision {
@@ -270,11 +271,11 @@ impl Problem {
                 let cause = exit_absence(*cause);
                 error(format!(
                     "This machine uses the exit {exit}, which {cause}, so all traffic to the \
-                 internet is blocked."
+                     internet is blocked."
                 ))
                 .remedy(
-                    "Choose another exit with `hopmesh exit use NODE`, or none with `hopmesh exit \
-                 use none`.",
+                    "Choose another exit with `hopmesh exit use NODE`, or none with \
+                     `hopmesh exit use none`.",
                 )
             }
             Self::ExitCannotForward {
@@ -321,7 +322,7 @@ impl Problem {
                 let setting = accept_setting(accept);
                 warning(format!(
                     "The route to {prefix} is rejected, because it contains public addresses. \
-                 Packets to it do not use the mesh."
+                     Packets to it do not use the mesh."
                 ))
                 .remedy(format!(
                     "To accept it, set {setting} and run `hopmesh reload`."
@@ -331,11 +332,11 @@ impl Problem {
                 let setting = accept_setting(accept);
                 error(format!(
                     "This machine's local network overlaps with the subnet {prefix}, which it \
-                 reaches through the mesh, but no router for it answers."
+                     reaches through the mesh, but no router for it answers."
                 ))
                 .remedy(format!(
                     "Start the router. To use the machine's own routes instead, unencrypted, set \
-                 {setting} and run `hopmesh reload`."
+                     {setting} and run `hopmesh reload`."
                 ))
             }
             Self::RangeInOtherUse {
@@ -352,7 +353,7 @@ impl Problem {
                 let setting = accept_setting(accept);
                 warning(format!(
                     "The network's range {range} overlaps with addresses that this machine uses \
-                 otherwise, in {part}, so {effect}."
+                     otherwise, in {part}, so {effect}."
                 ))
                 .remedy(format!(
                     "To give them to the members, set {setting} and run `hopmesh reload`."
@@ -374,7 +375,7 @@ impl Problem {
                 let names = listed(names);
                 warning(format!(
                     "This machine publishes services under the names of other machines, so others \
-                 ignore them: {names}."
+                     ignore them: {names}."
                 ))
                 .remedy("Choose other names.")
             }
@@ -401,8 +402,8 @@ impl Problem {
                     .map(|version| format!(" --version {version}"))
                     .unwrap_or_default();
                 warning(format!("Service {service} is unhealthy ({reason}).")).remedy(format!(
-                    "Start or repair its server at {server}, or run `hopmesh unpublish \
-                 {service}{option}`."
+                    "Start or repair its server at {server}, or run \
+                     `hopmesh unpublish {service}{option}`."
                 ))
             }
             Self::RegistryFull => warning(
@@ -467,7 +468,7 @@ impl Problem {
                 let part = part.name();
                 warning(format!(
                     "Another program keeps changing {part}, and this node undoes that every few \
-                 seconds."
+                     seconds."
                 ))
                 .remedy("Find that program, and stop it from making these changes.")
             }
@@ -518,7 +519,7 @@ impl Problem {
                 };
                 error(format!(
                     "Another interface has a route to {prefix}{more}, so packets for these \
-                 addresses can leave unencrypted instead of through the mesh."
+                     addresses can leave unencrypted instead of through the mesh."
                 ))
                 .remedy("Remove that route, or leave the network whose DHCP server sets it.")
             }
@@ -549,7 +550,7 @@ impl Problem {
                 ))
                 .remedy(
                     "The node retries every few seconds; until then, it enrols no machines, and a \
-                 reboot may lose new changes.",
+                     reboot may lose new changes.",
                 )
             }
             Self::RestartNeeded { keys } => {

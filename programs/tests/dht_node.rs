@@ -101,7 +101,8 @@ impl Member {
         }
     }
 
-    /// Runs the operation to its end. Returns the values that it has read, and the number of nodes that it has written to.
+    /// Runs the operation to its end. Returns the values that it has read, and the number of nodes
+    /// that it has written to.
     fn finish(&mut self) -> (Vec<Vec<u8>>, usize) {
         let mut values = Vec::new();
         loop {
@@ -126,7 +127,8 @@ impl Member {
     }
 }
 
-/// Pings a DHT node from a new socket. Returns the address of the socket, and the address that the node sees.
+/// Pings a DHT node from a new socket. Returns the address of the socket, and the address that the
+/// node sees.
 fn ping(node: &str) -> (SocketAddr, SocketAddr) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();

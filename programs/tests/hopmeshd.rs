@@ -38,8 +38,8 @@ impl Installation {
 
     fn with_daemon(script: &str) -> Self {
         let installation = Self::without_daemon();
-        // A separate process writes the file, because the kernel refuses to execute a file that one of our children has
-        // open for writing.
+        // A separate process writes the file, because the kernel refuses to execute a file that one
+        // of our children has open for writing.
         let mut write = Command::new("sh");
         write.args([
             "-c",

@@ -1,4 +1,5 @@
-//! Lets a forked child exit. It inherits the nodes of its parent, but not their threads, which may hold their locks.
+//! Lets a forked child exit. It inherits the nodes of its parent, but not their threads, which may
+//! hold their locks.
 
 use std::ops::{Deref, DerefMut};
 use std::process;

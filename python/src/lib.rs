@@ -1,5 +1,6 @@
-//! The native part of the Python package `hopmesh`: a thin wrapper of the library. `hopmesh/_native.pyi` has its types, and
-//! the Python files beside it have the interface and its documentation.
+//! The native part of the Python package `hopmesh`: a thin wrapper of the library.
+//! `hopmesh/_native.pyi` has its types, and the Python files beside it have the interface and its
+//! documentation.
 
 mod fork;
 mod node;

@@ -1,8 +1,9 @@
 //! Lets an asyncio task await a Rust future.
 //!
-//! The task polls the future itself, so cancelling it loses no more than dropping the future would. A waker only puts a
-//! number into a queue, which a Python thread reads. No Rust thread ever enters the interpreter: that could deadlock with
-//! the node's locks, or crash while the interpreter exits.
+//! The task polls the future itself, so cancelling it loses no more than dropping the future would.
+//! A waker only puts a number into a queue, which a Python thread reads. No Rust thread ever enters
+//! the interpreter: that could deadlock with the node's locks, or crash while the interpreter
+//! exits.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,5 @@
-//! Listeners, streams and UDP sockets. Each closes when Python and its operations no longer refer to it.
+//! Listeners, streams and UDP sockets. Each closes when Python and its operations no longer refer
+//! to it.
 
 use std::future::poll_fn;
 use std::io;

@@ -51,7 +51,8 @@ fn sign(content: &Content, sequence: u64, key: &SigningKey) -> Record {
         .expect("the content fits in a record")
 }
 
-/// Records and their contents: the instances of owners that fill their quota, and the claims to their names.
+/// Records and their contents: the instances of owners that fill their quota, and the claims to
+/// their names.
 fn leases(count: usize, sequence: u64) -> Vec<(Record, Content)> {
     let mut leases = vec![];
     for n in 0..count {

@@ -7,15 +7,16 @@
 //! B: by_hashes             B → A  Record for each that is wanted
 //! ```
 //!
-//! Two nodes compare the records that both of them hold: those that every node replicates, and the smaller of their
-//! shards if one contains the other. If one of 100,000 records differs, this takes a few datagrams in each direction. A
-//! node with few records starts with Have. Kinds that one of the nodes does not hold ([`Audience`]) are ignored;
-//! otherwise, that node would request them for ever.
+//! Two nodes compare the records that both of them hold: those that every node replicates, and the
+//! smaller of their shards if one contains the other. If one of 100,000 records differs, this takes
+//! a few datagrams in each direction. A node with few records starts with Have. Kinds that one of
+//! the nodes does not hold ([`Audience`]) are ignored; otherwise, that node would request them for
+//! ever.
 //!
 //! Claims of the other node have no effect beyond this exchange. A digest message causes at most
-//! [`DIGESTS_ANSWERS_MAX`] answers; a summary causes at most [`NEWER_RECORDS_MAX`] records and [`WANT_KEYS_MAX`]
-//! requested keys. If there are more differences, the first ones are handled, so that the next round continues after
-//! them.
+//! [`DIGESTS_ANSWERS_MAX`] answers; a summary causes at most [`NEWER_RECORDS_MAX`] records and
+//! [`WANT_KEYS_MAX`] requested keys. If there are more differences, the first ones are handled, so
+//! that the next round continues after them.
 
 use crate::limits::{DIGESTS_ANSWERS_MAX, NEWER_RECORDS_MAX};
 use crate::range::{Range, STEP_BITS};
@@ -36,9 +37,10 @@ pub struct Difference {
 }
 
 impl Registry {
-    /// The first messages to a node whose digest differs. They cover the records that every node replicates and the
-    /// common shard. Each of the two is sent as [`Message::Have`] if it fits, and otherwise as digests of its ranges.
-    /// If both nodes hold everything, one message covers all records.
+    /// The first messages to a node whose digest differs. They cover the records that every node
+    /// replicates and the common shard. Each of the two is sent as [`Message::Have`] if it fits,
+    /// and otherwise as digests of its ranges. If both nodes hold everything, one message covers
+    /// all records.
     #[must_use]
     pub fn summary(&self, common: Shard, audience: impl Into<Audience>) -> Vec<Message> {
         let audience = audience.into();
@@ -112,7 +114,8 @@ impl Registry {
         (entries.len() <= HAVE_ENTRIES_MAX).then_some(Message::Have { from, to, entries })
     }
 
-    /// [`Message::Digests`] for ranges that all have the same number of bits. There must be at least one range.
+    /// [`Message::Digests`] for ranges that all have the same number of bits. There must be at
+    /// least one range.
     fn digests(&self, parts: &[Range], audience: Audience) -> Message {
         let digest = |part: &Range| RangeDigest {
             prefix: part.prefix,
@@ -135,8 +138,8 @@ impl Registry {
 
     /// Compares another node's summary with our records.
     ///
-    /// Invalid summaries are harmless. Reversed bounds or too many entries cause no answer, entries outside the bounds
-    /// are ignored, and of two entries for one key the newer one counts.
+    /// Invalid summaries are harmless. Reversed bounds or too many entries cause no answer, entries
+    /// outside the bounds are ignored, and of two entries for one key the newer one counts.
     #[must_use]
     pub fn compare(
         &self,
@@ -182,8 +185,8 @@ impl Registry {
         Difference { newer, wanted }
     }
 
-    /// The records that a [`Message::Want`] requests, without duplicates and at most as many as one message may
-    /// request.
+    /// The records that a [`Message::Want`] requests, without duplicates and at most as many as one
+    /// message may request.
     #[must_use]
     pub fn by_hashes(&self, keys: &[u64]) -> Vec<&Record> {
         let keys: BTreeSet<u64> = keys.iter().take(WANT_KEYS_MAX).copied().collect();

@@ -2,7 +2,8 @@
 
 use wire::{Kind, Record, Revision};
 
-/// Selects the records that both ends of a session hold. All others are neither sent nor included in digests.
+/// Selects the records that both ends of a session hold. All others are neither sent nor included
+/// in digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Audience {
     /// The protocol revision of the session.

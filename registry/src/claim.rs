@@ -1,25 +1,29 @@
-//! Decides which node owns a service name. Every node computes the same result from the same records, whatever the time
-//! and the order of arrival.
+//! Decides which node owns a service name. Every node computes the same result from the same
+//! records, whatever the time and the order of arrival.
 //!
 //! The claims of members to one name have this precedence:
 //!
 //! 1. A claim by a node to which the network has delegated the name in its credential comes first.
-//! 2. Next is a claim that an admin has attested. If several admins have attested different claims, the one whose
-//!    admin has been a member for longest wins.
+//! 2. Next is a claim that an admin has attested. If several admins have attested different claims,
+//!    the one whose admin has been a member for longest wins.
 //! 3. Otherwise, the claim whose owner has been a member for longest wins.
-//!    Ephemeral members come last, and the latest of them first, as for their own names ([`Claims::precedence`]).
-//!    Only provisional members come after them, because they choose their own dates.
-//! 4. If two nodes became members in the same second, the lower id wins. The same applies to admins.
+//!    Ephemeral members come last, and the latest of them first, as for their own names
+//!    ([`Claims::precedence`]). Only provisional members come after them, because they choose their
+//!    own dates.
+//! 4. If two nodes became members in the same second, the lower id wins. The same applies to
+//!    admins.
 //!
-//! The duration of a membership follows from the start of the credential, which does not change when the credential is
-//! reissued. With the serial instead, a node would lose its names when its address changes.
+//! The duration of a membership follows from the start of the credential, which does not change
+//! when the credential is reissued. With the serial instead, a node would lose its names when its
+//! address changes.
 //!
-//! Records cannot prove which claim was first: any member may claim any name at any time, and only honest nodes refrain
-//! from claiming a name that is in use. Therefore an admin, which could also delegate the name, attests a claim that
-//! has held the name for a moment ([`OwnershipBasis::Attested`]). From then on, no older member can take over the
-//! name. Rules 3 and 4 only decide between nodes that were partitioned, and while no admin is online. An attestation
-//! counts only together with a claim by the attested node, so the name becomes free when that claim ends, unless the
-//! access policy names it ([`crate::Reservations`]).
+//! Records cannot prove which claim was first: any member may claim any name at any time, and only
+//! honest nodes refrain from claiming a name that is in use. Therefore an admin, which could also
+//! delegate the name, attests a claim that has held the name for a moment
+//! ([`OwnershipBasis::Attested`]). From then on, no older member can take over the name. Rules 3
+//! and 4 only decide between nodes that were partitioned, and while no admin is online. An
+//! attestation counts only together with a claim by the attested node, so the name becomes free
+//! when that claim ends, unless the access policy names it ([`crate::Reservations`]).
 
 use wire::service::Sharing;
 use wire::{Claims, Name, NodeId};

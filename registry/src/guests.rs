@@ -1,7 +1,8 @@
-//! The guests of all members by host: an index over the [`Registry`](crate::Registry), updated with every record.
+//! The guests of all members by host: an index over the [`Registry`](crate::Registry), updated with
+//! every record.
 //!
-//! The index contains unverified claims from records. Whether a guest is valid and may use its IPv4 address is checked
-//! at each query, against the current credentials.
+//! The index contains unverified claims from records. Whether a guest is valid and may use its IPv4
+//! address is checked at each query, against the current credentials.
 
 use crate::services::remove_nested;
 use std::collections::BTreeMap;
@@ -108,8 +109,8 @@ impl Guests {
         self.hosts.keys().copied()
     }
 
-    /// All guests of current members by name. If several guests share a name, the one whose host has been a member for
-    /// longest comes first, as with claims to services.
+    /// All guests of current members by name. If several guests share a name, the one whose host
+    /// has been a member for longest comes first, as with claims to services.
     pub fn by_name<'a>(
         &self,
         credentials: impl Fn(&NodeId) -> Option<&'a Claims>,
@@ -129,8 +130,8 @@ impl Guests {
 }
 
 impl Guest {
-    /// The guest with its addresses, for a host with this credential. The IPv4 address is valid only if it is in one of
-    /// the host's guest blocks.
+    /// The guest with its addresses, for a host with this credential. The IPv4 address is valid
+    /// only if it is in one of the host's guest blocks.
     #[must_use]
     pub fn with_addresses(&self, name: &Name, host: &Claims) -> ZoneGuest {
         ZoneGuest {

@@ -1,8 +1,8 @@
 //! Chooses the neighbours of a node with HyParView (Leitão, Pereira, Rodrigues, DSN 2007).
 //!
-//! A node has at most [`ACTIVE_MAX`](crate::limits::ACTIVE_MAX) neighbours, its active view. Neighbourship is mutual,
-//! and the links connect all nodes of the network. The passive view lists further members as candidates for new
-//! neighbours.
+//! A node has at most [`ACTIVE_MAX`](crate::limits::ACTIVE_MAX) neighbours, its active view.
+//! Neighbourship is mutual, and the links connect all nodes of the network. The passive view lists
+//! further members as candidates for new neighbours.
 //!
 //! ```text
 //! join       A → B  Join         B → A  NeighbourAnswer    B → its neighbours  ForwardJoin, a random walk from each
@@ -12,19 +12,22 @@
 //! ```
 //!
 //! Differences from the paper:
-//! * Messages may get lost, and sessions take seconds to establish. Requests are therefore repeated, and neighbours
-//!   confirm each other regularly.
-//! * A full node drops the younger of two random neighbours and never the oldest. It keeps long-known and long-running
-//!   members in its passive view.
-//! * Shuffle answers return along the request's path, because a new session through NATs is too expensive for one
-//!   message.
-//! * Now and then, a node replaces a neighbour with a node outside its active view, so that partitions merge again.
-//! * Entries learnt from one neighbour fill at most a third of the passive view, whatever origin they claim.
+//! * Messages may get lost, and sessions take seconds to establish. Requests are therefore
+//!   repeated, and neighbours confirm each other regularly.
+//! * A full node drops the younger of two random neighbours and never the oldest. It keeps
+//!   long-known and long-running members in its passive view.
+//! * Shuffle answers return along the request's path, because a new session through NATs is too
+//!   expensive for one message.
+//! * Now and then, a node replaces a neighbour with a node outside its active view, so that
+//!   partitions merge again.
+//! * Entries learnt from one neighbour fill at most a third of the passive view, whatever origin
+//!   they claim.
 //!
-//! Messages come from members, but members may lie. Each message causes only a few others, and all state is bounded.
+//! Messages come from members, but members may lie. Each message causes only a few others, and all
+//! state is bounded.
 //!
-//! After [`HyParViewOutput::Connect`], the caller reports [`HyParView::handle_connected`] (at once if there is already
-//! a session) or [`HyParView::handle_unreachable`].
+//! After [`HyParViewOutput::Connect`], the caller reports [`HyParView::handle_connected`] (at once
+//! if there is already a session) or [`HyParView::handle_unreachable`].
 
 mod links;
 mod passive;
@@ -52,8 +55,8 @@ pub enum HyParViewOutput {
     Joined(NodeId),
     /// The node is no longer a neighbour.
     Left(NodeId),
-    /// Report some members from other sources to [`HyParView::handle_known`]. This is requested occasionally, and while
-    /// the node has few neighbours and no candidates.
+    /// Report some members from other sources to [`HyParView::handle_known`]. This is requested
+    /// occasionally, and while the node has few neighbours and no candidates.
     NeedPeers,
     /// Nothing to do until then.
     Wait(Instant),
@@ -68,8 +71,8 @@ pub struct HyParView {
     active: BTreeMap<NodeId, Link>,
     passive: Passive,
     attempts: BTreeMap<NodeId, Attempt>,
-    /// The latest neighbours and other contacts that became unreachable. They are tried again when there are no other
-    /// candidates.
+    /// The latest neighbours and other contacts that became unreachable. They are tried again when
+    /// there are no other candidates.
     lost: VecDeque<Entry>,
     has_joined: bool,
     search: Search,
@@ -137,7 +140,8 @@ impl HyParView {
         let known = self.passive.remove(node);
         let link = self.unlink(node, now);
         if link.is_some() {
-            // Further neighbours may have been lost, and the passive view is less reliable than before.
+            // Further neighbours may have been lost, and the passive view is less reliable than
+            // before.
             self.shuffles.reset(&mut self.random, now);
         }
         let entry = link
@@ -196,7 +200,8 @@ impl HyParView {
         self.passive.entries.iter().map(|entry| entry.node)
     }
 
-    /// Whether we wait for a session with a node or an answer from it. Its session should not be closed now.
+    /// Whether we wait for a session with a node or an answer from it. Its session should not be
+    /// closed now.
     #[must_use]
     pub fn is_wanted(&self, node: &NodeId) -> bool {
         self.attempts.contains_key(node)

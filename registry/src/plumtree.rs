@@ -1,5 +1,5 @@
-//! Distributes new records to neighbours with Plumtree (Leitão, Pereira, Rodrigues, "Epidemic Broadcast Trees", SRDS
-//! 2007).
+//! Distributes new records to neighbours with Plumtree (Leitão, Pereira, Rodrigues, "Epidemic
+//! Broadcast Trees", SRDS 2007).
 //!
 //! ```text
 //! eager neighbours   the record at once
@@ -8,11 +8,12 @@
 //! missing record     Graft: a neighbour that offered it sends it, and is eager again
 //! ```
 //!
-//! Flooding sends each record over every link, four times as often as necessary. Here, the eager links become a tree.
-//! The tree repairs itself when a node fails, and records that were lost with the node are requested again.
+//! Flooding sends each record over every link, four times as often as necessary. Here, the eager
+//! links become a tree. The tree repairs itself when a node fails, and records that were lost with
+//! the node are requested again.
 //!
-//! This module stores only announced records that have not arrived; the registry knows all others. Anti-entropy finds
-//! records that are lost nevertheless.
+//! This module stores only announced records that have not arrived; the registry knows all others.
+//! Anti-entropy finds records that are lost nevertheless.
 
 use crate::limits::{ANNOUNCE_DELAY, GRAFT_DELAY, MISSING_PER_NEIGHBOUR};
 use std::collections::{BTreeMap, VecDeque};
@@ -69,7 +70,8 @@ impl Plumtree {
             .retain(|_, missing| !missing.offered_by.is_empty());
     }
 
-    /// Sends new records to all neighbours from now on. Used on shutdown, when there is no time to answer requests.
+    /// Sends new records to all neighbours from now on. Used on shutdown, when there is no time to
+    /// answer requests.
     pub fn send_to_all(&mut self) {
         self.neighbours
             .values_mut()
@@ -100,8 +102,8 @@ impl Plumtree {
         }
     }
 
-    /// A record has arrived, so it and older versions are no longer missing. This alone does not forward it; nodes that
-    /// lack it then find it through anti-entropy.
+    /// A record has arrived, so it and older versions are no longer missing. This alone does not
+    /// forward it; nodes that lack it then find it through anti-entropy.
     pub fn handle_arrival(&mut self, have: &HaveEntry) {
         self.missing
             .retain(|missing, _| missing.key != have.key || missing.sequence > have.sequence);
@@ -117,7 +119,8 @@ impl Plumtree {
         }
     }
 
-    /// Handles a message from a member. `holds` returns whether a record, or a newer one with the same key, is stored.
+    /// Handles a message from a member. `holds` returns whether a record, or a newer one with the
+    /// same key, is stored.
     pub fn handle_message(
         &mut self,
         from: NodeId,

@@ -34,8 +34,8 @@ impl Range {
             .is_some_and(|above| self.prefix.checked_shr(above.into()).unwrap_or(0) == other.prefix)
     }
 
-    /// Divides the range into the fewest ranges that [`Range::new`] accepts: at most eight, or sixteen if this is such
-    /// a range itself.
+    /// Divides the range into the fewest ranges that [`Range::new`] accepts: at most eight, or
+    /// sixteen if this is such a range itself.
     pub(crate) fn steps(self) -> Vec<Self> {
         let bits = (self.bits + 1).next_multiple_of(STEP_BITS).min(64);
         let first = self.prefix << (bits - self.bits);
@@ -47,7 +47,8 @@ impl Range {
             .collect()
     }
 
-    /// Validates a range from another node: at most 64 bits, a multiple of [`STEP_BITS`], and a prefix that fits.
+    /// Validates a range from another node: at most 64 bits, a multiple of [`STEP_BITS`], and a
+    /// prefix that fits.
     pub(crate) fn new(bits: u8, prefix: u64) -> Option<Self> {
         let fits = prefix.checked_shr(bits.into()).unwrap_or(0) == 0;
         (bits <= 64 && bits.is_multiple_of(STEP_BITS) && fits).then_some(Self { bits, prefix })

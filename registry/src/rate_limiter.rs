@@ -1,7 +1,8 @@
-//! Limits how often a node forwards new records of one owner. A member that signs new versions without pause then only
-//! loads its own neighbours.
+//! Limits how often a node forwards new records of one owner. A member that signs new versions
+//! without pause then only loads its own neighbours.
 //!
-//! Records over the limit are stored all the same. Anti-entropy replicates them, and only their latest versions.
+//! Records over the limit are stored all the same. Anti-entropy replicates them, and only their
+//! latest versions.
 
 use crate::limits::{GOSSIP_BURST, GOSSIP_INTERVAL, RATE_LIMIT_OWNERS_MAX, RATE_LIMIT_PRUNING};
 use std::collections::BTreeMap;
@@ -18,7 +19,8 @@ pub struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Takes a record that counts `weight` times from the owner's allowance. Returns whether it may be forwarded.
+    /// Takes a record that counts `weight` times from the owner's allowance. Returns whether it may
+    /// be forwarded.
     pub fn take(&mut self, owner: NodeId, weight: u32, now: Instant) -> bool {
         self.prune(now);
         if !self.buckets.contains_key(&owner) && self.buckets.len() >= RATE_LIMIT_OWNERS_MAX {

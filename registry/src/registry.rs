@@ -31,9 +31,9 @@ use wire::{Kind, NodeId, Record, Revision, Shard};
 pub struct Registry {
     /// The hashes of all keys, ordered by kind, owner and name.
     owners: BTreeMap<(Kind, NodeId), BTreeMap<String, u64>>,
-    /// One entry per hash. Two keys with the same hash share an entry, because summaries could not distinguish them and
-    /// would never agree. (An owner can find such a pair among its own keys with 2^32 attempts.) Sharing can take an
-    /// owner over its quota, but never adds a record.
+    /// One entry per hash. Two keys with the same hash share an entry, because summaries could not
+    /// distinguish them and would never agree. (An owner can find such a pair among its own keys
+    /// with 2^32 attempts.) Sharing can take an owner over its quota, but never adds a record.
     entries: BTreeMap<u64, Entry>,
     /// When entries expire.
     deadlines: BTreeSet<(Instant, u64)>,
@@ -49,7 +49,8 @@ pub struct Registry {
 /// The result of merging a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Merge {
-    /// The key was not stored. If a quota was full, the highest key of the owner or kind was removed.
+    /// The key was not stored. If a quota was full, the highest key of the owner or kind was
+    /// removed.
     New,
     /// The record replaced an older version.
     Replaced,
@@ -92,8 +93,8 @@ impl Default for Registry {
 }
 
 impl Registry {
-    /// An empty set for a node that holds at most `full_replication_max` sharded records in full, and a shard
-    /// if there are more.
+    /// An empty set for a node that holds at most `full_replication_max` sharded records in full,
+    /// and a shard if there are more.
     #[must_use]
     pub fn of_node(own: NodeId, full_replication_max: usize) -> Self {
         Self {
@@ -109,8 +110,8 @@ impl Registry {
         }
     }
 
-    /// Merges a record. `age` is the time since it was signed, and matters only for leases. The final set does not
-    /// depend on the order of calls.
+    /// Merges a record. `age` is the time since it was signed, and matters only for leases. The
+    /// final set does not depend on the order of calls.
     pub fn insert(&mut self, record: Record, age: Duration, now: Instant) -> Merge {
         let ends = match record.ttl() {
             // The sender may lie about the age, so the end of the lease is not remembered.
@@ -190,8 +191,9 @@ impl Registry {
 
     /// Returns the hash of the key that must be removed to make room for a new one, if any.
     ///
-    /// The lowest keys are kept, per owner and per kind, including those of ended leases. The result therefore does not
-    /// depend on the order of arrival: only keys outside the final set are removed.
+    /// The lowest keys are kept, per owner and per kind, including those of ended leases. The
+    /// result therefore does not depend on the order of arrival: only keys outside the final set
+    /// are removed.
     fn room_for(&self, key: &Key, hash: u64) -> Result<Option<u64>, RefusalReason> {
         let quota = self.quota_of(key.kind, &key.owner);
         let of_owner = self.owners.get_key_value(&(key.kind, key.owner));
@@ -267,8 +269,9 @@ impl Registry {
         self.shard_state.discount(key.kind, hash);
     }
 
-    /// Removes the record of a key. Returns whether there was one. The caller must also reject this record from now on,
-    /// and all nodes must eventually do the same, or anti-entropy never terminates.
+    /// Removes the record of a key. Returns whether there was one. The caller must also reject this
+    /// record from now on, and all nodes must eventually do the same, or anti-entropy never
+    /// terminates.
     pub fn forget(&mut self, key: &Key) -> bool {
         let hash = self.get(key).map(Record::key_hash);
         hash.map(|hash| self.remove(hash)).is_some()
@@ -334,9 +337,10 @@ impl Registry {
 
     /// The sequence for the next record of a key: one above the highest known, or 1 for the first.
     ///
-    /// This is only as reliable as the stored state. A node that may have lost its latest records (after a crash, or
-    /// with a restored disk) must start above any sequence that it may have used, or its new records count as old. The
-    /// sequence never exceeds its maximum, which only the owner itself can reach.
+    /// This is only as reliable as the stored state. A node that may have lost its latest records
+    /// (after a crash, or with a restored disk) must start above any sequence that it may have
+    /// used, or its new records count as old. The sequence never exceeds its maximum, which only
+    /// the owner itself can reach.
     #[must_use]
     pub fn next_sequence(&self, key: &Key) -> u64 {
         self.entry(key)
@@ -349,7 +353,8 @@ impl Registry {
         self.revision_digests.digest(Revision::CURRENT.into())
     }
 
-    /// The digest of globally replicated records and those in a shard, as far as an audience holds them.
+    /// The digest of globally replicated records and those in a shard, as far as an audience holds
+    /// them.
     #[must_use]
     pub fn digest_in(&self, shard: Shard, audience: impl Into<Audience>) -> u64 {
         let audience = audience.into();

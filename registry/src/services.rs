@@ -1,8 +1,9 @@
-//! The live services by name, with their claims and instances: an index over the [`Registry`](crate::Registry), updated
-//! with every record. The [`Zone`](crate::Zone) is derived from it.
+//! The live services by name, with their claims and instances: an index over the
+//! [`Registry`](crate::Registry), updated with every record. The [`Zone`](crate::Zone) is derived
+//! from it.
 //!
-//! The index contains unverified claims from records. Whether a claim or an instance is valid is checked at each query,
-//! against the current credentials.
+//! The index contains unverified claims from records. Whether a claim or an instance is valid is
+//! checked at each query, against the current credentials.
 
 mod zone;
 
@@ -135,7 +136,8 @@ impl Services {
         std::mem::replace(&mut self.reservations, reservations) != self.reservations
     }
 
-    /// Replaces [`Zone::silent_hosts`](crate::Zone::silent_hosts). Returns whether they have changed.
+    /// Replaces [`Zone::silent_hosts`](crate::Zone::silent_hosts). Returns whether they have
+    /// changed.
     pub fn handle_silent_hosts(&mut self, hosts: BTreeSet<NodeId>) -> bool {
         std::mem::replace(&mut self.silent_hosts, hosts) != self.silent_hosts
     }
@@ -167,8 +169,8 @@ impl Services {
         self.count = self.offers.values().map(BTreeMap::len).sum();
     }
 
-    /// The owner of a name that services or guests claim, according to the current credentials. Names of nodes are
-    /// resolved by [`Services::outranks_node`].
+    /// The owner of a name that services or guests claim, according to the current credentials.
+    /// Names of nodes are resolved by [`Services::outranks_node`].
     pub fn ownership<'a, 'b>(
         &'a self,
         name: &Name,
@@ -207,8 +209,8 @@ impl Services {
         })
     }
 
-    /// The reservation of this name. If the policy mentions the name, an owner that is none of its hosts keeps
-    /// it.
+    /// The reservation of this name. If the policy mentions the name, an owner that is none of its
+    /// hosts keeps it.
     pub fn reserved<'b>(
         &self,
         name: &Name,
@@ -223,8 +225,8 @@ impl Services {
         (reserved.is_deployed && !is_kept).then_some(reserved)
     }
 
-    /// Whether a name is reserved against this node: the node has no delegation for it, and it is reserved for
-    /// other hosts, or the target of an alias without an owner.
+    /// Whether a name is reserved against this node: the node has no delegation for it, and it is
+    /// reserved for other hosts, or the target of an alias without an owner.
     pub fn excludes<'b>(
         &self,
         name: &Name,
@@ -256,10 +258,11 @@ impl Services {
         Some(NameClaim::kept(*node, is_delegated, admin))
     }
 
-    /// Whether a member's name belongs to a service or guest instead, because an admin has attested or delegated it.
-    /// Admins do not attest the name of a node that they know, so in this case the admin that named the node did not
-    /// know about the service. Names of admins always take precedence, because the root key has signed them.
-    /// Those of provisional members never do, because the members have signed them themselves.
+    /// Whether a member's name belongs to a service or guest instead, because an admin has attested
+    /// or delegated it. Admins do not attest the name of a node that they know, so in this case the
+    /// admin that named the node did not know about the service. Names of admins always take
+    /// precedence, because the root key has signed them. Those of provisional members never do,
+    /// because the members have signed them themselves.
     pub fn outranks_node<'b>(
         &self,
         node: &Claims,
@@ -274,7 +277,8 @@ impl Services {
                 .is_some_and(is_settled)
     }
 
-    /// All names that may have an owner: those that services or guests claim, and those in the policy.
+    /// All names that may have an owner: those that services or guests claim, and those in the
+    /// policy.
     pub fn claimed_names(&self) -> impl Iterator<Item = &Name> {
         let in_rules = self
             .reservations
@@ -319,7 +323,8 @@ impl Services {
             .is_some_and(|offers| offers.keys().any(|(node, _)| counts(node)))
     }
 
-    /// All nodes related to a name: claimants, hosts of guests, publishers, and admins that attest a claim.
+    /// All nodes related to a name: claimants, hosts of guests, publishers, and admins that attest
+    /// a claim.
     pub fn nodes_of(&self, name: &Name) -> impl Iterator<Item = NodeId> {
         let name_claims = self.claims.get(name).into_iter().flat_map(BTreeMap::keys);
         let publishers = self
@@ -363,18 +368,22 @@ impl Ownership<'_> {
         let Some(hosts) = self.hosts else {
             return is_shared;
         };
-        // All hosts are equal: the one that happens to hold the name can neither add nor exclude others.
+        // All hosts are equal: the one that happens to hold the name can neither add nor exclude
+        // others.
         claim.is_delegated
             || (hosts.contains(&claim.node) && (is_shared || !self.holder.is_delegated))
     }
 }
 
-/// The names that not every member may claim. All nodes derive them from the policy and the records of programs.
+/// The names that not every member may claim. All nodes derive them from the policy and the records
+/// of programs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reservations {
-    /// The service names in the policy. Each stays with its attested owner, even while the owner has no claim.
+    /// The service names in the policy. Each stays with its attested owner, even while the owner
+    /// has no claim.
     pub in_rules: BTreeSet<Name>,
-    /// The names to which the admins' aliases lead. Only an admin gives them an owner. They are in `in_rules` too.
+    /// The names to which the admins' aliases lead. Only an admin gives them an owner. They are in
+    /// `in_rules` too.
     pub alias_targets: BTreeSet<Name>,
     /// Whether the policy is missing or unreadable, so that `in_rules` is incomplete.
     pub lacks_policy: bool,
@@ -387,7 +396,8 @@ pub struct Reservations {
 pub struct ReservedName {
     /// The node that has reserved it.
     pub publisher: NodeId,
-    /// Whether that node may deploy it. A host's report alone does not take a name from an attested owner.
+    /// Whether that node may deploy it. A host's report alone does not take a name from an attested
+    /// owner.
     pub is_deployed: bool,
     /// Whether the names `NAME-0`, `NAME-1` and so on are reserved too.
     pub has_replicas: bool,
@@ -415,7 +425,8 @@ impl Reservations {
     }
 }
 
-/// Removes an entry of an inner map, and that map if it becomes empty. Returns whether there was an entry.
+/// Removes an entry of an inner map, and that map if it becomes empty. Returns whether there was an
+/// entry.
 pub(crate) fn remove_nested<N: Ord, K: Ord, V>(
     names: &mut BTreeMap<N, BTreeMap<K, V>>,
     name: &N,

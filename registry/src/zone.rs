@@ -1,5 +1,5 @@
-//! The zone: all names as they currently resolve on one node. DNS, the command line and the control API are views of
-//! it.
+//! The zone: all names as they currently resolve on one node. DNS, the command line and the control
+//! API are views of it.
 //!
 //! A zone is an immutable value. Readers need no lock while the next one is built.
 
@@ -20,22 +20,25 @@ pub struct Zone {
     pub own: NodeId,
     /// Increases with every change: the serial of the SOA record (RFC 1035 section 3.3.13).
     pub serial: u32,
-    /// Former names of members, with the current ones. They still resolve unless the name is in use again.
+    /// Former names of members, with the current ones. They still resolve unless the name is in use
+    /// again.
     pub former_names: BTreeMap<Name, Name>,
     /// Members without IPv6, whose IPv6 addresses are never returned.
     pub ipv4_only: BTreeSet<NodeId>,
-    /// Nodes that no longer renew the lease on which their guests depend. The instances on their guests are unhealthy.
+    /// Nodes that no longer renew the lease on which their guests depend. The instances on their
+    /// guests are unhealthy.
     pub silent_hosts: BTreeSet<NodeId>,
     /// Members by name. If two members have the same name, this is the one that owns it.
     pub nodes: BTreeMap<Name, ZoneNode>,
     /// Services by name, in all versions.
     pub services: BTreeMap<Name, ZoneService>,
-    /// Guests by name. The first one is the guest to which the bare name resolves, unless a node or a service has the
-    /// same name.
+    /// Guests by name. The first one is the guest to which the bare name resolves, unless a node or
+    /// a service has the same name.
     pub guests: BTreeMap<Name, Vec<ZoneGuest>>,
     /// Reverse entries of mesh addresses.
     pub addresses: BTreeMap<IpAddr, Name>,
-    /// The part of the key space whose services are complete. Other services are present only if they were looked up.
+    /// The part of the key space whose services are complete. Other services are present only if
+    /// they were looked up.
     pub known: Shard,
 }
 
@@ -57,7 +60,8 @@ pub struct ZoneService {
     pub owner: NodeId,
     /// The basis of the ownership.
     pub basis: OwnershipBasis,
-    /// All valid instances. Healthy ones come first, starting with the one in use, then ordered by round trip.
+    /// All valid instances. Healthy ones come first, starting with the one in use, then ordered by
+    /// round trip.
     pub instances: Vec<Instance>,
 }
 
@@ -91,7 +95,8 @@ pub struct Instance {
 /// The label of an instance that runs on a guest of its node. The value is the guest's name.
 pub const GUEST_LABEL: &str = "hopmesh.guest";
 
-/// The label of an instance whose server listens only on IPv4. Its node adds it, with the value `true`.
+/// The label of an instance whose server listens only on IPv4. Its node adds it, with the value
+/// `true`.
 pub const IPV4_ONLY_LABEL: &str = "hopmesh.ipv4-only";
 
 /// The label that gives an instance a second service type in DNS, such as `http`.
@@ -161,7 +166,8 @@ impl Zone {
         }
     }
 
-    /// Whether the zone is complete for this service name. If not, the name must be looked up on other nodes.
+    /// Whether the zone is complete for this service name. If not, the name must be looked up on
+    /// other nodes.
     #[must_use]
     pub fn knows(&self, service: &Name) -> bool {
         self.former_names.contains_key(service)

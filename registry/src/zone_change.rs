@@ -24,8 +24,8 @@ pub enum ZoneChange<'a> {
     Removed(&'a Instance),
 }
 
-/// The changes from `before` to `after`, ordered by name. For each name, the owner comes first, then removed instances,
-/// then added and changed ones.
+/// The changes from `before` to `after`, ordered by name. For each name, the owner comes first,
+/// then removed instances, then added and changed ones.
 #[must_use]
 pub fn changes<'a>(before: &'a Zone, after: &'a Zone) -> Vec<(&'a Name, ZoneChange<'a>)> {
     let mut changes = Vec::new();

@@ -12,7 +12,8 @@ fn main() {
     divan::main();
 }
 
-/// The `i`th address of a network: scattered over a /8, as if several admins had assigned the addresses.
+/// The `i`th address of a network: scattered over a /8, as if several admins had assigned the
+/// addresses.
 fn ipv4(i: usize) -> Ipv4Addr {
     let scattered = (i as u32).wrapping_mul(0x9e37_79b1) >> 8;
     Ipv4Addr::from(10 << 24 | scattered)
@@ -24,7 +25,8 @@ fn ipv6(i: usize) -> Ipv6Addr {
     Ipv6Addr::from(0xfd07_0707_0707 << 80 | hash)
 }
 
-/// A table of `prefixes` routes, half IPv4 and half IPv6, because each node has one address of each family.
+/// A table of `prefixes` routes, half IPv4 and half IPv6, because each node has one address of each
+/// family.
 fn table(prefixes: usize) -> RouteTable<usize> {
     let ipv4 = (0..prefixes / 2).map(|i| (IpNet::from(Ipv4Net::from(ipv4(i))), i));
     let ipv6 = (0..prefixes / 2).map(|i| (IpNet::from(Ipv6Net::from(ipv6(i))), i));

@@ -1,4 +1,5 @@
-//! Allocated parts of a network's range: addresses of nodes, and blocks from which nodes address their guests.
+//! Allocated parts of a network's range: addresses of nodes, and blocks from which nodes address
+//! their guests.
 
 use ipnet::Ipv4Net;
 use std::collections::BTreeSet;
@@ -8,7 +9,8 @@ use std::net::Ipv4Addr;
 const FIRST_LENGTH: u8 = 28;
 /// A block takes at most 1/2^3 of the range.
 const PART_BITS: u8 = 3;
-/// All blocks of one node together take at most 1/2^2 of the range, so that other nodes can have guests too.
+/// All blocks of one node together take at most 1/2^2 of the range, so that other nodes can have
+/// guests too.
 const NODE_PART_BITS: u8 = 2;
 
 /// The allocated addresses and blocks of a range.
@@ -39,10 +41,12 @@ impl Taken {
 
 /// Allocates another guest block to a node that already has the blocks `own`.
 ///
-/// The new block is as large as all of `own` together, but at least a /28 and at most an eighth of the range. It is the
-/// highest free block, because nodes get the lowest addresses. If no block of that size is free, a smaller one is used.
+/// The new block is as large as all of `own` together, but at least a /28 and at most an eighth of
+/// the range. It is the highest free block, because nodes get the lowest addresses. If no block of
+/// that size is free, a smaller one is used.
 ///
-/// Returns `None` if nothing is free, or if the node has `most` addresses or a quarter of the range.
+/// Returns `None` if nothing is free, or if the node has `most` addresses or a quarter of the
+/// range.
 #[must_use]
 pub fn allocate_block(
     range: Ipv4Net,
@@ -63,7 +67,8 @@ pub fn allocate_block(
     (length..=32).find_map(|length| highest_free(range, length, taken))
 }
 
-/// The highest free block of this length that contains neither the first nor the last address of the range.
+/// The highest free block of this length that contains neither the first nor the last address of
+/// the range.
 fn highest_free(range: Ipv4Net, length: u8, taken: &Taken) -> Option<Ipv4Net> {
     let size = 1_u64 << (32 - length);
     let block = |number: u64| {

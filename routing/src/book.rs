@@ -1,16 +1,17 @@
 //! The address book decides which node owns a prefix if credentials disagree.
 //!
-//! Two admins in different partitions may assign the same address. Once a node knows both claims, it applies a fixed
-//! rule: the lower serial keeps the prefix; if the serials are equal, the lower node does. Among claims of the same
-//! node, the newest counts. The result depends neither on the order of arrival nor on a clock.
+//! Two admins in different partitions may assign the same address. Once a node knows both claims,
+//! it applies a fixed rule: the lower serial keeps the prefix; if the serials are equal, the lower
+//! node does. Among claims of the same node, the newest counts. The result depends neither on the
+//! order of arrival nor on a clock.
 
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The prefixes that nodes claim, and the owner of each prefix.
 ///
-/// Only equal prefixes conflict. A longer prefix inside another node's prefix is a more specific route that an admin
-/// has signed.
+/// Only equal prefixes conflict. A longer prefix inside another node's prefix is a more specific
+/// route that an admin has signed.
 #[derive(Debug, Clone)]
 pub struct AddressBook<N> {
     claims: BTreeMap<N, Claim>,
@@ -22,8 +23,8 @@ pub struct AddressBook<N> {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Claim {
     serial: u64,
-    /// Host bits are zero. The order of prefixes only breaks ties: all nodes then choose the same of two claims with
-    /// one serial.
+    /// Host bits are zero. The order of prefixes only breaks ties: all nodes then choose the same
+    /// of two claims with one serial.
     prefixes: BTreeSet<IpNet>,
 }
 
@@ -33,8 +34,9 @@ type PrefixClaim<N> = (u64, N);
 impl<N: Ord + Copy> AddressBook<N> {
     /// Replaces a node's claim with the prefixes of its credential with this serial.
     ///
-    /// Returns whether the claim is new. The address book does not change unless the claim is newer than the node's
-    /// present one. Claims with equal serials are ordered by their prefixes; the greater one is newer.
+    /// Returns whether the claim is new. The address book does not change unless the claim is newer
+    /// than the node's present one. Claims with equal serials are ordered by their prefixes; the
+    /// greater one is newer.
     pub fn claim(&mut self, node: N, serial: u64, prefixes: &[IpNet]) -> bool {
         let claim = Claim {
             serial,
@@ -58,7 +60,8 @@ impl<N: Ord + Copy> AddressBook<N> {
         true
     }
 
-    /// Removes a node's claim, because the node has left or was revoked. Returns whether there was one.
+    /// Removes a node's claim, because the node has left or was revoked. Returns whether there was
+    /// one.
     ///
     /// The serial is forgotten too, so the caller must prevent an old claim from being added again.
     pub fn remove(&mut self, node: N) -> bool {
@@ -194,8 +197,8 @@ mod tests {
 
     type Event = (u32, u64, Vec<IpNet>);
 
-    /// Reference implementation: takes the newest claim of each node, then the least claim of each prefix. Returns
-    /// owners and losers.
+    /// Reference implementation: takes the newest claim of each node, then the least claim of each
+    /// prefix. Returns owners and losers.
     fn naive(events: &[Event]) -> (BTreeMap<IpNet, u32>, BTreeSet<(IpNet, u32)>) {
         let mut newest: BTreeMap<u32, (u64, BTreeSet<IpNet>)> = BTreeMap::new();
         for (node, serial, prefixes) in events {

@@ -1,12 +1,14 @@
-//! IP addressing: which node owns which prefix, route lookup, the source check and address allocation.
+//! IP addressing: which node owns which prefix, route lookup, the source check and address
+//! allocation.
 //!
-//! [`AddressBook`] resolves conflicting claims to a prefix. [`RouteTable`] looks up the node for one packet. [`range`]
-//! chooses a network's IPv4 range and allocates addresses in it. Claims come from verified credentials, whose size
-//! `wire` limits; a packet never adds a route.
+//! [`AddressBook`] resolves conflicting claims to a prefix. [`RouteTable`] looks up the node for
+//! one packet. [`range`] chooses a network's IPv4 range and allocates addresses in it. Claims come
+//! from verified credentials, whose size `wire` limits; a packet never adds a route.
 //!
 //! This crate has no sessions, paths or time. A node is any ordered type, so tests need no keys.
 //!
-//! **Invariant**: a prefix has at most one owner, and all nodes that know the same claims agree on it.
+//! **Invariant**: a prefix has at most one owner, and all nodes that know the same claims agree on
+//! it.
 
 mod blocks;
 mod book;

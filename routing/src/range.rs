@@ -1,7 +1,8 @@
 //! Chooses a network's IPv4 range and allocates the nodes' addresses in it.
 //!
-//! This module does no I/O: the caller passes the host's routes and a seed. A machine may join several networks, and
-//! their founders do not coordinate. The seed makes it unlikely that two networks choose the same range.
+//! This module does no I/O: the caller passes the host's routes and a seed. A machine may join
+//! several networks, and their founders do not coordinate. The seed makes it unlikely that two
+//! networks choose the same range.
 
 use crate::Taken;
 use ipnet::{IpNet, Ipv4Net};
@@ -9,21 +10,23 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use wire::SplitMix64;
 
-/// Shortest prefix that counts as an obstacle. Shorter routes are catch-alls: `0.0.0.0/0`, or the two halves of it that
-/// a VPN installs. They overlap everything, and any range of ours is more specific.
+/// Shortest prefix that counts as an obstacle. Shorter routes are catch-alls: `0.0.0.0/0`, or the
+/// two halves of it that a VPN installs. They overlap everything, and any range of ours is more
+/// specific.
 const ROUTE_LENGTH_MIN: u8 = 8;
 
-/// Second octets of 10.0.0.0/8 that other software or home routers often use: cloud networks (0, 1, 128, 132), OpenVPN
-/// (8), WireGuard tutorials (6, 7, 9, 66), offices (10, 20, 50, 100), Kubernetes and related software (32, 42, 43, 85,
-/// 88, 96, 152, 217, 233, 244), Docker Swarm (255).
+/// Second octets of 10.0.0.0/8 that other software or home routers often use: cloud networks (0, 1,
+/// 128, 132), OpenVPN (8), WireGuard tutorials (6, 7, 9, 66), offices (10, 20, 50, 100), Kubernetes
+/// and related software (32, 42, 43, 85, 88, 96, 152, 217, 233, 244), Docker Swarm (255).
 const POPULAR_10: [u8; 27] = [
     0, 1, 2, 5, 6, 7, 8, 9, 10, 20, 32, 42, 43, 50, 66, 85, 88, 96, 100, 128, 132, 152, 200, 217,
     233, 244, 255,
 ];
-/// Second octets of 172.16.0.0/12 in common use: offices (16), Docker (17–21), the AWS default (31).
+/// Second octets of 172.16.0.0/12 in common use: offices (16), Docker (17–21), the AWS default
+/// (31).
 const POPULAR_172: [u8; 7] = [16, 17, 18, 19, 20, 21, 31];
-/// Third octets of 192.168.0.0/16 in common use: home routers, phone hotspots (42, 43), virtual machines (56, 122),
-/// Windows connection sharing (137).
+/// Third octets of 192.168.0.0/16 in common use: home routers, phone hotspots (42, 43), virtual
+/// machines (56, 122), Windows connection sharing (137).
 const POPULAR_192: [u8; 22] = [
     0, 1, 2, 3, 4, 8, 10, 11, 15, 20, 30, 31, 42, 43, 49, 50, 56, 86, 88, 100, 122, 137,
 ];
@@ -31,12 +34,13 @@ const POPULAR_192: [u8; 22] = [
 /// Every candidate range overlaps a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "every private IPv4 range overlaps a route of this machine: set `ipv4_range` in the configuration to an unused range"
+    "every private IPv4 range overlaps a route of this machine: set `ipv4_range` in the \
+     configuration to an unused range"
 )]
 pub struct RangeError;
 
-/// Why no address, or not the requested one, can be allocated. The variants contain the requested address and the
-/// network's range.
+/// Why no address, or not the requested one, can be allocated. The variants contain the requested
+/// address and the network's range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// The requested address is outside the network's range.
@@ -55,10 +59,10 @@ pub enum AddressError {
 
 /// Chooses an IPv4 range for a new network that overlaps none of this machine's `routes`.
 ///
-/// Candidates are 10.x.0.0/16, then 172.16–31.0.0/16, then 192.168.x.0/24, each group in an order that depends on
-/// `seed`. Ranges that other software or home routers often use come last. 100.64.0.0/10 is never used: it belongs to
-/// carrier-grade NAT (RFC 6598) and other overlays use it. Catch-all routes (shorter than /8) and IPv6 routes are
-/// ignored.
+/// Candidates are 10.x.0.0/16, then 172.16–31.0.0/16, then 192.168.x.0/24, each group in an order
+/// that depends on `seed`. Ranges that other software or home routers often use come last.
+/// 100.64.0.0/10 is never used: it belongs to carrier-grade NAT (RFC 6598) and other overlays use
+/// it. Catch-all routes (shorter than /8) and IPv6 routes are ignored.
 ///
 /// # Errors
 /// [`RangeError`] if every candidate overlaps a route.
@@ -69,8 +73,8 @@ pub fn choose_ipv4_range(routes: &[IpNet], seed: u64) -> Result<Ipv4Net, RangeEr
         .ok_or(RangeError)
 }
 
-/// Like [`choose_ipv4_range`], for an open network: a /12 in 10.0.0.0/8 with as few popular ranges as possible, or an
-/// ordinary range if none is free.
+/// Like [`choose_ipv4_range`], for an open network: a /12 in 10.0.0.0/8 with as few popular ranges
+/// as possible, or an ordinary range if none is free.
 ///
 /// # Errors
 /// [`RangeError`] if every candidate overlaps a route.
@@ -137,10 +141,11 @@ fn shuffled(
     keyed.into_iter().map(net).collect()
 }
 
-/// Allocates a node's address in the network's range: the requested one, or else the lowest free one.
+/// Allocates a node's address in the network's range: the requested one, or else the lowest free
+/// one.
 ///
-/// Addresses in guest blocks are taken. The network and broadcast addresses are reserved, except in a /31 or /32, which
-/// have none (RFC 3021).
+/// Addresses in guest blocks are taken. The network and broadcast addresses are reserved, except in
+/// a /31 or /32, which have none (RFC 3021).
 ///
 /// # Errors
 /// [`AddressError`], whose text names the range and a solution.
@@ -168,9 +173,9 @@ pub fn allocate_ipv4(
     Ok(address)
 }
 
-/// Allocates a free address at a place in the range that depends on `seed`, so that an address that has become free is
-/// rarely the next one to be used. The search begins in the third quarter: other nodes get the lowest addresses, and
-/// guests the highest.
+/// Allocates a free address at a place in the range that depends on `seed`, so that an address that
+/// has become free is rarely the next one to be used. The search begins in the third quarter: other
+/// nodes get the lowest addresses, and guests the highest.
 ///
 /// # Errors
 /// [`AddressError::Full`].
@@ -189,7 +194,8 @@ pub fn allocate_scattered_ipv4(
         .ok_or(AddressError::Full(range))
 }
 
-/// Whether a node can use this address of the range: not the first or last one, except in a /31 or /32 (RFC 3021).
+/// Whether a node can use this address of the range: not the first or last one, except in a /31 or
+/// /32 (RFC 3021).
 #[must_use]
 pub fn is_host(range: Ipv4Net, address: Ipv4Addr) -> bool {
     let is_edge = address == range.network() || address == range.broadcast();

@@ -1,6 +1,7 @@
 //! The route table maps prefixes to nodes. Workers use it for every packet.
 //!
-//! It is built once and then shared as part of an immutable snapshot. A lookup takes no lock and allocates nothing.
+//! It is built once and then shared as part of an immutable snapshot. A lookup takes no lock and
+//! allocates nothing.
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use prefix_trie::PrefixMap;
@@ -12,14 +13,15 @@ use std::net::IpAddr;
 pub struct RouteTable<T> {
     ipv4: PrefixMap<Ipv4Net, T>,
     ipv6: PrefixMap<Ipv6Net, T>,
-    /// A copy of the routes to single addresses. Most packets use one, and a binary search is much faster than the
-    /// trie.
+    /// A copy of the routes to single addresses. Most packets use one, and a binary search is much
+    /// faster than the trie.
     ipv4_hosts: Hosts<u32, T>,
     ipv6_hosts: Hosts<u128, T>,
 }
 
 impl<T: Copy> RouteTable<T> {
-    /// Adds a route and returns the previous target of the same prefix. Host bits of the prefix are ignored.
+    /// Adds a route and returns the previous target of the same prefix. Host bits of the prefix are
+    /// ignored.
     pub fn insert(&mut self, prefix: IpNet, to: T) -> Option<T> {
         match prefix.addr() {
             _ if prefix.prefix_len() < prefix.max_prefix_len() => {}
@@ -34,7 +36,8 @@ impl<T: Copy> RouteTable<T> {
 
     /// The target of the longest prefix that contains `address`.
     ///
-    /// An IPv4-mapped IPv6 address matches nothing, not even `::/0`. Otherwise it would bypass the rules for IPv4.
+    /// An IPv4-mapped IPv6 address matches nothing, not even `::/0`. Otherwise it would bypass the
+    /// rules for IPv4.
     #[must_use]
     pub fn lookup(&self, address: IpAddr) -> Option<T> {
         match address {

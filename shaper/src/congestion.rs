@@ -1,4 +1,5 @@
-//! The congestion window of one path: CUBIC, which also backs off when the queue grows, and which ignores random loss.
+//! The congestion window of one path: CUBIC, which also backs off when the queue grows, and which
+//! ignores random loss.
 //!
 //! ```text
 //! Startup ──queue, or loss without gain──▶ Alone ──reductions do not drain the queue──▶ Competing
@@ -6,13 +7,15 @@
 //!                                            └────────────── the queue is drained ◀─────────┘
 //! ```
 //!
-//! * A loss that is not random reduces the window in every mode, and CUBIC's curve then limits it (RFC 9438).
-//! * Alone, the window also shrinks by the share of the queue when that exceeds its target (Leith et al., "Delay-based AIMD
-//!   congestion control", 2007).
-//! * That would starve us beside a TCP that fills the queue, so we then ignore the delay, as Copa does (Arun and
-//!   Balakrishnan, NSDI 2018).
+//! * A loss that is not random reduces the window in every mode, and CUBIC's curve then limits it
+//!   (RFC 9438).
+//! * Alone, the window also shrinks by the share of the queue when that exceeds its target (Leith
+//!   et al., "Delay-based AIMD congestion control", 2007).
+//! * That would starve us beside a TCP that fills the queue, so we then ignore the delay, as Copa
+//!   does (Arun and Balakrishnan, NSDI 2018).
 //!
-//! A round lasts from a moment until the fate of a datagram that was sent after it is known. Windows are in bytes.
+//! A round lasts from a moment until the fate of a datagram that was sent after it is known.
+//! Windows are in bytes.
 
 mod cubic;
 mod delay;
@@ -64,7 +67,8 @@ struct Attempt {
     futile: u32,
 }
 
-/// A smaller window for a moment. It shows whether the queue is still another's, and whether losses are still random.
+/// A smaller window for a moment. It shows whether the queue is still another's, and whether losses
+/// are still random.
 #[derive(Debug, Clone, Copy)]
 struct Drain {
     window: f64,
@@ -118,7 +122,8 @@ pub(crate) struct Congestion {
     epoch: Instant,
     window: f64,
     mode: Mode,
-    /// The limit since the latest congestive loss, and the losses that have caused it, if they might have been random.
+    /// The limit since the latest congestive loss, and the losses that have caused it, if they
+    /// might have been random.
     ceiling: Option<(Cubic, Option<Tally>)>,
     reduced_at: Instant,
     drain: Option<Drain>,
@@ -173,8 +178,9 @@ impl Congestion {
             .map_or(self.window, |drain| drain.window.min(self.window)) as usize
     }
 
-    /// Bytes per second at which to send: a window per round trip. The margin of RFC 9002 section 7.7 would overflow short
-    /// queues. During the start, the gaps must stay so short that the flows inside do not mistake them for a full link.
+    /// Bytes per second at which to send: a window per round trip. The margin of RFC 9002 section
+    /// 7.7 would overflow short queues. During the start, the gaps must stay so short that the
+    /// flows inside do not mistake them for a full link.
     pub(crate) fn pacing_rate(&self, round_trip: Duration) -> f64 {
         let gain = if matches!(self.mode, Mode::Startup { .. }) {
             4.0
@@ -282,7 +288,8 @@ impl Congestion {
         }
     }
 
-    /// Traffic that neither waits here nor meets a queue, such as a call, gains nothing from a smaller window.
+    /// Traffic that neither waits here nor meets a queue, such as a call, gains nothing from a
+    /// smaller window.
     fn may_cause_loss(&self) -> bool {
         self.round.is_limited || self.previous.is_limited || !self.delay.is_empty(self.queue)
     }
@@ -382,7 +389,8 @@ impl Congestion {
         if self.flight() < FLIGHT_NEGLIGIBLE {
             return;
         }
-        // The window before a drain, or before an attempt at one, is the one that a TCP would have now.
+        // The window before a drain, or before an attempt at one, is the one that a TCP would have
+        // now.
         let window = match self.mode {
             Mode::Alone(Some(attempt)) if cause.is_some() => attempt.window_before,
             Mode::Startup { .. } | Mode::Alone(_) | Mode::Competing => self.window.min(flight),
@@ -426,7 +434,8 @@ impl Congestion {
             self.random_loss.forget_rates();
             let carried = round.flight_max * round.arrived_share();
             if is_startup && self.flight() >= FLIGHT_NEGLIGIBLE {
-                // Our bursts may have overflowed a short queue on a fast link, so this says too little to start a curve.
+                // Our bursts may have overflowed a short queue on a fast link, so this says too
+                // little to start a curve.
                 self.mode = Mode::Alone(None);
                 self.reduce_to(carried.min(self.window), now);
             } else if self.previous.has_heavy_loss() && round.sent_after >= self.reduced_at {
@@ -477,11 +486,13 @@ impl Congestion {
                 } else {
                     0
                 };
-                // While the queue stays empty, the step doubles from 1/64 to a quarter of the window. On a stream it stops
-                // at 1/16, because an overflow there delays every packet behind the lost one.
+                // While the queue stays empty, the step doubles from 1/64 to a quarter of the
+                // window. On a stream it stops at 1/16, because an overflow there delays every
+                // packet behind the lost one.
                 let doublings = self.empty_rounds.min(if self.is_stream { 3 } else { 5 });
                 let gain = f64::from((1 << doublings) / 2) / 64.0;
-                // The root lets senders converge to equal shares, and is fast enough for large windows.
+                // The root lets senders converge to equal shares, and is fast enough for large
+                // windows.
                 (self.window * gain).max((self.window * segment).sqrt() / 2.0)
             }
         };
@@ -489,13 +500,15 @@ impl Congestion {
         if let Some((cubic, _)) = &mut self.ceiling {
             cubic.finish_round(matches!(self.mode, Mode::Competing));
         }
-        // Something else may be in the way, such as a TCP stream that carries the datagrams (RFC 7661).
+        // Something else may be in the way, such as a TCP stream that carries the datagrams (RFC
+        // 7661).
         if self.window < 1.5 * self.flight() {
             self.set_window(self.window + step.max(segment), now);
         }
     }
 
-    /// Ends the start after three rounds with losses in which the rate has not grown by a quarter, as BBR does.
+    /// Ends the start after three rounds with losses in which the rate has not grown by a quarter,
+    /// as BBR does.
     fn review_startup(&mut self, best_rate: f64, lossy_rounds: u32, rate: f64, now: Instant) {
         let is_lossy = self.round.arrived_bytes < self.round.sent_bytes
             && self.flight() > WINDOW_INITIAL / 8.0;
@@ -516,7 +529,8 @@ impl Congestion {
         };
     }
 
-    /// All senders with the same epoch drain at the same time, so that each sees the queue without the others.
+    /// All senders with the same epoch drain at the same time, so that each sees the queue without
+    /// the others.
     fn drain_if_due(&mut self, now: Instant) {
         if now < self.next_drain {
             return;

@@ -6,13 +6,15 @@
 //!                └─ lost TCP segments ──┴─ congestion control ◀─ report: which counters arrived, and when
 //! ```
 //!
-//! * The [`Sender`] sends no faster than the path carries, so the queue forms here, where flows take turns.
-//! * It retransmits lost TCP segments. The [`Receiver`] holds back the later segments of the same flow, and nothing else.
+//! * The [`Sender`] sends no faster than the path carries, so the queue forms here, where flows
+//!   take turns.
+//! * It retransmits lost TCP segments. The [`Receiver`] holds back the later segments of the same
+//!   flow, and nothing else.
 //! * Repair hides congestion from TCP, so the sender does the congestion control itself.
 //! * With several paths, TCP uses all of them.
 //!
-//! The crate does no I/O, and knows neither keys nor addresses. Datagrams are numbered by the counter of their session.
-//! `docs/internals/shaping.md` explains the design.
+//! The crate does no I/O, and knows neither keys nor addresses. Datagrams are numbered by the
+//! counter of their session. `docs/internals/shaping.md` explains the design.
 
 mod congestion;
 mod limits;

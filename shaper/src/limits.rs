@@ -4,18 +4,21 @@ use std::time::Duration;
 
 // Memory.
 
-/// Maximum memory for the packets of one peer that are queued, in flight or held back, in bytes: the window and the queue
-/// of 400 Mbit/s over 300 ms.
+/// Maximum memory for the packets of one peer that are queued, in flight or held back, in bytes:
+/// the window and the queue of 400 Mbit/s over 300 ms.
 pub const PEER_BYTES_MAX: usize = 32 << 20;
 /// The same for all peers together.
 pub const TOTAL_BYTES_MAX: usize = 96 << 20;
 /// Memory that a packet needs beside its bytes.
 pub(crate) const PACKET_OVERHEAD: usize = 192;
-/// Maximum number of flows per peer, as in RFC 8290. Further ones share a queue, and are not repaired.
+/// Maximum number of flows per peer, as in RFC 8290. Further ones share a queue, and are not
+/// repaired.
 pub(crate) const FLOWS_MAX: usize = 1024;
-/// Maximum number of packets that are dropped from the longest queue at once, so that a flood rarely causes a search for it.
+/// Maximum number of packets that are dropped from the longest queue at once, so that a flood
+/// rarely causes a search for it.
 pub(crate) const DROP_BATCH_MAX: usize = 64;
-/// The state of a peer can be dropped after this time without a datagram. Its measurements are outdated by then.
+/// The state of a peer can be dropped after this time without a datagram. Its measurements are
+/// outdated by then.
 pub const IDLE_TIME: Duration = Duration::from_secs(10);
 
 // Queues.
@@ -24,27 +27,33 @@ pub const IDLE_TIME: Duration = Duration::from_secs(10);
 pub(crate) const DATAGRAM_OVERHEAD: usize = 60;
 /// Length of a full datagram in bytes: the unit of windows, and a flow's share in one turn.
 pub(crate) const SEGMENT: usize = 1500;
-/// Minimum of CoDel's target. Packets leave in batches, one for each report, so the 5 ms of RFC 8289 are too short.
+/// Minimum of CoDel's target. Packets leave in batches, one for each report, so the 5 ms of RFC
+/// 8289 are too short.
 pub(crate) const CODEL_TARGET_MIN: Duration = Duration::from_millis(20);
 /// Minimum of CoDel's interval (RFC 8289).
 pub(crate) const CODEL_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// CoDel's interval in round trips. A TCP that waits for our queue and for repairs needs this long to react.
+/// CoDel's interval in round trips. A TCP that waits for our queue and for repairs needs this long
+/// to react.
 pub(crate) const CODEL_INTERVAL_ROUND_TRIPS: u32 = 4;
-/// Packets that are not repaired are dropped after this time in a queue. CoDel alone is too slow for a flood.
+/// Packets that are not repaired are dropped after this time in a queue. CoDel alone is too slow
+/// for a flood.
 pub(crate) const SOJOURN_MAX: Duration = Duration::from_millis(250);
-/// On a long path they may wait for this many round trips, in which a new window grows to hold a burst.
+/// On a long path they may wait for this many round trips, in which a new window grows to hold a
+/// burst.
 pub(crate) const SOJOURN_ROUND_TRIPS_MAX: u32 = 6;
 /// A path is saturated if most packets wait for this long.
 pub(crate) const SATURATED_SOJOURN: Duration = Duration::from_millis(5);
-/// Bytes per round trip that sparse flows may send beyond the window, or an eighth of the window if that is more.
+/// Bytes per round trip that sparse flows may send beyond the window, or an eighth of the window if
+/// that is more.
 pub(crate) const OVERDRAFT_MIN: usize = 4 * SEGMENT;
 
 // Reports and repair.
 
-/// Interval of requests for reports during a transfer. A loss is repaired at most this much later than it could be.
+/// Interval of requests for reports during a transfer. A loss is repaired at most this much later
+/// than it could be.
 pub(crate) const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
-/// The same for packets that are not repaired, while the window has room. It lets a call notice a dead path within
-/// 0.1 s, for about 10 kbit/s of reports.
+/// The same for packets that are not repaired, while the window has room. It lets a call notice a
+/// dead path within 0.1 s, for about 10 kbit/s of reports.
 pub(crate) const REQUEST_INTERVAL_SPARSE: Duration = Duration::from_millis(45);
 /// Maximum number of datagrams between two requests, so that a report can list all arrivals.
 pub(crate) const REQUEST_DATAGRAMS_MAX: u32 = 48;
@@ -54,14 +63,16 @@ pub(crate) const REPORTS_REPEATED: usize = 4;
 pub(crate) const REPORT_COUNTERS_MIN: u32 = 128;
 /// Maximum number of paths that wait for a report; more than a peer uses.
 pub(crate) const REQUESTS_MAX: usize = 8;
-/// Counters that a receiver remembers, and therefore the greatest distance of a retransmission: a session's replay window.
+/// Counters that a receiver remembers, and therefore the greatest distance of a retransmission: a
+/// session's replay window.
 pub(crate) const COUNTERS_REMEMBERED: u32 = 8192;
 /// Maximum number of datagrams in flight on a path.
 pub(crate) const FLIGHT_DATAGRAMS_MAX: usize = 16_384;
-/// A TCP segment is queued, retransmitted or awaited for at most this long: three round trips over a geostationary
-/// satellite. By then, TCP has retransmitted it itself.
+/// A TCP segment is queued, retransmitted or awaited for at most this long: three round trips over
+/// a geostationary satellite. By then, TCP has retransmitted it itself.
 pub(crate) const REPAIR_TIME: Duration = Duration::from_secs(2);
-/// A datagram is lost when one that was sent this much later has arrived (RFC 8985). It grows if the path reorders.
+/// A datagram is lost when one that was sent this much later has arrived (RFC 8985). It grows if
+/// the path reorders.
 pub(crate) const REORDER_WINDOW_MIN: Duration = Duration::from_millis(1);
 /// That window is halved after this time in which half of it would have been enough.
 pub(crate) const REORDER_MEMORY: Duration = Duration::from_secs(5);
@@ -84,13 +95,16 @@ pub(crate) const WINDOW_INITIAL: f64 = 64.0 * SEGMENT as f64;
 pub(crate) const WINDOW_MIN: f64 = 2.0 * SEGMENT as f64;
 /// The maximum window.
 pub(crate) const WINDOW_MAX: f64 = (PEER_BYTES_MAX / 2) as f64;
-/// Traffic with fewer bytes in flight causes no congestion, so its losses and delays do not reduce the window.
+/// Traffic with fewer bytes in flight causes no congestion, so its losses and delays do not reduce
+/// the window.
 pub(crate) const FLIGHT_NEGLIGIBLE: f64 = 2.5 * SEGMENT as f64;
-/// The queue at the bottleneck may grow to this delay. It covers the pauses of Wi-Fi, and a call does not notice it.
+/// The queue at the bottleneck may grow to this delay. It covers the pauses of Wi-Fi, and a call
+/// does not notice it.
 pub(crate) const QUEUE_TARGET: Duration = Duration::from_millis(20);
 /// The same on a TCP stream, whose own bursts come on top.
 pub(crate) const STREAM_QUEUE_TARGET: Duration = Duration::from_millis(12);
-/// The same on a stream that pauses often. Its datagrams wait for its retransmissions, and a shorter queue runs dry.
+/// The same on a stream that pauses often. Its datagrams wait for its retransmissions, and a
+/// shorter queue runs dry.
 pub(crate) const LOSSY_STREAM_QUEUE_TARGET: Duration = Duration::from_millis(110);
 /// The queue must exceed the target for this long. Shorter peaks are jitter.
 pub(crate) const QUEUE_STANDING_TIME: Duration = Duration::from_millis(25);
@@ -98,24 +112,31 @@ pub(crate) const QUEUE_STANDING_TIME: Duration = Duration::from_millis(25);
 pub(crate) const QUEUE_DRAINED: Duration = Duration::from_millis(5);
 /// A shorter queue counts as empty, so it cannot have overflowed.
 pub(crate) const QUEUE_EMPTY: Duration = Duration::from_millis(1);
-/// The limits of the queue grow by the time of two datagrams and by a recent pause of the path, but at most by this.
+/// The limits of the queue grow by the time of two datagrams and by a recent pause of the path, but
+/// at most by this.
 pub(crate) const QUEUE_SLACK_MAX: Duration = Duration::from_millis(100);
-/// A jump of the delay counts as a pause of the path only if the queue before it was at most this long.
+/// A jump of the delay counts as a pause of the path only if the queue before it was at most this
+/// long.
 pub(crate) const PAUSE_QUEUE_MAX: Duration = Duration::from_millis(8);
 /// The memory of a pause fades with this time constant. Rare pauses are not worth a longer queue.
 pub(crate) const PAUSE_MEMORY: Duration = Duration::from_millis(500);
-/// A path pauses often if its pauses add up to more than this, while their sum fades with the following time constant.
+/// A path pauses often if its pauses add up to more than this, while their sum fades with the
+/// following time constant.
 pub(crate) const PAUSES_RARE_MAX: Duration = Duration::from_millis(150);
 pub(crate) const PAUSES_MEMORY: Duration = Duration::from_secs(8);
 /// Other traffic holds the queue if this many reductions in a row have not drained it.
 pub(crate) const FUTILE_REDUCTIONS_MAX: u32 = 2;
-/// Interval at which a sender drains its own share of the queue, to check its assumptions, like BBR's ProbeRTT.
+/// Interval at which a sender drains its own share of the queue, to check its assumptions, like
+/// BBR's ProbeRTT.
 pub(crate) const DRAIN_INTERVAL: Duration = Duration::from_secs(5);
-/// Minimum duration of that, so that it overlaps with the drain of a sender with another round trip.
+/// Minimum duration of that, so that it overlaps with the drain of a sender with another round
+/// trip.
 pub(crate) const DRAIN_TIME_MIN: Duration = Duration::from_millis(120);
-/// The delay of the empty path is the lowest in three periods of this length. Clocks drift by at most 3 ms meanwhile.
+/// The delay of the empty path is the lowest in three periods of this length. Clocks drift by at
+/// most 3 ms meanwhile.
 pub(crate) const BASE_DELAY_PERIOD: Duration = Duration::from_secs(10);
-/// A sudden fall of the delay is believed after this many datagrams. Single ones may have taken a shortcut.
+/// A sudden fall of the delay is believed after this many datagrams. Single ones may have taken a
+/// shortcut.
 pub(crate) const DELAY_DOUBTS_MAX: u32 = 3;
 /// A round with a greater share of losses is congested, whatever the random loss is.
 pub(crate) const HEAVY_LOSS: f64 = 0.3;
@@ -125,8 +146,8 @@ pub(crate) const ROUNDS_COMPARED: usize = 8;
 pub(crate) const BURST_TIME: Duration = Duration::from_micros(1500);
 /// Some systems have coarser timers. The bursts then grow up to this duration.
 pub(crate) const BURST_TIME_MAX: Duration = Duration::from_millis(20);
-/// A TCP stream gets the datagrams of this much time at once. Each batch ends in a short segment, which takes a whole place
-/// in the queues of routers.
+/// A TCP stream gets the datagrams of this much time at once. Each batch ends in a short segment,
+/// which takes a whole place in the queues of routers.
 pub(crate) const STREAM_BATCH_TIME: Duration = Duration::from_millis(4);
 /// A stream with a backlog is tried again after this time.
 pub(crate) const STREAM_RETRY: Duration = Duration::from_millis(1);

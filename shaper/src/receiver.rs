@@ -1,7 +1,7 @@
 //! The receiving side: reports arrivals, and restores the order of each TCP flow.
 //!
-//! A packet names the previous packet of its flow by its counter, so the receiver knows nothing about flows, and a gap in
-//! one of them delays no other.
+//! A packet names the previous packet of its flow by its counter, so the receiver knows nothing
+//! about flows, and a gap in one of them delays no other.
 
 use crate::clock_us;
 use crate::limits::{
@@ -69,12 +69,13 @@ struct Held<T> {
 
 /// Receives the shaped datagrams of one peer, over paths of type `P`, with packets of type `T`.
 ///
-/// After each input, call [`Receiver::poll_packet`] and [`Receiver::poll_report`] until they return `None`, and again at
-/// [`Receiver::deadline`].
+/// After each input, call [`Receiver::poll_packet`] and [`Receiver::poll_report`] until they return
+/// `None`, and again at [`Receiver::deadline`].
 #[derive(Debug)]
 pub struct Receiver<P, T> {
     epoch: Instant,
-    /// The session of the latest datagram, and the one before it. During a rekey, their datagrams can alternate.
+    /// The session of the latest datagram, and the one before it. During a rekey, their datagrams
+    /// can alternate.
     counters: Counters,
     other_counters: Option<Counters>,
     /// Counters and times since the last report.
@@ -107,8 +108,8 @@ impl<P: Copy + PartialEq, T: AsRef<[u8]>> Receiver<P, T> {
         }
     }
 
-    /// Sets the session of the following datagrams. A sender repairs only the packets of its current session, so a change
-    /// releases all packets.
+    /// Sets the session of the following datagrams. A sender repairs only the packets of its
+    /// current session, so a change releases all packets.
     pub fn set_session(&mut self, session: u32) {
         if self.counters.session == session {
             return;
@@ -131,7 +132,8 @@ impl<P: Copy + PartialEq, T: AsRef<[u8]>> Receiver<P, T> {
         self.counters.session
     }
 
-    /// Handles an authenticated datagram. `packet` is `None` if it has none, or one that has arrived before.
+    /// Handles an authenticated datagram. `packet` is `None` if it has none, or one that has
+    /// arrived before.
     pub fn handle_datagram(
         &mut self,
         path: P,
@@ -189,8 +191,8 @@ impl<P: Copy + PartialEq, T: AsRef<[u8]>> Receiver<P, T> {
         }
     }
 
-    /// The next packet to deliver. Packets stop waiting when no repair can come any more, or while [`Receiver::memory`]
-    /// exceeds `memory_max`.
+    /// The next packet to deliver. Packets stop waiting when no repair can come any more, or while
+    /// [`Receiver::memory`] exceeds `memory_max`.
     pub fn poll_packet(&mut self, memory_max: usize, now: Instant) -> Option<T> {
         if self.ready.is_empty()
             && let Some((_, oldest)) = self.held.first_key_value()

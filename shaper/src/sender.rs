@@ -1,4 +1,5 @@
-//! The sending side: queues packets, chooses a path and a time for each, and retransmits lost TCP segments.
+//! The sending side: queues packets, chooses a path and a time for each, and retransmits lost TCP
+//! segments.
 
 mod pacer;
 mod path;
@@ -144,7 +145,8 @@ impl Period {
 
 /// Sends the packets for one peer over paths of type `P`.
 ///
-/// After each input, call [`Sender::poll_transmit`] until it returns `None`, and again at [`Sender::deadline`].
+/// After each input, call [`Sender::poll_transmit`] until it returns `None`, and again at
+/// [`Sender::deadline`].
 #[derive(Debug)]
 pub struct Sender<P> {
     epoch: Instant,
@@ -162,8 +164,8 @@ pub struct Sender<P> {
 }
 
 impl<P: Copy + PartialEq> Sender<P> {
-    /// Starts without a path. Senders that may share a link should have the same `epoch`, modulo five seconds: they then
-    /// drain its queue together.
+    /// Starts without a path. Senders that may share a link should have the same `epoch`, modulo
+    /// five seconds: they then drain its queue together.
     #[must_use]
     pub fn new(epoch: Instant, now: Instant) -> Self {
         Self {
@@ -194,7 +196,8 @@ impl<P: Copy + PartialEq> Sender<P> {
         }
     }
 
-    /// This path is a TCP stream. While datagrams wait for it on our own machine, only sparse flows add to them.
+    /// This path is a TCP stream. While datagrams wait for it on our own machine, only sparse flows
+    /// add to them.
     pub fn handle_stream(&mut self, id: P, has_backlog: bool, now: Instant) {
         for path in self.paths.iter_mut().filter(|path| path.id == id) {
             path.pacer.batch_time = STREAM_BATCH_TIME;
@@ -203,7 +206,8 @@ impl<P: Copy + PartialEq> Sender<P> {
         }
     }
 
-    /// Counters start again, in a new session. The datagrams of the previous one are no longer repaired.
+    /// Counters start again, in a new session. The datagrams of the previous one are no longer
+    /// repaired.
     pub fn handle_new_session(&mut self) {
         for path in &mut self.paths {
             path.abandon().for_each(|entry| self.queues.discard(&entry));
@@ -211,7 +215,8 @@ impl<P: Copy + PartialEq> Sender<P> {
         self.queues.discard_retransmissions();
     }
 
-    /// Queues a packet. If [`Sender::memory`] would exceed `memory_max`, the longest queue loses packets.
+    /// Queues a packet. If [`Sender::memory`] would exceed `memory_max`, the longest queue loses
+    /// packets.
     pub fn handle_packet(&mut self, packet: Packet, memory_max: usize, now: Instant) {
         self.queues.push(packet, memory_max, now);
     }
@@ -221,7 +226,8 @@ impl<P: Copy + PartialEq> Sender<P> {
         for path in &mut self.paths {
             path.handle_report(report, &mut self.queues, &mut self.period.outcomes, now);
         }
-        // A path must be clearly better to move ahead, because that reorders the packets that are not repaired.
+        // A path must be clearly better to move ahead, because that reorders the packets that are
+        // not repaired.
         let cost = |path: &Path<P>| path.round_trip().saturating_sub(path.congestion.queue());
         for position in 1..self.paths.len() {
             let (ahead, path) = (&self.paths[position - 1], &self.paths[position]);
@@ -231,7 +237,8 @@ impl<P: Copy + PartialEq> Sender<P> {
         }
     }
 
-    /// The next datagram to send. `take_counter` is called once if there is one, and must return ever higher counters.
+    /// The next datagram to send. `take_counter` is called once if there is one, and must return
+    /// ever higher counters.
     pub fn poll_transmit(
         &mut self,
         take_counter: impl FnOnce() -> u32,
@@ -328,8 +335,8 @@ impl<P: Copy + PartialEq> Sender<P> {
         }
     }
 
-    /// The next packet that may leave, and the position of its path. Only TCP uses other paths than the best one, because
-    /// the receiver does not restore the order of other packets.
+    /// The next packet that may leave, and the position of its path. Only TCP uses other paths than
+    /// the best one, because the receiver does not restore the order of other packets.
     fn next_packet(&mut self, now: Instant) -> Option<(usize, Entry)> {
         let best = self
             .paths
@@ -393,7 +400,8 @@ impl<P: Copy + PartialEq> Sender<P> {
         let (id, length) = (path.id, entry.datagram_length());
 
         let Some(header) = header_of(&entry, counter, is_request) else {
-            // The receiver could not tell whether it has this packet already, so TCP must repair it.
+            // The receiver could not tell whether it has this packet already, so TCP must repair
+            // it.
             self.queues.give_up(&entry);
             path.handle_sent(
                 counter,

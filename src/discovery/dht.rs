@@ -1,8 +1,9 @@
-//! The node's access to BitTorrent's DHT: a task on the control thread's runtime, with a bounded channel in each
-//! direction.
+//! The node's access to BitTorrent's DHT: a task on the control thread's runtime, with a bounded
+//! channel in each direction.
 //!
-//! The task runs one [`Session`] after the other. A session ends when no DHT node answers, or when the machine changes
-//! networks. The next one has a new socket and new IDs, so that DHT nodes cannot track the machine.
+//! The task runs one [`Session`] after the other. A session ends when no DHT node answers, or when
+//! the machine changes networks. The next one has a new socket and new IDs, so that DHT nodes
+//! cannot track the machine.
 
 mod session;
 #[cfg(test)]
@@ -21,13 +22,15 @@ use session::Session;
 
 /// Queued commands: room for all lookups that a Node starts at once. It retries rejected ones.
 const COMMANDS_MAX: usize = 64;
-/// Queued events for the control thread. If the queue is full, further events are lost, like datagrams.
+/// Queued events for the control thread. If the queue is full, further events are lost, like
+/// datagrams.
 const EVENTS_MAX: usize = 256;
 /// Simultaneous operations: each sends about 50 datagrams within a few seconds.
 const OPERATIONS_MAX: usize = 16;
 /// Number of DHT nodes to remember for the next bootstrap.
 const CONTACTS_MAX: usize = 8;
-/// Shortest and longest delay between attempts to bootstrap: short after a brief outage, long on an isolated network.
+/// Shortest and longest delay between attempts to bootstrap: short after a brief outage, long on an
+/// isolated network.
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
@@ -42,11 +45,11 @@ pub(crate) struct Settings {
     pub bind: Ipv4Addr,
 }
 
-/// An event of the client. All of its content comes from unauthenticated sources. It contains secret seeds, so it must not
-/// be logged.
+/// An event of the client. All of its content comes from unauthenticated sources. It contains
+/// secret seeds, so it must not be logged.
 pub(crate) enum Event {
-    /// A result or a change of state. Values and peers are reported as soon as one DHT node returns them, each only once
-    /// per command.
+    /// A result or a change of state. Values and peers are reported as soon as one DHT node returns
+    /// them, each only once per command.
     ForNode(DhtEvent),
     /// An announcement has finished; `true` if at least one DHT node accepted it.
     Announced(bool),
@@ -63,8 +66,8 @@ pub(crate) struct Dht {
 }
 
 impl Dht {
-    /// Starts the client as a task of the current tokio runtime. This cannot fail: on an error, the client reports that
-    /// it is not bootstrapped, and retries.
+    /// Starts the client as a task of the current tokio runtime. This cannot fail: on an error, the
+    /// client reports that it is not bootstrapped, and retries.
     #[must_use]
     pub(crate) fn start(mut settings: Settings) -> Self {
         settings.contacts.truncate(CONTACTS_MAX);
@@ -95,7 +98,8 @@ impl Dht {
     pub(crate) async fn next(&mut self) -> Event {
         match self.events.recv().await {
             Some(event) => event,
-            // The actor only ends if it is aborted or panics. In both cases there are no more events.
+            // The actor only ends if it is aborted or panics. In both cases there are no more
+            // events.
             None => std::future::pending().await,
         }
     }
@@ -206,7 +210,8 @@ impl Actor {
         self.events.report(DhtEvent::State(state));
     }
 
-    /// Keeps contacts for the next session. Earlier ones fill the list, because they may only seem dead while we are offline.
+    /// Keeps contacts for the next session. Earlier ones fill the list, because they may only seem
+    /// dead while we are offline.
     fn remember(&mut self, contacts: &[SocketAddrV4]) {
         let earlier = self
             .settings
@@ -227,7 +232,8 @@ impl Actor {
 struct Events(mpsc::Sender<Event>);
 
 impl Events {
-    /// Reports the end of a request. `stored` is the number of DHT nodes that have accepted a write.
+    /// Reports the end of a request. `stored` is the number of DHT nodes that have accepted a
+    /// write.
     fn finish(&self, request: &DhtRequest, stored: usize) {
         match *request {
             DhtRequest::Put { seed, .. } => self.report(DhtEvent::Put {

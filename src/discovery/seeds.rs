@@ -1,7 +1,9 @@
-//! Resolves the hosts at which members may be reachable: configured seeds, and the names that members advertise.
+//! Resolves the hosts at which members may be reachable: configured seeds, and the names that
+//! members advertise.
 //!
-//! Home addresses change, so a name is resolved again and again while it is needed. Each round starts a few lookups,
-//! for the names that have waited longest. Each lookup has its own task, so a slow name delays no other.
+//! Home addresses change, so a name is resolved again and again while it is needed. Each round
+//! starts a few lookups, for the names that have waited longest. Each lookup has its own task, so a
+//! slow name delays no other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,13 +17,15 @@ use wire::NodeId;
 
 use crate::dns::local_servers;
 
-/// Minimum time between two lookups of a name. With a round every 10 s, a changed address is found within 20 s.
+/// Minimum time between two lookups of a name. With a round every 10 s, a changed address is found
+/// within 20 s.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(15);
 /// The same for a name without addresses, or after a change of network.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Lookups per round while no peer is connected.
 const ROUND_LOOKUPS_ISOLATED: usize = 8;
-/// Lookups per round otherwise. A member may be off for months, and one lookup per round already takes 40 B/s.
+/// Lookups per round otherwise. A member may be off for months, and one lookup per round already
+/// takes 40 B/s.
 const ROUND_LOOKUPS: usize = 1;
 /// Maximum number of running lookups. Each occupies a thread.
 const RUNNING_MAX: usize = 16;
@@ -100,7 +104,8 @@ struct Known {
 }
 
 impl Seeds {
-    /// Starts a round. `needs_mesh` tells whether the system's resolver would need the mesh for a name.
+    /// Starts a round. `needs_mesh` tells whether the system's resolver would need the mesh for a
+    /// name.
     pub(crate) fn resolve(
         &mut self,
         wanted: &BTreeSet<Seed>,

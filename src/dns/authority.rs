@@ -1,7 +1,7 @@
 //! Answers queries from one zone in one domain, with an index for service discovery.
 //!
-//! An `Authority` is an immutable value, rebuilt for each new zone. It must never wait, read a clock or keep state
-//! between queries.
+//! An `Authority` is an immutable value, rebuilt for each new zone. It must never wait, read a
+//! clock or keep state between queries.
 
 mod answer;
 mod entry;
@@ -88,7 +88,8 @@ impl Authority {
     }
 }
 
-/// Whether we ever answer this kind of question: we serve only the internet class, and no zone transfers.
+/// Whether we ever answer this kind of question: we serve only the internet class, and no zone
+/// transfers.
 pub(super) fn is_supported(question: &Query) -> bool {
     question.query_class == DNSClass::IN
         && !matches!(question.query_type, RecordType::AXFR | RecordType::IXFR)
@@ -99,8 +100,8 @@ fn below(label: &str, parent: &Name) -> Option<Name> {
     parent.prepend_label(label.as_bytes()).ok()
 }
 
-/// Groups healthy instances by service type. Each service has a type of its own name, which exists for TCP even without
-/// an instance. An instance's `type` label, such as `http`, adds a second one.
+/// Groups healthy instances by service type. Each service has a type of its own name, which exists
+/// for TCP even without an instance. An instance's `type` label, such as `http`, adds a second one.
 fn kinds(zone: &Zone) -> BTreeMap<ServiceType, Vec<Offer>> {
     let mut kinds: BTreeMap<ServiceType, Vec<Offer>> = BTreeMap::new();
     for (name, service) in &zone.services {
@@ -144,8 +145,8 @@ fn kinds(zone: &Zone) -> BTreeMap<ServiceType, Vec<Offer>> {
     kinds
 }
 
-/// The DNS-SD instance name: `web on laptop`, or `web 2 on laptop` with a version. Names contain no spaces, so it is
-/// unique. If it is too long for a label, the node's name replaces it.
+/// The DNS-SD instance name: `web on laptop`, or `web 2 on laptop` with a version. Names contain no
+/// spaces, so it is unique. If it is too long for a label, the node's name replaces it.
 fn offer_label(service: &wire::Name, instance: &Instance) -> String {
     let node = &instance.node_name;
     let label = match &instance.version {

@@ -1,4 +1,5 @@
-//! The names that we are authoritative for: the network's own domain and the reverse names of its mesh addresses.
+//! The names that we are authoritative for: the network's own domain and the reverse names of its
+//! mesh addresses.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -23,7 +24,8 @@ pub(crate) struct Domain {
 pub(crate) enum DomainError {
     /// A label of the suffix is invalid.
     #[error(
-        "`{suffix}` is not a valid suffix for names: {reason}. Use labels separated by dots, such as `internal`"
+        "`{suffix}` is not a valid suffix for names: {reason}. Use labels separated by dots, such \
+         as `internal`"
     )]
     Label {
         /// The suffix.
@@ -69,8 +71,8 @@ impl Domain {
         })
     }
 
-    /// Leaves these parts of the ranges to other networks: no answer contains their addresses, and their reverse names
-    /// are not ours.
+    /// Leaves these parts of the ranges to other networks: no answer contains their addresses, and
+    /// their reverse names are not ours.
     #[must_use]
     pub(crate) fn without(self, ceded: Vec<IpNet>) -> Self {
         Self { ceded, ..self }
@@ -101,14 +103,15 @@ impl Domain {
         self.ceded.iter().any(|part| part.contains(&address))
     }
 
-    /// Whether a source address may send queries: this machine and the mesh may. Mesh source addresses are verified
-    /// when packets enter, and the response to a forged one stays in the mesh.
+    /// Whether a source address may send queries: this machine and the mesh may. Mesh source
+    /// addresses are verified when packets enter, and the response to a forged one stays in the
+    /// mesh.
     pub(super) fn may_ask(&self, source: IpAddr) -> bool {
         source.is_loopback() || self.contains(source)
     }
 
-    /// Length of the prefix that the reverse zone of an address family covers, in bits: that of the range, rounded up
-    /// to whole labels.
+    /// Length of the prefix that the reverse zone of an address family covers, in bits: that of the
+    /// range, rounded up to whole labels.
     pub(super) fn reverse_bits(&self, is_ipv6: bool) -> u8 {
         if is_ipv6 {
             self.v6.prefix_len().next_multiple_of(4)
@@ -118,12 +121,13 @@ impl Domain {
     }
 }
 
-/// The loopback address at which a network's names are answered. It is derived from the network's id, so that several
-/// networks on one machine do not collide.
+/// The loopback address at which a network's names are answered. It is derived from the network's
+/// id, so that several networks on one machine do not collide.
 #[must_use]
 pub(crate) fn loopback_address(network: &NetworkId) -> Ipv4Addr {
     let [high, low, ..] = network.0;
-    // Avoids the first and last address of a /24, which some programs take for a network or broadcast address.
+    // Avoids the first and last address of a /24, which some programs take for a network or
+    // broadcast address.
     Ipv4Addr::new(127, 77, high, low.clamp(1, 254))
 }
 

@@ -1,7 +1,8 @@
-//! Forwards queries for other names to the host's own resolvers, for clients that have no other resolver than this
-//! node.
+//! Forwards queries for other names to the host's own resolvers, for clients that have no other
+//! resolver than this node.
 //!
-//! Nothing is forwarded unless the daemon permits a source with [`Forwarding::permit`]. The source address decides:
+//! Nothing is forwarded unless the daemon permits a source with [`Forwarding::permit`]. The source
+//! address decides:
 //!
 //! | source | our own names | other names |
 //! |---|---|---|
@@ -11,25 +12,27 @@
 //! | a container on this machine | answered | forwarded |
 //! | any other source | no response | no response |
 //!
-//! This machine's own queries are refused, even if a permitted prefix such as `0.0.0.0/0` contains its address, to
-//! prevent loops: the host's resolver may use us as its server, and it sends its queries from this machine. The
-//! exceptions:
+//! This machine's own queries are refused, even if a permitted prefix such as `0.0.0.0/0` contains
+//! its address, to prevent loops: the host's resolver may use us as its server, and it sends its
+//! queries from this machine. The exceptions:
 //!
-//! * While the host sends us queries for all names ([`Forwarding::serve_host`]), they are forwarded. If another server
-//!   on this machine sends such a query back to us, we refuse it.
-//! * While an exit is in use ([`Forwarding::set_exit_servers`]), all forwarded queries go to the exit, including
-//!   this machine's own. The exit uses its host's resolvers, which do not use us.
+//! * While the host sends us queries for all names ([`Forwarding::serve_host`]), they are
+//!   forwarded. If another server on this machine sends such a query back to us, we refuse it.
+//! * While an exit is in use ([`Forwarding::set_exit_servers`]), all forwarded queries go to the
+//!   exit, including this machine's own. The exit uses its host's resolvers, which do not use us.
 //!
-//! Our own addresses are never upstreams. Other networks' nodes on this machine only get the host's own queries.
+//! Our own addresses are never upstreams. Other networks' nodes on this machine only get the host's
+//! own queries.
 //!
-//! Some names must not leave this machine ([`foreign`]): they only have a meaning in the mesh or on one machine, and
-//! would reveal internal names to outsiders.
+//! Some names must not leave this machine ([`foreign`]): they only have a meaning in the mesh or on
+//! one machine, and would reveal internal names to outsiders.
 //!
-//! Queries and responses pass unchanged except for their id. Each query has its own socket and id (RFC 5452). A
-//! response is accepted only from the upstream that was queried, with the same id and question.
+//! Queries and responses pass unchanged except for their id. Each query has its own socket and id
+//! (RFC 5452). A response is accepted only from the upstream that was queried, with the same id and
+//! question.
 //!
-//! This module must never cache a response, or query any server other than the host's resolvers, the exit, or
-//! a name server that admins have entered and the owner accepts.
+//! This module must never cache a response, or query any server other than the host's resolvers,
+//! the exit, or a name server that admins have entered and the owner accepts.
 
 mod exchange;
 mod foreign;
@@ -61,8 +64,8 @@ use upstreams::SettingsCache;
 pub(super) use exchange::{fits, is_upstream_failure};
 pub(super) use foreign::may_leave;
 
-/// Which sources we forward for, and to which upstreams. Clones share their state, which survives a restart of the
-/// server.
+/// Which sources we forward for, and to which upstreams. Clones share their state, which survives a
+/// restart of the server.
 #[derive(Debug, Clone)]
 pub(crate) struct Forwarding(Arc<Inner>);
 
@@ -94,7 +97,8 @@ struct Inner {
 }
 
 impl Forwarding {
-    /// Forwards to the host's resolvers, and reaches all servers through `network`. No source is permitted yet.
+    /// Forwards to the host's resolvers, and reaches all servers through `network`. No source is
+    /// permitted yet.
     pub(crate) fn through(network: Network) -> Self {
         Self::new(network, None, UPSTREAM_TIMEOUT)
     }
@@ -117,8 +121,8 @@ impl Forwarding {
         }))
     }
 
-    /// Replaces the permitted prefixes. They never include the addresses that we listen on, and include loopback
-    /// addresses only if the prefix itself is a loopback one.
+    /// Replaces the permitted prefixes. They never include the addresses that we listen on, and
+    /// include loopback addresses only if the prefix itself is a loopback one.
     pub(crate) fn permit(&self, prefixes: &[IpNet]) {
         self.0.permitted.store(Arc::new(prefixes.to_vec()));
     }
@@ -137,13 +141,14 @@ impl Forwarding {
         self.0.containers.store(Arc::new(prefixes));
     }
 
-    /// Forwards all queries to the exit's DNS servers at these addresses, including this machine's own. `None` ends
-    /// this.
+    /// Forwards all queries to the exit's DNS servers at these addresses, including this machine's
+    /// own. `None` ends this.
     pub(crate) fn set_exit_servers(&self, exit: Option<Vec<SocketAddr>>) {
         self.0.exit.store(exit.map(Arc::new));
     }
 
-    /// Sets whether to forward this machine's own queries, for any name, to the servers that it used before us.
+    /// Sets whether to forward this machine's own queries, for any name, to the servers that it
+    /// used before us.
     pub(crate) fn serve_host(&self, serves_host: bool) {
         self.0.serves_host.store(serves_host, Relaxed);
     }
@@ -230,7 +235,8 @@ impl Forwarding {
             || self.is_container(source)
     }
 
-    /// Whether a source is in a permitted prefix: a guest, or a member that may use this machine as its exit.
+    /// Whether a source is in a permitted prefix: a guest, or a member that may use this machine as
+    /// its exit.
     pub(super) fn is_listed(&self, source: IpAddr) -> bool {
         let holds = |prefix: &IpNet| {
             prefix.contains(&source) && (!source.is_loopback() || prefix.network().is_loopback())
@@ -281,7 +287,8 @@ impl Forwarder {
         }
     }
 
-    /// Whether we have just sent this question to another server on this machine, which now sends it back to us.
+    /// Whether we have just sent this question to another server on this machine, which now sends
+    /// it back to us.
     pub(super) fn is_forwarding_loop(&self, request: &Request) -> bool {
         self.sent_locally.borrow().contains(&key_of(request))
     }
@@ -312,7 +319,8 @@ impl Forwarder {
         self.with_timeout(servers)
     }
 
-    /// Like [`Self::upstreams`], but past a stub resolver on this machine, for a name that the stub would send back to us.
+    /// Like [`Self::upstreams`], but past a stub resolver on this machine, for a name that the stub
+    /// would send back to us.
     pub(super) fn upstreams_past_stub(&self, source: IpAddr) -> Upstreams {
         let Inner {
             own,
@@ -335,7 +343,8 @@ impl Forwarder {
         }
     }
 
-    /// Tries the upstreams in turn until one returns something other than an error. Returns the last response.
+    /// Tries the upstreams in turn until one returns something other than an error. Returns the
+    /// last response.
     pub(super) async fn forward(
         &self,
         request: &Request,

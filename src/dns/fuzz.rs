@@ -24,7 +24,8 @@ static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| {
     Authority::new(Arc::new(domain), Arc::new(zone))
 });
 
-/// Reads the bytes as a client's query and as an upstream's response. Returns whether they are one of the two.
+/// Reads the bytes as a client's query and as an upstream's response. Returns whether they are one
+/// of the two.
 pub fn message(bytes: &[u8]) -> bool {
     query(bytes, Transport::Udp, UDP_ANSWER_LENGTH_MAX)
         | query(bytes, Transport::Tcp, u16::MAX)

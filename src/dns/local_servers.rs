@@ -1,7 +1,8 @@
-//! Queries the name servers of the local network directly: past our own DNS server, an exit and its kill switch.
+//! Queries the name servers of the local network directly: past our own DNS server, an exit and its
+//! kill switch.
 //!
-//! This is only for the names that lead to the mesh, when the usual way would itself need the mesh. **Must never**
-//! carry a query of another program.
+//! This is only for the names that lead to the mesh, when the usual way would itself need the mesh.
+//! **Must never** carry a query of another program.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -16,7 +17,8 @@ use crate::socket::unspecified;
 
 /// Maximum number of servers: the C library's three, and ours before them.
 const SERVERS_MAX: usize = 4;
-/// Timeout for one server. The caller tries again later, and then finds the answer in the server's cache.
+/// Timeout for one server. The caller tries again later, and then finds the answer in the server's
+/// cache.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum length of a response without EDNS, in bytes (RFC 1035 section 2.3.4).
 const RESPONSE_LENGTH_MAX: usize = 512;

@@ -1,8 +1,8 @@
 //! DNS messages: from the bytes of a query to the bytes of its response (RFC 1035, RFC 6891).
 //!
-//! All queries are parsed here. The header is checked before anything is allocated according to its counts, and a
-//! message must have exactly one question (RFC 9619). Messages that are not queries get no response, so that two
-//! servers never answer each other.
+//! All queries are parsed here. The header is checked before anything is allocated according to its
+//! counts, and a message must have exactly one question (RFC 9619). Messages that are not queries
+//! get no response, so that two servers never answer each other.
 
 use hickory_proto::ProtoError;
 use hickory_proto::op::{
@@ -92,8 +92,8 @@ pub(super) fn parse(bytes: &[u8], transport: Transport) -> Option<Result<Request
     }))
 }
 
-/// Parses the question. Rejects compression pointers: the name is the first in the message, so a pointer has no valid
-/// target.
+/// Parses the question. Rejects compression pointers: the name is the first in the message, so a
+/// pointer has no valid target.
 fn parse_question(decoder: &mut BinDecoder<'_>) -> Option<Query> {
     let question = Query::read(decoder).ok()?;
     let length: usize = question.name.iter().map(|label| 1 + label.len()).sum();
@@ -151,8 +151,8 @@ impl Request {
         encode(metadata, Some(self), &answer, limit, into)
     }
 
-    /// Writes a response without records into `into`. Without an SOA record, resolvers do not cache it (RFC 2308
-    /// section 5).
+    /// Writes a response without records into `into`. Without an SOA record, resolvers do not cache
+    /// it (RFC 2308 section 5).
     pub(super) fn respond_empty(
         &self,
         code: ResponseCode,
@@ -169,8 +169,9 @@ impl Request {
     }
 }
 
-/// Writes a message of at most `limit` bytes. If the answer or authority section does not fit, it is cut and the TC bit
-/// is set. Additional records that do not fit are left out without setting it.
+/// Writes a message of at most `limit` bytes. If the answer or authority section does not fit, it
+/// is cut and the TC bit is set. Additional records that do not fit are left out without setting
+/// it.
 fn encode(
     mut metadata: Metadata,
     request: Option<&Request>,

@@ -4,10 +4,11 @@
 //!   zone (arc-swap) ──▶ authority: name → entry → records ──▶ message: bytes ⇄ records ──▶ server: udp, tcp
 //! ```
 //!
-//! The authority and the message codec are pure. The server runs on its own thread, so that a flood of queries does not
-//! slow down the control thread. It answers names in our own [`Domain`], for this machine and the mesh, and refuses all
-//! other names. Only for sources that the daemon has permitted with [`Forwarding::permit`], it forwards other names to
-//! the host's own resolvers; the table in `forward` has the details.
+//! The authority and the message codec are pure. The server runs on its own thread, so that a flood
+//! of queries does not slow down the control thread. It answers names in our own [`Domain`], for
+//! this machine and the mesh, and refuses all other names. Only for sources that the daemon has
+//! permitted with [`Forwarding::permit`], it forwards other names to the host's own resolvers; the
+//! table in `forward` has the details.
 //!
 //! | name, below `<network>.<suffix>` | records |
 //! |---|---|
@@ -24,18 +25,22 @@
 //! | `<name>.short-names` | CNAME to `<name>`: the host's search domain |
 //! | reverse names of mesh addresses | PTR |
 //!
-//! A node may hold only some shards of the published services. The zone then knows which names it cannot decide. The
-//! server asks the control thread about such a name and answers other queries in the meantime.
+//! A node may hold only some shards of the published services. The zone then knows which names it
+//! cannot decide. The server asks the control thread about such a name and answers other queries in
+//! the meantime.
 //!
-//! Admins can add records and name servers (`rules`). Their records only fill the names that the zone leaves free.
+//! Admins can add records and name servers (`rules`). Their records only fill the names that the
+//! zone leaves free.
 //!
 //! The replicas of this machine also see the records that a program has set for them (`view`).
 //!
-//! If names collide, a node hides a service, and both hide a guest. Below a service, a node hides a version.
+//! If names collide, a node hides a service, and both hide a guest. Below a service, a node hides a
+//! version.
 //!
-//! hickory-proto encodes and decodes the messages; only this folder uses it. We do not use hickory-server because its
-//! limits are not configurable: it accepts any number of TCP connections, allocates memory for as many questions as a
-//! 12-byte header claims, and spawns a task and logs a line at INFO for each query. Two short loops replace it.
+//! hickory-proto encodes and decodes the messages; only this folder uses it. We do not use
+//! hickory-server because its limits are not configurable: it accepts any number of TCP
+//! connections, allocates memory for as many questions as a 12-byte header claims, and spawns a
+//! task and logs a line at INFO for each query. Two short loops replace it.
 
 mod authority;
 mod counters;
@@ -110,8 +115,9 @@ pub(crate) struct Dns {
 }
 
 impl Dns {
-    /// Starts a server for `domain` and the latest `zone`, without addresses. It sends a [`LookupRequest`] for services
-    /// that the zone does not know, and forwards other names according to `forwarding`.
+    /// Starts a server for `domain` and the latest `zone`, without addresses. It sends a
+    /// [`LookupRequest`] for services that the zone does not know, and forwards other names
+    /// according to `forwarding`.
     ///
     /// # Errors
     /// If the runtime or the thread cannot be created.
@@ -153,11 +159,12 @@ impl Dns {
         })
     }
 
-    /// Serves exactly these addresses, over UDP and TCP. Addresses that stay are served without interruption. An address
-    /// that cannot be bound is listed in [`Dns::problems`], and the next call tries it again.
+    /// Serves exactly these addresses, over UDP and TCP. Addresses that stay are served without
+    /// interruption. An address that cannot be bound is listed in [`Dns::problems`], and the next
+    /// call tries it again.
     ///
-    /// With `is_redirected`, the server binds other ports instead, and queries must be redirected as listed in
-    /// [`Dns::port_redirects`].
+    /// With `is_redirected`, the server binds other ports instead, and queries must be redirected
+    /// as listed in [`Dns::port_redirects`].
     pub(crate) fn rebind(
         &mut self,
         addresses: impl IntoIterator<Item = SocketAddr>,

@@ -1,4 +1,5 @@
-//! Reverse names: whole addresses or prefixes in reverse order (RFC 1035 section 3.5, RFC 3596 section 2.5).
+//! Reverse names: whole addresses or prefixes in reverse order (RFC 1035 section 3.5, RFC 3596
+//! section 2.5).
 
 use std::net::Ipv6Addr;
 

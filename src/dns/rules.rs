@@ -10,7 +10,8 @@ use policy::dns::{DomainName, Value};
 
 use super::limits::{NODE_TTL_S, TXT_STRING_LENGTH_MAX};
 
-/// Labels with which browsers and Windows look for a proxy or a tunnel. No entry applies to a name with one.
+/// Labels with which browsers and Windows look for a proxy or a tunnel. No entry applies to a name
+/// with one.
 const DISCOVERY_LABELS: [&[u8]; 2] = [b"wpad", b"isatap"];
 
 /// Records and name servers by full name.
@@ -27,7 +28,8 @@ pub(crate) struct Rules {
 pub(crate) enum Servers {
     /// Other machines, in order.
     Mesh(Vec<SocketAddr>),
-    /// This machine is one of them. Its own queries may come from that server, so they must go to the usual upstreams.
+    /// This machine is one of them. Its own queries may come from that server, so they must go to
+    /// the usual upstreams.
     ThisMachine,
 }
 
@@ -70,7 +72,8 @@ impl Rules {
         self.exempt.extend(parse(host));
     }
 
-    /// Whether the host's resolver may send us this name because of an entry, even one that does not apply to it.
+    /// Whether the host's resolver may send us this name because of an entry, even one that does
+    /// not apply to it.
     pub(super) fn attracts(&self, name: &Name) -> bool {
         self.servers
             .keys()
@@ -113,7 +116,8 @@ impl Rules {
         let records: Vec<Record> = wanted
             .map(|data| Record::from_rdata(question.name.clone(), NODE_TTL_S, data.clone()))
             .collect();
-        // An address hides all addresses that the name has elsewhere, including the hints in HTTPS records.
+        // An address hides all addresses that the name has elsewhere, including the hints in HTTPS
+        // records.
         let hides = all.iter().any(|data| data.record_type().is_ip_addr())
             && (question.query_type.is_ip_addr() || question.query_type == RecordType::HTTPS);
         (hides || !records.is_empty()).then_some(Found::Records(records))

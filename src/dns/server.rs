@@ -37,7 +37,8 @@ use crate::stack;
 use crate::sync::lock;
 use resolve::Step;
 
-/// The addresses and their sockets. The map is replaced as a whole, so that a change never waits for the thread.
+/// The addresses and their sockets. The map is replaced as a whole, so that a change never waits
+/// for the thread.
 pub(super) type Listening = BTreeMap<SocketAddr, Arc<Sockets>>;
 
 /// The sockets of one address.
@@ -78,13 +79,15 @@ pub(super) async fn serve_all(
                 Job::ServeStack(udp, tcp) => drop(tasks.spawn_local(on_stack::serve(server.clone(), udp, tcp))),
             },
             Some(ended) = tasks.join_next() => if ended.is_err_and(|error| error.is_panic()) {
-                tracing::error!("a query caused an internal error in the DNS server, which continues to run. Please report this");
+                tracing::error!("a query caused an internal error in the DNS server, which \
+                    continues to run. Please report this");
             },
         }
     }
 }
 
-/// Runs one task per listening address and bound port. Stops tasks of removed sockets and restarts failed ones.
+/// Runs one task per listening address and bound port. Stops tasks of removed sockets and restarts
+/// failed ones.
 fn open_and_close(
     server: &Rc<Server>,
     listening: &Listening,
@@ -132,7 +135,8 @@ pub(super) struct Server {
     forwards: Quota<IpAddr>,
     /// Queries that wait for information from other members.
     waiting: Quota<()>,
-    /// Queries of this process that depend on others. They cannot be retried, so further ones wait for their turn.
+    /// Queries of this process that depend on others. They cannot be retried, so further ones wait
+    /// for their turn.
     own_turns: Semaphore,
 }
 

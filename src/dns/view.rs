@@ -1,4 +1,5 @@
-//! The DNS view of replicas: records that a program has computed, and that only the replicas of this machine see.
+//! The DNS view of replicas: records that a program has computed, and that only the replicas of
+//! this machine see.
 //!
 //! The node keeps them in memory, so that they still resolve while the program restarts.
 
@@ -12,8 +13,8 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use super::limits::{REPLICA_TTL_S, TXT_STRING_LENGTH_MAX};
 use super::rules::{Found, parse};
 
-/// The domain of the names, which the internet does not have (RFC 6762). Only pointers lie outside it, so a program cannot
-/// redirect other names.
+/// The domain of the names, which the internet does not have (RFC 6762). Only pointers lie outside
+/// it, so a program cannot redirect other names.
 const DOMAIN: &str = "local";
 /// The domain of pointers.
 const REVERSE_DOMAIN: &str = "in-addr.arpa";
@@ -43,7 +44,8 @@ pub enum ViewData {
 }
 
 impl DnsView {
-    /// An empty view for replicas that search this domain before the mesh's zone. Returns `None` if the domain is invalid.
+    /// An empty view for replicas that search this domain before the mesh's zone. Returns `None` if
+    /// the domain is invalid.
     #[must_use]
     pub fn with_search_domain(domain: &str) -> Option<Self> {
         Some(Self {
@@ -52,7 +54,8 @@ impl DnsView {
         })
     }
 
-    /// Adds a record. Returns `None` if a name is invalid, or outside `local` or, for a pointer, `in-addr.arpa`.
+    /// Adds a record. Returns `None` if a name is invalid, or outside `local` or, for a pointer,
+    /// `in-addr.arpa`.
     pub fn add(&mut self, name: &str, data: &ViewData) -> Option<()> {
         let domain = if matches!(data, ViewData::Pointer(_)) {
             REVERSE_DOMAIN
@@ -97,8 +100,9 @@ impl DnsView {
         Some(Found::Records(wanted.map(record).collect()))
     }
 
-    /// If a name in the search domain has no IPv6 address, some resolvers continue their search in the mesh. They must not
-    /// get the replicas' own addresses there, where servers often do not listen.
+    /// If a name in the search domain has no IPv6 address, some resolvers continue their search in
+    /// the mesh. They must not get the replicas' own addresses there, where servers often do not
+    /// listen.
     fn is_ipv6_fallback(&self, question: &Query, mesh: &Name) -> bool {
         let (RecordType::AAAA, Some(domain)) = (question.query_type, &self.search_domain) else {
             return false;

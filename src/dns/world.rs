@@ -1,5 +1,5 @@
-//! A test network of three nodes, a printer, and services in every state. Unit tests, tests with sockets, the fuzz
-//! target and the benchmark share it.
+//! A test network of three nodes, a printer, and services in every state. Unit tests, tests with
+//! sockets, the fuzz target and the benchmark share it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;

@@ -17,11 +17,14 @@ impl Driver {
     /// Carries out the outputs of a command, and reports whether its changes are on the disk.
     ///
     /// # Errors
-    /// If a state file cannot be written. The command has taken effect anyway, and the node retries the write.
+    /// If a state file cannot be written. The command has taken effect anyway, and the node retries
+    /// the write.
     pub fn save(&mut self) -> Result<(), CallError> {
         self.write_outputs().map_err(|failure| {
-            let message =
-                format!("done, but not saved yet, so a reboot may undo it: {failure}; the node retries every few seconds");
+            let message = format!(
+                "done, but not saved yet, so a reboot may undo it: {failure}; the node \
+                    retries every few seconds"
+            );
             CallError::new(CallErrorKind::Internal, message)
         })
     }
@@ -46,10 +49,12 @@ impl Driver {
         Ok(invite)
     }
 
-    /// Replaces this machine's keys. When that has succeeded, the node ends with [`Shutdown::NewKeys`].
+    /// Replaces this machine's keys. When that has succeeded, the node ends with
+    /// [`Shutdown::NewKeys`].
     ///
     /// # Errors
-    /// If an earlier request is unanswered, the invite is for another network, or the new keys cannot be saved.
+    /// If an earlier request is unanswered, the invite is for another network, or the new keys
+    /// cannot be saved.
     pub fn rotate_key(&mut self, invite: Option<Invite>) -> Result<Pending<Rotated>, CallError> {
         self.rotation
             .start(&mut self.node, self.files.directory(), invite)
@@ -60,7 +65,8 @@ impl Driver {
     /// # Errors
     /// If the disk is read-only, or if only this machine holds the root key and `force` is not set.
     pub fn leave(&mut self, force: bool) -> Result<(), CallError> {
-        // Leaving revokes this machine and opens the kill switch, so it must not begin if the keys cannot be erased.
+        // Leaving revokes this machine and opens the kill switch, so it must not begin if the keys
+        // cannot be erased.
         if platform::file::is_on_read_only_disk(self.files.directory().path()) {
             let message =
                 "cannot erase this machine's keys, because the disk is read-only: repair it first";
@@ -77,7 +83,8 @@ impl Driver {
         command(&mut self.host, &mut self.node, self.files.directory())
     }
 
-    /// Prepares for the guests of wires, each given by an address. The workers get the access from their devices.
+    /// Prepares for the guests of wires, each given by an address. The workers get the access from
+    /// their devices.
     pub fn set_internet_access(&mut self, guests: &[(IpAddr, InternetAccess)]) {
         if guests
             .iter()
@@ -109,7 +116,8 @@ impl Driver {
         );
     }
 
-    /// Applies a changed configuration without closing a session. Some keys take effect only at the next start.
+    /// Applies a changed configuration without closing a session. Some keys take effect only at the
+    /// next start.
     pub async fn reconfigure(&mut self, settings: config::Settings) {
         let changed = config::changes(&self.settings, &settings);
         let has = |table| changed.iter().any(|key| key.table == table);

@@ -1,7 +1,7 @@
 //! Peer discovery, as the driver uses it: LAN multicast, seed names and the DHT.
 //!
-//! Each mechanism has its own module. This one passes their events to the Node and the Node's requests to them. Lost
-//! messages are not resent here: the Node asks again.
+//! Each mechanism has its own module. This one passes their events to the Node and the Node's
+//! requests to them. Lost messages are not resent here: the Node asks again.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -21,7 +21,8 @@ use platform::clock;
 use platform::multicast::{Multicast, ReceivedBeacon};
 use platform::underlay::Underlay;
 
-/// Buffer size: the longest valid datagram plus one byte, so that a longer one is not mistaken for a valid one.
+/// Buffer size: the longest valid datagram plus one byte, so that a longer one is not mistaken for
+/// a valid one.
 const RECEIVE_BUFFER_SIZE: usize = wire::datagram::SLOW_LENGTH_MAX + 1;
 
 /// Minimum time between two writes of DHT contacts, unless there are more of them than before.
@@ -152,7 +153,8 @@ impl Discovery {
         }
     }
 
-    /// Passes an event to the Node. Saves a few DHT contacts, from which the client bootstraps after a restart.
+    /// Passes an event to the Node. Saves a few DHT contacts, from which the client bootstraps
+    /// after a restart.
     pub(super) fn handle_event(
         &mut self,
         event: DiscoveryEvent,
@@ -234,8 +236,8 @@ impl Discovery {
         }
     }
 
-    /// Reports a problem if the DHT does not answer while no peer is connected, because the Node then has no other way
-    /// to find peers.
+    /// Reports a problem if the DHT does not answer while no peer is connected, because the Node
+    /// then has no other way to find peers.
     pub(super) fn dht_problem(&self, view: &View) -> Option<Problem> {
         let is_connected = |peer: &PeerView| peer.state == PeerState::Connected;
         let is_alone = !view.peers.is_empty() && !view.peers.iter().any(is_connected);
@@ -244,7 +246,8 @@ impl Discovery {
     }
 }
 
-/// The settings of the DHT client, or `None` if the DHT is disabled. The client also bootstraps from `contacts`.
+/// The settings of the DHT client, or `None` if the DHT is disabled. The client also bootstraps
+/// from `contacts`.
 pub(super) fn dht_settings(
     settings: &config::Settings,
     contacts: Vec<SocketAddrV4>,

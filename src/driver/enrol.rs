@@ -1,4 +1,5 @@
-//! Enrolment from the joiner's side: runs the sans-IO `Joiner` on real sockets, before there is a Node.
+//! Enrolment from the joiner's side: runs the sans-IO `Joiner` on real sockets, before there is a
+//! Node.
 
 mod names;
 mod rendezvous;
@@ -54,8 +55,8 @@ pub(super) struct Joined {
     pub(super) network: Network,
     /// The peers to connect to first, starting with the issuer.
     pub(super) contacts: Vec<Contact>,
-    /// New sockets that replace the original ones, if the issuer answered there: its NAT lets their datagrams
-    /// through.
+    /// New sockets that replace the original ones, if the issuer answered there: its NAT lets their
+    /// datagrams through.
     pub(super) sockets: Option<Udp>,
     /// Whether the issuer answered over TCP, because UDP did not work.
     pub(super) by_tcp: bool,
@@ -72,9 +73,9 @@ pub(crate) struct Unanswered {
     pub(crate) suspects_firewall: bool,
 }
 
-/// Joins a network with an invite and reports progress. Fails if the issuer does not answer within 20 s, or within
-/// two minutes if a rendezvous record was published in the DHT. Tries TCP and the DHT if there is no answer over UDP
-/// for a while.
+/// Joins a network with an invite and reports progress. Fails if the issuer does not answer within
+/// 20 s, or within two minutes if a rendezvous record was published in the DHT. Tries TCP and the
+/// DHT if there is no answer over UDP for a while.
 pub(super) async fn enrol(
     Transports {
         udp,
@@ -92,7 +93,8 @@ pub(super) async fn enrol(
     let has_only_dht = invite.addresses.is_empty() && invite.endpoints.is_empty() && lan.is_empty();
     if has_only_dht && dht.is_none() {
         bail!(
-            "the invite contains no address of the machine that created it: connect that machine to a network, and create a new invite there"
+            "the invite contains no address of the machine that created it: connect that machine \
+             to a network, and create a new invite there"
         );
     }
 
@@ -209,7 +211,8 @@ fn firewall_hint(addresses: &[Candidate]) -> String {
     format!(". A likely cause is a firewall that drops UDP port {ports}")
 }
 
-/// Waits until a datagram may have arrived, a stream, a lookup or the DHT has an event for the joiner, or something is due.
+/// Waits until a datagram may have arrived, a stream, a lookup or the DHT has an event for the
+/// joiner, or something is due.
 async fn wait(
     joiner: &mut Joiner,
     udp: &Udp,
@@ -249,7 +252,8 @@ fn receive_udp(joiner: &mut Joiner, udp: &Udp, socket: SocketId, buffers: &mut R
         };
         // Sockets report ICMP errors for earlier datagrams. The next read continues.
         let _received = udp.receive(SocketId::MAIN, family, buffers, take);
-        // A joiner expects nothing on this socket, but unread datagrams would end every sleep at once.
+        // A joiner expects nothing on this socket, but unread datagrams would end every sleep at
+        // once.
         let _stray = udp.receive(TEST, family, buffers, |_, _| {});
     }
 }

@@ -17,7 +17,8 @@ pub(super) fn log(event: &Event) {
             tracing::info!(%node, %address, "new credentials issued")
         }
         Event::NameLost(name, _, holder) => tracing::warn!(
-            %name, %holder, "the service name belongs to another machine, so others ignore the instances here: use another name, or have the name shared or delegated"
+            %name, %holder, "the service name belongs to another machine, so others ignore the \
+                instances here: use another name, or have the name shared or delegated"
         ),
         Event::Routed(prefix, _, router) => {
             tracing::info!(%prefix, %router, "packets for the subnet now use this router")
@@ -29,7 +30,8 @@ pub(super) fn log(event: &Event) {
         }
         Event::Epoch(number) => tracing::info!(number, "the network key was rotated"),
         Event::SelfReinstated => tracing::info!(
-            "this machine is a member of the network again, because the admin that revoked it was revoked"
+            "this machine is a member of the network again, because the admin that revoked it was \
+             revoked"
         ),
         Event::SelfRevoked => tracing::warn!(
             "this machine was revoked: run `hopmesh leave`, then `hopmesh join` with a new invite"

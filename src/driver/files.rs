@@ -10,7 +10,8 @@ use crate::store::{StateDirectory, StoreError};
 /// The state directory while the node runs.
 pub(super) struct StateFiles {
     directory: StateDirectory,
-    /// The last write error. Commands clear it first, to learn whether their own changes were saved.
+    /// The last write error. Commands clear it first, to learn whether their own changes were
+    /// saved.
     failure: Option<String>,
     /// State files whose last write failed, with the error.
     unwritten: BTreeMap<overlay::state::StateFile, String>,
@@ -64,8 +65,8 @@ impl StateFiles {
         &self.directory
     }
 
-    /// Saves a file for the Node. Returns whether it is on the disk. If not, the write is deferred, so that a revocation
-    /// or a policy still applies after a restart of the node.
+    /// Saves a file for the Node. Returns whether it is on the disk. If not, the write is deferred,
+    /// so that a revocation or a policy still applies after a restart of the node.
     pub(super) fn write(&mut self, file: overlay::state::StateFile, bytes: &[u8]) -> bool {
         let written = self.directory.write(state::store_file(file), bytes);
         if file == overlay::state::StateFile::Records {
@@ -108,7 +109,8 @@ impl StateFiles {
         &self.guest_places
     }
 
-    /// Saves the guests' addresses for the next start, if they have changed. `seen` lists those that have sent something.
+    /// Saves the guests' addresses for the next start, if they have changed. `seen` lists those
+    /// that have sent something.
     pub(super) fn save_guest_places(
         &mut self,
         seen: Vec<GuestEndpoint>,

@@ -1,5 +1,5 @@
-//! Reports the traffic that this machine's firewall drops to the user, and the routes that the machine cannot forward to
-//! the Node.
+//! Reports the traffic that this machine's firewall drops to the user, and the routes that the
+//! machine cannot forward to the Node.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use wire::record::{FaultCause, ForwardingFault};
 use crate::host::HostManager;
 use crate::sync::or_pending;
 
-/// Longest wait for the first inspection, whose result `up` prints. It usually takes some milliseconds.
+/// Longest wait for the first inspection, whose result `up` prints. It usually takes some
+/// milliseconds.
 const FIRST_INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of the machine's firewall, as far as it concerns the node.
@@ -48,7 +49,8 @@ impl Firewall {
         self.findings = or_pending(self.watch.as_mut().map(Watch::next)).await;
     }
 
-    /// Follows the node's traffic, and tells the Node about changed faults. Returns whether the Node has outputs.
+    /// Follows the node's traffic, and tells the Node about changed faults. Returns whether the
+    /// Node has outputs.
     pub(super) fn refresh(&mut self, needs: Needs, host: &HostManager, node: &mut Node) -> bool {
         let Some(watch) = &self.watch else {
             return false;
@@ -62,7 +64,8 @@ impl Firewall {
                 .iter()
                 .find(|fault| fault.prefix == prefix)
                 .copied();
-            // Without a route, the other causes do not matter. This keeps an exit without IPv6 free of faults.
+            // Without a route, the other causes do not matter. This keeps an exit without IPv6 free
+            // of faults.
             match found {
                 Some(ForwardingFault {
                     cause: FaultCause::NoRoute,
@@ -95,8 +98,8 @@ impl Firewall {
         true
     }
 
-    /// `None` if the system does not know the node's interface. `is_advertised`: the configuration has an address for
-    /// others to dial.
+    /// `None` if the system does not know the node's interface. `is_advertised`: the configuration
+    /// has an address for others to dial.
     pub(super) fn view(&self, node: &Node, is_advertised: bool) -> Option<FirewallView> {
         let needs = self.watch.as_ref()?.needs();
         let has_services = node.naming().published_services().next().is_some();

@@ -1,8 +1,8 @@
 //! Takes the guests of a machine out of DNS when that machine stops renewing one short lease.
 //!
-//! Instances last a minute, because a machine cannot renew hundreds of them every few seconds. A program that needs a faster
-//! failover puts a record below `replicas/leased/NAMESPACE/`, and renews `NAMESPACE/lease`. While the program is down, its node renews
-//! `NAMESPACE/alive` instead.
+//! Instances last a minute, because a machine cannot renew hundreds of them every few seconds. A
+//! program that needs a faster failover puts a record below `replicas/leased/NAMESPACE/`, and
+//! renews `NAMESPACE/lease`. While the program is down, its node renews `NAMESPACE/alive` instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +15,8 @@ use wire::record::AppRecordName;
 
 use super::version_0_2;
 
-/// The beginning of the records that make their owner's guests depend on a lease. The lease's namespace follows.
+/// The beginning of the records that make their owner's guests depend on a lease. The lease's
+/// namespace follows.
 const LEASED: &str = "replicas/leased/";
 /// Duration of the node's own lease.
 const LEASE: Duration = Duration::from_secs(15);

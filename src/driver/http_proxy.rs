@@ -1,7 +1,8 @@
-//! Selects the HTTP proxy for streams: from the configuration, else from the environment, else the one that was saved.
+//! Selects the HTTP proxy for streams: from the configuration, else from the environment, else the
+//! one that was saved.
 //!
-//! A service does not inherit the environment of the command that starts it, so that command saves its variables in the
-//! state directory, which no other user can read.
+//! A service does not inherit the environment of the command that starts it, so that command saves
+//! its variables in the state directory, which no other user can read.
 
 use std::path::Path;
 
@@ -44,8 +45,9 @@ pub(super) fn select(settings: &config::Stream, directory: &StateDirectory) -> O
     Some(Proxy { url, exceptions })
 }
 
-/// Saves the proxy of this process's environment for a node that another process runs. An empty variable removes the
-/// saved proxy, and without a variable nothing changes. Returns whether it has saved a password.
+/// Saves the proxy of this process's environment for a node that another process runs. An empty
+/// variable removes the saved proxy, and without a variable nothing changes. Returns whether it has
+/// saved a password.
 ///
 /// # Errors
 /// If a node has the directory open, or the file cannot be written.

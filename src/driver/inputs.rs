@@ -15,11 +15,12 @@ use super::services::ServiceEvent;
 use crate::dns::LookupRequest;
 use crate::worker::ToNode;
 
-/// How often the Node gets the wall-clock time, in addition to every command. Only credentials and invites depend on
-/// it, and a corrected clock should take effect before the user notices a delay. It is also the interval of the rounds in
-/// `discovery::seeds`.
+/// How often the Node gets the wall-clock time, in addition to every command. Only credentials and
+/// invites depend on it, and a corrected clock should take effect before the user notices a delay.
+/// It is also the interval of the rounds in `discovery::seeds`.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum number of further worker messages that are handled before the Node's outputs are carried out.
+/// Maximum number of further worker messages that are handled before the Node's outputs are carried
+/// out.
 const SLOW_BATCH: usize = 64;
 
 /// An input for [`Driver::handle`](super::Driver::handle).
@@ -48,7 +49,8 @@ pub(super) enum InputKind {
 /// An event for an [`Extension`](crate::engine::Extension).
 #[derive(Debug)]
 pub enum Event {
-    /// The node knows the network's names, or no other member has replied within two seconds. Emitted once.
+    /// The node knows the network's names, or no other member has replied within two seconds.
+    /// Emitted once.
     Ready,
     /// The state of the Node has changed. The driver has logged it.
     Node(overlay::Event),

@@ -10,8 +10,8 @@ use crate::error::CallError;
 use crate::guests::GuestThread;
 use crate::worker::WorkerPool;
 
-/// Maximum time that a start waits for the records of another member. After this, a machine without a network is ready
-/// too. Comparing records takes a few round trips.
+/// Maximum time that a start waits for the records of another member. After this, a machine without
+/// a network is ready too. Comparing records takes a few round trips.
 const FIRST_RECORDS_WAIT: Duration = Duration::from_secs(2);
 /// Sessions and leases survive a shorter suspension.
 const SUSPENSION_MIN: Duration = Duration::from_secs(30);
@@ -59,7 +59,8 @@ impl Lifecycle {
         self.deadline = deadline;
     }
 
-    /// Returns true once: when the node knows the network's names, or has waited long enough for them.
+    /// Returns true once: when the node knows the network's names, or has waited long enough for
+    /// them.
     pub(super) fn becomes_ready(&mut self, node: &Node) -> bool {
         self.ready_by
             .take_if(|at| clock::now() >= *at || node.naming().is_settled())
@@ -93,7 +94,8 @@ impl Closed {
         Ok(workers.stop()?)
     }
 
-    /// Stops the workers. Then releases the state directory, or wipes it if the node leaves the network.
+    /// Stops the workers. Then releases the state directory, or wipes it if the node leaves the
+    /// network.
     ///
     /// # Errors
     /// If a worker had failed, or the state cannot be wiped.

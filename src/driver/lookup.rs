@@ -1,4 +1,5 @@
-//! Lookups of service names that this node does not know. Requests wait here until the Node has queried other nodes.
+//! Lookups of service names that this node does not know. Requests wait here until the Node has
+//! queried other nodes.
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ use crate::error::{CallError, CallErrorKind, Pending};
 pub struct Lookups(Vec<LookupRequest>);
 
 impl Lookups {
-    /// Looks up a service on other nodes. The result is a zone that knows the name, or an error if no node answers.
+    /// Looks up a service on other nodes. The result is a zone that knows the name, or an error if
+    /// no node answers.
     pub fn find(&mut self, node: &mut Node, name: Name) -> Pending<Arc<Zone>> {
         let (reply, pending) = oneshot::channel();
         self.handle_query(node, LookupRequest { name, reply });

@@ -10,9 +10,9 @@
 //!              └────────────────────────────────┘
 //! ```
 //!
-//! A start takes three steps: [`Opened::open`], [`Opened::become_member`] and [`Driver::start`]. Each part owns its
-//! state in its own file; this file, `outputs`, `commands` and `views` only route between them.
-//! [`crate::engine`] is its public interface.
+//! A start takes three steps: [`Opened::open`], [`Opened::become_member`] and [`Driver::start`].
+//! Each part owns its state in its own file; this file, `outputs`, `commands` and `views` only
+//! route between them. [`crate::engine`] is its public interface.
 
 mod commands;
 mod discovery;
@@ -87,7 +87,8 @@ use crate::net::Network;
 use crate::reach::nat64::Nat64Discovery;
 use crate::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, WorkerPool};
 
-/// A running node. [`run`](crate::engine::run) drives it, and commands act on its public parts in between.
+/// A running node. [`run`](crate::engine::run) drives it, and commands act on its public parts in
+/// between.
 pub struct Driver {
     /// The state machine that makes every decision.
     pub node: Node,
@@ -381,7 +382,8 @@ impl Driver {
             .handle_wall_clock(clock::unix_s(), clock::now());
     }
 
-    /// Carries out everything that the last input or command has caused, including changes to the host.
+    /// Carries out everything that the last input or command has caused, including changes to the
+    /// host.
     pub(crate) async fn apply_changes(&mut self) {
         self.reach.drain_stun(&self.shared, &mut self.node);
         self.apply_host().await;
@@ -442,7 +444,8 @@ impl Driver {
         self.stop = Some(shutdown);
     }
 
-    /// Whether the loop must end at once. With new keys, it first carries out the last outputs, which revoke the old ones.
+    /// Whether the loop must end at once. With new keys, it first carries out the last outputs,
+    /// which revoke the old ones.
     pub(crate) fn is_stopped(&self) -> bool {
         self.stop.is_some()
     }
@@ -453,14 +456,16 @@ impl Driver {
             .or(self.rotation.is_agreed().then_some(Shutdown::NewKeys))
     }
 
-    /// Notifies the peers, and undoes the changes to the machine, except for those that must outlast a restart.
+    /// Notifies the peers, and undoes the changes to the machine, except for those that must
+    /// outlast a restart.
     pub async fn close(mut self, shutdown: Shutdown) -> Closed {
         if let Network::Stack(stack) = &self.network {
             stack.close().await;
         }
 
         if shutdown != Shutdown::Restart {
-            // Do this while sessions still exist, so that the names of guests disappear on other nodes.
+            // Do this while sessions still exist, so that the names of guests disappear on other
+            // nodes.
             self.node.begin_close(clock::now());
         }
         self.drain_outputs();

@@ -10,8 +10,8 @@ use super::{start, state};
 use crate::host;
 use crate::store::StateDirectory;
 
-/// Whether this state directory contains a membership. An admin may have revoked it since. Needs only search
-/// permission on the directory.
+/// Whether this state directory contains a membership. An admin may have revoked it since. Needs
+/// only search permission on the directory.
 #[must_use]
 pub fn is_member(state_dir: &Path) -> bool {
     state::store_file(StateFile::Network)
@@ -25,7 +25,8 @@ pub fn was_userspace(state_dir: &Path) -> bool {
     is_member(state_dir) && state::USERSPACE.path_in(state_dir).exists()
 }
 
-/// Checks that the membership in this state directory is in the network of an invite. Works while a node runs.
+/// Checks that the membership in this state directory is in the network of an invite. Works while a
+/// node runs.
 ///
 /// # Errors
 /// If it is in another network, or cannot be read.
@@ -39,12 +40,12 @@ pub(crate) fn check_member_of(state_dir: &Path, invite: &Invite) -> anyhow::Resu
     start::check_same_network(&network, invite)
 }
 
-/// Gives up the membership of a node that is not running, and overwrites and removes its keys. The other nodes are
-/// not notified; an admin may revoke this one.
+/// Gives up the membership of a node that is not running, and overwrites and removes its keys. The
+/// other nodes are not notified; an admin may revoke this one.
 ///
 /// # Errors
-/// When there is no membership, when this machine holds the root key and `force` is not set, or when a file cannot be
-/// removed.
+/// When there is no membership, when this machine holds the root key and `force` is not set, or
+/// when a file cannot be removed.
 pub(crate) async fn leave_offline(
     machine: &mut dyn Host,
     state_dir: &Path,
@@ -61,7 +62,8 @@ pub(crate) async fn leave_offline(
     if !force && state::load(&directory)?.is_some_and(|loaded| loaded.network.root.is_some()) {
         return Err(overlay::CommandError::LastRoot.into());
     }
-    // Only this directory records the changes that a killed node made to the machine, so undo them first.
+    // Only this directory records the changes that a killed node made to the machine, so undo them
+    // first.
     host::release(machine, &directory).await?;
     Ok(state::wipe(directory)?)
 }

@@ -10,8 +10,8 @@ use platform::clock;
 use std::sync::Arc;
 
 impl Driver {
-    /// Carries out the Node's outputs until it waits. State is written before the next output is taken, so later outputs
-    /// may rely on it.
+    /// Carries out the Node's outputs until it waits. State is written before the next output is
+    /// taken, so later outputs may rely on it.
     pub(crate) fn drain_outputs(&mut self) {
         let mut has_packets = false;
         loop {
@@ -111,7 +111,8 @@ impl Driver {
     }
 
     fn handle_node_event(&mut self, event: overlay::Event) {
-        // New keys always revoke the old ones, so the user need not act. A failed rotation logs its own error.
+        // New keys always revoke the old ones, so the user need not act. A failed rotation logs its
+        // own error.
         if self.rotation.is_idle() || !matches!(event, overlay::Event::SelfRevoked) {
             events::log(&event);
         }
@@ -130,7 +131,8 @@ impl Driver {
         self.host.handle_routes(routes);
     }
 
-    /// Opens and closes the tunnels of guests, and permits their DNS queries for names outside the mesh.
+    /// Opens and closes the tunnels of guests, and permits their DNS queries for names outside the
+    /// mesh.
     pub(super) fn set_guests(&mut self, hosted: &HostedGuests) {
         let mut tunnels = hosted.clone();
         tunnels.retain(|_, guest| !guest.is_transient);

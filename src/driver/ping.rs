@@ -31,7 +31,8 @@ impl Pings {
     /// Pings the peer with this name, mesh address or ID prefix.
     ///
     /// # Errors
-    /// If there is no such peer, or too many pings are unanswered. The result is an error after `timeout`.
+    /// If there is no such peer, or too many pings are unanswered. The result is an error after
+    /// `timeout`.
     pub fn start(
         &mut self,
         node: &mut Node,

@@ -1,7 +1,7 @@
 //! The steps of a starting node, for the user who waits for it.
 //!
-//! Steps are only for display: nothing depends on them. Each request is reported once, so that the output stays short
-//! however often it is repeated.
+//! Steps are only for display: nothing depends on them. Each request is reported once, so that the
+//! output stays short however often it is repeated.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,6 +1,7 @@
 //! How this machine is reached from outside: its own addresses, port mapping, STUN and TCP streams.
 //!
-//! Each mechanism has its own module. This one passes their events to the Node, and collects what `netcheck` shows.
+//! Each mechanism has its own module. This one passes their events to the Node, and collects what
+//! `netcheck` shows.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -26,7 +27,8 @@ use crate::stream::{Proxy, StreamEvent, StreamSender, StreamServer, Streams};
 use crate::sync::{or_pending, sleep_until};
 use crate::worker::Shared;
 
-/// The state of all mechanisms. Methods that take the Node may cause outputs, which the caller must carry out.
+/// The state of all mechanisms. Methods that take the Node may cause outputs, which the caller must
+/// carry out.
 pub(super) struct Reachability {
     underlay: Arc<dyn Underlay>,
     /// Name of the mesh interface, whose addresses are no candidates.
@@ -99,13 +101,15 @@ impl Reachability {
         }
     }
 
-    /// Takes the advertised addresses and the uplinks of a new configuration. [`Self::refresh_addresses`] passes them to the Node.
+    /// Takes the advertised addresses and the uplinks of a new configuration.
+    /// [`Self::refresh_addresses`] passes them to the Node.
     pub(super) fn apply_settings(&mut self, settings: &config::Settings) {
         self.advertised = advertised(settings);
         self.shaping = settings.shaping.clone();
     }
 
-    /// Accepts and dials streams as the configuration says, for the node's UDP `port`. Open streams continue.
+    /// Accepts and dials streams as the configuration says, for the node's UDP `port`. Open streams
+    /// continue.
     pub(super) async fn configure_streams(
         &mut self,
         settings: &config::Stream,
@@ -213,8 +217,8 @@ impl Reachability {
         udp.answer_from(&from_others.collect::<Vec<_>>());
 
         let mut candidates = self.advertised.clone();
-        // Alternate between IPv4 and IPv6, so that a machine with many addresses of one family still advertises some
-        // of the other.
+        // Alternate between IPv4 and IPv6, so that a machine with many addresses of one family
+        // still advertises some of the other.
         let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = local
             .into_iter()
             .map(|address| address.ip)
@@ -375,14 +379,16 @@ fn view_of(report: &Report) -> PortMappingView {
     }
 }
 
-/// The candidates from `addresses.advertise`, without its names. Addresses that cannot be dialled are logged and ignored.
+/// The candidates from `addresses.advertise`, without its names. Addresses that cannot be dialled
+/// are logged and ignored.
 fn advertised(settings: &config::Settings) -> Vec<Candidate> {
     let candidate = |host: &config::HostPort| {
         let address = SocketAddr::new(host.address()?, host.port);
         let candidate = Candidate::new(address);
         if candidate.is_none() {
             tracing::warn!(
-                "ignoring {address} in `addresses.advertise`: no machine can connect to this address"
+                "ignoring {address} in `addresses.advertise`: no machine can connect to this \
+                 address"
             );
         }
         candidate

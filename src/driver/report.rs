@@ -17,7 +17,8 @@ pub struct Report {
     pub interface: String,
     /// Its MTU in bytes.
     pub mtu: u32,
-    /// The mesh addresses in use, IPv4 first. An address that belongs to another network of this machine is left out.
+    /// The mesh addresses in use, IPv4 first. An address that belongs to another network of this
+    /// machine is left out.
     pub addresses: Vec<IpAddr>,
     /// The main UDP port.
     pub port: u16,

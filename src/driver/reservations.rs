@@ -1,7 +1,7 @@
 //! Names that programs reserve for the hosts of their replicas.
 //!
-//! A program requests a name in a record below `replicas/reserve/`. So every node knows the request, also one without that
-//! program: its DNS server must know which instances count.
+//! A program requests a name in a record below `replicas/reserve/`. So every node knows the
+//! request, also one without that program: its DNS server must know which instances count.
 
 use overlay::{AppRecord, AppRecords, NameReservation};
 use serde::Deserialize;

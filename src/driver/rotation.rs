@@ -6,7 +6,8 @@
 //! start    copy that file to `identity` and `network`, and delete it
 //! ```
 //!
-//! After a crash, either the old node starts and repeats the request for the same new keys, or the new node starts.
+//! After a crash, either the old node starts and repeats the request for the same new keys, or the
+//! new node starts.
 
 use std::sync::Arc;
 
@@ -83,7 +84,8 @@ impl KeyRotation {
         matches!(self.state, State::Agreed)
     }
 
-    /// Replaces the keys: at once if this machine holds the root key, otherwise after the invite's admin has agreed.
+    /// Replaces the keys: at once if this machine holds the root key, otherwise after the invite's
+    /// admin has agreed.
     pub(super) fn start(
         &mut self,
         node: &mut Node,
@@ -118,7 +120,8 @@ impl KeyRotation {
         Ok(pending)
     }
 
-    /// Repeats a request that was open before a crash. The admin may have agreed to it already and revoked this node.
+    /// Repeats a request that was open before a crash. The admin may have agreed to it already and
+    /// revoked this node.
     pub(super) fn resume(&mut self, node: &Node, directory: &StateDirectory) {
         if let Some((next, invite)) = state::load_asked(directory) {
             drop(self.ask_admin(node, directory, invite, next));
@@ -174,7 +177,8 @@ impl KeyRotation {
         let result = match accept(node, directory, &request.next, answer) {
             Ok(()) => {
                 self.state = State::Agreed;
-                // Announce that the old keys are no longer valid, in case the admin goes offline before it does.
+                // Announce that the old keys are no longer valid, in case the admin goes offline
+                // before it does.
                 let _may_be_revoked = node.leave(true, clock::now());
                 Ok(Rotated::ByAdmin(request.next.node()))
             }
@@ -200,7 +204,8 @@ fn check_network(node: &Node, invite: &Invite) -> Result<(), CallError> {
     Err(CallError::new(CallErrorKind::Precondition, message))
 }
 
-/// Saves the new keys with the membership that the admin has sent. Forgets the request if the admin has refused it.
+/// Saves the new keys with the membership that the admin has sent. Forgets the request if the admin
+/// has refused it.
 fn accept(
     node: &Node,
     directory: &StateDirectory,

@@ -27,8 +27,9 @@ const ANY: &str = "any";
 /// The port of HTTPS services, unless the user chooses another.
 const HTTPS_PORT: u16 = 443;
 /// The warning for a server that members reach only through the proxy.
-const LOOKS_LOCAL: &str = "Hopmesh proxies to the server, so all callers look local to it: make sure that it does not \
-    trust them for that. `hopmesh whois` and --proxy-protocol tell it who is calling.";
+const LOOKS_LOCAL: &str = "Hopmesh proxies to the server, so all callers look local to it: make \
+    sure that it does not trust them for that. `hopmesh whois` and --proxy-protocol tell it who \
+    is calling.";
 
 /// The result of withdrawing a service.
 #[derive(Debug, Clone, Copy)]
@@ -102,7 +103,8 @@ impl Services {
         Ok(())
     }
 
-    /// Declares that the server of a service is another program. On the stack, members reach it only through the proxy.
+    /// Declares that the server of a service is another program. On the stack, members reach it
+    /// only through the proxy.
     #[must_use]
     pub fn for_other_program(&self, mut service: PublishedService) -> PublishedService {
         service.proxies_loopback |=
@@ -110,7 +112,8 @@ impl Services {
         service
     }
 
-    /// Publishes a service until this node stops. If another machine has its name, the service waits for it.
+    /// Publishes a service until this node stops. If another machine has its name, the service
+    /// waits for it.
     pub(crate) fn publish_unsaved(
         &mut self,
         node: &mut Node,
@@ -121,7 +124,8 @@ impl Services {
         Ok(())
     }
 
-    /// Withdraws a service of [`Self::publish_unsaved`]. Other versions stay, even if this one has no version.
+    /// Withdraws a service of [`Self::publish_unsaved`]. Other versions stay, even if this one has
+    /// no version.
     pub(crate) fn withdraw_unsaved(
         &mut self,
         node: &mut Node,
@@ -204,25 +208,28 @@ impl Services {
                 if service.proxies_loopback && service.health != HealthCheck::None =>
             {
                 Some(format!(
-                    "Nothing listens on port {port} yet. Members can connect as soon as a server does, even if it listens \
-                 only on 127.0.0.1. All callers then look local to it: make sure that it does not trust them for that."
+                    "Nothing listens on port {port} yet. Members can connect as soon as a server \
+                     does, even if it listens only on 127.0.0.1. All callers then look local to \
+                     it: make sure that it does not trust them for that."
                 ))
             }
             Listener::Absent | Listener::Left(_) | Listener::Released
                 if service.health != HealthCheck::None =>
             {
                 Some(format!(
-                    "Nothing listens on port {port} yet. The name resolves as soon as a server does."
+                    "Nothing listens on port {port} yet. The name resolves as soon as a server \
+                     does."
                 ))
             }
             Listener::Loopback(ip) if self.is_reachable(&self.listeners.adapt(service)) => {
                 Some(format!(
-                    "The server listens only on {ip}, so Hopmesh proxies to it. All callers look local to the server: make \
-                 sure that it does not trust them for that."
+                    "The server listens only on {ip}, so Hopmesh proxies to it. All callers look \
+                     local to the server: make sure that it does not trust them for that."
                 ))
             }
             Listener::Loopback(ip) => Some(format!(
-                "The server listens only on {ip}, and Hopmesh cannot proxy to it: `hopmesh status` shows the reason."
+                "The server listens only on {ip}, and Hopmesh cannot proxy to it: \
+                 `hopmesh status` shows the reason."
             )),
             Listener::Absent
             | Listener::Left(_)
@@ -238,8 +245,9 @@ impl Services {
         &self.proxy
     }
 
-    /// Publishes the declared services, in addition to those that were published before the restart. The Node does
-    /// not save declared services, and withdraws those of the last run that are not declared again.
+    /// Publishes the declared services, in addition to those that were published before the
+    /// restart. The Node does not save declared services, and withdraws those of the last run that
+    /// are not declared again.
     pub(super) fn start(
         &mut self,
         node: &mut Node,
@@ -258,7 +266,8 @@ impl Services {
         self.publish_declared(node, declared);
     }
 
-    /// Publishes the services that the configuration declares now, and withdraws those that it no longer declares.
+    /// Publishes the services that the configuration declares now, and withdraws those that it no
+    /// longer declares.
     pub(super) fn reconfigure(&mut self, node: &mut Node, declared: Vec<config::Service>) {
         let parsed = declared
             .iter()
@@ -279,7 +288,8 @@ impl Services {
         self.publish_declared(node, declared);
     }
 
-    /// Retries declared services and proxies that have failed: a node may be known by now, or a port free.
+    /// Retries declared services and proxies that have failed: a node may be known by now, or a
+    /// port free.
     pub(super) fn retry(&mut self, node: &mut Node) {
         if !self.failed.is_empty() || self.proxy.views().any(|service| service.problem.is_some()) {
             let failed = std::mem::take(&mut self.failed);
@@ -301,7 +311,8 @@ impl Services {
         self.proxy.serve_routes(routes);
     }
 
-    /// Notes whether the host redirects ports. [`Self::retry`] opens the proxies that have waited for it.
+    /// Notes whether the host redirects ports. [`Self::retry`] opens the proxies that have waited
+    /// for it.
     pub(super) fn set_can_redirect(&mut self, can_redirect: bool) {
         self.proxy.can_redirect = can_redirect;
     }
@@ -381,8 +392,9 @@ impl Services {
         );
     }
 
-    /// One problem for each configured service that could not be published, and for each service that cannot be
-    /// proxied or fails its health check. The Node reports names that belong to other members.
+    /// One problem for each configured service that could not be published, and for each service
+    /// that cannot be proxied or fails its health check. The Node reports names that belong to
+    /// other members.
     pub(super) fn problems(&self) -> Vec<Problem> {
         let failed = self.failed.iter().map(|(_, problem)| problem.clone());
         let unproxied = self.proxy.views().filter_map(|service| {
@@ -421,9 +433,9 @@ impl Services {
         self.refresh(node);
     }
 
-    /// Starts the service's proxy if it needs one, then passes the service to the Node with `publish`. A new service
-    /// with a health check counts as unhealthy until the first check succeeds, so that its name never resolves to an
-    /// untested instance.
+    /// Starts the service's proxy if it needs one, then passes the service to the Node with
+    /// `publish`. A new service with a health check counts as unhealthy until the first check
+    /// succeeds, so that its name never resolves to an untested instance.
     fn offer(
         &mut self,
         node: &mut Node,
@@ -497,8 +509,9 @@ impl Services {
         self.apply_listeners(node);
     }
 
-    /// Adapts proxies, health checks and records to where the servers listen. A service is unhealthy while its proxy is
-    /// not listening. Without a health check, a listening proxy is enough to be healthy.
+    /// Adapts proxies, health checks and records to where the servers listen. A service is
+    /// unhealthy while its proxy is not listening. Without a health check, a listening proxy is
+    /// enough to be healthy.
     fn apply_listeners(&mut self, node: &mut Node) {
         let adapted = self.adapted(node);
         // Services with the same server share one proxy.
@@ -558,8 +571,8 @@ impl Services {
     }
 }
 
-/// Services with the same server share a proxy, so they must agree on the PROXY header. Without it, callers could send
-/// their own.
+/// Services with the same server share a proxy, so they must agree on the PROXY header. Without it,
+/// callers could send their own.
 fn check_shared_server(node: &Node, new: &PublishedService) -> Result<(), CallError> {
     let disagrees = |other: &&PublishedService| {
         (other.protocol, other.port) == (new.protocol, new.port)
@@ -572,13 +585,15 @@ fn check_shared_server(node: &Node, new: &PublishedService) -> Result<(), CallEr
         return Ok(());
     };
     let message = format!(
-        "the service {} has the same server, so both need --proxy-protocol or neither: withdraw it first",
+        "the service {} has the same server, so both need --proxy-protocol or neither: withdraw \
+         it first",
         other.name
     );
     Err(CallError::new(CallErrorKind::Precondition, message))
 }
 
-/// Warns if the application of an HTTPS service runs on this machine, and is absent or can be reached directly.
+/// Warns if the application of an HTTPS service runs on this machine, and is absent or can be
+/// reached directly.
 fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -> Option<String> {
     let port = target.port();
     let is_local = matches!(target.host(), overlay::Host::Name(name) if name == "localhost");
@@ -597,8 +612,8 @@ fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -
 
     if sockets.iter().any(|socket| socket.ip().is_unspecified()) {
         return Some(format!(
-            "The application listens on all addresses, so callers can bypass HTTPS at port {port}, and forge the \
-             header Hopmesh-Caller. Make it listen only on 127.0.0.1."
+            "The application listens on all addresses, so callers can bypass HTTPS at port \
+             {port}, and forge the header Hopmesh-Caller. Make it listen only on 127.0.0.1."
         ));
     }
 
@@ -611,8 +626,9 @@ fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -
         && let Some(ip) = other
     {
         return Some(format!(
-            "Port {port} is also open at {ip}, so callers can bypass HTTPS, and forge the header Hopmesh-Caller. Make \
-             the application listen only on 127.0.0.1, and unpublish other services with that port."
+            "Port {port} is also open at {ip}, so callers can bypass HTTPS, and forge the header \
+             Hopmesh-Caller. Make the application listen only on 127.0.0.1, and unpublish other \
+             services with that port."
         ));
     }
 
@@ -628,8 +644,8 @@ fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -
     }
     loopback.iter().all(IpAddr::is_ipv6).then(|| {
         format!(
-            "The application listens only on ::1, so any local user can listen on 127.0.0.1:{port} and receive its \
-             requests. Make it listen on 127.0.0.1."
+            "The application listens only on ::1, so any local user can listen on \
+             127.0.0.1:{port} and receive its requests. Make it listen on 127.0.0.1."
         )
     })
 }

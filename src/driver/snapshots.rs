@@ -8,7 +8,8 @@ use tokio::sync::{broadcast, mpsc, watch};
 use super::ZoneWatch;
 use crate::dns::LookupRequest;
 
-/// Number of zones that a subscriber may lag behind before it misses one. All subscribers share the same zones.
+/// Number of zones that a subscriber may lag behind before it misses one. All subscribers share the
+/// same zones.
 pub const ZONES_MAX: usize = 32;
 
 /// The latest snapshots.
@@ -21,7 +22,8 @@ pub struct Snapshots {
     lookups: mpsc::Sender<LookupRequest>,
     /// The application records that this node holds. Subscribers receive each change.
     app_records: watch::Sender<Arc<overlay::AppRecords>>,
-    /// The policy at the last change of grants. It is kept up to date only while it has subscribers.
+    /// The policy at the last change of grants. It is kept up to date only while it has
+    /// subscribers.
     grants: watch::Sender<Option<Arc<policy::Table>>>,
     /// Signals each change of this node's certificates, including the CA.
     pub(super) certificates: watch::Sender<()>,

@@ -1,8 +1,10 @@
-//! `hopmesh speedtest`: one TCP stream to a member's mesh address, so that the access policy and its inbound filter apply.
+//! `hopmesh speedtest`: one TCP stream to a member's mesh address, so that the access policy and
+//! its inbound filter apply.
 //!
-//! The client sends one byte, `u` for an upload or `d` for a download, and the server repeats it. In a download, the
-//! server then sends zeros. In an upload the client does, and the server sends the number of bytes so far five times a
-//! second, as 8 bytes, big-endian. The client ends the test with a reset.
+//! The client sends one byte, `u` for an upload or `d` for a download, and the server repeats it.
+//! In a download, the server then sends zeros. In an upload the client does, and the server sends
+//! the number of bytes so far five times a second, as 8 bytes, big-endian. The client ends the test
+//! with a reset.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -25,7 +27,8 @@ pub const DURATION_MAX: Duration = Duration::from_secs(60);
 /// Time to connect, and for the server's answer. It includes finding a path.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum number of tests that a server runs at once. The end of one may overlap with the start of the next.
+/// Maximum number of tests that a server runs at once. The end of one may overlap with the start of
+/// the next.
 const TESTS_MAX: usize = 4;
 /// Pause after the port could not be opened, for example because the address is not assigned yet.
 const LISTEN_RETRY: Duration = Duration::from_secs(10);
@@ -152,7 +155,8 @@ impl Test {
     /// Starts a test against the member with this mesh address.
     ///
     /// # Errors
-    /// Those of a connection. `ConnectionReset` if the server is busy, and `InvalidData` if it is another program.
+    /// Those of a connection. `ConnectionReset` if the server is busy, and `InvalidData` if it is
+    /// another program.
     pub async fn start(
         network: &Network,
         address: IpAddr,

@@ -1,7 +1,7 @@
 //! Prepares everything that a running node needs: state, membership, sockets and TUN.
 //!
-//! Everything that can fail on this machine is tried before a network is created or an invite is used. For example,
-//! the TUN device is created first.
+//! Everything that can fail on this machine is tried before a network is created or an invite is
+//! used. For example, the TUN device is created first.
 
 use anyhow::{Context, Result, anyhow, bail};
 use overlay::limits::OPEN_RANGE_LENGTH_MAX;
@@ -40,7 +40,8 @@ pub enum Launch {
     Up,
     /// Like `Up`, for a network that anyone can join.
     Open,
-    /// By joining a network with an invite. A member of that network starts as with `Up`, and does not use the invite.
+    /// By joining a network with an invite. A member of that network starts as with `Up`, and does
+    /// not use the invite.
     Join(Box<Invite>),
 }
 
@@ -51,7 +52,8 @@ pub struct StartParams {
     pub state_dir: PathBuf,
     /// Name of the network. `None`: the name in the state or the invite, otherwise `home`.
     pub network: Option<String>,
-    /// The name that this machine requests when it creates or joins a network. `None`: the host name.
+    /// The name that this machine requests when it creates or joins a network. `None`: the host
+    /// name.
     pub node_name: Option<String>,
     /// How the node starts.
     pub launch: Launch,
@@ -132,8 +134,8 @@ pub(crate) struct Member<D> {
 }
 
 impl<D: Device> Opened<D> {
-    /// Tries everything that can fail on this machine. Creates no network, and uses no invite. `create_interface` gets the
-    /// name of the network.
+    /// Tries everything that can fail on this machine. Creates no network, and uses no invite.
+    /// `create_interface` gets the name of the network.
     ///
     /// # Errors
     /// Every reason why a node cannot run here, as one sentence that says what to do.
@@ -145,8 +147,9 @@ impl<D: Device> Opened<D> {
         let invite = params.invite();
         check_invite(&params, invite)?;
 
-        // This comes first, because any later step may fail. Those steps report the same errors themselves.
-        // After a run in userspace, there is no kill switch to keep, and `exit use none` would not open a new one.
+        // This comes first, because any later step may fail. Those steps report the same errors
+        // themselves. After a run in userspace, there is no kill switch to keep, and
+        // `exit use none` would not open a new one.
         if !super::was_userspace(&params.state_dir) {
             let _reported_later = host::close_exit(&mut *host, &params.state_dir).await;
         }
@@ -186,7 +189,8 @@ impl<D: Device> Opened<D> {
         })
     }
 
-    /// Creates or joins a network, unless the machine is a member already. Joining takes up to two minutes.
+    /// Creates or joins a network, unless the machine is a member already. Joining takes up to two
+    /// minutes.
     ///
     /// # Errors
     /// If the invite's admin refuses or does not answer, or the membership cannot be saved.
@@ -220,7 +224,8 @@ impl<D: Device> Opened<D> {
                 let mut reached = underlay.reached_beside(&name).await?;
                 let is_userspace = interface.network.is_userspace();
                 if is_userspace && consent::is_connected_to(&invite.network, &reached) {
-                    // The machine's owner has accepted this network already, so its traces are no conflict.
+                    // The machine's owner has accepted this network already, so its traces are no
+                    // conflict.
                     reached = Reached::default();
                 }
 
@@ -286,8 +291,8 @@ impl<D: Device> Opened<D> {
     }
 }
 
-/// Opens the state directory, unless a later version has written to it. Undoes changes that a killed node left on the
-/// host.
+/// Opens the state directory, unless a later version has written to it. Undoes changes that a
+/// killed node left on the host.
 async fn open_directory(state_dir: &Path, host: &mut dyn Host) -> Result<StateDirectory> {
     let directory = StateDirectory::open(state_dir)?;
     directory.refuse_later()?;
@@ -349,7 +354,8 @@ fn check_membership(params: &StartParams, loaded: &Loaded, invite: Option<&Invit
         && wanted.to_ascii_lowercase() != own_name
     {
         tracing::warn!(
-            "this machine keeps its name {own_name}, because {wanted} only applies when a network is created or joined: use `hopmesh rename`"
+            "this machine keeps its name {own_name}, because {wanted} only applies when a network \
+             is created or joined: use `hopmesh rename`"
         );
     }
     Ok(())
@@ -361,18 +367,20 @@ pub(super) fn check_same_network(network: &Network, invite: &Invite) -> Result<(
     if invite.network != network.id() {
         bail!(CallError::precondition(
             format!(
-                "the invite is for another network than the one named {name}, of which this machine is a member"
+                "the invite is for another network than the one named {name}, of which this \
+                 machine is a member"
             ),
             format!(
-                "to switch, run `hopmesh --network {name} leave` first; to be in both, use a separate --state-dir"
+                "to switch, run `hopmesh --network {name} leave` first; to be in both, use a \
+                 separate --state-dir"
             ),
         ));
     }
     Ok(())
 }
 
-/// The name of the network: from the state or the invite if there is one, otherwise from the command line or the
-/// default.
+/// The name of the network: from the state or the invite if there is one, otherwise from the
+/// command line or the default.
 fn network_name(
     params: &StartParams,
     loaded: Option<&Loaded>,
@@ -399,13 +407,15 @@ fn interface_name(settings: &config::Settings, network: &Name) -> Result<String>
         .unwrap_or_else(|| format!("hm-{network}"));
     if name.len() > NAME_LENGTH_MAX {
         bail!(
-            "the interface name {name} is longer than {NAME_LENGTH_MAX} characters: set `interface.name` in the configuration"
+            "the interface name {name} is longer than {NAME_LENGTH_MAX} characters: set \
+             `interface.name` in the configuration"
         );
     }
     Ok(name)
 }
 
-/// Binds the sockets to the configured port, otherwise to the port of the last start, otherwise to a free one.
+/// Binds the sockets to the configured port, otherwise to the port of the last start, otherwise to
+/// a free one.
 fn bind(underlay: &dyn Underlay, directory: &StateDirectory, configured: u16) -> Result<Udp> {
     if configured != 0 {
         return Ok(underlay.bind(configured)?);
@@ -446,8 +456,8 @@ fn node_name(params: &StartParams) -> Result<(Name, bool)> {
 fn identity_of(directory: &StateDirectory) -> Result<Identity> {
     let identity =
         state::load_identity(directory)?.unwrap_or_else(|| Identity::generate(entropy::seed()));
-    // Save the keys before another node sees them, so that an interrupted joiner retries as the same node. This also
-    // keeps a machine with a full disk from using up an invite.
+    // Save the keys before another node sees them, so that an interrupted joiner retries as the
+    // same node. This also keeps a machine with a full disk from using up an invite.
     directory.write(store_file(StateFile::Identity), &identity.encode())?;
     Ok(identity)
 }
@@ -462,7 +472,8 @@ async fn create(
     let range = match params.settings.network.ipv4_range {
         Some(range) if is_open && range.prefix_len() > OPEN_RANGE_LENGTH_MAX => {
             bail!(
-                "{range} is too small for an open network: set `ipv4_range` to at least a /{OPEN_RANGE_LENGTH_MAX}"
+                "{range} is too small for an open network: set `ipv4_range` to at least a \
+                 /{OPEN_RANGE_LENGTH_MAX}"
             )
         }
         Some(range) => range,
@@ -528,7 +539,8 @@ async fn join(
     .context("cannot join")?;
 
     consent::check_range(network.chain.claims(), reached, &params.settings)?;
-    // Otherwise, this would look like an upgrade, and the prefixes in the new credentials would be accepted.
+    // Otherwise, this would look like an upgrade, and the prefixes in the new credentials would be
+    // accepted.
     state::save_inherited(directory, &[]);
     directory.write(store_file(StateFile::Network), &network.encode())?;
     directory.write_or_defer(

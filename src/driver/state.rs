@@ -105,8 +105,8 @@ pub(super) fn load_asked(directory: &StateDirectory) -> Option<(Identity, Invite
     }
 }
 
-/// Replaces this machine's keys with the new ones. The rotation's file stays until they are on the disk, so that the
-/// next start can do it again.
+/// Replaces this machine's keys with the new ones. The rotation's file stays until they are on the
+/// disk, so that the next start can do it again.
 fn take_new_keys(directory: &StateDirectory) -> Result<()> {
     let Some(bytes) = directory.read(ROTATION)? else {
         return Ok(());
@@ -265,7 +265,8 @@ pub(super) fn load_identity(directory: &StateDirectory) -> Result<Option<Identit
     })
 }
 
-/// The membership in a state directory that another process may have open. `None` if it cannot be read.
+/// The membership in a state directory that another process may have open. `None` if it cannot be
+/// read.
 pub(crate) fn peek_network(directory: &Path) -> Option<Network> {
     let identity =
         Identity::decode(&store_file(state::StateFile::Identity).peek(directory)?).ok()?;
@@ -291,9 +292,11 @@ fn load_precious<T: Default>(
 
 fn unreadable(directory: &StateDirectory, file: &str, error: StateError) -> anyhow::Error {
     let advice = if error == StateError::Obsolete {
-        "run `hopmesh leave --force` on every machine, create the network again with `hopmesh up`, and invite the others"
+        "run `hopmesh leave --force` on every machine, create the network again with \
+         `hopmesh up`, and invite the others"
     } else {
-        "if a later version of Hopmesh wrote it, install that version again; otherwise restore it from a backup, or run `hopmesh leave --force` and join again"
+        "if a later version of Hopmesh wrote it, install that version again; otherwise restore it \
+         from a backup, or run `hopmesh leave --force` and join again"
     };
     let message = format!(
         "cannot use {}/{file}.state: {error}",
@@ -302,7 +305,8 @@ fn unreadable(directory: &StateDirectory, file: &str, error: StateError) -> anyh
     CallError::precondition(message, advice).into()
 }
 
-/// Reads a file that can be rebuilt from other nodes. A damaged one is set aside, and the start continues.
+/// Reads a file that can be rebuilt from other nodes. A damaged one is set aside, and the start
+/// continues.
 fn load_rebuildable<T: Default>(
     directory: &StateDirectory,
     file: state::StateFile,
@@ -345,8 +349,9 @@ pub(super) fn wipe(directory: StateDirectory) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Increments the start counter and saves it. This must happen before anything is signed or sent, because handshake
-/// timestamps and the sequences of records depend on it. If the disk rejects it, the start is not counted.
+/// Increments the start counter and saves it. This must happen before anything is signed or sent,
+/// because handshake timestamps and the sequences of records depend on it. If the disk rejects it,
+/// the start is not counted.
 pub(super) fn count_start(directory: &StateDirectory, identity: &mut Identity) {
     let file = store_file(state::StateFile::Identity);
     identity.starts += 1;
@@ -387,7 +392,8 @@ pub(super) fn save_mode(directory: &StateDirectory, is_userspace: bool) {
     }
 }
 
-/// The subnets that need no consent. `None` if only earlier versions have run here, and empty if the file is damaged.
+/// The subnets that need no consent. `None` if only earlier versions have run here, and empty if
+/// the file is damaged.
 pub(crate) fn load_inherited(directory: &StateDirectory) -> Option<Vec<IpNet>> {
     let bytes = directory.read(INHERITED).transpose()?.unwrap_or_default();
     Some(
@@ -419,7 +425,8 @@ fn load_invite_urls(directory: &StateDirectory) -> Vec<StreamUrl> {
         .collect()
 }
 
-/// Saves the URLs of the invite, because the node may start in another process, and has no records yet.
+/// Saves the URLs of the invite, because the node may start in another process, and has no records
+/// yet.
 pub(super) fn save_invite_urls(
     directory: &StateDirectory,
     urls: &[StreamUrl],

@@ -1,5 +1,6 @@
-//! Translates the records with which `hopmesh-work` 0.2 reserves names and leases its guests. Machines with that version may
-//! stay in a network, and their names must stay protected. This format is frozen.
+//! Translates the records with which `hopmesh-work` 0.2 reserves names and leases its guests.
+//! Machines with that version may stay in a network, and their names must stay protected. This
+//! format is frozen.
 
 use overlay::{AppRecord, AppRecords, NameReservation};
 use serde::Deserialize;

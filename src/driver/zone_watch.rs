@@ -1,4 +1,5 @@
-//! Follows the zones of a node, and keeps them complete for a service name that only other nodes store.
+//! Follows the zones of a node, and keeps them complete for a service name that only other nodes
+//! store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +13,8 @@ use wire::{Name, ShardKey};
 use crate::dns::LookupRequest;
 use crate::error::{CallError, CallErrorKind};
 
-/// The Node keeps a looked-up name for 30 s (`overlay::limits::LOOKUP_IDLE_TIMEOUT`). Looking it up more often keeps it
-/// in the zone.
+/// The Node keeps a looked-up name for 30 s (`overlay::limits::LOOKUP_IDLE_TIMEOUT`). Looking it up
+/// more often keeps it in the zone.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The zones of a node, one after the other. It works in any runtime.
@@ -46,7 +47,8 @@ impl ZoneWatch {
     /// Makes the current zone and all later ones complete for this service name.
     ///
     /// # Errors
-    /// If only other nodes store the name, and none of them answers. [`Self::advance`] keeps asking them.
+    /// If only other nodes store the name, and none of them answers. [`Self::advance`] keeps asking
+    /// them.
     pub async fn follow(&mut self, name: Name) -> Result<(), CallError> {
         self.name = Some(name.clone());
         if self.zone.knows(&name) {
@@ -84,7 +86,8 @@ impl ZoneWatch {
     /// Waits for the next zone, and returns the previous one. Cancel-safe.
     ///
     /// # Errors
-    /// If the node has stopped, or if zones were lost because the caller is too slow. It may continue after a loss.
+    /// If the node has stopped, or if zones were lost because the caller is too slow. It may
+    /// continue after a loss.
     pub async fn advance(&mut self) -> Result<Arc<Zone>, RecvError> {
         loop {
             tokio::select! {

@@ -2,7 +2,8 @@
 
 use crate::driver::{Driver, Event, Shutdown};
 
-/// A program's own part of the control loop. It runs on the loop's task, so it needs no lock, and must not block.
+/// A program's own part of the control loop. It runs on the loop's task, so it needs no lock, and
+/// must not block.
 pub trait Extension {
     /// Something that the extension has waited for, such as a command or a signal.
     type Input;
@@ -10,20 +11,23 @@ pub trait Extension {
     /// Waits for the next input. It must be cancel-safe.
     fn wait(&mut self) -> impl Future<Output = Self::Input>;
 
-    /// Handles an input. The loop carries out its effects afterwards, unless it has called [`Driver::stop`].
+    /// Handles an input. The loop carries out its effects afterwards, unless it has called
+    /// [`Driver::stop`].
     fn handle(&mut self, input: Self::Input, driver: &mut Driver) -> impl Future<Output = ()>;
 
     /// Handles an event of the node.
     fn handle_event(&mut self, event: Event, driver: &mut Driver);
 
-    /// Adapts the extension to the node's state. The loop calls it after the events of each input, so it must be cheap.
-    /// Returns true if it has changed the node, and must be called again after the effects of that.
+    /// Adapts the extension to the node's state. The loop calls it after the events of each input,
+    /// so it must be cheap. Returns true if it has changed the node, and must be called again after
+    /// the effects of that.
     fn review(&mut self, _driver: &mut Driver) -> bool {
         false
     }
 }
 
-/// Runs a node until it fails, gets new keys, or the extension calls [`Driver::stop`]. Pass the result to [`Driver::close`].
+/// Runs a node until it fails, gets new keys, or the extension calls [`Driver::stop`]. Pass the
+/// result to [`Driver::close`].
 pub async fn run(driver: &mut Driver, extension: &mut impl Extension) -> Shutdown {
     loop {
         apply_changes(driver, extension).await;
@@ -58,7 +62,8 @@ async fn apply_changes(driver: &mut Driver, extension: &mut impl Extension) {
     }
 }
 
-/// Passes the node's events to the extension, until it causes no further ones. Returns whether it has changed the node.
+/// Passes the node's events to the extension, until it causes no further ones. Returns whether it
+/// has changed the node.
 ///
 /// The loop does this by itself. A command calls it only if its reply depends on its own effects.
 pub fn settle(driver: &mut Driver, extension: &mut impl Extension) -> bool {

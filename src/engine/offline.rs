@@ -13,7 +13,8 @@ use crate::error::CallError;
 use crate::store::StateDirectory;
 use crate::{driver, host, stack};
 
-/// Checks that the membership in this state directory is in the network of an invite. Works while a node runs.
+/// Checks that the membership in this state directory is in the network of an invite. Works while a
+/// node runs.
 ///
 /// # Errors
 /// If it is in another network, or cannot be read.
@@ -29,10 +30,12 @@ pub fn take_over(state_dir: &Path) -> Result<(), CallError> {
     Ok(StateDirectory::take_over(state_dir)?)
 }
 
-/// Gives up the membership, and erases the keys. The other nodes are not notified; an admin may revoke this one.
+/// Gives up the membership, and erases the keys. The other nodes are not notified; an admin may
+/// revoke this one.
 ///
 /// # Errors
-/// If there is no membership, if this machine holds the root key and `force` is not set, or if a file cannot be removed.
+/// If there is no membership, if this machine holds the root key and `force` is not set, or if a
+/// file cannot be removed.
 pub async fn leave(state_dir: &Path, force: bool) -> Result<(), CallError> {
     with_host(state_dir, async |host| {
         driver::leave_offline(host, state_dir, force).await
@@ -40,8 +43,9 @@ pub async fn leave(state_dir: &Path, force: bool) -> Result<(), CallError> {
     .await
 }
 
-/// Undoes the changes that a killed node left on this machine. Returns whether there were any. If the node is about to
-/// start again (`is_restart`), packets for the mesh are still dropped until then.
+/// Undoes the changes that a killed node left on this machine. Returns whether there were any. If
+/// the node is about to start again (`is_restart`), packets for the mesh are still dropped until
+/// then.
 ///
 /// # Errors
 /// If the node is running, or a change cannot be undone.

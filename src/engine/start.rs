@@ -10,7 +10,8 @@ use crate::stack::{self, StackDevice};
 /// How the programs of a machine reach the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Through a TUN device. The node needs privileges, and changes the machine's routes and resolver.
+    /// Through a TUN device. The node needs privileges, and changes the machine's routes and
+    /// resolver.
     Tun,
     /// Only through the node's own TCP/IP stack. The node changes nothing on the machine.
     Userspace,
@@ -42,7 +43,8 @@ impl Opened {
         Ok(Self(opened))
     }
 
-    /// Creates or joins a network, unless the machine is a member already. Joining takes up to two minutes.
+    /// Creates or joins a network, unless the machine is a member already. Joining takes up to two
+    /// minutes.
     ///
     /// # Errors
     /// If the invite's admin refuses or does not answer, or the membership cannot be saved.
@@ -82,7 +84,8 @@ impl Member {
     }
 }
 
-/// The first step of a start without a TUN device. Also returns the stack through which the program reaches the mesh.
+/// The first step of a start without a TUN device. Also returns the stack through which the program
+/// reaches the mesh.
 pub(crate) async fn open_in_userspace(
     params: StartParams,
 ) -> anyhow::Result<(driver::Opened<StackDevice>, stack::Stack)> {

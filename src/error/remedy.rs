@@ -1,4 +1,5 @@
-//! What a user of the command line can do about an error. The errors themselves name no command, because programs get them too.
+//! What a user of the command line can do about an error. The errors themselves name no command,
+//! because programs get them too.
 
 use std::error::Error;
 use std::io::ErrorKind;
@@ -140,8 +141,8 @@ fn for_enrolment(error: &EnrolmentRefusal) -> Option<String> {
 }
 
 fn for_silence(error: &Unanswered) -> Option<String> {
-    let remedy = "`hopmesh status` on the inviting machine shows the command that opens its own; a hosting \
-                  provider may have another one";
+    let remedy = "`hopmesh status` on the inviting machine shows the command that opens its own; \
+        a hosting provider may have another one";
     error.suspects_firewall.then(|| remedy.to_owned())
 }
 
@@ -163,7 +164,7 @@ fn for_store(error: &StoreError) -> Option<String> {
         StoreError::Unwritable(_, source) if source.kind() != ErrorKind::ReadOnlyFilesystem => {
             &format!(
                 "run hopmesh {WITH_PRIVILEGES}, start it with --userspace, or choose another \
-             --state-dir"
+                 --state-dir"
             )
         }
         StoreError::Corrupt {

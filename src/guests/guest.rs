@@ -33,8 +33,8 @@ impl Guest {
         }
     }
 
-    /// Decrypts a data message into `scratch`. Returns the length of the packet, 0 for a keepalive, or `None` if the
-    /// message is invalid.
+    /// Decrypts a data message into `scratch`. Returns the length of the packet, 0 for a keepalive,
+    /// or `None` if the message is invalid.
     pub(super) fn open(
         &self,
         datagram: &[u8],
@@ -68,7 +68,8 @@ impl Guest {
         send: &mut dyn FnMut(Remote, &[u8]),
     ) -> bool {
         let mut inner = lock(&self.inner);
-        // A tunnel uses the time of its last tick. Without a tick now, the new session would start with that age.
+        // A tunnel uses the time of its last tick. Without a tick now, the new session would start
+        // with that age.
         inner.tick(buffer, send);
         let is_answer = message.first() != Some(&1);
         match inner.tunnel.decapsulate(ip, message, buffer) {
@@ -87,8 +88,8 @@ impl Guest {
         true
     }
 
-    /// Encrypts and sends a packet, or stages it and starts a handshake. Returns `false` if the guest's address is
-    /// unknown.
+    /// Encrypts and sends a packet, or stages it and starts a handshake. Returns `false` if the
+    /// guest's address is unknown.
     pub(super) fn seal(
         &self,
         packet: &[u8],
@@ -111,8 +112,8 @@ impl Guest {
         true
     }
 
-    /// Starts a handshake with the address from before a restart, unless the guest has sent something since. The
-    /// restart ended the session, but the guest does not know that.
+    /// Starts a handshake with the address from before a restart, unless the guest has sent
+    /// something since. The restart ended the session, but the guest does not know that.
     pub(super) fn begin(
         &self,
         remote: Remote,

@@ -1,4 +1,5 @@
-//! Decides which handshake messages are processed. Workers call it, so it takes no lock and stores nothing per sender.
+//! Decides which handshake messages are processed. Workers call it, so it takes no lock and stores
+//! nothing per sender.
 
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -50,9 +51,10 @@ impl HandshakeLimiter {
         self.budgets.renew();
     }
 
-    /// Checks a handshake message and queues it if it is valid. Its prefix must have budget left. The first MAC proves
-    /// that the sender knows our public key. Under load, the second one must prove that the sender receives packets at
-    /// its address; if it is missing, we send a cookie reply. Returns `false` if the message was dropped.
+    /// Checks a handshake message and queues it if it is valid. Its prefix must have budget left.
+    /// The first MAC proves that the sender knows our public key. Under load, the second one must
+    /// prove that the sender receives packets at its address; if it is missing, we send a cookie
+    /// reply. Returns `false` if the message was dropped.
     pub(super) fn admit(
         &self,
         message: &[u8],

@@ -6,11 +6,12 @@
 //! overlay::fastpath::for_guest ─▶ worker ─▶ encrypt under the guest's lock ─▶ UDP
 //! ```
 //!
-//! The Node decides who the guests are. boringtun reads the clock itself, so the tunnels live here and not below the
-//! sans-IO line. Each tunnel needs exclusive access, hence one lock per guest.
+//! The Node decides who the guests are. boringtun reads the clock itself, so the tunnels live here
+//! and not below the sans-IO line. Each tunnel needs exclusive access, hence one lock per guest.
 //!
-//! **Invariant**: an unauthenticated message costs the worker at most a MAC check and a cookie reply. Most messages of
-//! a flood from one prefix only cost a counter. The content of a tunnel is not trusted; the fast path checks it.
+//! **Invariant**: an unauthenticated message costs the worker at most a MAC check and a cookie
+//! reply. Most messages of a flood from one prefix only cost a counter. The content of a tunnel is
+//! not trusted; the fast path checks it.
 
 mod guest;
 mod handshake_limiter;
@@ -86,7 +87,8 @@ impl Scratch {
 }
 
 impl Guests {
-    /// An empty set of guests for a host with this secret key, and the queue for [`GuestThread::start`].
+    /// An empty set of guests for a host with this secret key, and the queue for
+    /// [`GuestThread::start`].
     pub(crate) fn new(
         secret: [u8; 32],
         drops: Arc<Drops>,
@@ -145,8 +147,8 @@ impl Guests {
         Guest::new(key, tunnel)
     }
 
-    /// Processes a `WireGuard` message. For a guest's packet, returns the position of the guest and the length of the
-    /// packet in [`Scratch::opened`].
+    /// Processes a `WireGuard` message. For a guest's packet, returns the position of the guest and
+    /// the length of the packet in [`Scratch::opened`].
     pub(crate) fn take(
         &self,
         datagram: &[u8],
@@ -184,8 +186,8 @@ impl Guests {
         opened.filter(|(_, length)| *length > 0)
     }
 
-    /// Encrypts a packet for the guest at a position and sends it. Without a session, the packet is staged until there
-    /// is one.
+    /// Encrypts a packet for the guest at a position and sends it. Without a session, the packet is
+    /// staged until there is one.
     pub(crate) fn send(
         &self,
         position: u32,

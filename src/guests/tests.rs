@@ -119,7 +119,8 @@ impl Host {
             .send(guest, packet, &mut self.scratch, &mut send);
     }
 
-    /// Establishes a session, with a cookie if one is required. Returns the position and packet that the host receives.
+    /// Establishes a session, with a cookie if one is required. Returns the position and packet
+    /// that the host receives.
     fn connect(&mut self, client: &mut Client, packet: &[u8]) -> Option<(u32, Vec<u8>)> {
         let mut initiation = client.say(packet);
         let mut room = [0; QUEUED_LENGTH_MAX];
@@ -261,7 +262,8 @@ fn only_authenticated_packets_change_a_guests_address() {
         (host.guests.state(0).remote, host.refused()),
         (Some(elsewhere), 2)
     );
-    // An attacker who intercepts an initiation can send it from another address before the original arrives.
+    // An attacker who intercepts an initiation can send it from another address before the original
+    // arrives.
     let initiation = begin(&mut phone);
     assert_eq!(host.hear(&initiation, home), None);
     assert_eq!(host.answer().0, home);
@@ -393,7 +395,8 @@ fn a_packet_for_a_guest_without_a_session_waits_for_it() {
     host.say(0, &packet(b"nobody knows where it is"));
     assert!(host.sent.is_empty());
     host.connect(&mut phone, &packet(b"here"));
-    // The new session makes the host's own handshake unnecessary, so the packet is sent immediately.
+    // The new session makes the host's own handshake unnecessary, so the packet is sent
+    // immediately.
     host.say(0, &packet(b"now"));
     assert_eq!(
         phone.hear(&host.sent.pop_front().unwrap().1).0,
@@ -454,7 +457,8 @@ fn after_a_restart_the_host_initiates_to_the_last_known_addresses() {
         phone.hear(&host.sent.pop_front().unwrap().1).0,
         packet(b"me too")
     );
-    // The host's initiation is lost, then the guest starts a handshake: the staged packet is sent in its session.
+    // The host's initiation is lost, then the guest starts a handshake: the staged packet is sent
+    // in its session.
     let mut host = Host::which_remembers(&[&phone], places);
     let _lost = host.answer();
     host.say(0, &packet(b"waits"));
@@ -483,7 +487,8 @@ fn a_hosts_lost_initiation_is_retransmitted() {
 fn handshake_limits_reset_after_a_second() {
     let mut phone = Client::new(1, host_public_key());
     let mut host = Host::with(&[&phone]);
-    // The MAC is for another host's key, so the message uses the budget of its address but does not count as load.
+    // The MAC is for another host's key, so the message uses the budget of its address but does not
+    // count as load.
     let foreign = Client::new(7, GuestKey([4; 32])).say(&[]);
     (0..1000).for_each(|_| drop(host.hear(&foreign, phone.address)));
     host.await_answer(&mut phone, "its address has no budget any more");

@@ -114,8 +114,8 @@ async fn connect(network: &Network, addresses: &[SocketAddr]) -> io::Result<Conn
     outcome
 }
 
-/// Requests `path` and reads the response up to its status code. Without a `host`, the `Host` header contains the
-/// address.
+/// Requests `path` and reads the response up to its status code. Without a `host`, the `Host`
+/// header contains the address.
 async fn status(
     mut stream: Connection,
     host: Option<String>,
@@ -128,7 +128,8 @@ async fn status(
 
     let version = env!("CARGO_PKG_VERSION");
     let request = format!(
-        "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: hopmesh/{version}\r\nAccept: */*\r\nConnection: close\r\n\r\n"
+        "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: hopmesh/{version}\r\nAccept: \
+         */*\r\nConnection: close\r\n\r\n"
     );
     stream.write_all(request.as_bytes()).await?;
 
@@ -139,7 +140,8 @@ async fn status(
             break;
         }
 
-        // We need no headers, so the parser gets no space for them. It still returns the status code.
+        // We need no headers, so the parser gets no space for them. It still returns the status
+        // code.
         let mut response = httparse::Response::new(&mut []);
         let parsed = response.parse(&head);
         match (response.code, parsed) {

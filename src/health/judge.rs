@@ -10,9 +10,9 @@ pub(super) struct CheckHistory {
 }
 
 impl CheckHistory {
-    /// Whether the instance is healthy after this result. The first check decides alone, so that a name never resolves
-    /// to a service that was not running when it was published. After that, [`FAILURES_MAX`] failures in a row are
-    /// needed.
+    /// Whether the instance is healthy after this result. The first check decides alone, so that a
+    /// name never resolves to a service that was not running when it was published. After that,
+    /// [`FAILURES_MAX`] failures in a row are needed.
     pub(super) fn judge(&mut self, passed: bool) -> bool {
         if passed {
             *self = Self {

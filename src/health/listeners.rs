@@ -1,6 +1,8 @@
-//! Follows where the servers of published services listen, and adapts their proxies and health checks to that.
+//! Follows where the servers of published services listen, and adapts their proxies and health
+//! checks to that.
 //!
-//! The kernel's list of sockets shows this without a connection, which a server would log, and it also works for UDP.
+//! The kernel's list of sockets shows this without a connection, which a server would log, and it
+//! also works for UDP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -18,9 +20,11 @@ use crate::proxy::ServiceProxy;
 pub(crate) enum Listener {
     /// Neither at a mesh address nor at a loopback address.
     Absent,
-    /// Like `Absent`, after a proxied server. The proxy stays while it has clients, which the server may still answer.
+    /// Like `Absent`, after a proxied server. The proxy stays while it has clients, which the
+    /// server may still answer.
     Left(IpAddr),
-    /// Like `Absent`, for one scan after `Left`: the proxy is still closing, and would pass a check by connection.
+    /// Like `Absent`, for one scan after `Left`: the proxy is still closing, and would pass a check
+    /// by connection.
     Released,
     /// Only at this loopback address.
     Loopback(IpAddr),
@@ -74,7 +78,8 @@ impl Listeners {
         self.ticks.tick().await;
     }
 
-    /// Reads the sockets of this machine, whose mesh addresses are `own`. Returns whether a listener has changed.
+    /// Reads the sockets of this machine, whose mesh addresses are `own`. Returns whether a
+    /// listener has changed.
     pub(crate) fn scan(&mut self, own: &[IpAddr], proxy: &ServiceProxy) -> bool {
         let before = self.found.clone();
         let protocols: BTreeSet<_> = before.keys().map(|(protocol, _)| *protocol).collect();
@@ -174,7 +179,8 @@ impl Listeners {
         self.can_list
     }
 
-    /// With a TUN device, the proxy stays open without a server, so that no client reaches a new one without a header.
+    /// With a TUN device, the proxy stays open without a server, so that no client reaches a new
+    /// one without a header.
     fn adapt_to_proxy(
         &self,
         mut service: PublishedService,
@@ -232,7 +238,8 @@ impl Listeners {
             if could_list && !self.is_on_stack {
                 tracing::warn!(
                     %error,
-                    "the kernel does not list its sockets: publish servers on 127.0.0.1 with --to, and UDP with --health none"
+                    "the kernel does not list its sockets: publish servers on 127.0.0.1 with \
+                     --to, and UDP with --health none"
                 );
             }
             vec![]
@@ -245,8 +252,9 @@ fn follows_server(service: &PublishedService) -> bool {
     runs_here && (service.proxies_loopback || service.health == HealthCheck::Listening)
 }
 
-/// The addresses of the sockets at one port. A server leaves its port free at other addresses, so only the user `owner` and
-/// root count while the owner listens. Otherwise any local user could take over its clients.
+/// The addresses of the sockets at one port. A server leaves its port free at other addresses, so
+/// only the user `owner` and root count while the owner listens. Otherwise any local user could
+/// take over its clients.
 fn bound_addresses(sockets: &[ServerSocket], owner: u32) -> Vec<IpAddr> {
     let is_listening = sockets.iter().any(|socket| socket.uid == owner);
     let counts = |socket: &&ServerSocket| !is_listening || [owner, 0].contains(&socket.uid);
@@ -257,7 +265,8 @@ fn bound_addresses(sockets: &[ServerSocket], owner: u32) -> Vec<IpAddr> {
         .collect()
 }
 
-/// Like [`bound_addresses`], for a node in userspace, whose machine is often shared: other users never count.
+/// Like [`bound_addresses`], for a node in userspace, whose machine is often shared: other users
+/// never count.
 fn trusted_addresses(sockets: &[ServerSocket], owner: u32) -> Vec<IpAddr> {
     let trusted = [owner, 0, platform::process::effective_uid()];
     sockets

@@ -1,9 +1,11 @@
-//! Health checks for the services that this node publishes: one task per service with a health check.
+//! Health checks for the services that this node publishes: one task per service with a health
+//! check.
 //!
-//! Checks connect to the node's own mesh addresses, IPv4 first, because that is where peers reach the service. If a
-//! service has a target, the check connects to the target, because our own proxy would accept any connection. Checks
-//! always use TCP, even if the service uses UDP. `listeners` first adapts a service to where its server listens.
-//! Results are sent as [`Verdict`]s through a bounded channel, so the control thread never waits for a check.
+//! Checks connect to the node's own mesh addresses, IPv4 first, because that is where peers reach
+//! the service. If a service has a target, the check connects to the target, because our own proxy
+//! would accept any connection. Checks always use TCP, even if the service uses UDP. `listeners`
+//! first adapts a service to where its server listens. Results are sent as [`Verdict`]s through a
+//! bounded channel, so the control thread never waits for a check.
 //!
 //! Must never: decide how to treat an unhealthy instance. The Node does that.
 
@@ -68,7 +70,8 @@ struct Check {
     at: CheckTarget,
     /// Whether the server expects a PROXY header.
     needs_header: bool,
-    /// Whether the server is a guest, such as a replica. Its program starts, repairs and withdraws it.
+    /// Whether the server is a guest, such as a replica. Its program starts, repairs and withdraws
+    /// it.
     is_guest: bool,
     /// Keeps a late verdict from an aborted task from being attributed to its successor.
     number: u32,
@@ -110,9 +113,9 @@ impl Checker {
         }
     }
 
-    /// Replaces the set of checked services. New and changed ones are checked immediately; checks of services that
-    /// are no longer listed stop. A service without a target is checked at its `addresses`. Must run on a tokio runtime
-    /// with I/O and time enabled.
+    /// Replaces the set of checked services. New and changed ones are checked immediately; checks
+    /// of services that are no longer listed stop. A service without a target is checked at its
+    /// `addresses`. Must run on a tokio runtime with I/O and time enabled.
     pub(crate) fn keep<'a>(
         &mut self,
         published_services: impl Iterator<Item = &'a PublishedService>,
@@ -203,8 +206,8 @@ impl Check {
         }
     }
 
-    /// Runs one check. Always sends the verdict, even if it has not changed, so that a lost verdict is corrected by the
-    /// next one.
+    /// Runs one check. Always sends the verdict, even if it has not changed, so that a lost verdict
+    /// is corrected by the next one.
     async fn once(&self, judge: &mut CheckHistory, reported: &mut Option<bool>) {
         let slot = self
             .shared

@@ -157,7 +157,8 @@ async fn the_second_address_is_tried_where_the_first_refuses() {
 
 #[tokio::test]
 async fn a_silent_service_fails_after_the_timeout() {
-    // The server never accepts. The kernel completes the connection anyway, but the request gets no response.
+    // The server never accepts. The kernel completes the connection anyway, but the request gets no
+    // response.
     let (_listener, address) = listener().await;
     let outcome = at(&"http:/".parse().unwrap(), &[address]).await;
     assert!(matches!(outcome, Err(CheckFailure::Timeout)), "{outcome:?}");

@@ -14,13 +14,14 @@ use crate::driver::state::peek_network;
 use platform::host::table_number;
 use platform::underlay::Reached;
 
-/// The leading bits of a network's IPv6 prefix that also select its routing table and its loopback address: `fd` and two
-/// bytes of its id.
+/// The leading bits of a network's IPv6 prefix that also select its routing table and its loopback
+/// address: `fd` and two bytes of its id.
 const SHARED_ID_BITS: u8 = 24;
 /// Maximum number of entries beside a state directory that are searched for other networks.
 const NEIGHBOURS_MAX: usize = 256;
 
-/// Refuses a network that would take the names or the routing table of another one. Runs before the invite is used.
+/// Refuses a network that would take the names or the routing table of another one. Runs before the
+/// invite is used.
 pub(crate) fn check_network(invite: &Invite, reached: &Reached, settings: &Settings) -> Result<()> {
     let similar = IpNet::new_assert(ipv6_prefix(&invite.network).addr().into(), SHARED_ID_BITS);
     if let Some(address) = reached
@@ -29,7 +30,9 @@ pub(crate) fn check_network(invite: &Invite, reached: &Reached, settings: &Setti
         .find(|address| similar.contains(*address))
     {
         bail!(
-            "this network's id begins like that of the network in which this machine is {address}, so both would use one routing table: leave that network first, or join from another machine"
+            "this network's id begins like that of the network in which this machine is \
+             {address}, so both would use one routing table: leave that network first, or join \
+             from another machine"
         );
     }
     let zone = settings.dns.zone(invite.network_name.as_str());
@@ -37,7 +40,8 @@ pub(crate) fn check_network(invite: &Invite, reached: &Reached, settings: &Setti
     let is_taken = |domain: &&String| format!(".{domain}").ends_with(&format!(".{zone}"));
     if is_resolved && let Some(domain) = reached.search_domains.iter().find(is_taken) {
         bail!(
-            "this network would answer for the names below {zone}, but this machine already uses the domain {domain}: set another `dns.suffix` in the configuration"
+            "this network would answer for the names below {zone}, but this machine already uses \
+             the domain {domain}: set another `dns.suffix` in the configuration"
         );
     }
     Ok(())
@@ -57,13 +61,15 @@ pub(crate) fn check_range(own: &Claims, reached: Reached, settings: &Settings) -
     }
 }
 
-/// Whether another node has connected this machine to `network` with a TUN device. A node in userspace can run beside it.
+/// Whether another node has connected this machine to `network` with a TUN device. A node in
+/// userspace can run beside it.
 pub(crate) fn is_connected_to(network: &NetworkId, reached: &Reached) -> bool {
     let own = IpNet::V6(ipv6_prefix(network));
     reached.attached.iter().any(|prefix| own.contains(prefix))
 }
 
-/// Removes the network's own prefixes from those of the machine, if [`is_connected_to`] explains them.
+/// Removes the network's own prefixes from those of the machine, if [`is_connected_to`] explains
+/// them.
 pub(super) fn ignore_own_network(reached: &mut Reached, own: &Claims) {
     if !is_connected_to(&own.network, reached) {
         return;
@@ -122,8 +128,9 @@ pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetwor
     }
 }
 
-/// The ranges of the networks that have invited this machine and keep their state beside `state_dir`. The kernel shows them
-/// only while their nodes run, and a stranger's network must not receive their packets in between.
+/// The ranges of the networks that have invited this machine and keep their state beside
+/// `state_dir`. The kernel shows them only while their nodes run, and a stranger's network must not
+/// receive their packets in between.
 pub(super) fn invited_ranges(state_dir: &Path) -> Vec<IpNet> {
     let is_protected = |parent: &&Path| {
         parent

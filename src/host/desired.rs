@@ -22,7 +22,8 @@ pub(super) struct Desired {
 pub(super) enum Stage {
     /// The machine's other networks are unknown, and so are the addresses that the mesh may use.
     Claiming,
-    /// The Node has not reported its routes. Those of the last run stay, so that no packet for the mesh leaks.
+    /// The Node has not reported its routes. Those of the last run stay, so that no packet for the
+    /// mesh leaks.
     Addressed,
     Running,
 }

@@ -206,7 +206,8 @@ impl Machine<'_> {
         matches!(server, Server::Machine(name) if zone.node(name).is_some_and(|node| node.node == zone.own))
     }
 
-    /// The address of a server, if packets to it go through the mesh, or this machine is its router.
+    /// The address of a server, if packets to it go through the mesh, or this machine is its
+    /// router.
     fn address_of(&self, server: &Server) -> Option<IpAddr> {
         match server {
             Server::Machine(name) => {

@@ -36,7 +36,8 @@ pub enum RequestError {
     IsExit,
     /// The kill switch would cut a connection that has come in from outside the mesh.
     #[error(
-        "nothing was changed, because an exit would cut the incoming connection from {from} to port {port}, and block new ones even after a reboot: {}",
+        "nothing was changed, because an exit would cut the incoming connection from {from} to \
+         port {port}, and block new ones even after a reboot: {}",
         if *is_on_lan {
             "add --allow-lan to keep it, or --force to cut it"
         } else {
@@ -53,7 +54,8 @@ pub enum RequestError {
     },
     /// The DNS server does not listen where members expect an exit's.
     #[error(
-        "an exit must answer DNS queries at its mesh addresses: in the configuration, set `dns.enabled = true` and remove `dns.listen`"
+        "an exit must answer DNS queries at its mesh addresses: in the configuration, set \
+         `dns.enabled = true` and remove `dns.listen`"
     )]
     NoDnsServer,
     /// This system lacks a feature.

@@ -23,9 +23,9 @@ use wire::NodeId;
 use super::RequestError;
 use crate::store::{StateDirectory, StateFile, StoreError};
 
-/// The file is precious: the choice cannot be recovered from elsewhere, and without it, a reboot would open the kill
-/// switch. The file is absent if no exit is chosen, so that damage cannot close the kill switch in that case. Older
-/// versions left it empty instead.
+/// The file is precious: the choice cannot be recovered from elsewhere, and without it, a reboot
+/// would open the kill switch. The file is absent if no exit is chosen, so that damage cannot close
+/// the kill switch in that case. Older versions left it empty instead.
 const EXIT: StateFile = StateFile::precious("exit");
 
 /// The user's choice.
@@ -95,7 +95,8 @@ impl Exit {
         }
     }
 
-    /// Whether traffic outside the mesh must be blocked. If there is no [`Self::choice`] then, it was lost.
+    /// Whether traffic outside the mesh must be blocked. If there is no [`Self::choice`] then, it
+    /// was lost.
     pub(super) fn is_closed(&self) -> bool {
         self.saved != Saved::Open
     }
@@ -147,8 +148,9 @@ impl Exit {
         })
     }
 
-    /// The prefixes that keep their routes, or `None` if the kill switch is open. They include the gateways, although
-    /// the kill switch blocks them: with `rp_filter`, Linux answers ARP requests only from addresses that it can route to.
+    /// The prefixes that keep their routes, or `None` if the kill switch is open. They include the
+    /// gateways, although the kill switch blocks them: with `rp_filter`, Linux answers ARP requests
+    /// only from addresses that it can route to.
     pub(super) fn bypass(&self) -> Option<Vec<IpNet>> {
         let lan = if self.allows_lan() {
             &self.lan[..]
@@ -158,8 +160,8 @@ impl Exit {
         self.is_closed().then(|| [lan, &self.gateways].concat())
     }
 
-    /// Saves a choice, and then closes the kill switch. `state` is the rest of the desired state. After a failure, the
-    /// previous choice applies.
+    /// Saves a choice, and then closes the kill switch. `state` is the rest of the desired state.
+    /// After a failure, the previous choice applies.
     pub(super) async fn close(
         &mut self,
         choice: Choice,
@@ -187,7 +189,8 @@ impl Exit {
         Err(RequestError::Host(error.into()))
     }
 
-    /// Opens the kill switch, even if the choice is damaged or was deleted. After a failure, the choice is still saved.
+    /// Opens the kill switch, even if the choice is damaged or was deleted. After a failure, the
+    /// choice is still saved.
     pub(super) async fn open(
         &mut self,
         host: &mut dyn Host,
@@ -208,7 +211,8 @@ impl Exit {
     }
 }
 
-/// Whether the state directory has a choice, intact or not. This needs neither its lock nor a working disk for writes.
+/// Whether the state directory has a choice, intact or not. This needs neither its lock nor a
+/// working disk for writes.
 pub(super) fn may_be_chosen(state_dir: &Path) -> bool {
     EXIT.path_in(state_dir).symlink_metadata().is_ok()
         && EXIT
@@ -230,7 +234,8 @@ fn read(state: &StateDirectory) -> Saved {
 
 fn write(state: &StateDirectory, saved: &Saved) -> Result<(), StoreError> {
     match saved {
-        // The owner may need the internet to repair the disk. A reboot before that closes the kill switch again.
+        // The owner may need the internet to repair the disk. A reboot before that closes the kill
+        // switch again.
         Saved::Open => state
             .remove(EXIT)
             .or_else(|error| state.defer(EXIT, &[]).map_err(|_| error))?,
@@ -246,7 +251,8 @@ fn write(state: &StateDirectory, saved: &Saved) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The prefixes that belong to local networks. Any other route may lead to the internet, even if a router calls it local.
+/// The prefixes that belong to local networks. Any other route may lead to the internet, even if a
+/// router calls it local.
 fn lan(prefixes: &[IpNet]) -> Vec<IpNet> {
     prefixes
         .iter()

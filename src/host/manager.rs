@@ -63,14 +63,16 @@ pub struct HostManager {
     is_outdated: bool,
     /// Whether the Node may have other addresses by now.
     has_new_addresses: bool,
-    /// Whether the admins' DNS entries, or the machines and routes that they refer to, may have changed.
+    /// Whether the admins' DNS entries, or the machines and routes that they refer to, may have
+    /// changed.
     has_new_dns_entries: bool,
     /// Whether the Node was told that IPv6 is switched off on this machine.
     is_ipv4_only: bool,
     redirects_ports: bool,
     /// The routes that this machine advertises.
     pub offers: Offers,
-    /// Subnet routes of other members are accepted within these prefixes, if the configuration sets any.
+    /// Subnet routes of other members are accepted within these prefixes, if the configuration sets
+    /// any.
     accept: Option<Vec<IpNet>>,
     exit_change: Option<ExitChange>,
 }
@@ -120,8 +122,9 @@ impl HostManager {
         }
     }
 
-    /// Gives the interface those of its addresses that do not belong to another network of this machine, resumes the use
-    /// of an exit, and starts the DNS server. The first [`Self::apply`] does the rest.
+    /// Gives the interface those of its addresses that do not belong to another network of this
+    /// machine, resumes the use of an exit, and starts the DNS server. The first [`Self::apply`]
+    /// does the rest.
     pub(crate) async fn start(
         &mut self,
         underlay: &dyn Underlay,
@@ -152,7 +155,8 @@ impl HostManager {
         }
     }
 
-    /// Updates the Node and the kill switch with the networks that this machine reaches without the mesh.
+    /// Updates the Node and the kill switch with the networks that this machine reaches without the
+    /// mesh.
     pub(crate) async fn refresh_networks(
         &mut self,
         underlay: &dyn Underlay,
@@ -187,8 +191,8 @@ impl HostManager {
         self.has_new_addresses = true;
     }
 
-    /// Whether [`Self::refresh_networks`] is needed at regular intervals: changes of name servers and of routes via a
-    /// gateway are not reported.
+    /// Whether [`Self::refresh_networks`] is needed at regular intervals: changes of name servers
+    /// and of routes via a gateway are not reported.
     pub(crate) fn polls_networks(&self, node: &Node) -> bool {
         node.claims().roles.is_public() || self.desired.exit.allows_lan()
     }
@@ -228,7 +232,8 @@ impl HostManager {
         self.has_new_dns_entries = true;
     }
 
-    /// Whether this machine's lookups of a name would go to an exit that is lost, or follow an admin's DNS entry.
+    /// Whether this machine's lookups of a name would go to an exit that is lost, or follow an
+    /// admin's DNS entry.
     pub(crate) fn resolves_through_mesh(&self, name: &str, node: &Node) -> bool {
         if self.desired.names.is_userspace() {
             return false;
@@ -271,8 +276,8 @@ impl HostManager {
         self.desired.names.forwarding.set_dns_view(names);
     }
 
-    /// Forwards DNS queries for names outside the mesh: for our guests, which may know no other server, and for all
-    /// members while this machine is an exit.
+    /// Forwards DNS queries for names outside the mesh: for our guests, which may know no other
+    /// server, and for all members while this machine is an exit.
     pub(crate) fn refresh_dns_clients(&mut self, node: &Node) {
         let hosted = node.naming().hosted_guests();
         let addresses = |guest: &overlay::HostedGuest| {
@@ -323,8 +328,8 @@ impl HostManager {
         }
     }
 
-    /// Undoes the changes to the machine, except for the kill switch. With `is_restart`, packets for the mesh are still
-    /// dropped afterwards.
+    /// Undoes the changes to the machine, except for the kill switch. With `is_restart`, packets
+    /// for the mesh are still dropped afterwards.
     pub(crate) async fn stop(&mut self, is_restart: bool, directory: &StateDirectory) {
         // The DNS server must not outlive the rules that keep other networks away from it.
         self.stop_names(directory).await;

@@ -39,7 +39,8 @@ pub(super) struct NameService {
     problem: Option<Problem>,
     /// Whether the host should send us queries for all names, not only for mesh names.
     pub(super) resolves_all_names: bool,
-    /// Where queries for names outside the mesh go, and for which clients. It outlives a restart of the server.
+    /// Where queries for names outside the mesh go, and for which clients. It outlives a restart of
+    /// the server.
     pub(super) forwarding: Forwarding,
     /// The names that the node resolves to reach the mesh. The admins' entries never apply to them.
     pub(super) underlay_hosts: Vec<String>,
@@ -111,7 +112,8 @@ impl NameService {
         self.rebind(own, addresses);
         if let Some(Server { dns, domain, .. }) = &self.server {
             tracing::info!(%domain, addresses = ?dns.addresses(), "the DNS server is running");
-            // The host may send us all queries from the moment that it is configured, before it can report that.
+            // The host may send us all queries from the moment that it is configured, before it can
+            // report that.
             self.forwarding
                 .serve_host(self.settings.host == DnsHost::Auto);
         }
@@ -158,7 +160,8 @@ impl NameService {
                 .chain(ranges.flat_map(Zone::reverse))
                 .collect(),
             domain: name,
-            // Configured addresses are bound with exactly their ports, so other programs must leave these free.
+            // Configured addresses are bound with exactly their ports, so other programs must leave
+            // these free.
             is_redirected: self.settings.listen.is_none() && !self.is_userspace(),
         })
     }
@@ -225,7 +228,8 @@ impl NameService {
         views
     }
 
-    /// Binds port 53 itself, because the host cannot redirect queries. Returns whether it had relied on that.
+    /// Binds port 53 itself, because the host cannot redirect queries. Returns whether it had
+    /// relied on that.
     pub(super) fn bind_directly(&mut self, own: &Claims, addresses: &HostAddresses) -> bool {
         let was_redirected = self
             .server
@@ -258,8 +262,8 @@ impl NameService {
         self.sources.network.is_userspace()
     }
 
-    /// The settings for the host's resolver, if it should use the server. The mesh addresses come first, because every
-    /// resolver can reach them through the interface.
+    /// The settings for the host's resolver, if it should use the server. The mesh addresses come
+    /// first, because every resolver can reach them through the interface.
     pub(super) fn desired(&self, interface: &str, index: u32) -> Option<ResolverPlan> {
         let server = self.server.as_ref()?;
         if self.settings.host != DnsHost::Auto || self.is_userspace() {
@@ -323,8 +327,15 @@ impl NameService {
             if self.is_userspace() {
                 return format!("names under {domain} work through the proxy");
             }
-            let listen = listen.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-            format!("names under {domain} are available at {listen}; this machine's resolver is not changed")
+            let listen = listen
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join(" ");
+            format!(
+                "names under {domain} are available at {listen}; this machine's resolver is \
+                not changed"
+            )
         });
 
         let all = self.entries.views.len();

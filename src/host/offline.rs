@@ -21,8 +21,8 @@ pub(crate) struct GuardedHost {
 }
 
 impl GuardedHost {
-    /// Closes the kill switch if it was closed before the start, and lets `interface` pass. Runs before the node sends
-    /// anything.
+    /// Closes the kill switch if it was closed before the start, and lets `interface` pass. Runs
+    /// before the node sends anything.
     pub(crate) async fn new(
         mut host: Box<dyn Host>,
         interface: &str,
@@ -48,8 +48,9 @@ impl GuardedHost {
     }
 }
 
-/// Undoes the changes that a killed node left on this machine. Returns whether there were any. If the node is about
-/// to start again (`is_restart`), packets for the mesh are still dropped until then.
+/// Undoes the changes that a killed node left on this machine. Returns whether there were any. If
+/// the node is about to start again (`is_restart`), packets for the mesh are still dropped until
+/// then.
 ///
 /// # Errors
 /// When the node is running, or a change cannot be undone.
@@ -64,7 +65,8 @@ pub(crate) async fn restore_host(
     undo_changes(host, &directory, is_restart).await
 }
 
-/// Opens the kill switch, so that traffic leaves as it did before an exit was chosen. Returns whether an exit was in use.
+/// Opens the kill switch, so that traffic leaves as it did before an exit was chosen. Returns
+/// whether an exit was in use.
 ///
 /// # Errors
 /// When the node is running, or the kill switch cannot be opened.
@@ -78,8 +80,8 @@ pub(crate) async fn open_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow::
     Ok(was_closed)
 }
 
-/// Closes the kill switch, so that traffic can leave only through the chosen exit. Returns whether an exit was chosen. No
-/// damage to the state directory keeps the kill switch open.
+/// Closes the kill switch, so that traffic can leave only through the chosen exit. Returns whether
+/// an exit was chosen. No damage to the state directory keeps the kill switch open.
 ///
 /// # Errors
 /// When the node is running, or the kill switch cannot be closed.
@@ -98,7 +100,8 @@ pub(crate) async fn close_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow:
     Ok(exit.is_closed())
 }
 
-/// Undoes the changes of a killed node before the next one starts. A failure is no reason not to start.
+/// Undoes the changes of a killed node before the next one starts. A failure is no reason not to
+/// start.
 pub(crate) async fn recover(host: &mut dyn Host, directory: &StateDirectory) {
     for outcome in host.recover(true, directory).await {
         match outcome {
@@ -117,10 +120,12 @@ pub(crate) async fn release(host: &mut dyn Host, directory: &StateDirectory) -> 
     Ok(())
 }
 
-/// Undoes the changes of a node with a TUN device before it runs in userspace, where nothing would undo them later.
+/// Undoes the changes of a node with a TUN device before it runs in userspace, where nothing would
+/// undo them later.
 ///
 /// # Errors
-/// If an exit is chosen, because the machine would lose its kill switch; or if a change cannot be undone.
+/// If an exit is chosen, because the machine would lose its kill switch; or if a change cannot be
+/// undone.
 pub(crate) async fn give_up_system(directory: &StateDirectory) -> anyhow::Result<()> {
     let mut host = platform::system_host();
     if let Some(kill_switch) = load_exit(directory).kill_switch(None) {
@@ -144,7 +149,8 @@ pub(crate) async fn give_up_system(directory: &StateDirectory) -> anyhow::Result
         })?;
 
     tracing::warn!(
-        "this node now runs in userspace, and keeps that mode unless `interface.mode` selects another, such as \"tun\""
+        "this node now runs in userspace, and keeps that mode unless `interface.mode` selects \
+         another, such as \"tun\""
     );
     Ok(())
 }
@@ -170,7 +176,8 @@ fn take_over(state_dir: &Path) -> Result<Option<StateDirectory>, StoreError> {
     {
         return Ok(None);
     }
-    // A systemd service runs the node as its own user, which gets the directory back at the next start.
+    // A systemd service runs the node as its own user, which gets the directory back at the next
+    // start.
     StateDirectory::take_over(state_dir)?;
     StateDirectory::open(state_dir).map(Some)
 }

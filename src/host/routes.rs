@@ -1,4 +1,5 @@
-//! Routes to the mesh and to subnets: the ones that this machine advertises, and the ones that it wants in the kernel.
+//! Routes to the mesh and to subnets: the ones that this machine advertises, and the ones that it
+//! wants in the kernel.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -17,7 +18,8 @@ use super::RequestError;
 use crate::driver::state;
 use crate::store::StateDirectory;
 
-/// The IPv4 destinations for which a program that chooses no interface would get that of the default route.
+/// The IPv4 destinations for which a program that chooses no interface would get that of the
+/// default route.
 const GROUPS: [IpNet; 2] = [
     IpNet::new_assert(IpAddr::V4(Ipv4Addr::BROADCAST), 32),
     IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(224, 0, 0, 0)), 4),
@@ -158,12 +160,12 @@ impl Routes {
     }
 }
 
-/// The content of our routing table. With `bypass`, all traffic uses the exit, except to these prefixes and to
-/// containers.
+/// The content of our routing table. With `bypass`, all traffic uses the exit, except to these
+/// prefixes and to containers.
 fn content(wanted: &HostRoutes, bypass: Option<&[IpNet]>, bridges: &[Bridge]) -> Table {
     let through = || wanted.members.iter().chain(&wanted.taken);
-    // Mesh prefixes never bypass the exit: a route from a DHCP server must not divert their packets, which would
-    // leave unencrypted.
+    // Mesh prefixes never bypass the exit: a route from a DHCP server must not divert their
+    // packets, which would leave unencrypted.
     let is_ours = |prefix: &IpNet| {
         through()
             .chain(&wanted.mesh)

@@ -26,11 +26,12 @@ const DAEMON_TABLES: [&str; 6] = ["log", "metrics", "proxy", "service", "speedte
 /// # Ok(()) }
 /// ```
 ///
-/// The four ways to start return when the node knows the network's names, or when no peer has answered for two seconds.
-/// Dropping their future stops the node, and blocks like dropping a [`Node`]. A join that a member has answered is completed
-/// first, so it may use up the invite. They all fail with [`Error::InvalidInput`] for a malformed name or setting,
-/// [`Error::InUse`] if another node has the state directory, [`Error::Revoked`] if the member was revoked,
-/// and [`Error::Start`] for other problems on this machine.
+/// The four ways to start return when the node knows the network's names, or when no peer has
+/// answered for two seconds. Dropping their future stops the node, and blocks like dropping a
+/// [`Node`]. A join that a member has answered is completed first, so it may use up the invite.
+/// They all fail with [`Error::InvalidInput`] for a malformed name or setting, [`Error::InUse`] if
+/// another node has the state directory, [`Error::Revoked`] if the member was revoked, and
+/// [`Error::Start`] for other problems on this machine.
 #[derive(Clone, Default)]
 #[must_use]
 pub struct Builder {
@@ -40,11 +41,12 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Keeps the node's keys in this directory, so that it is the same member at each start. The directory is created if it
-    /// does not exist, and no other user may have access to it.
+    /// Keeps the node's keys in this directory, so that it is the same member at each start. The
+    /// directory is created if it does not exist, and no other user may have access to it.
     ///
-    /// Without one, the state is in memory and nothing is written to a disk. Such a node leaves its network when it stops.
-    /// Give it an [ephemeral](super::InviteTerms::ephemeral) invite, so that it also disappears after a crash.
+    /// Without one, the state is in memory and nothing is written to a disk. Such a node leaves its
+    /// network when it stops. Give it an [ephemeral](super::InviteTerms::ephemeral) invite, so that
+    /// it also disappears after a crash.
     pub fn state_dir(self, path: impl Into<PathBuf>) -> Self {
         Self {
             state_dir: Some(path.into()),
@@ -52,8 +54,8 @@ impl Builder {
         }
     }
 
-    /// Sets the name of a new member: one DNS label, which no other member has. The default is derived from the host name.
-    /// An existing member keeps its name.
+    /// Sets the name of a new member: one DNS label, which no other member has. The default is
+    /// derived from the host name. An existing member keeps its name.
     pub fn name(self, name: impl Into<String>) -> Self {
         Self {
             name: Some(name.into()),
@@ -61,9 +63,10 @@ impl Builder {
         }
     }
 
-    /// Changes the settings, with the text of a configuration file; `config/example.toml` lists the keys. By default, a node
-    /// looks for its peers on the LAN and in the public DHT, and asks the router to forward its port. The tables `log`, `metrics`,
-    /// `proxy`, `service` and `viewers` are for `hopmeshd`, and are refused.
+    /// Changes the settings, with the text of a configuration file; `config/example.toml` lists the
+    /// keys. By default, a node looks for its peers on the LAN and in the public DHT, and asks the
+    /// router to forward its port. The tables `log`, `metrics`, `proxy`, `service` and `viewers`
+    /// are for `hopmeshd`, and are refused.
     ///
     /// ```
     /// let builder = hopmesh::Node::builder().settings("dht.enabled = false\nlisten.port = 41821");
@@ -75,12 +78,13 @@ impl Builder {
         }
     }
 
-    /// Joins a network with an invite, or with the link of an open network. A member of that network just starts, even if
-    /// the invite is used or has expired.
+    /// Joins a network with an invite, or with the link of an open network. A member of that
+    /// network just starts, even if the invite is used or has expired.
     ///
     /// # Errors
-    /// [`Error::Join`] if the invite is refused. [`Error::Unavailable`] if no member answers, which can take two minutes.
-    /// [`Error::InUse`] if the name is taken; a node in memory first waits 12 seconds for its previous run to disappear.
+    /// [`Error::Join`] if the invite is refused. [`Error::Unavailable`] if no member answers, which
+    /// can take two minutes. [`Error::InUse`] if the name is taken; a node in memory first waits 12
+    /// seconds for its previous run to disappear.
     pub async fn join(self, invite: impl AsRef<str>) -> Result<Node> {
         let invite = invite
             .as_ref()
@@ -97,13 +101,15 @@ impl Builder {
         }
     }
 
-    /// Creates a private network with this name, and becomes its admin. A member of that network just starts.
+    /// Creates a private network with this name, and becomes its admin. A member of that network
+    /// just starts.
     pub async fn create(self, network: &str) -> Result<Node> {
         self.launch(Launch::Up, Some(parse(network)?)).await
     }
 
-    /// Like [`Builder::create`], for a network that anyone can join with its [link](Node::link). Members can reach only
-    /// published services there, and those that have joined with the link can publish only [shared](super::Service::shared) ones.
+    /// Like [`Builder::create`], for a network that anyone can join with its [link](Node::link).
+    /// Members can reach only published services there, and those that have joined with the link
+    /// can publish only [shared](super::Service::shared) ones.
     pub async fn create_open(self, network: &str) -> Result<Node> {
         self.launch(Launch::Open, Some(parse(network)?)).await
     }

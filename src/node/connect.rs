@@ -14,11 +14,12 @@ use crate::net::Connection;
 use crate::stack::Route;
 
 impl Node {
-    /// Opens a TCP connection through the mesh. It tries the addresses that [`Node::resolve`] returns until one accepts.
+    /// Opens a TCP connection through the mesh. It tries the addresses that [`Node::resolve`]
+    /// returns until one accepts.
     ///
     /// # Errors
-    /// Those of [`Node::resolve`]. [`Error::Io`] if the connection is refused, the access policy forbids it, or nothing
-    /// answers within 30 seconds.
+    /// Those of [`Node::resolve`]. [`Error::Io`] if the connection is refused, the access policy
+    /// forbids it, or nothing answers within 30 seconds.
     pub async fn connect(&self, address: impl Display) -> Result<TcpStream> {
         let addresses = self.resolve(address).await?;
         match self.dialer.connect_first(&addresses).await {
@@ -40,11 +41,13 @@ impl Node {
     /// | `db` | a service's instances, each with its published port |
     /// | `10.77.0.2:5432`, a [`SocketAddr`] | itself: a mesh address, or one behind a subnet router |
     ///
-    /// A name that was just published needs a moment to arrive, so this waits up to five seconds for an unknown one. It never
-    /// asks the machine's resolver, and never returns an address that the mesh does not carry.
+    /// A name that was just published needs a moment to arrive, so this waits up to five seconds
+    /// for an unknown one. It never asks the machine's resolver, and never returns an address that
+    /// the mesh does not carry.
     ///
     /// # Errors
-    /// [`Error::NotFound`] for an unknown name, a service without a healthy instance, or an address outside the mesh.
+    /// [`Error::NotFound`] for an unknown name, a service without a healthy instance, or an address
+    /// outside the mesh.
     pub async fn resolve(&self, address: impl Display) -> Result<Vec<SocketAddr>> {
         let address = address.to_string();
         let Some((host, port)) = address.rsplit_once(':') else {

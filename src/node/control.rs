@@ -1,7 +1,7 @@
 //! The thread that runs an embedded node.
 //!
-//! It has its own runtime. So the program's runtime never waits for the disk, a busy program does not delay handshakes,
-//! and a drop can stop the node completely.
+//! It has its own runtime. So the program's runtime never waits for the disk, a busy program does
+//! not delay handshakes, and a drop can stop the node completely.
 
 use std::cell::Cell;
 use std::io;
@@ -27,7 +27,8 @@ use crate::store::{IN_MEMORY, StoreError};
 /// Sends commands to the thread. It does not keep the node running.
 #[derive(Debug, Clone)]
 pub(super) struct Control {
-    /// Unbounded, because `drop` cannot wait for room. Each command stems from a call or a value of the program.
+    /// Unbounded, because `drop` cannot wait for room. Each command stems from a call or a value of
+    /// the program.
     commands: mpsc::UnboundedSender<Command>,
     failure: Arc<OnceLock<Failure>>,
 }
@@ -143,7 +144,8 @@ impl ControlThread {
                 match runtime {
                     Ok(runtime) => {
                         runtime.block_on(run(params, &mut commands, ready, &failure));
-                        // Do not wait for unanswered name lookups: they would block for half a minute.
+                        // Do not wait for unanswered name lookups: they would block for half a
+                        // minute.
                         runtime.shutdown_background();
                     }
                     Err(error) => drop(ready.send(Err(Error::of_start(error.into())))),

@@ -33,7 +33,8 @@ pub enum Error {
     /// An argument is malformed: a name, an address, an invite or the settings.
     #[error("{0}")]
     InvalidInput(String),
-    /// The node cannot start, for example because its state directory is damaged or belongs to another network.
+    /// The node cannot start, for example because its state directory is damaged or belongs to
+    /// another network.
     #[error("{0}")]
     Start(String),
     /// The invite has expired or was refused. Trying it again does not help.
@@ -44,7 +45,8 @@ pub enum Error {
     Unavailable(String),
     /// An admin has removed this node from the network, so it has stopped.
     #[error(
-        "this node was revoked: delete its state directory if it has one, and join with a new invite"
+        "this node was revoked: delete its state directory if it has one, and join with a new \
+         invite"
     )]
     Revoked,
     /// No machine or service has this name, or the state directory holds no membership.

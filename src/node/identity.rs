@@ -7,7 +7,8 @@ use wire::{Claims, Name};
 
 use super::{Control, Error, Node, Result};
 
-/// A machine of the network. A packet's source address proves it: every node drops packets with a forged one.
+/// A machine of the network. A packet's source address proves it: every node drops packets with a
+/// forged one.
 ///
 /// ```no_run
 /// # async fn example(listener: hopmesh::Listener) -> hopmesh::Result<()> {
@@ -20,10 +21,11 @@ use super::{Control, Error, Node, Result};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Identity {
-    /// Its name. That of a guest is `GUEST.HOST`, so it never equals a member's. Another machine can get a name later.
+    /// Its name. That of a guest is `GUEST.HOST`, so it never equals a member's. Another machine
+    /// can get a name later.
     pub name: String,
-    /// Its public key as text, which no other machine can have. That of a guest is `KEY.HOST_ID`, because its host
-    /// can claim any key for it.
+    /// Its public key as text, which no other machine can have. That of a guest is `KEY.HOST_ID`,
+    /// because its host can claim any key for it.
     pub id: String,
     /// The tags that an admin has given it.
     pub tags: Vec<String>,

@@ -69,7 +69,8 @@ impl InviteTerms {
         Self { uses: None, ..self }
     }
 
-    /// Makes the machines members only while they run: they disappear when they stop, or some minutes after a crash.
+    /// Makes the machines members only while they run: they disappear when they stop, or some
+    /// minutes after a crash.
     pub fn ephemeral(self) -> Self {
         Self {
             is_ephemeral: true,
@@ -93,7 +94,8 @@ impl InviteTerms {
         }
     }
 
-    /// Gives the machines a tag, which the access policy and [`Identity`](super::Identity) show: one DNS label, at most 8 of them.
+    /// Gives the machines a tag, which the access policy and [`Identity`](super::Identity) show:
+    /// one DNS label, at most 8 of them.
     pub fn tag(mut self, tag: impl Into<String>) -> Self {
         self.tags.push(tag.into());
         self
@@ -127,10 +129,12 @@ fn parse_set(texts: &[String]) -> Result<Vec<Name>> {
 }
 
 impl Node {
-    /// Creates an invite for [`Builder::join`](super::Builder::join) or `hopmesh join`. It is one line of text, and a secret.
+    /// Creates an invite for [`Builder::join`](super::Builder::join) or `hopmesh join`. It is one
+    /// line of text, and a secret.
     ///
     /// # Errors
-    /// [`Error::Denied`] unless this node is an admin; [`Error::InvalidInput`] for terms outside their limits.
+    /// [`Error::Denied`] unless this node is an admin; [`Error::InvalidInput`] for terms outside
+    /// their limits.
     pub async fn invite(&self, terms: InviteTerms) -> Result<String> {
         let request = terms.into_request()?;
         let invite = self
@@ -153,7 +157,8 @@ impl Node {
     /// Removes the member with this name, id or mesh address from the network for good.
     ///
     /// # Errors
-    /// [`Error::Denied`] unless this node is an admin; [`Error::NotFound`] if there is no such member.
+    /// [`Error::Denied`] unless this node is an admin; [`Error::NotFound`] if there is no such
+    /// member.
     pub async fn revoke(&self, member: &str) -> Result<()> {
         let member = member.to_owned();
         let revoked = self.control.call(move |driver| {

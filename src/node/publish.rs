@@ -32,7 +32,8 @@ pub struct Service {
 }
 
 impl Service {
-    /// A service with this name: one DNS label, which no machine has. The name belongs to the first node that publishes it.
+    /// A service with this name: one DNS label, which no machine has. The name belongs to the first
+    /// node that publishes it.
     pub fn new(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -113,8 +114,9 @@ impl Drop for Publication {
 }
 
 impl Node {
-    /// Publishes a service, and waits until its name is ours. On the control thread, `bind` opens a socket and returns it with
-    /// its port, and `wrap` makes the result, which owns the publication even if the caller is gone.
+    /// Publishes a service, and waits until its name is ours. On the control thread, `bind` opens a
+    /// socket and returns it with its port, and `wrap` makes the result, which owns the publication
+    /// even if the caller is gone.
     pub(super) async fn offer<S, T: Send + 'static>(
         &self,
         service: Service,
@@ -164,7 +166,8 @@ impl Node {
         Ok(offered)
     }
 
-    /// A name that seems taken may just have been withdrawn or shared, so only the last check can fail.
+    /// A name that seems taken may just have been withdrawn or shared, so only the last check can
+    /// fail.
     async fn await_name(&self, name: Name) -> Result<()> {
         let deadline = Instant::now() + NAME_WAIT;
         loop {
@@ -182,7 +185,8 @@ impl Node {
     }
 }
 
-/// Whether our instance is listed under `name`. If it is not and there is no error, the node waits for its peers.
+/// Whether our instance is listed under `name`. If it is not and there is no error, the node waits
+/// for its peers.
 fn check_name(node: &overlay::Node, name: &Name) -> Result<bool> {
     let zone = node.naming().zone();
     let mut instances = zone
@@ -203,7 +207,8 @@ fn check_name(node: &overlay::Node, name: &Name) -> Result<bool> {
         ))),
         NameStatus::Waiting if node.naming().is_settled() && node.claims().roles.is_public() => {
             Err(Error::Denied(format!(
-                "a node that has joined with the link can publish only shared services: ask an admin to share {name}"
+                "a node that has joined with the link can publish only shared services: ask an \
+                 admin to share {name}"
             )))
         }
         NameStatus::Waiting if node.naming().is_settled() && zone.knows(name) => Err(Error::InUse(

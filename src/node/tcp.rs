@@ -16,14 +16,17 @@ use super::{Control, Error, Identity, Node, Result, Service};
 use crate::stack::{self, Stack};
 
 impl Node {
-    /// Listens on a TCP port of this node's mesh addresses, and publishes it under a name. Port 0 selects a free one.
+    /// Listens on a TCP port of this node's mesh addresses, and publishes it under a name. Port 0
+    /// selects a free one.
     ///
-    /// Every machine that the access policy permits can then connect by that name. The service ends with the listener,
-    /// and does not return after a restart. A node that reaches none of its peers publishes the name when it does.
+    /// Every machine that the access policy permits can then connect by that name. The service ends
+    /// with the listener, and does not return after a restart. A node that reaches none of its
+    /// peers publishes the name when it does.
     ///
     /// # Errors
-    /// [`Error::InUse`] if this node already uses the name or the port, or if another machine has the name and does not give
-    /// it up within five seconds. [`Error::Denied`] if this node may not own names.
+    /// [`Error::InUse`] if this node already uses the name or the port, or if another machine has
+    /// the name and does not give it up within five seconds. [`Error::Denied`] if this node may not
+    /// own names.
     pub async fn publish(&self, service: impl Into<Service>, port: u16) -> Result<Listener> {
         let bind = move |stack: &Stack| {
             let listener = stack
@@ -71,7 +74,8 @@ async fn fill_backlog(
     }
 }
 
-/// A published TCP service. Dropping it withdraws the service and frees its port; accepted streams continue.
+/// A published TCP service. Dropping it withdraws the service and frees its port; accepted streams
+/// continue.
 ///
 /// ```no_run
 /// # async fn example(node: hopmesh::Node) -> hopmesh::Result<()> {
@@ -92,8 +96,9 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Waits for a connection, and returns it with the machine that has opened it. Callers that are neither members nor
-    /// guests are refused. The handshake may still fail, and the stream with it. Cancel-safe.
+    /// Waits for a connection, and returns it with the machine that has opened it. Callers that are
+    /// neither members nor guests are refused. The handshake may still fail, and the stream with
+    /// it. Cancel-safe.
     ///
     /// # Errors
     /// Only [`Error::Stopped`] and [`Error::Revoked`].
@@ -115,10 +120,12 @@ impl Listener {
 
 /// A TCP connection through the mesh, from [`Node::connect`] or [`Listener::accept`].
 ///
-/// Use it with tokio's `AsyncReadExt` and `AsyncWriteExt`. `shutdown` ends only the sending direction. Dropping it closes
-/// the connection after the written data is delivered. Small writes are sent at once, and keepalives detect a dead peer.
+/// Use it with tokio's `AsyncReadExt` and `AsyncWriteExt`. `shutdown` ends only the sending
+/// direction. Dropping it closes the connection after the written data is delivered. Small writes
+/// are sent at once, and keepalives detect a dead peer.
 ///
-/// As with a system's socket, `flush` and `shutdown` do not wait for the data to arrive. [`Node::shutdown`] does.
+/// As with a system's socket, `flush` and `shutdown` do not wait for the data to arrive.
+/// [`Node::shutdown`] does.
 #[derive(Debug)]
 pub struct TcpStream(pub(super) stack::TcpStream);
 
@@ -135,7 +142,8 @@ impl TcpStream {
         self.0.local_addr()
     }
 
-    /// Aborts the connection and discards unsent data. The other end gets an error instead of the end of the stream.
+    /// Aborts the connection and discards unsent data. The other end gets an error instead of the
+    /// end of the stream.
     pub fn reset(&self) {
         self.0.reset();
     }

@@ -28,7 +28,8 @@ impl Node {
         self.offer(service.into(), Protocol::Udp, bind, wrap).await
     }
 
-    /// Opens a UDP port of this node's mesh addresses without publishing it, as a client does. Port 0 selects a free one.
+    /// Opens a UDP port of this node's mesh addresses without publishing it, as a client does. Port
+    /// 0 selects a free one.
     ///
     /// # Errors
     /// [`Error::InUse`] if this node already uses the port.
@@ -81,8 +82,8 @@ impl UdpSocket {
         self.socket.send_to(datagram, to).await
     }
 
-    /// Waits for one datagram, and returns its length and its sender. What does not fit in `buffer` is discarded.
-    /// Cancel-safe.
+    /// Waits for one datagram, and returns its length and its sender. What does not fit in `buffer`
+    /// is discarded. Cancel-safe.
     ///
     /// # Errors
     /// If the node has stopped.

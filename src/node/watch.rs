@@ -19,7 +19,8 @@ pub struct Instance {
     pub node: String,
     /// The [id](super::Identity::id) of the node.
     pub id: String,
-    /// Where it listens, for [`Node::connect`] or [`UdpSocket::send_to`](super::UdpSocket::send_to).
+    /// Where it listens, for [`Node::connect`] or
+    /// [`UdpSocket::send_to`](super::UdpSocket::send_to).
     pub address: SocketAddr,
     /// Its [version](super::Service::version).
     pub version: Option<String>,
@@ -67,8 +68,9 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Returns all healthy instances, the preferred one first: at once on the first call, and then as soon as they differ from
-    /// the last result. A new order is no difference. A slow caller skips states. Cancel-safe.
+    /// Returns all healthy instances, the preferred one first: at once on the first call, and then
+    /// as soon as they differ from the last result. A new order is no difference. A slow caller
+    /// skips states. Cancel-safe.
     ///
     /// # Errors
     /// Only [`Stopped`](super::Error::Stopped) and [`Revoked`](super::Error::Revoked).

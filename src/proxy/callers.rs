@@ -1,4 +1,5 @@
-//! Remembers the client behind each socket that the proxy has opened, because a server sees only that socket.
+//! Remembers the client behind each socket that the proxy has opened, because a server sees only
+//! that socket.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -17,11 +18,13 @@ pub struct Callers(watch::Sender<Table>);
 struct Table {
     /// The address of the client, by the flow that the server sees.
     clients: BTreeMap<(Flow, Protocol), IpAddr>,
-    /// The number of sockets that are still connecting. A server may accept one before we learn its address.
+    /// The number of sockets that are still connecting. A server may accept one before we learn its
+    /// address.
     connecting: usize,
 }
 
-/// A socket's place in [`Callers`]. It must not outlive the socket, whose address another program could get.
+/// A socket's place in [`Callers`]. It must not outlive the socket, whose address another program
+/// could get.
 #[derive(Debug)]
 pub(super) struct Entry {
     callers: Callers,
@@ -30,8 +33,9 @@ pub(super) struct Entry {
 }
 
 impl Callers {
-    /// The clients whose traffic reaches a server from `source`. There may be several unless `server` and `protocol`
-    /// are given, because the system uses one source port for different destinations.
+    /// The clients whose traffic reaches a server from `source`. There may be several unless
+    /// `server` and `protocol` are given, because the system uses one source port for different
+    /// destinations.
     pub async fn find(
         &self,
         source: SocketAddr,
@@ -58,7 +62,8 @@ impl Callers {
             .collect()
     }
 
-    /// Whether a socket of the proxy sends from `source` to `server`. It is known before it sends its first byte.
+    /// Whether a socket of the proxy sends from `source` to `server`. It is known before it sends
+    /// its first byte.
     #[must_use]
     pub fn contains(&self, protocol: Protocol, source: SocketAddr, server: SocketAddr) -> bool {
         let flow = Flow {

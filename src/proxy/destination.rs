@@ -1,4 +1,5 @@
-//! Where the clients of one service or of the gateway go, and the limits and counters that they share.
+//! Where the clients of one service or of the gateway go, and the limits and counters that they
+//! share.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -22,7 +23,8 @@ pub(super) enum Destination {
     /// To the server of a service.
     Server {
         target: Target,
-        /// The published port if the server expects a PROXY header. A redirected socket has another one.
+        /// The published port if the server expects a PROXY header. A redirected socket has another
+        /// one.
         header_port: Option<u16>,
     },
     /// To the address that the client has dialled, if one of these routes permits it.
@@ -56,7 +58,8 @@ impl Upstream {
         }
     }
 
-    /// A permit for a connection or UDP client, unless the service, the source or the node is at its limit.
+    /// A permit for a connection or UDP client, unless the service, the source or the node is at
+    /// its limit.
     pub(super) fn permit(&self, source: IpAddr) -> Option<Permit> {
         match self.protocol {
             Protocol::Tcp => self.permits.take_within(&self.common.connections, source),

@@ -1,8 +1,10 @@
-//! The subnet router and exit of a node on its own stack. The stack ends the TCP connections and UDP flows that members
-//! send to served addresses, and the proxy continues them with sockets of the system.
+//! The subnet router and exit of a node on its own stack. The stack ends the TCP connections and
+//! UDP flows that members send to served addresses, and the proxy continues them with sockets of
+//! the system.
 //!
-//! **Must never** reach this machine itself: only its published ports are open, and its servers would take the caller
-//! for a local one. Nor may an exit reach an address outside the internet, although the packet path checks that too.
+//! **Must never** reach this machine itself: only its published ports are open, and its servers
+//! would take the caller for a local one. Nor may an exit reach an address outside the internet,
+//! although the packet path checks that too.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -33,7 +35,8 @@ impl ServedRoutes {
         self.0.store(routes.into());
     }
 
-    /// One problem for each route that was advertised while the node had a TUN device, and needs one.
+    /// One problem for each route that was advertised while the node had a TUN device, and needs
+    /// one.
     pub(super) fn problems(&self) -> Vec<Problem> {
         let routes = self.0.load();
         let problem = |route: &AdvertisedRoute| Problem::RouteNeedsTun {
@@ -88,7 +91,8 @@ fn real_address(routes: &[AdvertisedRoute], dialled: IpAddr) -> Option<IpAddr> {
     }
 }
 
-/// Whether an address is loopback, link-local or the like, or stands for an IPv4 address, which would escape the checks.
+/// Whether an address is loopback, link-local or the like, or stands for an IPv4 address, which
+/// would escape the checks.
 fn is_special(ip: IpAddr) -> bool {
     let mut translated = [NAT64]
         .into_iter()
@@ -97,7 +101,8 @@ fn is_special(ip: IpAddr) -> bool {
     Forbidden::of(ip).is_some() || translated.any(|prefix| prefix.contains(&ip))
 }
 
-/// Whether this machine can send from an address. Unlike a list of its addresses, the answer is never out of date.
+/// Whether this machine can send from an address. Unlike a list of its addresses, the answer is
+/// never out of date.
 fn is_own(address: SocketAddr) -> io::Result<bool> {
     // With `ip_nonlocal_bind`, Linux binds any address, and notices only when the socket connects.
     let connected = UdpSocket::bind((address.ip(), 0)).and_then(|socket| socket.connect(address));
@@ -138,8 +143,9 @@ mod tests {
     fn a_userspace_exit_reaches_only_the_internet() {
         let exit = served(&[("0.0.0.0/0", None, true), ("::/0", None, true)]);
         assert_eq!(permit(&exit, "203.0.113.9").as_deref(), Some("203.0.113.9"));
-        let refused = "127.0.0.1 0.0.0.0 192.168.1.1 100.64.0.1 169.254.169.254 224.0.0.1 255.255.255.255 \
-            :: ::1 fe80::1 fd00:ec2::254 ::ffff:127.0.0.1 ::ffff:203.0.113.9 64:ff9b::7f00:1";
+        let refused = "127.0.0.1 0.0.0.0 192.168.1.1 100.64.0.1 169.254.169.254 224.0.0.1 \
+            255.255.255.255 :: ::1 fe80::1 fd00:ec2::254 ::ffff:127.0.0.1 ::ffff:203.0.113.9 \
+            64:ff9b::7f00:1";
         for ip in refused.split_whitespace() {
             assert_eq!(permit(&exit, ip), None, "{ip}");
         }

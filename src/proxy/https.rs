@@ -1,5 +1,6 @@
-//! HTTPS: accepts TLS connections for the services that share a port, and selects the service by the name that the
-//! client requests (SNI). `exchange` forwards the requests, and `caller` says who sent them.
+//! HTTPS: accepts TLS connections for the services that share a port, and selects the service by
+//! the name that the client requests (SNI). `exchange` forwards the requests, and `caller` says who
+//! sent them.
 
 mod caller;
 mod exchange;
@@ -45,7 +46,8 @@ struct Site {
     open: watch::Receiver<()>,
 }
 
-/// A service's entry in [`Sites`]. Dropping it removes the entry, and ends the service's connections.
+/// A service's entry in [`Sites`]. Dropping it removes the entry, and ends the service's
+/// connections.
 #[derive(Debug)]
 pub(super) struct Registration {
     pub(super) sites: Arc<Sites>,
@@ -108,8 +110,9 @@ impl Sites {
             .any(|(certified, _)| certified == name)
     }
 
-    /// The site for the name that a client requests, with its full name. No certificate is valid for a short name, but
-    /// with the one for the full name, the client can tell its user what is wrong.
+    /// The site for the name that a client requests, with its full name. No certificate is valid
+    /// for a short name, but with the one for the full name, the client can tell its user what is
+    /// wrong.
     fn find(&self, port: u16, requested: &str) -> Option<(Site, String, Arc<ServerConfig>)> {
         let certificates = lock(&self.certificates);
         let by_short_name = || {

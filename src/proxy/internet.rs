@@ -4,10 +4,12 @@
 //!   guest ⇄ its device ⇄ worker ⇄ a stack without addresses ⇄ a socket of the system ⇄ internet
 //! ```
 //!
-//! The kernel forwards nothing, so no firewall rule is needed, and the sockets obey the kill switch like any program's.
-//! Only the workers write to this stack, and only packets of our own guests, so the machine does not become an exit.
+//! The kernel forwards nothing, so no firewall rule is needed, and the sockets obey the kill switch
+//! like any program's. Only the workers write to this stack, and only packets of our own guests, so
+//! the machine does not become an exit.
 //!
-//! **Must never** reach this machine, one of its attached networks, or an address that is not public.
+//! **Must never** reach this machine, one of its attached networks, or an address that is not
+//! public.
 
 use std::io::{self, ErrorKind};
 use std::iter::once;
@@ -36,7 +38,8 @@ use crate::sync::{Task, lock};
 const DISGUISED: [IpNet; 3] = [
     // Azure's agent of the host, which serves the secrets of a virtual machine.
     IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(168, 63, 129, 16), 32)),
-    // Teredo (RFC 4380) and 6to4 (RFC 3056) stand for IPv4 addresses, which would escape the checks.
+    // Teredo (RFC 4380) and 6to4 (RFC 3056) stand for IPv4 addresses, which would escape the
+    // checks.
     IpNet::V6(Ipv6Net::new_assert(
         Ipv6Addr::new(0x2001, 0, 0, 0, 0, 0, 0, 0),
         32,
@@ -94,7 +97,8 @@ impl InternetGateway {
         })
     }
 
-    /// Replaces the addresses that a NAT gives this machine. They lead to its router, or back to the machine.
+    /// Replaces the addresses that a NAT gives this machine. They lead to its router, or back to
+    /// the machine.
     pub(crate) fn set_public_addresses(&self, addresses: Vec<IpAddr>) {
         self.internet.own.store(addresses.into());
     }
@@ -147,7 +151,8 @@ impl Internet {
         self.routes.associate(dialled).await
     }
 
-    /// Whether another datagram may be sent. A UDP socket follows its destination to this machine or to a new network.
+    /// Whether another datagram may be sent. A UDP socket follows its destination to this machine
+    /// or to a new network.
     pub(super) fn still_permits(&self, destination: IpAddr) -> bool {
         !self.own.load().contains(&destination) && self.surroundings.is_routed_away(destination)
     }

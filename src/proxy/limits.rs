@@ -8,7 +8,8 @@ pub(super) struct Limits {
     /// Proxied services.
     pub(super) services: usize,
     pub(super) connections: ClientLimits,
-    /// UDP clients, meaning ports. If a program uses a new port for each request, its oldest one is dropped.
+    /// UDP clients, meaning ports. If a program uses a new port for each request, its oldest one is
+    /// dropped.
     pub(super) associations: ClientLimits,
 }
 
@@ -18,12 +19,14 @@ pub(super) struct ClientLimits {
     pub(super) total: usize,
     /// Of one service or the gateway, so that none uses all of them.
     pub(super) per_service: usize,
-    /// Of one source address, so that one member cannot lock out others. `None`: half of what the others leave.
+    /// Of one source address, so that one member cannot lock out others. `None`: half of what the
+    /// others leave.
     pub(super) per_source: Option<usize>,
 }
 
-/// With a TUN device, the proxy is for printers and the like, which accept few connections; a browser opens six. A service
-/// has up to four sockets, and a connection two. That makes 768 file descriptors; the default limit of a process is 1024.
+/// With a TUN device, the proxy is for printers and the like, which accept few connections; a
+/// browser opens six. A service has up to four sockets, and a connection two. That makes 768 file
+/// descriptors; the default limit of a process is 1024.
 pub(super) const WITH_TUN: Limits = Limits {
     services: 32,
     connections: ClientLimits {
@@ -40,8 +43,8 @@ pub(super) const WITH_TUN: Limits = Limits {
 pub(super) const CONNECTIONS_PER_SOURCE_MAX: usize = 32;
 pub(super) const ASSOCIATIONS_PER_SOURCE_MAX: usize = 16;
 
-/// On the stack, the proxy is the only way in. It leaves a quarter of the stack's connections to outgoing ones. Each
-/// client needs one file descriptor, and a service none.
+/// On the stack, the proxy is the only way in. It leaves a quarter of the stack's connections to
+/// outgoing ones. Each client needs one file descriptor, and a service none.
 pub(super) const ON_STACK: Limits = Limits {
     services: usize::MAX,
     connections: ClientLimits {
@@ -56,22 +59,26 @@ pub(super) const ON_STACK: Limits = Limits {
     },
 };
 
-/// The most bytes that are read at once. Each direction of a connection holds them until the other side takes them.
+/// The most bytes that are read at once. Each direction of a connection holds them until the other
+/// side takes them.
 pub(super) const CHUNK_LENGTH: usize = 32 * 1024;
 /// The same for a new or a slow connection. A thousand of them then hold only a few MB.
 pub(super) const CHUNK_LENGTH_MIN: usize = 4 * 1024;
-/// How long `whois` waits for connections that the proxy is still opening. It learns their address within a
-/// millisecond after the server does, unless the machine is busy.
+/// How long `whois` waits for connections that the proxy is still opening. It learns their address
+/// within a millisecond after the server does, unless the machine is busy.
 pub(super) const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Time for each of the two steps of a TLS handshake: enough for several lost packets on a slow link.
+/// Time for each of the two steps of a TLS handshake: enough for several lost packets on a slow
+/// link.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for the head of each HTTPS request. It also ends idle connections, which count against the limits above.
+/// Time for the head of each HTTPS request. It also ends idle connections, which count against the
+/// limits above.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Bytes of the head of a request or response. Common servers allow half of this.
 pub(super) const HEAD_LENGTH_MAX: usize = 64 << 10;
 
-/// How long a UDP client may be idle before it no longer receives responses (RFC 4787 REQ-5: at least two minutes).
+/// How long a UDP client may be idle before it no longer receives responses (RFC 4787 REQ-5: at
+/// least two minutes).
 pub(super) const ASSOCIATION_IDLE: Duration = Duration::from_secs(120);
 /// Datagrams per client that wait until the target's name is resolved.
 pub(super) const WAITING_MAX: usize = 16;
@@ -80,7 +87,8 @@ pub(super) const WAITING_LENGTH_MAX: usize = 1 << 20;
 /// Maximum length of a datagram, in bytes: that of UDP over IPv4.
 pub(super) const DATAGRAM_LENGTH_MAX: usize = 65_507;
 
-/// Names of targets resolved at the same time: each blocks a thread until the host's resolver returns.
+/// Names of targets resolved at the same time: each blocks a thread until the host's resolver
+/// returns.
 pub(super) const RESOLVING_MAX: usize = 8;
 /// Timeout for resolving a name: resolvers try a second server after 5 s.
 pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -90,6 +98,6 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 pub(super) const ROUTED_CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Addresses tried for one name.
 pub(super) const ADDRESSES_MAX: usize = 4;
-/// How long to wait for a closing socket if its port is needed again: its thread closes it within a millisecond unless
-/// the machine is busy.
+/// How long to wait for a closing socket if its port is needed again: its thread closes it within a
+/// millisecond unless the machine is busy.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

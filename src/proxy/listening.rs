@@ -1,4 +1,5 @@
-//! One proxied service: its sockets, each with a task on the thread that all proxied services share.
+//! One proxied service: its sockets, each with a task on the thread that all proxied services
+//! share.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::convert::Infallible;
@@ -69,8 +70,8 @@ impl Thread {
         })
     }
 
-    /// Opens a socket and starts its task, or shares one for HTTPS. Returns its port, and the task, which closes the
-    /// socket when it is dropped.
+    /// Opens a socket and starts its task, or shares one for HTTPS. Returns its port, and the task,
+    /// which closes the socket when it is dropped.
     fn serve(
         &mut self,
         upstream: Arc<Upstream>,
@@ -117,7 +118,8 @@ impl Thread {
         Ok((port, task))
     }
 
-    /// Starts the tasks that continue the traffic which the stack receives for other addresses than its own.
+    /// Starts the tasks that continue the traffic which the stack receives for other addresses than
+    /// its own.
     pub(super) fn serve_gateway(
         &mut self,
         stack: &Stack,
@@ -197,7 +199,8 @@ fn receive(
     Ok((UdpSocket::System(socket, local), local.port()))
 }
 
-/// Opens a socket. If its port is in use, waits for the sockets whose task was dropped, and tries once more.
+/// Opens a socket. If its port is in use, waits for the sockets whose task was dropped, and tries
+/// once more.
 fn bind<T>(sockets: &mut Vec<OpenSocket>, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     match open() {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
@@ -215,7 +218,8 @@ pub(super) struct ProxiedService {
     pub(super) port: u16,
     pub(super) target: Target,
     sends_proxy_header: bool,
-    /// Whether its target is the server at the same port of this machine. All services on that port share it.
+    /// Whether its target is the server at the same port of this machine. All services on that port
+    /// share it.
     pub(super) is_shared: bool,
     /// Whether it listens on other ports, to which the host redirects `port`.
     pub(super) is_redirected: bool,
@@ -224,7 +228,8 @@ pub(super) struct ProxiedService {
     pub(super) site: Option<Registration>,
     /// Why it does not listen on all addresses.
     pub(super) problem: Option<String>,
-    /// The port and the task of each socket, by its address and the interface that it accepts traffic from.
+    /// The port and the task of each socket, by its address and the interface that it accepts
+    /// traffic from.
     sockets: BTreeMap<(IpAddr, Option<String>), (u16, Arc<Task>)>,
 }
 
@@ -259,7 +264,8 @@ impl ProxiedService {
             && published.sends_proxy_header == self.sends_proxy_header
     }
 
-    /// Whether it stands in for the server at its port, and has a socket of the system at this address.
+    /// Whether it stands in for the server at its port, and has a socket of the system at this
+    /// address.
     pub(super) fn occupies(&self, protocol: Protocol, address: SocketAddr) -> bool {
         let is_at = |((ip, _), (port, _)): (&(IpAddr, _), &(u16, _))| {
             (*ip, *port) == (address.ip(), address.port())
@@ -285,7 +291,8 @@ impl ProxiedService {
             })
     }
 
-    /// Listens on exactly these addresses, with one socket per interface. Sockets that are already open stay open.
+    /// Listens on exactly these addresses, with one socket per interface. Sockets that are already
+    /// open stay open.
     pub(super) fn listen(
         &mut self,
         thread: &mut Thread,

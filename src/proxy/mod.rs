@@ -1,30 +1,33 @@
-//! Proxied services: publishes services of hosts that do not run Hopmesh, such as a printer on the local network.
+//! Proxied services: publishes services of hosts that do not run Hopmesh, such as a printer on the
+//! local network.
 //!
 //! ```text
 //!   member ──mesh──▶ socket at our mesh address and the service's port ──▶ socket of our own ──office──▶ target
 //! ```
 //!
-//! Traffic is proxied in user space: a member that only has IPv6 can reach a printer that only has IPv4, the target
-//! sees a connection from its own network, and the kernel forwards nothing. This runs on a separate thread, so that
-//! bulk data does not slow down the control thread. The control thread opens the sockets and never waits for a target
-//! or a resolver.
+//! Traffic is proxied in user space: a member that only has IPv6 can reach a printer that only has
+//! IPv4, the target sees a connection from its own network, and the kernel forwards nothing. This
+//! runs on a separate thread, so that bulk data does not slow down the control thread. The control
+//! thread opens the sockets and never waits for a target or a resolver.
 //!
-//! For an HTTPS service, `https` takes the place of `tcp`, and the target is usually on this machine.
+//! For an HTTPS service, `https` takes the place of `tcp`, and the target is usually on this
+//! machine.
 //!
-//! A proxy for a server on a loopback address must leave the published port free, or that server could not restart on
-//! all addresses. It listens on any port, and the host redirects the published one.
+//! A proxy for a server on a loopback address must leave the published port free, or that server
+//! could not restart on all addresses. It listens on any port, and the host redirects the published
+//! one.
 //!
-//! A proxied service listens on the mesh addresses, and accepts traffic only from the mesh interface and from this
-//! machine. Binding to the address is not enough: Linux accepts packets for any of its addresses on any interface, so
-//! the local network could connect too. Traffic from the mesh comes from a member or a member's guest, which was
-//! verified when the packet was decrypted.
+//! A proxied service listens on the mesh addresses, and accepts traffic only from the mesh
+//! interface and from this machine. Binding to the address is not enough: Linux accepts packets for
+//! any of its addresses on any interface, so the local network could connect too. Traffic from the
+//! mesh comes from a member or a member's guest, which was verified when the packet was decrypted.
 //!
-//! A node on its own stack has no other way in. It proxies every service, usually to localhost, listens on the stack, and
-//! needs neither redirects nor interfaces. `gateway` makes it a subnet router and an exit in the same way.
-//! `internet` uses the same parts for the guests of wires.
+//! A node on its own stack has no other way in. It proxies every service, usually to localhost,
+//! listens on the stack, and needs neither redirects nor interfaces. `gateway` makes it a subnet
+//! router and an exit in the same way. `internet` uses the same parts for the guests of wires.
 //!
-//! Must never listen on other addresses, connect to a node of the network (see [`UpstreamDialer`]), or exceed the
-//! limits in `limits`.
+//! Must never listen on other addresses, connect to a node of the network (see [`UpstreamDialer`]),
+//! or exceed the limits in `limits`.
 
 mod callers;
 mod connection_limit;
@@ -79,24 +82,25 @@ pub(crate) type Identity = (Name, Option<Version>);
 pub enum ProxyError {
     /// Another program uses the port.
     #[error(
-        "port {port} of this machine's mesh address {ip} is in use: find the program with `{command}` and stop it, \
-         or choose another --port, which can differ from the target's",
+        "port {port} of this machine's mesh address {ip} is in use: find the program with \
+         `{command}` and stop it, or choose another --port, which can differ from the target's",
         port = .0.port(), ip = .0.ip(), command = list_port_users(.0.port())
     )]
     InUse(SocketAddr),
     /// Another part of a node on its own stack uses the port.
     #[error(
-        "another service of this node, or its DNS server, already has port {0}: withdraw that service, or choose \
-         another port"
+        "another service of this node, or its DNS server, already has port {0}: withdraw that \
+         service, or choose another port"
     )]
     InUseOnStack(u16),
     /// The port is privileged.
-    #[error("port {port} needs root or CAP_NET_BIND_SERVICE: choose another --port, which can differ from the target's", port = .0.port())]
+    #[error("port {port} needs root or CAP_NET_BIND_SERVICE: choose another --port, which can \
+        differ from the target's", port = .0.port())]
     NotPermitted(SocketAddr),
     /// Another program uses the port for HTTPS.
     #[error(
-        "another program uses port {0}, which HTTPS needs: find it with `{command}`, and give it the files \
-         of `hopmesh cert`, or choose another port with --https-port",
+        "another program uses port {0}, which HTTPS needs: find it with `{command}`, and give it \
+         the files of `hopmesh cert`, or choose another port with --https-port",
         command = list_port_users(*.0)
     )]
     HttpsInUse(u16),
@@ -105,7 +109,8 @@ pub enum ProxyError {
     HttpsNotPermitted(u16),
     /// Clients name only the service, so its versions cannot share a port.
     #[error(
-        "another version of {0} already has HTTPS on port {1}: unpublish it, or choose another --https-port"
+        "another version of {0} already has HTTPS on port {1}: unpublish it, or choose another \
+         --https-port"
     )]
     OtherVersion(Name, u16),
     /// The host cannot redirect the published port.
@@ -195,7 +200,8 @@ pub struct ServiceProxy {
 }
 
 impl ServiceProxy {
-    /// Creates an empty proxy. Its services will accept traffic from `interface`, the mesh's, and from this machine.
+    /// Creates an empty proxy. Its services will accept traffic from `interface`, the mesh's, and
+    /// from this machine.
     #[must_use]
     pub fn new(interface: &str, dialer: UpstreamDialer) -> Self {
         Self::by(
@@ -236,12 +242,12 @@ impl ServiceProxy {
         }
     }
 
-    /// Proxies a service at these addresses, replacing an earlier one with the same name and version. Does nothing
-    /// for a service without a target, except for closing the earlier one.
+    /// Proxies a service at these addresses, replacing an earlier one with the same name and
+    /// version. Does nothing for a service without a target, except for closing the earlier one.
     ///
     /// # Errors
-    /// [`ProxyError`]. The service may then listen on some of the addresses, or the earlier one may be closed, so the
-    /// caller must call [`ServiceProxy::keep`].
+    /// [`ProxyError`]. The service may then listen on some of the addresses, or the earlier one may
+    /// be closed, so the caller must call [`ServiceProxy::keep`].
     pub fn open(
         &mut self,
         published: &PublishedService,
@@ -297,14 +303,15 @@ impl ServiceProxy {
 
         let listening = proxied.listen(thread, addresses, &self.interfaces);
         if proxied.is_redirected && listening.is_err() {
-            // Another program has the port on one interface. It must get no clients, and the retry takes another port.
+            // Another program has the port on one interface. It must get no clients, and the retry
+            // takes another port.
             proxied.listen(thread, &[], &[])?;
         }
         listening
     }
 
-    /// Proxies exactly these services at these addresses, and closes all others. Retries those that could not
-    /// listen; the reason is in [`ProxiedServiceView::problem`].
+    /// Proxies exactly these services at these addresses, and closes all others. Retries those that
+    /// could not listen; the reason is in [`ProxiedServiceView::problem`].
     pub fn keep<'a>(
         &mut self,
         published_services: impl Iterator<Item = &'a PublishedService>,
@@ -316,7 +323,8 @@ impl ServiceProxy {
             .collect();
 
         for (owner, proxied) in std::mem::take(&mut self.running) {
-            // Services with the same server share a proxy, whose connections must outlast any one of them.
+            // Services with the same server share a proxy, whose connections must outlast any one
+            // of them.
             let mut users = wanted
                 .iter()
                 .filter(|(_, published)| proxied.is_for(published));
@@ -345,7 +353,8 @@ impl ServiceProxy {
         }
     }
 
-    /// Makes a node on its own stack a router for exactly these routes. With a TUN device, the system forwards instead.
+    /// Makes a node on its own stack a router for exactly these routes. With a TUN device, the
+    /// system forwards instead.
     pub(crate) fn serve_routes(&mut self, routes: &[AdvertisedRoute]) {
         let Network::Stack(stack) = self.common.dialer.network() else {
             return;
@@ -393,14 +402,16 @@ impl ServiceProxy {
             .any(|view| (view.protocol, view.port) == (protocol, port) && view.connections > 0)
     }
 
-    /// Whether a socket of the system at this address belongs to the proxy for a server, and not to that server.
+    /// Whether a socket of the system at this address belongs to the proxy for a server, and not to
+    /// that server.
     pub(crate) fn occupies(&self, protocol: Protocol, address: SocketAddr) -> bool {
         self.running
             .values()
             .any(|proxied| proxied.occupies(protocol, address))
     }
 
-    /// Whether connections to the port of a service reach its target, even if another service has opened the proxy.
+    /// Whether connections to the port of a service reach its target, even if another service has
+    /// opened the proxy.
     #[must_use]
     pub fn serves(&self, published: &PublishedService) -> bool {
         let is_open = self

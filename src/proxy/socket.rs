@@ -1,4 +1,5 @@
-//! The sockets at which the proxy meets its clients: those of the system, or those of the node's own stack.
+//! The sockets at which the proxy meets its clients: those of the system, or those of the node's
+//! own stack.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,7 +18,8 @@ pub(crate) struct Flow {
 }
 
 impl Flow {
-    /// Whether the client is in the mesh or on this machine, if the system cannot restrict a socket to them.
+    /// Whether the client is in the mesh or on this machine, if the system cannot restrict a socket
+    /// to them.
     pub(super) fn is_admitted(&self) -> bool {
         platform::proxy::admits(self.destination.ip(), self.source.ip())
     }
@@ -30,7 +32,8 @@ pub(crate) enum TcpListener {
 }
 
 impl TcpListener {
-    /// Passes each client to `serve`, forever, which may spawn a task for it. Dropping the future aborts these tasks.
+    /// Passes each client to `serve`, forever, which may spawn a task for it. Dropping the future
+    /// aborts these tasks.
     pub(crate) async fn serve_all(&self, serve: impl Fn(Flow, Incoming, &mut JoinSet<()>)) {
         let accept = || self.next();
         accept_all(accept, |(flow, incoming), tasks| {
@@ -83,7 +86,8 @@ impl Incoming {
     }
 }
 
-/// A connection that is reset when it is dropped, or the process is killed: an interrupted transfer must not look complete.
+/// A connection that is reset when it is dropped, or the process is killed: an interrupted transfer
+/// must not look complete.
 pub(crate) struct ResetOnDrop(Option<Connection>);
 
 impl ResetOnDrop {

@@ -1,4 +1,5 @@
-//! TCP: connects to the target for each client, and copies data in both directions until both sides have closed.
+//! TCP: connects to the target for each client, and copies data in both directions until both sides
+//! have closed.
 
 use std::future::poll_fn;
 use std::io;
@@ -43,8 +44,8 @@ async fn forward_traffic(flow: Flow, client: Incoming, _permit: Permit, upstream
     }
 }
 
-/// Copies data between two connections until both sides have closed. After one side has closed, the other can still send.
-/// An error, or dropping the future, resets both.
+/// Copies data between two connections until both sides have closed. After one side has closed, the
+/// other can still send. An error, or dropping the future, resets both.
 ///
 /// # Errors
 /// That of either connection.
@@ -63,8 +64,9 @@ async fn copy(mut client: ResetOnDrop, mut target: ResetOnDrop) -> io::Result<()
     Ok(())
 }
 
-/// Unlike [`tokio::io::copy`], this holds no buffer while it waits for data, so idle connections need little memory.
-/// It reads little more than the other side took last time, so slow ones do not either.
+/// Unlike [`tokio::io::copy`], this holds no buffer while it waits for data, so idle connections
+/// need little memory. It reads little more than the other side took last time, so slow ones do not
+/// either.
 async fn copy_one_way(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,

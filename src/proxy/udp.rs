@@ -1,5 +1,5 @@
-//! UDP: each client, identified by address and port, has its own socket to the target until both have been idle for a
-//! while (RFC 4787 REQ-5). Responses are accepted only from the target.
+//! UDP: each client, identified by address and port, has its own socket to the target until both
+//! have been idle for a while (RFC 4787 REQ-5). Responses are accepted only from the target.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -83,13 +83,14 @@ impl Table {
             let _full = association.to_target.try_send((datagram.to_vec(), share));
         }
         if association.to_target.capacity() == 0 {
-            // The client's task runs on this thread, and must get its turn before the rest of a burst is lost.
+            // The client's task runs on this thread, and must get its turn before the rest of a
+            // burst is lost.
             yield_now().await;
         }
     }
 
-    /// Creates an association for a client if there is room. At a limit, the oldest association of the same source
-    /// address is dropped to make room.
+    /// Creates an association for a client if there is room. At a limit, the oldest association of
+    /// the same source address is dropped to make room.
     fn associate(&mut self, flow: Flow) {
         let mut permit = self.upstream.permit(flow.source.ip());
         if permit.is_none() && self.give_up_oldest(flow.source.ip()) {
@@ -177,8 +178,8 @@ impl Client {
             return false;
         }
 
-        // The error reports that an earlier datagram was rejected (ICMP port unreachable), and this one was not sent.
-        // Send it again; on other errors it is lost.
+        // The error reports that an earlier datagram was rejected (ICMP port unreachable), and this
+        // one was not sent. Send it again; on other errors it is lost.
         if target
             .send(&datagram)
             .await

@@ -1,4 +1,5 @@
-//! Connects to targets: resolves their names, checks the addresses and uses the first one that responds.
+//! Connects to targets: resolves their names, checks the addresses and uses the first one that
+//! responds.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -17,8 +18,8 @@ use crate::net::{Connection, Datagrams, Network};
 pub enum DialError {
     /// The target is a node, which can publish the service itself.
     #[error(
-        "{0} is a machine of the network, and proxying to it could create a loop: publish the service there, \
-         or omit --to if it is this machine"
+        "{0} is a machine of the network, and proxying to it could create a loop: publish the \
+         service there, or omit --to if it is this machine"
     )]
     Node(IpAddr),
     /// The gateway does not forward to the address.
@@ -38,8 +39,9 @@ pub enum DialError {
     Io(#[from] io::Error),
 }
 
-/// Connects to targets, which may be any host except the network's nodes. If two nodes proxied to each other, each
-/// connection would create another one, in an endless loop. A guest proxies nothing, so it may be a target.
+/// Connects to targets, which may be any host except the network's nodes. If two nodes proxied to
+/// each other, each connection would create another one, in an endless loop. A guest proxies
+/// nothing, so it may be a target.
 #[derive(Debug, Clone)]
 pub struct UpstreamDialer {
     network: Network,
@@ -82,7 +84,8 @@ impl UpstreamDialer {
         }
     }
 
-    /// The allowed addresses of a target, at least one. A name is resolved with the host's resolver on every call.
+    /// The allowed addresses of a target, at least one. A name is resolved with the host's resolver
+    /// on every call.
     async fn addresses(&self, target: &Target) -> Result<Vec<SocketAddr>, DialError> {
         let name = match target.host() {
             Host::Address(address) => {
@@ -91,7 +94,8 @@ impl UpstreamDialer {
                     target.port(),
                 )]);
             }
-            // RFC 6761. No name server must be able to move an application of this machine elsewhere.
+            // RFC 6761. No name server must be able to move an application of this machine
+            // elsewhere.
             Host::Name(name) if name == "localhost" => {
                 let port = target.port();
                 return Ok(vec![
@@ -144,8 +148,8 @@ impl UpstreamDialer {
         Err(last.expect("there is at least one address"))
     }
 
-    /// A socket connected to the first address of a target that the machine has a route to. It only receives datagrams
-    /// from there.
+    /// A socket connected to the first address of a target that the machine has a route to. It only
+    /// receives datagrams from there.
     ///
     /// # Errors
     /// [`DialError`] of the last address.

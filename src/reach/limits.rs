@@ -9,28 +9,30 @@ use wire::limiter::PrefixLimits;
 pub(crate) const LEASE: Duration = Duration::from_secs(2 * 3600);
 /// Longest lifetime that we accept: some routers express "forever" as a number of years.
 pub(super) const LEASE_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Latest time to renew a mapping, which usually happens at half its lifetime. A router that restarts loses its
-/// mappings, and announces this only on a port on which we do not listen.
+/// Latest time to renew a mapping, which usually happens at half its lifetime. A router that
+/// restarts loses its mappings, and announces this only on a port on which we do not listen.
 pub(super) const RENEW_AFTER_MAX: Duration = Duration::from_secs(15 * 60);
 /// Earliest time to renew a mapping, however short its lifetime is.
 pub(super) const RENEW_AFTER_MIN: Duration = Duration::from_secs(2);
 /// Longest delay after a failed renewal. It is shorter for mappings with a short lifetime.
 pub(super) const RENEW_RETRY_DELAY: Duration = Duration::from_secs(30);
-/// Consecutive failed renewals until a mapping counts as lost: a single failure may be a lost packet.
+/// Consecutive failed renewals until a mapping counts as lost: a single failure may be a lost
+/// packet.
 pub(super) const RENEW_FAILURES_MAX: u32 = 3;
 /// Delay after the first failure to get a mapping. It doubles with each further failure.
 pub(super) const RETRY_FIRST: Duration = Duration::from_secs(30);
 /// Longest delay between attempts: the user may enable UPnP on the router at any time.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(15 * 60);
-/// Minimum time between requests if the network is reported again without a change: hosts with containers change their
-/// interfaces all the time.
+/// Minimum time between requests if the network is reported again without a change: hosts with
+/// containers change their interfaces all the time.
 pub(super) const RECHECK_AFTER_MIN: Duration = Duration::from_secs(60);
-/// First timeout of a PCP or NAT-PMP request (RFC 6886 section 3.1: 250 ms). It doubles with each retry.
+/// First timeout of a PCP or NAT-PMP request (RFC 6886 section 3.1: 250 ms). It doubles with each
+/// retry.
 pub(super) const ANSWER_WAIT_FIRST: Duration = Duration::from_millis(250);
 /// Retries of an unanswered request. Together with the timeout above, a silent router costs 1.75 s.
 pub(super) const ANSWER_RETRIES_MAX: usize = 2;
-/// Timeout of a UPnP search, which is sent by multicast and then by unicast. Devices may delay their response by up to
-/// 3 s, as the search allows.
+/// Timeout of a UPnP search, which is sent by multicast and then by unicast. Devices may delay
+/// their response by up to 3 s, as the search allows.
 pub(super) const SEARCH_WAIT: Duration = Duration::from_millis(3500);
 /// Timeout of all UPnP requests for one mapping together: slow routers need seconds for each.
 pub(super) const UPNP_WAIT: Duration = Duration::from_secs(15);
@@ -41,26 +43,30 @@ pub(super) const EVENTS_MAX: usize = 16;
 /// Maximum length of a router's error message that we repeat, in characters.
 pub(super) const ERROR_TEXT_LENGTH_MAX: usize = 120;
 
-/// Maximum length of a Binding request, in bytes: 576, IPv4's minimum reassembly size, less the headers (RFC 8489
-/// section 6.1). No legitimate request is longer.
+/// Maximum length of a Binding request, in bytes: 576, IPv4's minimum reassembly size, less the
+/// headers (RFC 8489 section 6.1). No legitimate request is longer.
 pub(crate) const STUN_REQUEST_LENGTH_MAX: usize = 548;
-/// Responses to unauthenticated senders, which are STUN responses or ICMP errors. The total is at most 5 kB/s of STUN,
-/// and each member may send several requests. Households and small parts of a carrier's network stay below the limit of
-/// their block, and the victim of a forged source address receives at most 480 bytes per second.
+/// Responses to unauthenticated senders, which are STUN responses or ICMP errors. The total is at
+/// most 5 kB/s of STUN, and each member may send several requests. Households and small parts of a
+/// carrier's network stay below the limit of their block, and the victim of a forged source address
+/// receives at most 480 bytes per second.
 pub(crate) const RESPONSE_LIMITS: PrefixLimits = PrefixLimits {
     block: BlockSize::SITE,
     per_block: 10,
     total: 100,
     counters: 1024,
 };
-/// Unknown attributes listed in an error response: enough for diagnosis, and the response stays small.
+/// Unknown attributes listed in an error response: enough for diagnosis, and the response stays
+/// small.
 pub(super) const STUN_UNKNOWN_MAX: usize = 8;
 
-/// Interval of requests to the configured STUN servers: less than the 30 s after which common NATs delete a mapping.
+/// Interval of requests to the configured STUN servers: less than the 30 s after which common NATs
+/// delete a mapping.
 pub(crate) const STUN_INTERVAL: Duration = Duration::from_secs(25);
 /// Delay before a request is retransmitted (RFC 8489 section 6.2.1: the RTO starts at 500 ms).
 pub(crate) const STUN_RETRANSMIT: Duration = Duration::from_millis(500);
-/// Retransmissions of a request. After the last one, the server counts as silent until the next interval.
+/// Retransmissions of a request. After the last one, the server counts as silent until the next
+/// interval.
 pub(crate) const STUN_RETRANSMISSIONS_MAX: u8 = 2;
 /// How long the resolved addresses of a server are used.
 pub(crate) const STUN_NAME_TTL: Duration = Duration::from_secs(3600);
@@ -69,7 +75,8 @@ pub(super) const STUN_ADDRESSES_MAX: usize = 2;
 /// Timeout for resolving the name of a server: the host's resolvers give up after about 5 s each.
 pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Interval at which a machine with only IPv6 looks for the NAT64 prefix. A lookup takes some 500 bytes.
+/// Interval at which a machine with only IPv6 looks for the NAT64 prefix. A lookup takes some 500
+/// bytes.
 pub(crate) const NAT64_INTERVAL: Duration = Duration::from_secs(30);
 /// First pause after a lookup without a prefix. It doubles, up to [`NAT64_INTERVAL`].
 pub(crate) const NAT64_RETRY_MIN: Duration = Duration::from_secs(1);

@@ -1,8 +1,9 @@
-//! Finds out how this machine can be reached from outside: port mappings on the router, and addresses reported by STUN.
+//! Finds out how this machine can be reached from outside: port mappings on the router, and
+//! addresses reported by STUN.
 //!
-//! Routers and STUN servers are not trusted. Their addresses become candidates, which a peer must verify. This folder
-//! must never change a path, a session or the machine's settings, and must never send from the data socket: it returns
-//! the bytes to send.
+//! Routers and STUN servers are not trusted. Their addresses become candidates, which a peer must
+//! verify. This folder must never change a path, a session or the machine's settings, and must
+//! never send from the data socket: it returns the bytes to send.
 
 pub(crate) mod limits;
 pub(crate) mod nat64;

@@ -1,4 +1,5 @@
-//! Discovers the network's NAT64 prefix (RFC 7050) while the machine has only IPv6. [`platform::nat64`] uses it.
+//! Discovers the network's NAT64 prefix (RFC 7050) while the machine has only IPv6.
+//! [`platform::nat64`] uses it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -73,7 +74,8 @@ async fn run(
     }
 }
 
-/// Discovers the prefix once, and returns whether the translation has changed. Sends nothing if the machine has IPv4.
+/// Discovers the prefix once, and returns whether the translation has changed. Sends nothing if the
+/// machine has IPv4.
 pub(crate) async fn discover(underlay: &dyn Underlay, interface: &str) -> bool {
     let mut found = None;
     if has_only_ipv6() {
@@ -82,7 +84,8 @@ pub(crate) async fn discover(underlay: &dyn Underlay, interface: &str) -> bool {
         };
         let direct = [reached.attached, reached.routed].concat();
 
-        // Only the network's own servers know its prefix (RFC 8880 section 7.1); an exit's would answer with another.
+        // Only the network's own servers know its prefix (RFC 8880 section 7.1); an exit's would
+        // answer with another.
         let answer = local_servers::lookup(DISCOVERY_NAME).await;
         let is_certain = answer.is_some();
         let addresses = match answer {
@@ -111,7 +114,8 @@ pub(crate) async fn discover(underlay: &dyn Underlay, interface: &str) -> bool {
     is_changed
 }
 
-/// Whether only IPv6 leads to the internet. A machine without DHCP may have a useless link-local IPv4 route.
+/// Whether only IPv6 leads to the internet. A machine without DHCP may have a useless link-local
+/// IPv4 route.
 fn has_only_ipv6() -> bool {
     let sources = platform::mark::addresses_to_internet();
     let is_usable_ipv4 = |source: &IpAddr| matches!(source, IpAddr::V4(ip) if !ip.is_link_local());

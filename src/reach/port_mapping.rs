@@ -1,14 +1,15 @@
 //! Requests a mapping of our port from the router, renews it, and releases it at the end.
 //!
-//! This runs as a separate actor, because routers take seconds to respond. It tries PCP, NAT-PMP and UPnP with the
-//! default gateway, in this order, and keeps the first mapping. The driver reports the network and receives events:
+//! This runs as a separate actor, because routers take seconds to respond. It tries PCP, NAT-PMP
+//! and UPnP with the default gateway, in this order, and keeps the first mapping. The driver
+//! reports the network and receives events:
 //!
 //! ```text
 //! PortMapping::start ─▶ set_network ─▶ next_event: Asking, Mapped, Mapped (renewed), Lost … ─▶ close
 //! ```
 //!
-//! Must never request a mapping from a host other than the default gateway, map a port other than ours, or assume that
-//! a mapping works: it is a candidate like any other.
+//! Must never request a mapping from a host other than the default gateway, map a port other than
+//! ours, or assume that a mapping works: it is a candidate like any other.
 
 mod actor;
 mod report;
@@ -38,8 +39,8 @@ pub(crate) enum Protocol {
 }
 
 impl Protocol {
-    /// All protocols, in the order in which they are tried: the ones with the fastest and most detailed responses
-    /// first.
+    /// All protocols, in the order in which they are tried: the ones with the fastest and most
+    /// detailed responses first.
     pub(crate) const ALL: [Self; 3] = [Self::Pcp, Self::NatPmp, Self::Upnp];
 
     /// Display name of the protocol.
@@ -56,7 +57,8 @@ impl Protocol {
 /// The requested mapping.
 #[derive(Debug, Clone)]
 pub(crate) struct Params {
-    /// The UDP port of the data socket. We request the same external port, but routers may assign another.
+    /// The UDP port of the data socket. We request the same external port, but routers may assign
+    /// another.
     pub port: NonZeroU16,
     /// The requested lifetime. Routers may assign another.
     pub lease: Duration,
@@ -97,8 +99,8 @@ pub(crate) struct Mapping {
 }
 
 impl Mapping {
-    /// Whether the external address is not public, so there is another NAT in front of the router. The mapping is still
-    /// useful for peers behind that same NAT.
+    /// Whether the external address is not public, so there is another NAT in front of the router.
+    /// The mapping is still useful for peers behind that same NAT.
     #[must_use]
     pub(crate) fn is_behind_another_nat(&self) -> bool {
         !report::is_public(self.external.ip())
@@ -116,8 +118,8 @@ pub(crate) enum Event {
     State(Report),
 }
 
-/// Handle of the actor. Dropping it stops the actor immediately and lets the mapping expire; to release it, use
-/// [`PortMapping::close`].
+/// Handle of the actor. Dropping it stops the actor immediately and lets the mapping expire; to
+/// release it, use [`PortMapping::close`].
 #[derive(Debug)]
 pub(crate) struct PortMapping {
     network: watch::Sender<Option<GatewayLink>>,
@@ -127,8 +129,8 @@ pub(crate) struct PortMapping {
 }
 
 impl PortMapping {
-    /// Starts the actor as a task of the current tokio runtime, which needs time and I/O enabled. It sends nothing
-    /// until it knows the network.
+    /// Starts the actor as a task of the current tokio runtime, which needs time and I/O enabled.
+    /// It sends nothing until it knows the network.
     #[must_use]
     pub(crate) fn start(params: Params) -> Self {
         let (network, network_updates) = watch::channel(None);
@@ -144,9 +146,9 @@ impl PortMapping {
         }
     }
 
-    /// Sets the network. Call this at the start and after each change of addresses or routes, with `None` if there is
-    /// no IPv4 default route. If the network looks the same, the actor still checks the mapping, within limits: it may
-    /// be a different network.
+    /// Sets the network. Call this at the start and after each change of addresses or routes, with
+    /// `None` if there is no IPv4 default route. If the network looks the same, the actor still
+    /// checks the mapping, within limits: it may be a different network.
     pub(crate) fn set_network(&self, network: Option<GatewayLink>) {
         self.network.send_replace(network);
     }
@@ -160,7 +162,8 @@ impl PortMapping {
         }
     }
 
-    /// Releases the mapping and stops the actor. Takes at most 2 s, or 4 s if a request is in progress.
+    /// Releases the mapping and stops the actor. Takes at most 2 s, or 4 s if a request is in
+    /// progress.
     pub(crate) async fn close(mut self) {
         self.events.close();
         // Twice: for a request in progress, and for the release.

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use super::limits::RESOLVE_TIMEOUT;
 
-/// The addresses of `name`, which has the form `host:port`. Empty if it has none or the resolver does not respond in
-/// time.
+/// The addresses of `name`, which has the form `host:port`. Empty if it has none or the resolver
+/// does not respond in time.
 ///
 /// The lookup runs on a thread of the runtime, and may continue there after a timeout.
 pub(crate) async fn resolve(name: &str) -> Vec<SocketAddr> {

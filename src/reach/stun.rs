@@ -1,14 +1,15 @@
-//! STUN (RFC 8489): answers Binding requests that arrive on the node's own port, and encodes our own requests.
+//! STUN (RFC 8489): answers Binding requests that arrive on the node's own port, and encodes our
+//! own requests.
 //!
 //! Requests are unauthenticated and their source may be forged. Therefore:
 //!
-//! * Only Binding requests are answered, only to valid addresses, and only within a [`budget`]. All other messages cost
-//!   a few comparisons and no allocation.
-//! * The response contains only XOR-MAPPED-ADDRESS: 32 bytes for IPv4, 44 for IPv6. It must not exceed half the size of
-//!   the request, including the IP and UDP headers. Requests shorter than 92 or 136 bytes therefore get no response.
-//!   Our own are long enough.
-//! * A request with unknown mandatory attributes gets error 420, as the RFC requires, without a reason phrase and
-//!   within the same limits.
+//! * Only Binding requests are answered, only to valid addresses, and only within a [`budget`]. All
+//!   other messages cost a few comparisons and no allocation.
+//! * The response contains only XOR-MAPPED-ADDRESS: 32 bytes for IPv4, 44 for IPv6. It must not
+//!   exceed half the size of the request, including the IP and UDP headers. Requests shorter than
+//!   92 or 136 bytes therefore get no response. Our own are long enough.
+//! * A request with unknown mandatory attributes gets error 420, as the RFC requires, without a
+//!   reason phrase and within the same limits.
 //!
 //! This module must never trust a request, or store anything about it except for a count.
 
@@ -32,17 +33,20 @@ const MAGIC_COOKIE: [u8; 4] = [0x21, 0x12, 0xa4, 0x42];
 const BINDING_REQUEST: [u8; 2] = [0, 1];
 /// Attribute types below this value are mandatory to understand (RFC 8489 section 14).
 const OPTIONAL_FROM: u16 = 0x8000;
-/// Maximum length of a response, in bytes: an error with a full list of attributes, or an IPv6 address.
+/// Maximum length of a response, in bytes: an error with a full list of attributes, or an IPv6
+/// address.
 const ANSWER_LENGTH_MAX: usize = 64;
 /// Length of a success response with an IPv4 address, in bytes.
 const ANSWER_LENGTH_V4: usize = HEADER_LENGTH + 12;
 /// Length of a success response with an IPv6 address, in bytes.
 const ANSWER_LENGTH_V6: usize = HEADER_LENGTH + 24;
-/// Type and length of the SOFTWARE attribute, which pads our requests to 136 bytes including the header.
+/// Type and length of the SOFTWARE attribute, which pads our requests to 136 bytes including the
+/// header.
 const SOFTWARE: [u8; 4] = [0x80, 0x22, 0, 112];
 const SOFTWARE_NAME: &[u8] = b"hopmesh ";
 
-/// Whether a datagram is a STUN message and not one of ours. Cheap enough for the workers to check every datagram.
+/// Whether a datagram is a STUN message and not one of ours. Cheap enough for the workers to check
+/// every datagram.
 #[must_use]
 pub(crate) fn looks_like_stun(datagram: &[u8]) -> bool {
     datagram.len() >= HEADER_LENGTH && datagram[0] <= 1 && datagram[4..8] == MAGIC_COOKIE
@@ -54,8 +58,8 @@ pub(crate) fn budget() -> PrefixLimiter {
     PrefixLimiter::new(RESPONSE_LIMITS, platform::entropy::seed())
 }
 
-/// The response to a Binding request from `from`. Send it there from the socket that received the request. Returns
-/// `None` if the datagram is not a valid request or the budget is used up.
+/// The response to a Binding request from `from`. Send it there from the socket that received the
+/// request. Returns `None` if the datagram is not a valid request or the budget is used up.
 #[must_use]
 pub(crate) fn answer(
     datagram: &[u8],
@@ -106,15 +110,15 @@ pub(crate) fn answer(
     encode(&answer.build()).filter(|answer| is_within_half(answer.len(), datagram, from))
 }
 
-/// Whether a response of this length is at most half as large as its request on the wire. This makes us useless for
-/// amplification attacks.
+/// Whether a response of this length is at most half as large as its request on the wire. This
+/// makes us useless for amplification attacks.
 fn is_within_half(answer: usize, request: &[u8], from: SocketAddr) -> bool {
     let headers = if from.is_ipv4() { 20 + 8 } else { 40 + 8 };
     2 * (answer + headers) <= request.len() + headers
 }
 
-/// A Binding request, padded so that our nodes respond to it. `transaction` must be random and new for each request,
-/// because only this id proves that a response belongs to it.
+/// A Binding request, padded so that our nodes respond to it. `transaction` must be random and new
+/// for each request, because only this id proves that a response belongs to it.
 #[must_use]
 pub fn request(transaction: [u8; 12]) -> Vec<u8> {
     let value = SOFTWARE_NAME
@@ -133,7 +137,8 @@ pub fn request(transaction: [u8; 12]) -> Vec<u8> {
     header.concat().into_iter().chain(value).collect()
 }
 
-/// The transaction id of a Binding response, which identifies the request. Returns `None` for other datagrams.
+/// The transaction id of a Binding response, which identifies the request. Returns `None` for other
+/// datagrams.
 #[must_use]
 pub(crate) fn response_transaction(datagram: &[u8]) -> Option<[u8; 12]> {
     let is_response = looks_like_stun(datagram) && datagram[0] == 1 && is_length_right(datagram);
@@ -144,7 +149,8 @@ pub(crate) fn response_transaction(datagram: &[u8]) -> Option<[u8; 12]> {
     }
 }
 
-/// The address at which a server sees us. Returns `None` unless this is a success response to `transaction`.
+/// The address at which a server sees us. Returns `None` unless this is a success response to
+/// `transaction`.
 #[must_use]
 pub(crate) fn parse_response(datagram: &[u8], transaction: [u8; 12]) -> Option<SocketAddr> {
     if response_transaction(datagram)? != transaction {

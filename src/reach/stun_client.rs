@@ -1,9 +1,10 @@
 //! Queries the configured STUN servers for our public address.
 //!
-//! This is a sans-IO component, because the requests must leave from the data socket, to which it has no access. It
-//! queries each server over IPv4 and IPv6 every [`STUN_INTERVAL`], with up to two retransmissions. A response must come
-//! from the server's address and have the request's transaction id. Servers may still lie: the addresses are evaluated
-//! together with all other observations.
+//! This is a sans-IO component, because the requests must leave from the data socket, to which it
+//! has no access. It queries each server over IPv4 and IPv6 every [`STUN_INTERVAL`], with up to two
+//! retransmissions. A response must come from the server's address and have the request's
+//! transaction id. Servers may still lie: the addresses are evaluated together with all other
+//! observations.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -18,7 +19,8 @@ use platform::entropy;
 /// An action for the driver, returned by [`StunClient::poll_output`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Output {
-    /// Resolve this `host:port` and pass the result to [`StunClient::handle_resolved`], even if it is empty.
+    /// Resolve this `host:port` and pass the result to [`StunClient::handle_resolved`], even if it
+    /// is empty.
     Resolve(String),
     /// Send this from the data socket of the address family.
     Send {
@@ -84,8 +86,8 @@ struct Question {
 }
 
 impl StunClient {
-    /// Creates a client for the configured servers, each `host:port`. It queries them immediately. Without servers, it
-    /// has nothing to do.
+    /// Creates a client for the configured servers, each `host:port`. It queries them immediately.
+    /// Without servers, it has nothing to do.
     #[must_use]
     pub(crate) fn new(servers: &[String], now: Instant) -> Self {
         let server = |name: &String| Server {
@@ -123,7 +125,8 @@ impl StunClient {
         }
     }
 
-    /// Takes a STUN datagram from the data socket. Returns `false` if it is not a response to one of our requests.
+    /// Takes a STUN datagram from the data socket. Returns `false` if it is not a response to one
+    /// of our requests.
     pub(crate) fn handle_datagram(&mut self, from: SocketAddr, datagram: &[u8]) -> bool {
         let Some(transaction) = stun::response_transaction(datagram) else {
             return false;
@@ -146,7 +149,8 @@ impl StunClient {
                 continue;
             };
 
-            // Ignore error responses. The request stays open, and the server finally counts as silent.
+            // Ignore error responses. The request stays open, and the server finally counts as
+            // silent.
             let Some(observed) = stun::parse_response(datagram, transaction) else {
                 return true;
             };
@@ -261,7 +265,8 @@ impl Server {
 }
 
 impl Question {
-    /// Retransmits the request if it is due. Returns `false` after the last retransmission has timed out.
+    /// Retransmits the request if it is due. Returns `false` after the last retransmission has
+    /// timed out.
     fn advance(&mut self, outputs: &mut VecDeque<Output>, now: Instant) -> bool {
         if self.deadline > now {
             return true;

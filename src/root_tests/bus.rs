@@ -62,7 +62,8 @@ pub(crate) fn start_bus() -> Daemon {
     Daemon(child)
 }
 
-/// Starts systemd-resolved and waits until it has registered its name on the bus, which is its last step.
+/// Starts systemd-resolved and waits until it has registered its name on the bus, which is its last
+/// step.
 pub(crate) async fn start_resolved() -> Daemon {
     add_user("systemd-resolve");
     fs::create_dir_all("/run/systemd").unwrap();

@@ -1,4 +1,5 @@
-//! Tests the DNS server under real conditions: on port 53 of mesh addresses, with queries from the host's resolver.
+//! Tests the DNS server under real conditions: on port 53 of mesh addresses, with queries from the
+//! host's resolver.
 
 use std::fs;
 use std::io::Read;

@@ -1,5 +1,5 @@
-//! Tests a plain resolv.conf with the real C library, which uses the next server if ours rejects a query or does not
-//! run.
+//! Tests a plain resolv.conf with the real C library, which uses the next server if ours rejects a
+//! query or does not run.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! Kills the process before every single system call that could change something, using strace. The host must always
-//! have its DNS servers, and the next start must restore every byte.
+//! Kills the process before every single system call that could change something, using strace. The
+//! host must always have its DNS servers, and the next start must restore every byte.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
@@ -32,7 +32,8 @@ const CALLS: [&str; 10] = [
     "mkdir",
     "flock",
 ];
-/// Other system calls that matter if another program does the work: starting programs, and messages on the bus.
+/// Other system calls that matter if another program does the work: starting programs, and messages
+/// on the bus.
 const CALLS_BESIDES: [&str; 2] = ["clone3,vfork", "sendmsg,sendto"];
 /// Maximum number of kills per system call. A process needs fewer, unless it never ends.
 const DEATHS_MAX: u32 = 200;
@@ -71,8 +72,8 @@ fn apply_and_revert(root: &Path) {
     });
 }
 
-/// A series of kills: before the first call of one kind, before the second, and so on, until the process ends before it
-/// is killed. Then the same with the next kind.
+/// A series of kills: before the first call of one kind, before the second, and so on, until the
+/// process ends before it is killed. Then the same with the next kind.
 struct Deaths {
     test: &'static str,
     calls: Vec<&'static str>,
@@ -88,8 +89,8 @@ impl Deaths {
         }
     }
 
-    /// Runs the test in a separate process with [`ROOT`] set, and kills it. Returns a description, or `None` if there
-    /// are no more kinds of calls.
+    /// Runs the test in a separate process with [`ROOT`] set, and kills it. Returns a description,
+    /// or `None` if there are no more kinds of calls.
     fn die(&mut self, root: &Path) -> Option<String> {
         let call = *self.calls.last()?;
         let death = format!("death before {call} {}", self.n);
@@ -109,8 +110,8 @@ impl Deaths {
     }
 }
 
-/// Runs the process until it is killed. Programs that it has started continue to run. They inherit an additional
-/// descriptor of the output, so this function also waits for them.
+/// Runs the process until it is killed. Programs that it has started continue to run. They inherit
+/// an additional descriptor of the output, so this function also waits for them.
 fn die_before(call: &str, n: u32, test: &str, root: &Path) -> ExitStatus {
     Command::new("bash")
         .args([
@@ -242,7 +243,8 @@ fn network_manager_always_keeps_the_hosts_server() {
         let _ = fs::create_dir_all(directory);
         let mut undone = 0;
         let mut with_ours = 0;
-        // NetworkManager restarts dnsmasq after each kill, so test only system calls that change something.
+        // NetworkManager restarts dnsmasq after each kill, so test only system calls that change
+        // something.
         let calls = ["fsync", "rename", "unlink", "sendmsg,sendto"];
         let mut deaths = Deaths::new(
             "root_tests::killed::network_manager_always_keeps_the_hosts_server",

@@ -1,4 +1,5 @@
-//! Runs threads on a simulated machine: the host's files with changes in memory, and a network with two interfaces.
+//! Runs threads on a simulated machine: the host's files with changes in memory, and a network with
+//! two interfaces.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,8 @@ pub(crate) const OURS: &str = "10.77.0.1";
 /// The loopback address of our DNS server.
 pub(crate) const OURS_ON_LOOPBACK: &str = "127.0.0.77";
 
-/// Runs `body` on a simulated machine with the interfaces `lo` and `eth0`, on which `packages` are unpacked.
+/// Runs `body` on a simulated machine with the interfaces `lo` and `eth0`, on which `packages` are
+/// unpacked.
 pub(crate) fn alone<F: Future>(packages: &[&str], body: impl FnOnce(Netlink) -> F + Send) {
     // Create and remove the folder outside, because its path has another meaning inside.
     let directory = tempfile::tempdir().unwrap();
@@ -123,12 +125,15 @@ fn package_file(package: &str) -> PathBuf {
             .is_some_and(|name| name.to_string_lossy().starts_with(&format!("{package}_")))
     };
     names.into_iter().find(is_it).unwrap_or_else(|| {
-        panic!("no {package} in {PACKAGES}: `cargo xtask test netns` downloads it, or `apt-get download {package}` there")
+        panic!(
+            "no {package} in {PACKAGES}: `cargo xtask test netns` downloads it, or \
+            `apt-get download {package}` there"
+        )
     })
 }
 
-/// Unpacks a package. If one of its folders is a symbolic link on this machine, like /lib, the files go to the link's
-/// target.
+/// Unpacks a package. If one of its folders is a symbolic link on this machine, like /lib, the
+/// files go to the link's target.
 fn unpack(package: &Path, root: &Path) {
     let mut archive = Command::new("dpkg-deb")
         .arg("--fsys-tarfile")

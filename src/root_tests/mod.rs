@@ -1,8 +1,10 @@
-//! Tests the library with the privileges of a daemon: the DNS server, port mapping, the store on full and read-only disks, and real
-//! resolvers (Debian's systemd-resolved, both programs named resolvconf, a plain resolv.conf, and NetworkManager).
+//! Tests the library with the privileges of a daemon: the DNS server, port mapping, the store on
+//! full and read-only disks, and real resolvers (Debian's systemd-resolved, both programs named
+//! resolvconf, a plain resolv.conf, and NetworkManager).
 //!
-//! Needs root. Each test runs in separate namespaces, on a root folder whose changes are in memory, so that it cannot
-//! affect the host's resolver. Packages are unpacked there; `cargo xtask test netns` downloads them.
+//! Needs root. Each test runs in separate namespaces, on a root folder whose changes are in memory,
+//! so that it cannot affect the host's resolver. Packages are unpacked there;
+//! `cargo xtask test netns` downloads them.
 
 mod bus;
 mod dns;

@@ -34,7 +34,8 @@ impl Drop for Dnsmasq {
 /// Starts NetworkManager on a machine whose network has a DNS server.
 pub(crate) async fn start_network_manager(dns: &str) -> (Daemon, Dnsmasq, Daemon) {
     add_user("dnsmasq");
-    // eth0 has its address already. Without `[device]`, version 1.52 would leave it alone and ignore our connection.
+    // eth0 has its address already. Without `[device]`, version 1.52 would leave it alone and
+    // ignore our connection.
     let settings = format!(
         "[main]\nplugins=keyfile\ndns={dns}\nrc-manager=symlink\nsystemd-resolved=false\n\
         [device]\nmatch-device=interface-name:eth0\nkeep-configuration=no\n"
@@ -58,7 +59,8 @@ pub(crate) async fn start_network_manager(dns: &str) -> (Daemon, Dnsmasq, Daemon
     (manager, Dnsmasq, bus)
 }
 
-/// Repeats a lookup until it returns `answer`, because NetworkManager does not report when dnsmasq is ready.
+/// Repeats a lookup until it returns `answer`, because NetworkManager does not report when dnsmasq
+/// is ready.
 pub(crate) fn await_answer(name: &str, answer: &str) {
     let deadline = Instant::now() + PATIENCE;
     loop {

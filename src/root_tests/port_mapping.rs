@@ -4,8 +4,8 @@
 //! home 192.168.1.7 ── lan [router, a symmetric NAT with random ports] eth0 45.83.7.1 ── switch ── outside
 //! ```
 //!
-//! The port mapping task runs in the test itself, whose thread is in the home's namespace. Leases last seconds instead
-//! of hours.
+//! The port mapping task runs in the test itself, whose thread is in the home's namespace. Leases
+//! last seconds instead of hours.
 
 mod house;
 

@@ -1,5 +1,5 @@
-//! Tests with systemd-resolved. `resolvectl query`, and `getent` through the stub resolver, show which server gets each
-//! query.
+//! Tests with systemd-resolved. `resolvectl query`, and `getent` through the stub resolver, show
+//! which server gets each query.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -22,8 +22,8 @@ use super::server::{OUR_ANSWER, Server, THEIR_ANSWER};
 use crate::dns::world;
 
 pub(crate) const STUB: &str = "../run/systemd/resolve/stub-resolv.conf";
-/// The environment variable that tells the child process of `kill_9_leaves_nothing` to apply the plan and wait to be
-/// killed.
+/// The environment variable that tells the child process of `kill_9_leaves_nothing` to apply the
+/// plan and wait to be killed.
 const TO_BE_KILLED: &str = "HOPMESH_TEST_TO_BE_KILLED";
 /// Longer than the host waits for further notifications.
 const QUIET: Duration = Duration::from_millis(400);
@@ -168,7 +168,8 @@ fn all_names_are_sent_to_our_server_while_an_exit_is_used() {
     });
 }
 
-/// `resolvectl service` does not browse by itself. It queries PTR, SRV and TXT records as RFC 6763 defines.
+/// `resolvectl service` does not browse by itself. It queries PTR, SRV and TXT records as RFC 6763
+/// defines.
 #[test]
 #[ignore = "needs root"]
 fn the_hosts_dns_sd_client_finds_services() {

@@ -25,11 +25,13 @@ use crate::dns::world;
 const LOOPBACK: &str = "127.77.0.1";
 const NAS: &str = "10.77.0.3";
 
-/// The DNS server of the local network, which has `printer.lan`, the bare name `desktop`, and `www.example.org`.
+/// The DNS server of the local network, which has `printer.lan`, the bare name `desktop`, and
+/// `www.example.org`.
 struct Lan(Child);
 
 impl Lan {
-    /// It never answers for the mesh: musl takes the first response, and this server is as near as ours.
+    /// It never answers for the mesh: musl takes the first response, and this server is as near as
+    /// ours.
     fn start() -> Self {
         let mut dnsmasq = Command::new("dnsmasq");
         dnsmasq.args([
@@ -306,7 +308,8 @@ fn work_with_network_manager_without_dnsmasq() {
     });
 }
 
-/// A restart of systemd-resolved or a change of a link can give its links' domains either order for a moment.
+/// A restart of systemd-resolved or a change of a link can give its links' domains either order for
+/// a moment.
 #[test]
 #[ignore = "needs root"]
 fn work_with_systemd_resolved_in_any_order() {

@@ -1,4 +1,5 @@
-//! The stack as a [`Device`]: takes the packets of peers to their sockets, and gives the worker the packets to send.
+//! The stack as a [`Device`]: takes the packets of peers to their sockets, and gives the worker the
+//! packets to send.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
@@ -60,7 +61,8 @@ impl Device for StackDevice {
                 .is_ok_and(|parsed| state.settings.addresses.contains(&parsed.destination))
             {
                 let _dropped = self.receive(state, offload, packet, now);
-                // The worker is still woken, and returns after its other inputs have had their turn.
+                // The worker is still woken, and returns after its other inputs have had their
+                // turn.
                 return Err(ErrorKind::Interrupted.into());
             }
             Ok((offload, length))
@@ -180,7 +182,8 @@ impl StackDevice {
 }
 
 impl State {
-    /// Writes the next packet into `buffer`. Returns its offload information and its length in bytes.
+    /// Writes the next packet into `buffer`. Returns its offload information and its length in
+    /// bytes.
     fn poll_packet(&mut self, buffer: &mut [u8], now: Instant) -> Option<(Offload, usize)> {
         // The two take turns, so that neither starves the other.
         self.is_turn_of_tcp = !self.is_turn_of_tcp;

@@ -61,8 +61,8 @@ impl Reassembly {
 }
 
 impl Partial {
-    /// Returns false if the packet must be dropped. An overlap could replace a port that the policy has checked
-    /// (RFC 1858, RFC 5722).
+    /// Returns false if the packet must be dropped. An overlap could replace a port that the policy
+    /// has checked (RFC 1858, RFC 5722).
     fn add(&mut self, place: Place, part: &[u8]) -> bool {
         let end = place.offset + part.len();
         let before = self.parts.range(..end).next_back();

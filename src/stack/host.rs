@@ -30,7 +30,8 @@ pub(super) struct Settings {
     pub(super) addresses: Vec<IpAddr>,
     /// In bytes.
     pub(super) mtu: u16,
-    /// A smaller MTU that a router has reported, in bytes. UDP over IPv6 uses it for all destinations.
+    /// A smaller MTU that a router has reported, in bytes. UDP over IPv6 uses it for all
+    /// destinations.
     pub(super) reported_mtu: Option<u16>,
     /// The prefixes of our addresses.
     networks: Vec<IpNet>,
@@ -39,8 +40,9 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// The longest prefix decides. Of equal ones, the greater [`Route`] wins. The kill switch comes after the routes,
-    /// as a firewall does: they leave out the default gateway, whose address a DHCP server chooses.
+    /// The longest prefix decides. Of equal ones, the greater [`Route`] wins. The kill switch comes
+    /// after the routes, as a firewall does: they leave out the default gateway, whose address a
+    /// DHCP server chooses.
     pub(super) fn route(&self, destination: IpAddr) -> Route {
         let is_within =
             |prefixes: &[IpNet]| prefixes.iter().any(|prefix| prefix.contains(&destination));
@@ -84,7 +86,8 @@ impl Settings {
         }
     }
 
-    /// The socket that receives packets for this address and port, if the node accepts the address at all.
+    /// The socket that receives packets for this address and port, if the node accepts the address
+    /// at all.
     pub(super) fn binding(&self, ip: IpAddr, port: u16) -> Option<Binding> {
         if self.addresses.contains(&ip) {
             return Some(Binding::Port(port));
@@ -109,7 +112,8 @@ impl Settings {
 }
 
 impl Stack {
-    /// Makes a stack without a node receive the traffic for every address. Returns its routes. `mtu` is in bytes.
+    /// Makes a stack without a node receive the traffic for every address. Returns its routes.
+    /// `mtu` is in bytes.
     pub(crate) fn serve_everything(&self, mtu: u16) -> Vec<AdvertisedRoute> {
         let route = |prefix| AdvertisedRoute {
             prefix,

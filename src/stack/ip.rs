@@ -55,7 +55,8 @@ impl Header {
         if self.source.is_ipv4() { 20 } else { 40 }
     }
 
-    /// A packet or a fragment, which must fit into 65,535 bytes. Routers may fragment it further (RFC 791, RFC 8200).
+    /// A packet or a fragment, which must fit into 65,535 bytes. Routers may fragment it further
+    /// (RFC 791, RFC 8200).
     pub(super) fn write(&self, place: Place, payload: &[u8]) -> Vec<u8> {
         let word = |value: usize| (value as u16).to_be_bytes();
         let more = usize::from(!place.is_last);

@@ -1,4 +1,5 @@
-//! A TCP/IP stack in user space. It takes the place of the kernel and the TUN device for a node without privileges.
+//! A TCP/IP stack in user space. It takes the place of the kernel and the TUN device for a node
+//! without privileges.
 //!
 //! ```text
 //!   tasks ⇄ TcpStream, TcpListener, UdpSocket ⇄ State ⇄ StackDevice ⇄ worker ⇄ peers
@@ -6,11 +7,13 @@
 //!                                  host: addresses, MTU and routes
 //! ```
 //!
-//! The stack has no thread. The worker passes packets in and takes packets out, and tasks of any runtime read and write
-//! the sockets' buffers. They share one lock. A task only wakes the worker when a timer of TCP expires.
+//! The stack has no thread. The worker passes packets in and takes packets out, and tasks of any
+//! runtime read and write the sockets' buffers. They share one lock. A task only wakes the worker
+//! when a timer of TCP expires.
 //!
-//! TCP is smoltcp's, except for loss recovery; only `tcp/connection` knows that. The stack also answers pings, and fragments and
-//! reassembles UDP. A port is closed unless a socket is bound to it.
+//! TCP is smoltcp's, except for loss recovery; only `tcp/connection` knows that. The stack also
+//! answers pings, and fragments and reassembles UDP. A port is closed unless a socket is bound to
+//! it.
 
 mod device;
 mod fragments;
@@ -44,8 +47,8 @@ pub(crate) use host::Route;
 pub(crate) use tcp::{Incoming, TcpListener, TcpStream};
 pub(crate) use udp::UdpSocket;
 
-/// Creates a stack, and the device through which a node carries its packets. Dropping the device stops the stack: all
-/// sockets then fail. Must be called in a tokio runtime.
+/// Creates a stack, and the device through which a node carries its packets. Dropping the device
+/// stops the stack: all sockets then fail. Must be called in a tokio runtime.
 ///
 /// # Errors
 /// When the process has no free descriptors.
@@ -102,7 +105,8 @@ struct Ends {
 }
 
 impl Stack {
-    /// The [`Host`] through which a node gives this stack its addresses and routes. It changes nothing on the machine.
+    /// The [`Host`] through which a node gives this stack its addresses and routes. It changes
+    /// nothing on the machine.
     #[must_use]
     pub fn host(&self) -> Box<dyn Host> {
         Box::new(self.clone())
@@ -131,11 +135,13 @@ impl Stack {
         }
     }
 
-    /// Connects to a mesh address, which may be the node's own, or to an address that a member routes.
+    /// Connects to a mesh address, which may be the node's own, or to an address that a member
+    /// routes.
     ///
     /// # Errors
-    /// `ConnectionRefused`, `HostUnreachable`, `PermissionDenied` (the access policy), `TimedOut` after 30 s,
-    /// `QuotaExceeded` if the node has too many connections, or `NotConnected` if it has stopped.
+    /// `ConnectionRefused`, `HostUnreachable`, `PermissionDenied` (the access policy), `TimedOut`
+    /// after 30 s, `QuotaExceeded` if the node has too many connections, or `NotConnected` if it
+    /// has stopped.
     pub async fn connect(&self, remote: SocketAddr) -> io::Result<TcpStream> {
         TcpStream::connect(self, remote).await
     }
@@ -175,8 +181,8 @@ impl Stack {
     /// Waits until the peers have acknowledged the data that was written before this call.
     ///
     /// # Errors
-    /// `TimedOut` if they acknowledge none of it for `patience`; `ConnectionReset` if a connection fails meanwhile, before
-    /// it has sent all of its data.
+    /// `TimedOut` if they acknowledge none of it for `patience`; `ConnectionReset` if a connection
+    /// fails meanwhile, before it has sent all of its data.
     pub(crate) async fn deliver(&self, patience: Duration) -> io::Result<()> {
         let lost_before = self.lock().tcp.lost();
         let written = self.lock().tcp.written();
@@ -192,7 +198,8 @@ impl Stack {
                 progressed = clock::now();
             } else if clock::now() >= progressed + patience {
                 let message = format!(
-                    "{left} written bytes may be lost: their receiver has stopped reading, or is gone"
+                    "{left} written bytes may be lost: their receiver has stopped reading, or is \
+                     gone"
                 );
                 return Err(io::Error::new(ErrorKind::TimedOut, message));
             }
@@ -207,8 +214,9 @@ impl Stack {
         Ok(())
     }
 
-    /// Delivers the data that was written, and resets the connections that are still open, because no kernel does that
-    /// after the node has gone. Takes at most [`CLOSE_TIMEOUT`] for each of the two.
+    /// Delivers the data that was written, and resets the connections that are still open, because
+    /// no kernel does that after the node has gone. Takes at most [`CLOSE_TIMEOUT`] for each of the
+    /// two.
     pub(crate) async fn close(&self) {
         self.wait_until(|state| state.tcp.is_delivered() && state.queued.is_empty())
             .await;

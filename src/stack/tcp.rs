@@ -1,7 +1,8 @@
-//! TCP: finds the connection or the listener of a segment, and knows which connections have something to send.
+//! TCP: finds the connection or the listener of a segment, and knows which connections have
+//! something to send.
 //!
-//! smoltcp searches all of its sockets for each packet and each timer. So each connection has its own instance of it, and
-//! this table does the searching.
+//! smoltcp searches all of its sockets for each packet and each timer. So each connection has its
+//! own instance of it, and this table does the searching.
 
 mod buffers;
 mod connection;
@@ -22,7 +23,8 @@ use connection::{Connection, is_opening, refuse};
 
 pub(crate) use stream::{Incoming, TcpListener, TcpStream};
 
-/// Bytes that are kept of a SYN: the longest headers of IPv4 and TCP. Data in a SYN needs TCP Fast Open.
+/// Bytes that are kept of a SYN: the longest headers of IPv4 and TCP. Data in a SYN needs TCP Fast
+/// Open.
 const SYN_LENGTH_MAX: usize = 120;
 
 /// All connections and listeners.
@@ -45,7 +47,8 @@ struct Entry {
     connection: Connection,
     /// Whether it is in [`Table::ready`].
     is_ready: bool,
-    /// Its entry in [`Table::timers`]. It may be earlier than necessary, so that it does not move with each segment.
+    /// Its entry in [`Table::timers`]. It may be earlier than necessary, so that it does not move
+    /// with each segment.
     timer: Option<Instant>,
 }
 
@@ -79,7 +82,8 @@ impl Table {
         None
     }
 
-    /// An address gets at most half of the room that the others leave, so that no member can lock them out.
+    /// An address gets at most half of the room that the others leave, so that no member can lock
+    /// them out.
     fn has_room_for(&self, source: IpAddr) -> bool {
         let count = self.connections.len() + self.unanswered.len();
         let room = INCOMING_MAX.saturating_sub(count);
@@ -98,7 +102,8 @@ impl Table {
         !self.ready.is_empty()
     }
 
-    /// Writes the next segment or superpacket into `buffer`. Returns its offload information and its length in bytes.
+    /// Writes the next segment or superpacket into `buffer`. Returns its offload information and
+    /// its length in bytes.
     pub(super) fn poll_segment(
         &mut self,
         buffer: &mut [u8],

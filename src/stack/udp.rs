@@ -48,8 +48,8 @@ impl Inbox {
 
 /// A UDP socket in the mesh. Dropping it frees its port.
 ///
-/// Receiving is cancel-safe, and cuts off a datagram that is longer than the buffer. All methods fail with `NotConnected`
-/// after the node has stopped.
+/// Receiving is cancel-safe, and cuts off a datagram that is longer than the buffer. All methods
+/// fail with `NotConnected` after the node has stopped.
 #[derive(Debug)]
 pub struct UdpSocket {
     stack: Stack,

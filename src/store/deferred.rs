@@ -1,7 +1,8 @@
-//! Writes that wait for the disk. Their content is in the spare directory ([`platform::spare`]), where reads find it.
+//! Writes that wait for the disk. Their content is in the spare directory ([`platform::spare`]),
+//! where reads find it.
 //!
-//! The name of a copy says which version of the file on the disk it replaces. If anything changes that file, such as a
-//! later write or a restored backup, the copy no longer counts.
+//! The name of a copy says which version of the file on the disk it replaces. If anything changes
+//! that file, such as a later write or a restored backup, the copy no longer counts.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,8 +16,8 @@ use super::{EXTENSION, StateDirectory, StateFile, StoreError, frame};
 const REPLACES: char = '@';
 
 impl StateDirectory {
-    /// Like [`StateDirectory::write`], but defers a write that the disk rejects. Use it for content that may be lost in
-    /// a reboot.
+    /// Like [`StateDirectory::write`], but defers a write that the disk rejects. Use it for content
+    /// that may be lost in a reboot.
     ///
     /// # Errors
     /// The disk's error, if the write cannot be deferred either.
@@ -25,8 +26,8 @@ impl StateDirectory {
             .or_else(|error| self.defer(file, content).map_err(|_| error))
     }
 
-    /// Keeps content that the disk has rejected, until [`StateDirectory::catch_up`] saves it or the machine reboots.
-    /// Reads return it meanwhile, also in other processes.
+    /// Keeps content that the disk has rejected, until [`StateDirectory::catch_up`] saves it or the
+    /// machine reboots. Reads return it meanwhile, also in other processes.
     ///
     /// # Errors
     /// [`StoreError`] if `/run` is not writable.
@@ -54,7 +55,8 @@ impl StateDirectory {
             .collect()
     }
 
-    /// Saves the deferred writes in alphabetical order, and removes the copies that no longer count.
+    /// Saves the deferred writes in alphabetical order, and removes the copies that no longer
+    /// count.
     ///
     /// # Errors
     /// The first [`StoreError`]; the remaining writes stay deferred.

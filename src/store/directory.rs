@@ -37,12 +37,12 @@ enum Place {
 }
 
 impl StateDirectory {
-    /// Opens the directory at `path`. Creates it and its parents with mode 0700 if they do not exist, and removes
-    /// temporary files of interrupted writes.
+    /// Opens the directory at `path`. Creates it and its parents with mode 0700 if they do not
+    /// exist, and removes temporary files of interrupted writes.
     ///
     /// # Errors
-    /// [`StoreError`] if a daemon has the directory open, if it belongs to another user, if other users can access it,
-    /// or if it does not exist and cannot be created.
+    /// [`StoreError`] if a daemon has the directory open, if it belongs to another user, if other
+    /// users can access it, or if it does not exist and cannot be created.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         if path == Path::new(IN_MEMORY) {
             return Ok(Self {
@@ -78,8 +78,9 @@ impl StateDirectory {
         Ok(directory)
     }
 
-    /// If this process runs as root and the directory belongs to another user, changes the owner of the directory and
-    /// its entries to root, so that it can be opened. Otherwise, or if there is no directory, does nothing.
+    /// If this process runs as root and the directory belongs to another user, changes the owner of
+    /// the directory and its entries to root, so that it can be opened. Otherwise, or if there is
+    /// no directory, does nothing.
     ///
     /// # Errors
     /// [`StoreError`] if a daemon has the directory open or the system denies the change.
@@ -105,8 +106,8 @@ impl StateDirectory {
         &self.path
     }
 
-    /// Rejects a directory that contains files of a later version. Call it before anything is written or set aside:
-    /// these files are intact, but only the later version can read them.
+    /// Rejects a directory that contains files of a later version. Call it before anything is
+    /// written or set aside: these files are intact, but only the later version can read them.
     ///
     /// # Errors
     /// [`StoreError::Later`], or a system error if the directory cannot be listed.
@@ -119,7 +120,8 @@ impl StateDirectory {
             let path = self.path.join(name);
             let beginning =
                 File::open(&path).and_then(|file| read_up_to(file, frame::BEGINNING_SIZE));
-            // Ignore unreadable files here. [`StateDirectory::read`] reports them when they are needed.
+            // Ignore unreadable files here. [`StateDirectory::read`] reports them when they are
+            // needed.
             if beginning.is_ok_and(|beginning| frame::is_later(&beginning)) {
                 return Err(StoreError::Later(path));
             }
@@ -159,8 +161,8 @@ impl StateDirectory {
         frame::open(file, &bytes).map(Some).map_err(corrupt)
     }
 
-    /// Atomically replaces the content of `file`. After an error, a crash or a power failure, the file has either the
-    /// old or the new content.
+    /// Atomically replaces the content of `file`. After an error, a crash or a power failure, the
+    /// file has either the old or the new content.
     ///
     /// # Errors
     /// [`StoreError`]; the file keeps its old content.
@@ -177,10 +179,12 @@ impl StateDirectory {
             .map_err(|error| StoreError::new(&path, error))
     }
 
-    /// Renames a damaged file to `NAME.state.corrupt-N`, so that a new one can be written. Returns the new path.
+    /// Renames a damaged file to `NAME.state.corrupt-N`, so that a new one can be written. Returns
+    /// the new path.
     ///
     /// # Errors
-    /// [`StoreError::Precious`] for a file that can only be restored from a backup; otherwise, a system error.
+    /// [`StoreError::Precious`] for a file that can only be restored from a backup; otherwise, a
+    /// system error.
     pub fn set_aside(&self, file: StateFile) -> Result<PathBuf, StoreError> {
         let path = self.path_of(file);
         if file.is_precious {
@@ -205,7 +209,8 @@ impl StateDirectory {
             return Ok(());
         }
         let path = self.path_of(file);
-        // Rename it first: a power failure while it is overwritten must not leave a damaged file under its name.
+        // Rename it first: a power failure while it is overwritten must not leave a damaged file
+        // under its name.
         let doomed = self
             .path
             .join(format!(".{}{}0", file.file_name(), durable::TEMPORARY));
@@ -218,9 +223,9 @@ impl StateDirectory {
         removed.map_err(|error| StoreError::new(&path, error))
     }
 
-    /// Removes all our files, including damaged copies and the lock. Removes the directory too if nothing else is in
-    /// it. File contents are overwritten first, although the file system may still keep copies. Returns the names of
-    /// the files that are not ours.
+    /// Removes all our files, including damaged copies and the lock. Removes the directory too if
+    /// nothing else is in it. File contents are overwritten first, although the file system may
+    /// still keep copies. Returns the names of the files that are not ours.
     ///
     /// # Errors
     /// [`StoreError`]; files that were not reached are kept.
@@ -246,7 +251,8 @@ impl StateDirectory {
         }
 
         if left.is_empty() {
-            // A mount point, or a directory whose parent belongs to another user, cannot be removed. It is left empty.
+            // A mount point, or a directory whose parent belongs to another user, cannot be
+            // removed. It is left empty.
             let _ = fs::remove_dir(&self.path);
         } else {
             sync_directory(&self.path).map_err(|error| StoreError::new(&self.path, error))?;
@@ -316,7 +322,8 @@ fn check_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
     }
 }
 
-/// Restricts an empty directory to its owner. A directory with files may be in use by others, so it is rejected instead.
+/// Restricts an empty directory to its owner. A directory with files may be in use by others, so it
+/// is rejected instead.
 fn restrict_to_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
     let os = |error| StoreError::new(path, error);
     if fs::read_dir(path).map_err(os)?.next().is_some() {
@@ -334,7 +341,8 @@ fn too_open(path: &Path, metadata: &fs::Metadata) -> StoreError {
     }
 }
 
-/// Reads a state file, up to the maximum size of a frame. One extra byte detects a file that grows while it is read.
+/// Reads a state file, up to the maximum size of a frame. One extra byte detects a file that grows
+/// while it is read.
 pub(super) fn read_frame(file: File, metadata: &fs::Metadata) -> io::Result<Zeroizing<Vec<u8>>> {
     read_up_to(
         file,

@@ -58,7 +58,8 @@ pub enum StoreError {
     },
     /// A later version of Hopmesh wrote the file.
     #[error(
-        "{0} was written by a later version of Hopmesh: install that version again, or a later one; nothing was changed"
+        "{0} was written by a later version of Hopmesh: install that version again, or a later \
+         one; nothing was changed"
     )]
     Later(PathBuf),
     /// The file can only be restored from a backup, so it is not set aside.
@@ -82,7 +83,8 @@ fn advice(is_precious: bool) -> &'static str {
 
 fn unlock(source: &io::Error) -> &'static str {
     if source.kind() == ReadOnlyFilesystem {
-        "; remount it writable (`mount -o remount,rw`), and check `dmesg` to see whether the disk is damaged"
+        "; remount it writable (`mount -o remount,rw`), and check `dmesg` to see whether the disk \
+         is damaged"
     } else {
         ""
     }

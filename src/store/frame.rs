@@ -4,8 +4,8 @@
 //! "HOPMESH1" · length of name (1) · name · length of content (4, big-endian) · SHA-256 of all before and of the content · content
 //! ```
 //!
-//! The name prevents a file from being read in place of another. The length and the digest detect truncated and
-//! corrupted files.
+//! The name prevents a file from being read in place of another. The length and the digest detect
+//! truncated and corrupted files.
 
 use ring::digest::{Context, SHA256};
 use zeroize::Zeroizing;
@@ -34,7 +34,8 @@ pub enum Damage {
     /// The frame does not start with the magic number.
     #[error("it is not a Hopmesh file, or its beginning is damaged")]
     Magic,
-    /// The frame has the magic number of a later version. There is no earlier version than this one.
+    /// The frame has the magic number of a later version. There is no earlier version than this
+    /// one.
     #[error("it is a file of a later version of Hopmesh, or its beginning is damaged")]
     Later,
     /// The frame contains the name of another file.
@@ -120,8 +121,8 @@ pub(super) fn is_later(frame: &[u8]) -> bool {
     digit.is_some_and(|digit| (b'2'..=b'9').contains(digit))
 }
 
-/// Removes the prefix `expected` from `bytes`. If `bytes` ends within `expected`, the error is [`Damage::Truncated`],
-/// otherwise `otherwise`.
+/// Removes the prefix `expected` from `bytes`. If `bytes` ends within `expected`, the error is
+/// [`Damage::Truncated`], otherwise `otherwise`.
 fn strip<'a>(bytes: &'a [u8], expected: &[u8], otherwise: Damage) -> Result<&'a [u8], Damage> {
     match bytes.strip_prefix(expected) {
         Some(rest) => Ok(rest),

@@ -9,8 +9,9 @@ use zeroize::Zeroizing;
 use super::StateFile;
 use crate::sync::lock;
 
-/// The path of a state directory whose files are in memory. Each opening creates an empty one. No system accepts a path
-/// with a NUL, so code that bypasses [`super::StateDirectory`] can neither find nor create a file there.
+/// The path of a state directory whose files are in memory. Each opening creates an empty one. No
+/// system accepts a path with a NUL, so code that bypasses [`super::StateDirectory`] can neither
+/// find nor create a file there.
 pub(crate) const IN_MEMORY: &str = "memory\0";
 
 /// The content of the files, by name.

@@ -1,8 +1,9 @@
 //! The state directory: the node's keys, credentials and caches.
 //!
-//! The disk may be full, and files may be truncated or corrupted. Each file is framed and written atomically, so a read
-//! returns the complete content or [`StoreError::Corrupt`]. The directory has mode 0700 and its files 0600. Only one
-//! process can have it open. It can be opened and read on a full or read-only disk, and writes can then be deferred.
+//! The disk may be full, and files may be truncated or corrupted. Each file is framed and written
+//! atomically, so a read returns the complete content or [`StoreError::Corrupt`]. The directory has
+//! mode 0700 and its files 0600. Only one process can have it open. It can be opened and read on a
+//! full or read-only disk, and writes can then be deferred.
 //!
 //! Must never: interpret the content of a file, or set aside a damaged identity.
 
@@ -26,9 +27,11 @@ pub use journal::open_journal;
 pub(crate) use memory::IN_MEMORY;
 pub use survey::{Found, survey};
 
-/// Maximum content of a file, in bytes. No node comes close to it, and a file of this size can still be read quickly.
+/// Maximum content of a file, in bytes. No node comes close to it, and a file of this size can
+/// still be read quickly.
 pub(crate) const CONTENT_SIZE_MAX: usize = 64 << 20;
-/// Extension of all state files. [`StateDirectory::wipe`] recognises them by it, even if their content is damaged.
+/// Extension of all state files. [`StateDirectory::wipe`] recognises them by it, even if their
+/// content is damaged.
 const EXTENSION: &str = ".state";
 
 /// A file in the state directory. Each file is declared once, as a constant.
@@ -42,7 +45,8 @@ impl StateFile {
     /// A file that can only be restored from a backup, such as keys. It is never set aside.
     ///
     /// # Panics
-    /// If the name is not 1 to 32 lower-case letters, digits and hyphens. In a constant, this is a compile-time error.
+    /// If the name is not 1 to 32 lower-case letters, digits and hyphens. In a constant, this is a
+    /// compile-time error.
     #[must_use]
     pub const fn precious(name: &'static str) -> Self {
         Self::new(name, true)
@@ -88,8 +92,8 @@ impl StateFile {
         directory.join(self.file_name())
     }
 
-    /// The content of this file in `directory`; `None` unless it is readable and intact. Needs neither the lock nor the
-    /// right owner.
+    /// The content of this file in `directory`; `None` unless it is readable and intact. Needs
+    /// neither the lock nor the right owner.
     #[must_use]
     pub fn peek(self, directory: &Path) -> Option<Zeroizing<Vec<u8>>> {
         let path = self.path_in(directory);

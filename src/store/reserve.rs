@@ -1,9 +1,11 @@
-//! The reserve: disk space that is allocated in advance, so that one deferred file also survives a reboot with a full
-//! disk. The node uses it for its records, which include revocations and the policy.
+//! The reserve: disk space that is allocated in advance, so that one deferred file also survives a
+//! reboot with a full disk. The node uses it for its records, which include revocations and the
+//! policy.
 //!
-//! It is overwritten in place, because space that is freed would go to the program that fills the disk. It contains a
-//! length of 32 bits, the name of the deferred copy, and a frame. After an interrupted write, the frame does not verify,
-//! and the reserve is ignored. Read-only disks and full copy-on-write file systems reject the write.
+//! It is overwritten in place, because space that is freed would go to the program that fills the
+//! disk. It contains a length of 32 bits, the name of the deferred copy, and a frame. After an
+//! interrupted write, the frame does not verify, and the reserve is ignored. Read-only disks and
+//! full copy-on-write file systems reject the write.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -16,7 +18,8 @@ use super::{StateDirectory, StateFile, frame};
 
 /// Name of the reserve inside the state directory.
 pub(super) const RESERVE_FILE: &str = "reserve";
-/// Room for growth in addition to twice the content, in bytes: hundreds of revocations, or a long policy.
+/// Room for growth in addition to twice the content, in bytes: hundreds of revocations, or a long
+/// policy.
 const HEADROOM: u64 = 128 << 10;
 
 impl StateDirectory {
@@ -52,7 +55,8 @@ impl StateDirectory {
         reserve.sync_all()
     }
 
-    /// After a reboot, defers the write of the reserve's content again, unless `file` has been written since.
+    /// After a reboot, defers the write of the reserve's content again, unless `file` has been
+    /// written since.
     pub fn resume_reserve(&self, file: StateFile) {
         if self.copy_of(file).is_none()
             && let Some(content) = self.read_reserve(file)

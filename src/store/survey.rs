@@ -31,8 +31,8 @@ pub enum Found {
     Unreadable(String),
 }
 
-/// Inspects each of our files in the directory at `path`, except the lock. The result is sorted by name and does not
-/// include any content.
+/// Inspects each of our files in the directory at `path`, except the lock. The result is sorted by
+/// name and does not include any content.
 ///
 /// # Errors
 /// A system error if the directory cannot be listed.
@@ -61,7 +61,8 @@ pub fn survey(path: &Path) -> io::Result<Vec<(String, Found)>> {
 fn inspect(path: &Path, name: &str) -> io::Result<Option<Found>> {
     let metadata = fs::symlink_metadata(path)?;
     if is_temporary(name) {
-        // After the clock was set back, files can have a modification time in the future. They are not being written.
+        // After the clock was set back, files can have a modification time in the future. They are
+        // not being written.
         let age = metadata.modified()?.elapsed().unwrap_or(Duration::MAX);
         return Ok((age > WRITE_TIME_MAX).then_some(Found::Leftover));
     }

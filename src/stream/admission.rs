@@ -1,6 +1,8 @@
-//! Limits the number and the rate of streams, in total and per source: an IPv4 address or an IPv6 /64.
+//! Limits the number and the rate of streams, in total and per source: an IPv4 address or an IPv6
+//! /64.
 //!
-//! The clients of a reverse proxy count under their own addresses. If the proxy does not name them, only the totals apply.
+//! The clients of a reverse proxy count under their own addresses. If the proxy does not name them,
+//! only the totals apply.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -65,7 +67,8 @@ impl Default for Ledger {
 }
 
 impl Ledger {
-    /// Admits a connection from `ip`, or rejects it. A rejected connection does not count against the limits.
+    /// Admits a connection from `ip`, or rejects it. A rejected connection does not count against
+    /// the limits.
     pub(super) fn accept(&mut self, ip: IpAddr, now: Instant) -> Result<Permit, AdmissionError> {
         self.admit(Source::Prefix(BlockSize::HOST.block_of(ip)), now)
     }

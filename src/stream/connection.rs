@@ -1,7 +1,7 @@
 //! One stream, from the TCP connection to its end. Each has its own task.
 //!
-//! Reading and writing are concurrent, so that neither a full event queue nor a slow receiver blocks the other
-//! direction.
+//! Reading and writing are concurrent, so that neither a full event queue nor a slow receiver
+//! blocks the other direction.
 
 use std::io;
 use std::net::SocketAddr;
@@ -42,7 +42,8 @@ pub(super) struct Accepted {
     pub(super) stream: TcpStream,
     pub(super) remote: SocketAddr,
     pub(super) permit: Permit,
-    /// Whether `remote` may be a reverse proxy. The permit is then only valid until the request has arrived.
+    /// Whether `remote` may be a reverse proxy. The permit is then only valid until the request has
+    /// arrived.
     pub(super) is_proxy: bool,
 }
 
@@ -80,7 +81,8 @@ pub(super) async fn accept(shared: Arc<Shared>, tls: Arc<tls::Acceptor>, accepte
     carry(&shared, permit, registered, websocket).await;
 }
 
-/// Returns the upgraded connection, the bytes that followed the request, and the permit of the real client.
+/// Returns the upgraded connection, the bytes that followed the request, and the permit of the real
+/// client.
 async fn answer(
     shared: &Shared,
     tls: &tls::Acceptor,
@@ -148,8 +150,8 @@ pub(super) async fn dial(shared: Arc<Shared>, permit: Permit, registered: Regist
     }
 }
 
-/// Sends small messages without delay, and keeps little data in the kernel's queue. Streams work without these
-/// options too.
+/// Sends small messages without delay, and keeps little data in the kernel's queue. Streams work
+/// without these options too.
 pub(super) fn prepare(stream: &TcpStream) {
     let _slower = stream.set_nodelay(true);
     let _more_delay = platform::stream::limit_send_queue(stream, SEND_QUEUE_MAX);

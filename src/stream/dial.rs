@@ -23,17 +23,19 @@ pub(super) struct Dial {
     pub(super) to: StreamAddress,
     /// Addresses to try if the name in a URL cannot be resolved.
     pub(super) fallback: Vec<IpAddr>,
-    /// The servers whose names the system would resolve through the mesh, which may depend on this stream.
+    /// The servers whose names the system would resolve through the mesh, which may depend on this
+    /// stream.
     pub(super) resolved_locally: Vec<HostPort>,
-    /// Whether a member has chosen `to`. Its URL must not lead to the servers on this machine's loopback interface.
+    /// Whether a member has chosen `to`. Its URL must not lead to the servers on this machine's
+    /// loopback interface.
     pub(super) is_from_member: bool,
     pub(super) proxy: Option<Proxy>,
     pub(super) timing: Timing,
 }
 
 impl Dial {
-    /// Tries the proxy, then a direct connection, because a laptop keeps its settings when it leaves the office. If both
-    /// fail, returns the reason of the first.
+    /// Tries the proxy, then a direct connection, because a laptop keeps its settings when it
+    /// leaves the office. If both fail, returns the reason of the first.
     pub(super) async fn open(&self) -> Result<Opened, CloseReason> {
         let proxy = self
             .proxy
@@ -127,7 +129,8 @@ fn is_remote(address: SocketAddr) -> bool {
     Candidate::new(address).is_some_and(|candidate| !candidate.socket_address().ip().is_loopback())
 }
 
-/// Connects to the first address that answers. The attempts overlap and alternate between IPv6 and IPv4, as in RFC 8305.
+/// Connects to the first address that answers. The attempts overlap and alternate between IPv6 and
+/// IPv4, as in RFC 8305.
 async fn connect_any(addresses: Vec<SocketAddr>) -> Result<TcpStream, CloseReason> {
     let (v6, v4): (Vec<SocketAddr>, Vec<SocketAddr>) =
         addresses.into_iter().partition(SocketAddr::is_ipv6);
@@ -160,8 +163,8 @@ pub(crate) struct DialError {
 }
 
 impl DialError {
-    /// Keeps the failure that tells a user most. Most bare addresses and ports are guesses, so their failures only count
-    /// if they concern the proxy, and never replace that of a URL.
+    /// Keeps the failure that tells a user most. Most bare addresses and ports are guesses, so
+    /// their failures only count if they concern the proxy, and never replace that of a URL.
     pub(super) fn note(kept: &mut Option<Self>, to: StreamAddress, reason: CloseReason) {
         use CloseReason::{NoProxy, ProxyForbids, ProxyPassword};
         let is_url = |to: &StreamAddress| matches!(to, StreamAddress::Url(_));

@@ -1,11 +1,11 @@
 //! Streams carry datagrams in a WebSocket over TCP, for networks that block UDP.
 //!
-//! One binary message is one datagram. For networks that allow only the web, the WebSocket can be inside TLS (`tls`)
-//! and a tunnel through an HTTP proxy (`proxy`).
-//! [`Streams`] owns all connections in both directions, on the control thread's runtime. Workers send through a
-//! [`StreamSender`]. This module does not authenticate the other end. Until the Node has done so, the number, rate,
-//! duration and memory of connections are limited (`limits`). If a queue is full, the datagram is dropped and
-//! counted, as with UDP.
+//! One binary message is one datagram. For networks that allow only the web, the WebSocket can be
+//! inside TLS (`tls`) and a tunnel through an HTTP proxy (`proxy`).
+//! [`Streams`] owns all connections in both directions, on the control thread's runtime. Workers
+//! send through a [`StreamSender`]. This module does not authenticate the other end. Until the Node
+//! has done so, the number, rate, duration and memory of connections are limited (`limits`). If a
+//! queue is full, the datagram is dropped and counted, as with UDP.
 
 mod admission;
 mod connection;
@@ -34,15 +34,16 @@ pub(crate) use outbound::StreamSender;
 pub(crate) use proxy::Proxy;
 pub(crate) use server::StreamServer;
 
-/// An event on a stream. Each number has one `Opened`, then datagrams, then one `Closed`. If dialling fails, there is
-/// only `Closed`.
+/// An event on a stream. Each number has one `Opened`, then datagrams, then one `Closed`. If
+/// dialling fails, there is only `Closed`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StreamEvent {
     /// The stream can carry datagrams in both directions.
     Opened {
         /// The stream's number, for `Remote::Stream`.
         number: u32,
-        /// The other end, which is never an IPv4-mapped IPv6 address. Behind a reverse proxy, it is that proxy.
+        /// The other end, which is never an IPv4-mapped IPv6 address. Behind a reverse proxy, it is
+        /// that proxy.
         remote: StreamAddress,
         /// Whether this node dialled.
         dialled: bool,
@@ -75,8 +76,8 @@ pub(crate) enum CloseReason {
     /// The other end has accepted no data for too long.
     #[error("the other end does not read")]
     Stuck,
-    /// The other end has sent something other than datagrams: text, an oversized message, or an invalid WebSocket
-    /// frame.
+    /// The other end has sent something other than datagrams: text, an oversized message, or an
+    /// invalid WebSocket frame.
     #[error("the received data is not a datagram")]
     NoDatagrams,
     /// Dialled, but no node has answered in time.
@@ -90,7 +91,8 @@ pub(crate) enum CloseReason {
     NoAddress,
     /// Dialled, but the TLS handshake has failed.
     #[error(
-        "the TLS handshake failed; a firewall may block this name, or the web server does not know it"
+        "the TLS handshake failed; a firewall may block this name, or the web server does not \
+         know it"
     )]
     NoTls,
     /// The proxy cannot be reached, or does not speak HTTP.
@@ -98,7 +100,8 @@ pub(crate) enum CloseReason {
     NoProxy,
     /// The proxy has answered with this HTTP status, because our credentials are missing or wrong.
     #[error(
-        "the proxy requires a valid user and password (HTTP {0}); put them into its URL in `stream.proxy` or HTTPS_PROXY"
+        "the proxy requires a valid user and password (HTTP {0}); put them into its URL in \
+         `stream.proxy` or HTTPS_PROXY"
     )]
     ProxyPassword(u16),
     /// The proxy has refused the tunnel with this HTTP status.
@@ -125,7 +128,8 @@ struct Shared {
 }
 
 impl Shared {
-    /// Sends an event to the owner, and waits if the queue is full. The event is lost if there is no owner.
+    /// Sends an event to the owner, and waits if the queue is full. The event is lost if there is
+    /// no owner.
     async fn emit(&self, event: StreamEvent) {
         let _no_owner = self.events.send(event).await;
     }
@@ -197,15 +201,17 @@ impl Streams {
             .expect("`shared` holds a sender as long as this lives")
     }
 
-    /// Dials `to` and immediately returns the stream's number. Datagrams that are sent before the stream is open
-    /// wait in its queue. Returns `None` if there are [`DIALLED_MAX`] dialled streams already.
+    /// Dials `to` and immediately returns the stream's number. Datagrams that are sent before the
+    /// stream is open wait in its queue. Returns `None` if there are [`DIALLED_MAX`] dialled
+    /// streams already.
     #[must_use]
     pub(crate) fn dial(&self, to: impl Into<StreamAddress>) -> Option<u32> {
         self.start(self.request(to.into()))
     }
 
-    /// Like [`Streams::dial`], for an address that a member has published. `fallback` is tried if the name in a URL
-    /// cannot be resolved. `needs_mesh` tells whether the system's resolver would need the mesh for a name.
+    /// Like [`Streams::dial`], for an address that a member has published. `fallback` is tried if
+    /// the name in a URL cannot be resolved. `needs_mesh` tells whether the system's resolver would
+    /// need the mesh for a name.
     #[must_use]
     pub(crate) fn dial_member(
         &self,
@@ -256,8 +262,8 @@ impl Streams {
         lock(&self.shared.dial_error).clone()
     }
 
-    /// Closes a stream at once. Its queue is lost, and there is no `Closed` event, but earlier events may still
-    /// arrive. Does nothing if the stream is closed already.
+    /// Closes a stream at once. Its queue is lost, and there is no `Closed` event, but earlier
+    /// events may still arrive. Does nothing if the stream is closed already.
     pub(crate) fn close(&self, number: u32) {
         self.shared.outbound.close(number);
     }

@@ -1,7 +1,7 @@
 //! The outbound queues of the streams, and the handle with which any thread fills them.
 //!
-//! The table of queues is replaced as a whole when a stream opens or closes, so senders read it without a lock. Each
-//! queue is limited in datagrams and in bytes.
+//! The table of queues is replaced as a whole when a stream opens or closes, so senders read it
+//! without a lock. Each queue is limited in datagrams and in bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,7 +50,8 @@ impl StreamSender {
         queued
     }
 
-    /// Whether datagrams wait in the queue of a stream, so that a sender with its own queue should keep the next ones.
+    /// Whether datagrams wait in the queue of a stream, so that a sender with its own queue should
+    /// keep the next ones.
     #[must_use]
     pub(crate) fn has_backlog(&self, number: u32) -> bool {
         self.table
@@ -59,7 +60,8 @@ impl StreamSender {
             .is_some_and(|queue| queue.bytes.load(Relaxed) > BACKLOG_BYTES)
     }
 
-    /// The number of datagrams that [`StreamSender::try_send`] has rejected, on all streams since the start.
+    /// The number of datagrams that [`StreamSender::try_send`] has rejected, on all streams since
+    /// the start.
     #[must_use]
     #[cfg(test)]
     pub(crate) fn dropped(&self) -> u64 {

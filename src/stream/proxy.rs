@@ -1,7 +1,7 @@
 //! Tunnels through an HTTP proxy (CONNECT, RFC 9110 section 9.3.6).
 //!
-//! The proxy resolves the server's name, because networks with a proxy often have no DNS for outside names. **Must
-//! never** put the password into a log or an error.
+//! The proxy resolves the server's name, because networks with a proxy often have no DNS for
+//! outside names. **Must never** put the password into a log or an error.
 
 use std::net::IpAddr;
 

@@ -23,8 +23,8 @@ pub(crate) struct StreamServer {
 }
 
 impl StreamServer {
-    /// Listens as the configuration says, or else on the number of the UDP port. Also returns the problem
-    /// if the URL cannot work.
+    /// Listens as the configuration says, or else on the number of the UDP port. Also returns the
+    /// problem if the URL cannot work.
     #[must_use]
     pub(crate) fn configured(
         settings: &config::Stream,
@@ -67,8 +67,8 @@ impl StreamServer {
         })
     }
 
-    /// Listens on every address, on `port` or otherwise on `other_port`. If `port` is 0, does not listen at all. It
-    /// is normal that a port is in use or privileged, so this is only logged.
+    /// Listens on every address, on `port` or otherwise on `other_port`. If `port` is 0, does not
+    /// listen at all. It is normal that a port is in use or privileged, so this is only logged.
     #[must_use]
     pub(crate) fn on_port(port: u16, other_port: u16) -> Option<Self> {
         if port == 0 {
@@ -91,7 +91,8 @@ impl StreamServer {
     fn on_every_address(port: u16) -> io::Result<Self> {
         match Self::bind((Ipv6Addr::UNSPECIFIED, port).into()) {
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
-                // The kernel may have no IPv6. If the reason is another one, this attempt fails too.
+                // The kernel may have no IPv6. If the reason is another one, this attempt fails
+                // too.
                 Self::bind((Ipv4Addr::UNSPECIFIED, port).into())
             }
             done => done,
@@ -153,7 +154,8 @@ impl StreamServer {
     }
 }
 
-/// Whether a connection may come from the operator's reverse proxy: on this machine, in a container or in the LAN.
+/// Whether a connection may come from the operator's reverse proxy: on this machine, in a container
+/// or in the LAN.
 fn is_nearby(remote: SocketAddr, local: Option<SocketAddr>) -> bool {
     is_local(remote.ip()) || local.is_some_and(|local| local.ip().to_canonical() == remote.ip())
 }

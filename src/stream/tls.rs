@@ -1,8 +1,8 @@
 //! TLS around a stream, for firewalls and proxies that pass nothing else.
 //!
-//! TLS is only a carrier: Noise authenticates the peer and encrypts every datagram. So the server's certificate is
-//! self-signed, and the client accepts any certificate, including that of a proxy that inspects TLS. **Must never** be
-//! used for data that relies on TLS.
+//! TLS is only a carrier: Noise authenticates the peer and encrypts every datagram. So the server's
+//! certificate is self-signed, and the client accepts any certificate, including that of a proxy
+//! that inspects TLS. **Must never** be used for data that relies on TLS.
 
 use std::io;
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -25,7 +25,8 @@ use super::connection::Connection;
 
 /// The first byte of a TLS connection (RFC 8446 section 5.1). An HTTP request begins with a letter.
 const HANDSHAKE_RECORD: u8 = 22;
-/// The protocol for ALPN (RFC 7301). Without it, a web server might choose HTTP/2, which has no upgrade.
+/// The protocol for ALPN (RFC 7301). Without it, a web server might choose HTTP/2, which has no
+/// upgrade.
 const PROTOCOL: &[u8] = b"http/1.1";
 
 /// Starts TLS as a client. If `host` is a name, it is sent for SNI.
@@ -62,7 +63,8 @@ impl Acceptor {
         }
     }
 
-    /// Starts TLS if the client does. Older nodes and reverse proxies send plain HTTP to the same port.
+    /// Starts TLS if the client does. Older nodes and reverse proxies send plain HTTP to the same
+    /// port.
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Connection> {
         if !is_offered(&stream).await? {
             return Ok(Box::new(stream));

@@ -1,8 +1,9 @@
 //! The HTTP upgrade from TCP to WebSocket (RFC 6455 section 4).
 //!
-//! tungstenite parses and validates the heads. This module reads them, so that an unauthenticated client can occupy only
-//! the memory for one small request, and gets an HTTP error as soon as it sends anything else. The functions that decide
-//! ([`judge`], [`is_our_answer`]) are separate from those that do I/O.
+//! tungstenite parses and validates the heads. This module reads them, so that an unauthenticated
+//! client can occupy only the memory for one small request, and gets an HTTP error as soon as it
+//! sends anything else. The functions that decide ([`judge`], [`is_our_answer`]) are separate from
+//! those that do I/O.
 
 use std::io;
 use std::net::IpAddr;
@@ -98,8 +99,8 @@ where
     }
 }
 
-/// Reads up to the empty line that ends a head. Returns the head and the bytes that followed it, or `None` if the
-/// head does not start with `beginning` or is too long.
+/// Reads up to the empty line that ends a head. Returns the head and the bytes that followed it, or
+/// `None` if the head does not start with `beginning` or is too long.
 pub(super) async fn read_head<S>(
     stream: &mut S,
     beginning: &[u8],
@@ -144,7 +145,8 @@ fn request(to: &StreamAddress, key: &str) -> String {
     };
     format!(
         "GET {path} HTTP/1.1\r\nHost: {host}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
-         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {key}\r\nSec-WebSocket-Protocol: {PROTOCOL}\r\n\r\n"
+         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {key}\r\nSec-WebSocket-Protocol: \
+         {PROTOCOL}\r\n\r\n"
     )
 }
 
@@ -163,7 +165,8 @@ fn response(verdict: &Verdict) -> String {
     }
 }
 
-/// Decides how to answer a complete request head. An upgrade may have any path, because a reverse proxy can change it.
+/// Decides how to answer a complete request head. An upgrade may have any path, because a reverse
+/// proxy can change it.
 fn judge(head: &[u8]) -> Verdict {
     let is_usual_path = head.split(|byte| *byte == b' ').nth(1) == Some(STREAM_PATH.as_bytes());
     let refusal = if is_usual_path {
@@ -185,7 +188,8 @@ fn judge(head: &[u8]) -> Verdict {
     }
 }
 
-/// The last address in `X-Forwarded-For`. The nearest proxy has added it; the client may have made up the others.
+/// The last address in `X-Forwarded-For`. The nearest proxy has added it; the client may have made
+/// up the others.
 fn forwarded_for(head: &[u8]) -> Option<IpAddr> {
     let (_, request) = Request::try_parse(head).ok()??;
     let line = request

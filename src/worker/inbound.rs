@@ -1,5 +1,5 @@
-//! From the network to the ports: decrypts a batch, joins consecutive segments, and writes them before it reads the
-//! next batch.
+//! From the network to the ports: decrypts a batch, joins consecutive segments, and writes them
+//! before it reads the next batch.
 
 use overlay::fastpath::{Coalescer, Inbound, inbound};
 use overlay::{DropReason, Port, Remote, SocketId, Tables};
@@ -110,8 +110,8 @@ impl<D: Device> Worker<D> {
         }
 
         let mut verdict = inbound(tables, datagram, remote);
-        // The session may have been created while this batch was read. The latest tables contain it, because the Node
-        // publishes them before it replies.
+        // The session may have been created while this batch was read. The latest tables contain
+        // it, because the Node publishes them before it replies.
         if let Inbound::Drop(DropReason::NoSession) = verdict {
             verdict = inbound(&self.shared.tables.load(), datagram, remote);
         }
@@ -168,16 +168,16 @@ impl<D: Device> Worker<D> {
         };
         let bytes = &buffers.received.bytes()[range];
         if is_measure(bytes, segment) {
-            // An MTU probe must not be fragmented. Otherwise it would arrive, and the sender would overestimate the
-            // path's MTU.
+            // An MTU probe must not be fragmented. Otherwise it would arrive, and the sender would
+            // overestimate the path's MTU.
             self.shared.send_whole(to, bytes);
         } else {
             self.shared.send_segments(to, bytes, segment);
         }
     }
 
-    /// Answers STUN requests, and passes possible answers to our own requests to the Node. Only such datagrams cost a
-    /// clock read and a lock.
+    /// Answers STUN requests, and passes possible answers to our own requests to the Node. Only
+    /// such datagrams cost a clock read and a lock.
     fn take_stun(&self, datagram: &[u8], remote: Remote) {
         let Some(from) = remote.address() else { return };
         let answer = stun::answer(

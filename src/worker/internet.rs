@@ -76,7 +76,8 @@ impl<D: Device> Worker<D> {
 }
 
 impl Shared {
-    /// Starts the gateway for [`InternetAccess::Direct`], unless it runs. `mesh_index` is that of the node's interface.
+    /// Starts the gateway for [`InternetAccess::Direct`], unless it runs. `mesh_index` is that of
+    /// the node's interface.
     pub(crate) fn open_internet(self: &Arc<Self>, mesh_index: u32, zone: Arc<ArcSwap<Zone>>) {
         if self.internet.get().is_some() {
             return;
@@ -101,7 +102,8 @@ impl Shared {
     }
 }
 
-/// Writes a packet from the internet to its guest's device. `None` if the guest is gone or has lost its access.
+/// Writes a packet from the internet to its guest's device. `None` if the guest is gone or has lost
+/// its access.
 fn deliver_reply(shared: &Weak<Shared>, offload: Offload, packet: &[u8]) -> Option<()> {
     let shared = shared.upgrade()?;
     let port = shared

@@ -1,16 +1,18 @@
-//! A worker: a thread that moves packets between its queue of the [`Device`] and its UDP sockets via the fast path.
+//! A worker: a thread that moves packets between its queue of the [`Device`] and its UDP sockets
+//! via the fast path.
 //!
 //! ```text
 //! device ─read─▶ superpacket ─fastpath::outbound─▶ segmented, encrypted in place ─▶ batch ─one call─▶ UDP
 //! UDP ────batch─▶ datagrams ─fastpath::inbound─▶ decrypted in place ─▶ coalesced ─one gather write─▶ device
 //! ```
 //!
-//! There is one worker per core, up to a limit. The kernel gives all datagrams of a remote to the same worker, and
-//! the packets of a flow to the worker that receives its replies, so their order is preserved.
+//! There is one worker per core, up to a limit. The kernel gives all datagrams of a remote to the
+//! same worker, and the packets of a flow to the worker that receives its replies, so their order
+//! is preserved.
 //!
-//! In each round, a worker loads the Node's latest tables and takes a batch from each input. If it cannot decide
-//! something, it passes it to the Node through a bounded channel. If the channel is full, the worker drops and counts
-//! the message instead of waiting.
+//! In each round, a worker loads the Node's latest tables and takes a batch from each input. If it
+//! cannot decide something, it passes it to the Node through a bounded channel. If the channel is
+//! full, the worker drops and counts the message instead of waiting.
 
 mod inbound;
 mod internet;
@@ -52,13 +54,15 @@ pub(crate) use pool::{WorkerPool, count};
 
 /// Maximum number of messages that wait for the Node: about 20 ms of its work.
 pub(crate) const SLOW_MAX: usize = 512;
-/// Maximum number of packets that wait for the first worker: many times the number that one peer stages.
+/// Maximum number of packets that wait for the first worker: many times the number that one peer
+/// stages.
 pub(crate) const RELEASED_MAX: usize = 4096;
 /// Maximum length of a packet or superpacket, with the Ethernet header of a wire.
 const PACKET_LENGTH_MAX: usize = 65_535 + wire::frame::LINK_LENGTH_MAX;
 /// Maximum number of reads from a device or socket before the other inputs get their turn.
 const READS_MAX: usize = 64;
-/// Maximum number of bytes in a round from the device, from sockets, and from wires. Beyond it, each input gets one read.
+/// Maximum number of bytes in a round from the device, from sockets, and from wires. Beyond it,
+/// each input gets one read.
 const READ_BYTES_MAX: usize = 256 << 10;
 /// Usual number of datagrams in a batch. Buffers grow if there are more.
 const BATCH_CAPACITY: usize = SEGMENT_BATCHES_MAX * RUN_MAX;
@@ -158,7 +162,8 @@ impl Shared {
         })
     }
 
-    /// Queues a message for the first worker, which reads it after [`Shared::wake_first`]. A full queue counts as a drop.
+    /// Queues a message for the first worker, which reads it after [`Shared::wake_first`]. A full
+    /// queue counts as a drop.
     pub(crate) fn queue(&self, message: ToWorker) {
         if self.to_worker.try_send(message).is_err() {
             self.drops.count(DropReason::StagedFull);
@@ -182,7 +187,8 @@ impl Shared {
         self.send_with_ttl(remote, bytes, None);
     }
 
-    /// Sends a datagram without fragmentation. Returns false if the machine knows that it is too long for the path.
+    /// Sends a datagram without fragmentation. Returns false if the machine knows that it is too
+    /// long for the path.
     pub(crate) fn send_whole(&self, remote: Remote, bytes: &[u8]) -> bool {
         let Remote::Udp { socket, address } = remote else {
             self.send(remote, bytes);
@@ -313,7 +319,8 @@ impl<D: Device> Worker<D> {
 
         // A session may have been published during this round, before a packet for it was queued.
         let tables = &self.shared.tables.load();
-        // The kernel answers pings and TCP segments during our write, so replies can leave in the same round.
+        // The kernel answers pings and TCP segments during our write, so replies can leave in the
+        // same round.
         if ready.device || !ready.sockets.is_empty() {
             let send = |offload, packet: &mut [u8], sending: &mut Sending| {
                 self.send_packet(tables, Port::Host, offload, packet, sending);

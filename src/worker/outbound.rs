@@ -79,8 +79,8 @@ impl<D: Device> Worker<D> {
             .flush(&mut |batch| self.send_segment_batch(batch));
     }
 
-    /// Sends a batch. If it was too long for the path, notifies the Node, but not again until the Node has handled
-    /// the notification.
+    /// Sends a batch. If it was too long for the path, notifies the Node, but not again until the
+    /// Node has handled the notification.
     pub(super) fn send_segment_batch(&self, batch: &SegmentBatch) {
         let (bytes, segment) = batch.segments();
         if let Remote::Udp { socket, address } = batch.remote()

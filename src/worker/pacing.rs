@@ -1,4 +1,5 @@
-//! Adapts a worker to its traffic, between two rounds. The measurements are in docs/internals/performance.md.
+//! Adapts a worker to its traffic, between two rounds. The measurements are in
+//! docs/internals/performance.md.
 
 use std::sync::Once;
 use std::time::{Duration, Instant};
@@ -7,8 +8,8 @@ use platform::{clock, process};
 
 /// A sender counts as streaming after this many packets without a datagram in the other direction.
 const STREAM_PACKETS: usize = 4;
-/// Lets the packets of a stream accumulate, like the interrupt moderation of a network card. Otherwise each of them
-/// costs two wake-ups and a system call.
+/// Lets the packets of a stream accumulate, like the interrupt moderation of a network card.
+/// Otherwise each of them costs two wake-ups and a system call.
 pub(super) const PAUSE: Duration = Duration::from_micros(100);
 /// A round of this many bytes fills two batches, so a pause would gain nothing.
 const BULK_BYTES: usize = 128 << 10;
@@ -18,7 +19,8 @@ const REVIEW_ROUNDS: u32 = 64;
 const REVIEW_TIME: Duration = Duration::from_millis(100);
 /// A worker that uses more of a core loses its real-time priority, so that other programs can run.
 const SHARE_MAX: f64 = 0.75;
-/// The same limit while many datagrams carry no packets of members, because strangers can send those.
+/// The same limit while many datagrams carry no packets of members, because strangers can send
+/// those.
 const STRANGER_SHARE_MAX: f64 = 0.1;
 
 /// The traffic of a worker.
@@ -61,8 +63,9 @@ impl Load {
     }
 }
 
-/// Lets the calling thread preempt other programs while it needs only a part of its core, as the kernel does with its
-/// own packet processing. At normal priority, packets wait for the end of a time slice on a busy machine.
+/// Lets the calling thread preempt other programs while it needs only a part of its core, as the
+/// kernel does with its own packet processing. At normal priority, packets wait for the end of a
+/// time slice on a busy machine.
 pub(super) struct Priority {
     is_realtime: bool,
     since: Instant,
@@ -74,7 +77,8 @@ pub(super) struct Priority {
 
 impl Priority {
     pub(super) fn set(is_realtime: bool) -> Self {
-        // Many ordinary hosts refuse this, and it only affects latency under load, so it is no problem for `status`.
+        // Many ordinary hosts refuse this, and it only affects latency under load, so it is no
+        // problem for `status`.
         static LOGGED: Once = Once::new();
         if !process::set_realtime(is_realtime) {
             LOGGED.call_once(|| {

@@ -10,8 +10,8 @@ use anyhow::{Context, Result, anyhow};
 use super::{FurtherLane, Lane, Shared, ToNode, ToWorker, Worker};
 use platform::device::Device;
 
-/// Maximum number of workers if the configuration does not set one. A mesh of laptops gains nothing from more, and
-/// each worker needs its own buffers.
+/// Maximum number of workers if the configuration does not set one. A mesh of laptops gains nothing
+/// from more, and each worker needs its own buffers.
 const DEFAULT_WORKERS_MAX: usize = 4;
 
 /// The number of workers to start.
@@ -29,8 +29,8 @@ pub(crate) struct WorkerPool {
 }
 
 impl WorkerPool {
-    /// Starts one worker for each wake in `shared`, or fewer if the device and the system do not provide enough queues and
-    /// sockets.
+    /// Starts one worker for each wake in `shared`, or fewer if the device and the system do not
+    /// provide enough queues and sockets.
     ///
     /// # Errors
     /// When a thread cannot be started.
@@ -77,8 +77,8 @@ impl WorkerPool {
     fn add(&mut self, worker: Worker<impl Device>) -> Result<()> {
         let name = format!("worker-{}", worker.lane.number());
         let run = move || {
-            // Stop all workers even if this one fails: datagrams for its sockets would be lost, because no other
-            // thread reads them.
+            // Stop all workers even if this one fails: datagrams for its sockets would be lost,
+            // because no other thread reads them.
             let _last = StopAll(worker.shared.clone());
             worker.run()
         };

@@ -1,4 +1,5 @@
-//! Packets between the ports of this machine and the mesh: the host's device, the tunnels of guests, and wires.
+//! Packets between the ports of this machine and the mesh: the host's device, the tunnels of
+//! guests, and wires.
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -132,8 +133,8 @@ impl<D: Device> Worker<D> {
         }
     }
 
-    /// Delivers a decrypted packet of a peer. Packets for a device are joined first, so the caller must write them
-    /// before it reuses the buffer.
+    /// Delivers a decrypted packet of a peer. Packets for a device are joined first, so the caller
+    /// must write them before it reuses the buffer.
     pub(super) fn deliver_opened(
         &self,
         tables: &Tables,
@@ -213,9 +214,9 @@ impl<D: Device> Worker<D> {
         }
     }
 
-    /// Reports to the sender of a packet that it cannot be delivered. The report has the packet's destination as its
-    /// source: Linux ignores an ICMP error that arrives from outside with one of the machine's own addresses as its
-    /// source.
+    /// Reports to the sender of a packet that it cannot be delivered. The report has the packet's
+    /// destination as its source: Linux ignores an ICMP error that arrives from outside with one of
+    /// the machine's own addresses as its source.
     pub(super) fn refuse(
         &self,
         tables: &Tables,
@@ -249,8 +250,8 @@ impl<D: Device> Worker<D> {
         );
     }
 
-    /// Sends an ICMP report to a sender behind one of our ports, or to another member. There are no reports about
-    /// reports, so this does not repeat.
+    /// Sends an ICMP report to a sender behind one of our ports, or to another member. There are no
+    /// reports about reports, so this does not repeat.
     fn report(&self, tables: &Tables, report: Option<Vec<u8>>, sending: &mut Sending) {
         let Some(mut report) = report else { return };
         let Ok(Packet { destination, .. }) = Packet::parse(&report) else {

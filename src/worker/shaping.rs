@@ -1,8 +1,9 @@
 //! Runs the shapers for the packets and datagrams of a round, and when their timers expire.
 //!
-//! The packets and the reports of one peer may reach different workers, so each shaper has a lock. A worker takes it once
-//! for a batch, and only if it has shaped traffic. There are as many shapers as workers, and the peers are divided among
-//! them. The timer of a shaper is kept by the worker that last had an input for it.
+//! The packets and the reports of one peer may reach different workers, so each shaper has a lock.
+//! A worker takes it once for a batch, and only if it has shaped traffic. There are as many shapers
+//! as workers, and the peers are divided among them. The timer of a shaper is kept by the worker
+//! that last had an input for it.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -23,7 +24,8 @@ pub(super) struct Shard {
 
 /// Creates the shapers of a node.
 pub(super) fn shards(workers: usize, drops: &Arc<Drops>) -> Box<[Mutex<Shard>]> {
-    // The start of a minute, so that machines with correct clocks drain the queue of a shared link at the same time.
+    // The start of a minute, so that machines with correct clocks drain the queue of a shared link
+    // at the same time.
     let epoch = clock::now().checked_sub(Duration::from_millis(clock::unix_ms() % 60_000));
     let shapers = Shaper::several(workers, drops, epoch.unwrap_or_else(clock::now));
     shapers
@@ -66,7 +68,8 @@ impl Shaping {
 }
 
 impl<D: Device> Worker<D> {
-    /// Passes the inputs to the shapers, sends what is due, and delivers the packets that are ready.
+    /// Passes the inputs to the shapers, sends what is due, and delivers the packets that are
+    /// ready.
     #[inline]
     pub(super) fn shape(&self, buffers: &mut Buffers) {
         let Shaping {
@@ -113,7 +116,8 @@ impl<D: Device> Worker<D> {
         buffers.shaping.deadline = buffers.shaping.deadlines.iter().flatten().min().copied();
     }
 
-    /// Returns the shaper's deadline, if we keep its timer. Packets leave under its lock, so that they stay in order.
+    /// Returns the shaper's deadline, if we keep its timer. Packets leave under its lock, so that
+    /// they stay in order.
     fn run_shaper(&self, number: usize, has_input: bool, buffers: &mut Buffers) -> Option<Instant> {
         let Buffers {
             shaping:

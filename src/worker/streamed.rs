@@ -1,5 +1,5 @@
-//! Datagrams that arrive over TCP. The control thread runs the fast path for them, and the first worker writes their
-//! packets.
+//! Datagrams that arrive over TCP. The control thread runs the fast path for them, and the first
+//! worker writes their packets.
 
 use overlay::fastpath::{Inbound, SlowInput, inbound};
 use overlay::{DropReason, Remote};
@@ -7,7 +7,8 @@ use overlay::{DropReason, Remote};
 use super::{Shared, ToWorker};
 
 impl Shared {
-    /// Processes a datagram as a worker does for UDP. Returns the input for the Node, if there is one.
+    /// Processes a datagram as a worker does for UDP. Returns the input for the Node, if there is
+    /// one.
     pub(crate) fn receive_streamed(
         &self,
         remote: Remote,

@@ -1,6 +1,7 @@
 //! The devices of wires, which the control thread shares with the workers. A lookup takes no lock.
 //!
-//! While a wire has no session, no worker reads its device. So its first packets wait in the kernel's bounded queue.
+//! While a wire has no session, no worker reads its device. So its first packets wait in the
+//! kernel's bounded queue.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -13,8 +14,8 @@ use wire::record::GUESTS_MAX;
 use crate::sync::lock;
 use platform::vwire::{DeviceSet, VwireDevice};
 
-/// Ends on one node. systemd passes the names of their descriptors in one variable of at most 128 KiB. It must agree with
-/// `FileDescriptorStoreMax` in `hopmesh@.service`.
+/// Ends on one node. systemd passes the names of their descriptors in one variable of at most 128
+/// KiB. It must agree with `FileDescriptorStoreMax` in `hopmesh@.service`.
 pub const ENDS_MAX: usize = 8192;
 
 /// The destination of a device's packets.
@@ -112,8 +113,8 @@ impl Attached {
 
 /// All devices.
 pub struct Devices {
-    /// Indexed by the slot of their port; the entries of guests follow in a second range. Most nodes never allocate
-    /// this table.
+    /// Indexed by the slot of their port; the entries of guests follow in a second range. Most
+    /// nodes never allocate this table.
     slots: OnceLock<Box<[ArcSwapOption<Attached>]>>,
     /// One for each worker.
     sets: Vec<DeviceSet>,
@@ -121,7 +122,8 @@ pub struct Devices {
     workers: AtomicUsize,
 }
 
-/// The slot of a port. Ports count upwards, so a queued packet of a closed wire does not match the next one in the same slot.
+/// The slot of a port. Ports count upwards, so a queued packet of a closed wire does not match the
+/// next one in the same slot.
 #[must_use]
 pub fn slot_of(port: u32) -> usize {
     port as usize % ENDS_MAX
@@ -172,7 +174,8 @@ impl Devices {
         }
     }
 
-    /// Moves a device to the worker that receives its peer's datagrams, so that a reply wakes no other thread.
+    /// Moves a device to the worker that receives its peer's datagrams, so that a reply wakes no
+    /// other thread.
     pub(crate) fn follow(&self, attached: &Attached, worker: usize) {
         if matches!(attached.target, Target::Remote(_)) && attached.worker.load(Relaxed) != worker {
             self.change(attached, Some(worker), None);

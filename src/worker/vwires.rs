@@ -14,7 +14,8 @@ impl<D: Device> Worker<D> {
     /// Reads packets from some ready devices and sends them.
     pub(super) fn drain_vwires(&self, buffers: &mut Buffers) {
         let ready = self.shared.devices.ready(self.lane.number());
-        // A device becomes ready after the tables with its session are published, possibly during this round.
+        // A device becomes ready after the tables with its session are published, possibly during
+        // this round.
         let tables = self.shared.tables.load();
         buffers.load.read_bytes = 0;
         for port in ready {
@@ -44,8 +45,8 @@ impl<D: Device> Worker<D> {
             self.report_deleted(from);
         }
 
-        // Replies from this machine do not arrive as datagrams, so a request-response exchange would look like a
-        // stream.
+        // Replies from this machine do not arrive as datagrams, so a request-response exchange
+        // would look like a stream.
         if !matches!(from.target, Target::Remote(_)) {
             buffers.load.unanswered = 0;
         }

@@ -1,5 +1,5 @@
-//! Checks the dependencies between our crates against a table, which matches the picture in ARCHITECTURE.md. It also
-//! lists the side of the sans-IO line for each crate.
+//! Checks the dependencies between our crates against a table, which matches the picture in
+//! ARCHITECTURE.md. It also lists the side of the sans-IO line for each crate.
 
 use crate::assert_none;
 use crate::graph::Graph;
@@ -370,8 +370,8 @@ pub(crate) const CRATES: &[Crate] = &[
     above("xtask", "xtask", &[]),
 ];
 
-/// Packages that crates below the line must not depend on, even indirectly, because they wait or access the operating
-/// system.
+/// Packages that crates below the line must not depend on, even indirectly, because they wait or
+/// access the operating system.
 const IMPURE: [&str; 17] = [
     "async-io",
     "async-std",
@@ -392,10 +392,12 @@ const IMPURE: [&str; 17] = [
     "zbus",
 ];
 
-/// Packages that crates below the line must not depend on directly, because they provide randomness without a seed.
+/// Packages that crates below the line must not depend on directly, because they provide randomness
+/// without a seed.
 const ENTROPY: [&str; 4] = ["fastrand", "getrandom", "rand", "rand_os"];
 
-/// The packages of the command line and of the gRPC server. A program that embeds a node must not have to build them.
+/// The packages of the command line and of the gRPC server. A program that embeds a node must not
+/// have to build them.
 const PROGRAMS_ONLY: [&str; 9] = [
     "axum",
     "clap",
@@ -461,7 +463,8 @@ fn crossings_of_the_line(graph: &Graph) -> Vec<String> {
                 wrong.push(format!("{} reaches {to} through {by}", package.name));
             }
         }
-        // Development dependencies, such as divan, may access the machine indirectly. The tests themselves must not.
+        // Development dependencies, such as divan, may access the machine indirectly. The tests
+        // themselves must not.
         for to in package
             .dev_dependencies
             .iter()

@@ -1,7 +1,8 @@
-//! Checks that clippy's bans apply below the sans-IO line: each folder links to the common list of bans, the lint is
-//! denied, and no code disables it.
+//! Checks that clippy's bans apply below the sans-IO line: each folder links to the common list of
+//! bans, the lint is denied, and no code disables it.
 //!
-//! Tests and examples are exempt, because they start virtual time from the real clock, read files and use arguments.
+//! Tests and examples are exempt, because they start virtual time from the real clock, read files
+//! and use arguments.
 
 use std::path::{Path, PathBuf};
 
@@ -31,7 +32,8 @@ const BANNED: [&str; 16] = [
     "std::time::SystemTime::now",
 ];
 
-/// Folders in which code other than tests may disable the bans, with the maximum number of places and the reason.
+/// Folders in which code other than tests may disable the bans, with the maximum number of places
+/// and the reason.
 const LIFTED: [(&str, usize, &str); 1] = [(
     "tests/sim/src",
     1,
@@ -141,7 +143,8 @@ fn lifts(source: &str) -> Vec<usize> {
     found
 }
 
-/// Whether the next item after the attributes is a module. By convention, test modules are at the end of a file.
+/// Whether the next item after the attributes is a module. By convention, test modules are at the
+/// end of a file.
 fn begins_module(lines: &[&str]) -> bool {
     let items = [
         "const ", "enum ", "fn ", "impl ", "mod ", "pub", "static ", "struct ", "type ", "unsafe ",
@@ -185,7 +188,8 @@ fn the_clippy_configuration_lists_each_ban_with_a_reason() {
 
 #[test]
 fn every_crate_finds_the_clippy_toml_of_its_side() {
-    // The root package is the parent folder of src/, and its clippy.toml is the one for the upper side.
+    // The root package is the parent folder of src/, and its clippy.toml is the one for the upper
+    // side.
     let wrong = CRATES.iter().flat_map(|known| wrong_files(known, root()));
     assert_none(&wrong.collect::<Vec<_>>());
 }

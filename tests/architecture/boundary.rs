@@ -1,14 +1,15 @@
 //! Checks that only `platform/` knows an operating system, and that only it contains `unsafe` code.
 //!
-//! Tests and benchmarks are exempt from the first rule. So are the add-ons and their runtime in `api/sdk`, which are
-//! Linux programs for now.
+//! Tests and benchmarks are exempt from the first rule. So are the add-ons and their runtime in
+//! `api/sdk`, which are Linux programs for now.
 
 use crate::arrows::CRATES;
 use crate::bans::is_test;
 use crate::graph::Graph;
 use crate::{assert_none, root, sources_below, text};
 
-/// The packages above the sans-IO line that must run on any system, with the folders of their sources.
+/// The packages above the sans-IO line that must run on any system, with the folders of their
+/// sources.
 const PORTABLE: [(&str, &str); 4] = [
     ("hopmesh", "src"),
     ("hopmesh-api", "api/src"),
@@ -56,7 +57,8 @@ const SYSTEM_CODE: [&str; 23] = [
     "\"systemctl\"",
 ];
 
-/// The line numbers and pieces with which production code assumes an operating system. Comments do not count.
+/// The line numbers and pieces with which production code assumes an operating system. Comments do
+/// not count.
 fn system_code(source: &str) -> Vec<(usize, &'static str)> {
     let code = source
         .lines()
@@ -111,7 +113,8 @@ fn portable_packages_do_not_depend_on_system_packages() {
     assert_none(&system_dependencies(&Graph::of_this_workspace()));
 }
 
-/// Every crate inherits the lint (see `bans`), so `unsafe` code compiles only where an attribute lifts it.
+/// Every crate inherits the lint (see `bans`), so `unsafe` code compiles only where an attribute
+/// lifts it.
 #[test]
 fn only_platform_permits_unsafe_code() {
     let workspace = crate::toml("Cargo.toml");

@@ -1,5 +1,5 @@
-//! Checks the size of the documents, the book's table of contents, and the pages that code and messages cite.
-//! `cargo xtask test lint` checks the links of Markdown.
+//! Checks the size of the documents, the book's table of contents, and the pages that code and
+//! messages cite. `cargo xtask test lint` checks the links of Markdown.
 
 use std::fs;
 use std::path::PathBuf;

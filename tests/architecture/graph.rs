@@ -97,8 +97,8 @@ impl Graph {
         &self.0[id].name
     }
 
-    /// All direct and indirect dependencies of a package except development dependencies, each with a package that
-    /// requires it.
+    /// All direct and indirect dependencies of a package except development dependencies, each with
+    /// a package that requires it.
     pub(crate) fn reached_from<'a>(&'a self, id: &'a str) -> BTreeMap<&'a str, &'a str> {
         let mut reached = BTreeMap::new();
         let mut next: Vec<_> = self.0[id]

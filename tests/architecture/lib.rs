@@ -1,6 +1,7 @@
-//! Checks rules that no change may break silently: dependencies between crates, dependencies below the sans-IO line,
-//! the platform boundary, retries of tests, and clippy's bans. Each rule is a function that returns the violations,
-//! so that other tests can break the rule and check that it is noticed.
+//! Checks rules that no change may break silently: dependencies between crates, dependencies below
+//! the sans-IO line, the platform boundary, retries of tests, and clippy's bans. Each rule is a
+//! function that returns the violations, so that other tests can break the rule and check that it
+//! is noticed.
 
 #![cfg(test)]
 

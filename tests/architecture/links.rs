@@ -1,5 +1,5 @@
-//! Checks that no file points to an account or domain with the project's name. The project owns none, so a stranger
-//! would control the target.
+//! Checks that no file points to an account or domain with the project's name. The project owns
+//! none, so a stranger would control the target.
 
 use std::process::Command;
 

@@ -1,4 +1,5 @@
-//! Checks that the reference has exactly one row for each code of a problem. So a code cannot change unnoticed.
+//! Checks that the reference has exactly one row for each code of a problem. So a code cannot
+//! change unnoticed.
 
 use crate::{root, text};
 

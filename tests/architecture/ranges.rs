@@ -1,5 +1,5 @@
-//! Checks that no address in the namespace tests lies in a range that a new network can choose at random. Such a test
-//! would fail in one run of 229.
+//! Checks that no address in the namespace tests lies in a range that a new network can choose at
+//! random. Such a test would fail in one run of 229.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -60,7 +60,8 @@ fn files_of_namespace_tests() -> Vec<PathBuf> {
         .collect()
 }
 
-/// The second octets of all ranges that a private or an open network chooses on a machine without routes.
+/// The second octets of all ranges that a private or an open network chooses on a machine without
+/// routes.
 fn chosen_octets() -> BTreeSet<u8> {
     let mut octets = BTreeSet::new();
     for seed in 0..SEEDS {

@@ -1,4 +1,5 @@
-//! Checks that only `platform::durable` renames files, so that no write-and-rename routine can forget a sync.
+//! Checks that only `platform::durable` renames files, so that no write-and-rename routine can
+//! forget a sync.
 
 use crate::{assert_none, root, sources_below, text};
 
@@ -9,7 +10,8 @@ const ALLOWED: [&str; 2] = [
     "platform/src/windows/durable.rs",
 ];
 
-/// Whether code outside its tests renames a file, through the standard library, tokio, rustix or tempfile.
+/// Whether code outside its tests renames a file, through the standard library, tokio, rustix or
+/// tempfile.
 fn renames(code: &str) -> bool {
     let code = code
         .split("#[cfg(test)]\nmod tests {")

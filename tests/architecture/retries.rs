@@ -1,4 +1,5 @@
-//! Checks that nextest never runs a test again after a failure. A retry would hide a fault that shows only under load.
+//! Checks that nextest never runs a test again after a failure. A retry would hide a fault that
+//! shows only under load.
 
 /// Whether a profile, or one of its overrides, has retries.
 fn has_retries(configuration: &toml::Table) -> bool {

@@ -1,11 +1,13 @@
-//! Checks that the frozen samples are unchanged, and that the protocol still has the frozen test vectors.
+//! Checks that the frozen samples are unchanged, and that the protocol still has the frozen test
+//! vectors.
 
 use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 
 use crate::{assert_none, files_below, root, text};
 
-/// The lists of checksums, each with its own checksum. Add a line for a new version; never change one.
+/// The lists of checksums, each with its own checksum. Add a line for a new version; never change
+/// one.
 const LISTS: [(&str, &str); 2] = [
     (
         "tests/compatibility/3b3775b.sha256",

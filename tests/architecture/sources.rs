@@ -2,7 +2,8 @@
 
 use crate::{assert_none, root, sources_below, text};
 
-/// The source files below `folder` that mention a library although only the folder `only` may use it.
+/// The source files below `folder` that mention a library although only the folder `only` may use
+/// it.
 fn named_outside(library: &str, folder: &str, only: &str) -> Vec<String> {
     let sources = sources_below(&root().join(folder)).into_iter();
     let outside = sources.filter(|path| !path.starts_with(root().join(only)));

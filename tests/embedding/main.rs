@@ -11,7 +11,8 @@ mod services;
 use hopmesh::{Builder, InviteTerms, Node, Watch};
 
 /// Turns off every mechanism that would send beyond this machine.
-const SETTINGS: &str = "dht.enabled = false\nlan.enabled = false\nport_mapping.enabled = false\nstream.enabled = false";
+const SETTINGS: &str = "dht.enabled = false\nlan.enabled = false\nport_mapping.enabled = \
+    false\nstream.enabled = false";
 
 fn builder(name: &str) -> Builder {
     Node::builder().name(name).settings(SETTINGS)

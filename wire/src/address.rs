@@ -1,4 +1,5 @@
-//! Mesh addresses, which are derived from ids; candidates, the underlay addresses of nodes; and classes of addresses.
+//! Mesh addresses, which are derived from ids; candidates, the underlay addresses of nodes; and
+//! classes of addresses.
 
 mod class;
 
@@ -12,7 +13,8 @@ use crate::{GuestKey, NetworkId, NodeId};
 use ipnet::{IpNet, Ipv6Net};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-/// The network's /48 prefix in the unique local address range (RFC 4193): `fd` and 40 bits of the network id.
+/// The network's /48 prefix in the unique local address range (RFC 4193): `fd` and 40 bits of the
+/// network id.
 #[must_use]
 pub fn ipv6_prefix(network: &NetworkId) -> Ipv6Net {
     let mut octets = [0; 16];
@@ -21,17 +23,18 @@ pub fn ipv6_prefix(network: &NetworkId) -> Ipv6Net {
     Ipv6Net::new(octets.into(), 48).expect("48 is a valid length")
 }
 
-/// A node's IPv6 mesh address: the network's prefix and 80 bits of a hash of the network id and the node id.
+/// A node's IPv6 mesh address: the network's prefix and 80 bits of a hash of the network id and the
+/// node id.
 #[must_use]
 pub fn ipv6_address(network: &NetworkId, node: &NodeId) -> Ipv6Addr {
     mesh_address(network, &[b"hopmesh ipv6 address", &network.0, &node.0])
 }
 
-/// A guest's IPv6 mesh address: the network's prefix and 80 bits of a hash that covers the host's IPv6 address and the
-/// guest's WireGuard key.
+/// A guest's IPv6 mesh address: the network's prefix and 80 bits of a hash that covers the host's
+/// IPv6 address and the guest's WireGuard key.
 ///
-/// No member can therefore give its guest the address of another node or guest. If a host's keys are replaced, it keeps
-/// its IPv6 address, and so do its guests.
+/// No member can therefore give its guest the address of another node or guest. If a host's keys
+/// are replaced, it keeps its IPv6 address, and so do its guests.
 #[must_use]
 pub fn guest_ipv6_address(network: &NetworkId, host: Ipv6Addr, key: &GuestKey) -> Ipv6Addr {
     mesh_address(
@@ -61,8 +64,8 @@ fn mesh_address(network: &NetworkId, hashed: &[&[u8]]) -> Ipv6Addr {
 pub struct Candidate(SocketAddr);
 
 impl Candidate {
-    /// Creates a candidate. Returns `None` if no node can be reached there: unspecified, multicast and broadcast
-    /// addresses, port 0, and link-local IPv6 addresses, which need an interface.
+    /// Creates a candidate. Returns `None` if no node can be reached there: unspecified, multicast
+    /// and broadcast addresses, port 0, and link-local IPv6 addresses, which need an interface.
     #[must_use]
     pub fn new(address: SocketAddr) -> Option<Self> {
         let ip = address.ip().to_canonical();
@@ -75,7 +78,8 @@ impl Candidate {
         (is_dialable && address.port() != 0).then(|| Self(SocketAddr::new(ip, address.port())))
     }
 
-    /// Parses 4 or 16 bytes of IP address, followed by 2 bytes of port. BEP 5 and BEP 32 use the same form.
+    /// Parses 4 or 16 bytes of IP address, followed by 2 bytes of port. BEP 5 and BEP 32 use the
+    /// same form.
     pub(crate) fn from_compact(bytes: &[u8]) -> Option<Self> {
         let (ip, port) = bytes.split_last_chunk()?;
         Self::new(SocketAddr::new(parse_ip(ip)?, u16::from_be_bytes(*port)))

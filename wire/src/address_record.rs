@@ -1,8 +1,10 @@
-//! An address record lists the addresses where a node may be reached. The node signs it, then seals it for its readers.
+//! An address record lists the addresses where a node may be reached. The node signs it, then seals
+//! it for its readers.
 //!
-//! Address records cross untrusted networks: LAN multicast, addresses with unknown owners, and the DHT. All sealed
-//! records have the same length and a fresh nonce, so an observer learns neither the node nor its addresses. An address
-//! record is only an unverified candidate, even if it opens. It must never change a path.
+//! Address records cross untrusted networks: LAN multicast, addresses with unknown owners, and the
+//! DHT. All sealed records have the same length and a fresh nonce, so an observer learns neither
+//! the node nor its addresses. An address record is only an unverified candidate, even if it opens.
+//! It must never change a path.
 
 use crate::record::Signed;
 use crate::secret::{cipher, derive};
@@ -16,17 +18,18 @@ use zeroize::{Zeroize, ZeroizeOnDrop};
 pub const ADDRESS_RECORD_CANDIDATES_MAX: usize = 8;
 /// Length of the random nonce at the start of a sealed address record, in bytes.
 pub const NONCE_LENGTH: usize = 12;
-/// Length of every sealed address record in bytes. The longest one (eight IPv6 candidates) fits, and the length reveals
-/// nothing.
+/// Length of every sealed address record in bytes. The longest one (eight IPv6 candidates) fits,
+/// and the length reveals nothing.
 pub const SEALED_ADDRESS_RECORD_LENGTH: usize = 352;
-/// Length of the sealed address record in an ask, in bytes. It makes the datagram of an ask twice as long as the
-/// answer.
+/// Length of the sealed address record in an ask, in bytes. It makes the datagram of an ask twice
+/// as long as the answer.
 pub const SEALED_ASK_LENGTH: usize = 2 * SEALED_ADDRESS_RECORD_LENGTH + 4;
 
 const TAG_LENGTH: usize = 16;
 /// Length of the length field before the signed address record, inside the seal.
 const LENGTH_LENGTH: usize = 2;
-/// Domain separation: a signature of an address record is never valid for anything else that a node signs.
+/// Domain separation: a signature of an address record is never valid for anything else that a node
+/// signs.
 const SIGNED_PREFIX: &[u8] = b"hopmesh hint 1 ";
 
 /// Why an address record is rejected.
@@ -49,7 +52,8 @@ impl From<cbor::CborError> for AddressRecordError {
     }
 }
 
-/// A symmetric key that seals address records and other rendezvous data for all readers that can derive it.
+/// A symmetric key that seals address records and other rendezvous data for all readers that can
+/// derive it.
 #[derive(Clone, Zeroize, ZeroizeOnDrop, derive_more::Debug)]
 #[debug("SealKey")]
 pub struct SealKey {
@@ -76,8 +80,8 @@ impl SealKey {
         }
     }
 
-    /// The key for the answer to the ask that was sealed with this key and this nonce. An old answer replayed from
-    /// another address therefore does not open.
+    /// The key for the answer to the ask that was sealed with this key and this nonce. An old
+    /// answer replayed from another address therefore does not open.
     #[must_use]
     pub fn answer_to(&self, nonce: &[u8; NONCE_LENGTH]) -> Self {
         Self {
@@ -93,14 +97,15 @@ impl SealKey {
         }
     }
 
-    /// The epoch mark of the network secret that the key is derived from; 0 if it is derived from another secret.
+    /// The epoch mark of the network secret that the key is derived from; 0 if it is derived from
+    /// another secret.
     #[must_use]
     pub fn mark(&self) -> u8 {
         self.mark
     }
 
-    /// Seals a text and returns `nonce ‖ ciphertext ‖ tag`. The nonce must be fresh and random: the holders of a key
-    /// share no counter.
+    /// Seals a text and returns `nonce ‖ ciphertext ‖ tag`. The nonce must be fresh and random: the
+    /// holders of a key share no counter.
     #[must_use]
     pub fn seal(&self, nonce: [u8; NONCE_LENGTH], text: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(NONCE_LENGTH + text.len() + TAG_LENGTH);
@@ -114,7 +119,8 @@ impl SealKey {
         bytes
     }
 
-    /// Opens the output of [`SealKey::seal`]. Returns `None` if the key is wrong or the bytes were modified.
+    /// Opens the output of [`SealKey::seal`]. Returns `None` if the key is wrong or the bytes were
+    /// modified.
     #[must_use]
     pub fn open(&self, bytes: &[u8]) -> Option<Vec<u8>> {
         let (nonce, sealed) = bytes.split_first_chunk::<NONCE_LENGTH>()?;
@@ -128,8 +134,8 @@ impl SealKey {
         Some(text)
     }
 
-    /// Whether [`SealKey::open`] would succeed. For unauthenticated datagrams: it allocates nothing, and rejects input
-    /// longer than the sealed record of an ask.
+    /// Whether [`SealKey::open`] would succeed. For unauthenticated datagrams: it allocates
+    /// nothing, and rejects input longer than the sealed record of an ask.
     #[must_use]
     pub fn opens(&self, bytes: &[u8]) -> bool {
         let Some((nonce, sealed)) = bytes.split_first_chunk::<NONCE_LENGTH>() else {

@@ -1,4 +1,5 @@
-//! Bencode (BEP 3), the encoding of BitTorrent's DHT. Reading never allocates, because any host can send us a datagram.
+//! Bencode (BEP 3), the encoding of BitTorrent's DHT. Reading never allocates, because any host can
+//! send us a datagram.
 
 /// An encoded value. Its accessors check only what they read, accept any input, and do not recurse.
 #[derive(Debug, Clone, Copy)]
@@ -41,8 +42,9 @@ impl<'a> Value<'a> {
         Some(split_number(self.0.strip_prefix(b"i")?, b'e')?.0)
     }
 
-    /// Whether this is exactly one value, with at most `depth_max` levels of lists and dictionaries, in the only form
-    /// that BEP 3 allows: numbers are as short as possible, and keys ascend. Recurses at most `depth_max` times.
+    /// Whether this is exactly one value, with at most `depth_max` levels of lists and
+    /// dictionaries, in the only form that BEP 3 allows: numbers are as short as possible, and keys
+    /// ascend. Recurses at most `depth_max` times.
     #[must_use]
     pub fn is_canonical(self, depth_max: usize) -> bool {
         let length = match self.0.first() {
@@ -64,7 +66,8 @@ impl<'a> Value<'a> {
         length == Some(self.0.len())
     }
 
-    /// Whether each key of a dictionary has a value, and is a string that is greater than the previous key.
+    /// Whether each key of a dictionary has a value, and is a string that is greater than the
+    /// previous key.
     fn has_ascending_keys(self) -> bool {
         let mut children = self.children(b'd');
         let mut previous = None;

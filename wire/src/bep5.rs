@@ -1,14 +1,15 @@
-//! Pings BitTorrent DHT nodes (BEP 5) from our own data socket. The response contains the socket's public address (BEP
-//! 42, `ip`).
+//! Pings BitTorrent DHT nodes (BEP 5) from our own data socket. The response contains the socket's
+//! public address (BEP 42, `ip`).
 //!
-//! Any of millions of nodes can respond, so even a network without an anchor has a replacement for STUN. This module
-//! supports only the ping and its response. The address in a response is an unverified claim; callers must wait until
-//! several nodes agree.
+//! Any of millions of nodes can respond, so even a network without an anchor has a replacement for
+//! STUN. This module supports only the ping and its response. The address in a response is an
+//! unverified claim; callers must wait until several nodes agree.
 
 use crate::Candidate;
 use crate::bencode::Value;
 
-/// Length of a transaction id in bytes. Our pings use random ids, so an off-path attacker cannot forge a response.
+/// Length of a transaction id in bytes. Our pings use random ids, so an off-path attacker cannot
+/// forge a response.
 pub const TRANSACTION_LENGTH: usize = 4;
 /// Length of a DHT node id in bytes. A random id is sufficient for a ping.
 pub const NODE_ID_LENGTH: usize = 20;
@@ -17,8 +18,8 @@ pub const ANSWER_LENGTH_MAX: usize = 512;
 /// Maximum number of nested lists and dictionaries in a response. Real responses have two.
 const DEPTH_MAX: usize = 5;
 
-/// Encodes a ping. It is marked read-only (BEP 43), so that the receiver does not add our data socket to its routing
-/// table.
+/// Encodes a ping. It is marked read-only (BEP 43), so that the receiver does not add our data
+/// socket to its routing table.
 #[must_use]
 pub fn write_ping(transaction: [u8; TRANSACTION_LENGTH], id: &[u8; NODE_ID_LENGTH]) -> Vec<u8> {
     let parts: [&[u8]; 5] = [
@@ -41,8 +42,8 @@ pub struct PingAnswer {
 }
 
 impl PingAnswer {
-    /// Parses a response. Returns `None` for anything else, and for responses without our public address. Accepts
-    /// arbitrary input.
+    /// Parses a response. Returns `None` for anything else, and for responses without our public
+    /// address. Accepts arbitrary input.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let message = Value(bytes);

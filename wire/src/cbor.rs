@@ -1,11 +1,11 @@
 //! Deterministic CBOR: each value has exactly one valid encoding.
 //!
-//! Our messages are `minicbor` arrays in the order of their field numbers. The decoder encodes each value again and
-//! compares the bytes. Two different byte strings therefore never have the same meaning (compare signature malleability,
-//! CVE-2026-25793).
+//! Our messages are `minicbor` arrays in the order of their field numbers. The decoder encodes each
+//! value again and compares the bytes. Two different byte strings therefore never have the same
+//! meaning (compare signature malleability, CVE-2026-25793).
 //!
-//! There is one exception, [`decode_longer`]: handshake payloads are exchanged before two nodes know each other's
-//! revision, so they may have additional fields.
+//! There is one exception, [`decode_longer`]: handshake payloads are exchanged before two nodes
+//! know each other's revision, so they may have additional fields.
 
 use minicbor::{Decode, Encode};
 
@@ -20,7 +20,8 @@ pub enum CborError {
     NotCanonical,
 }
 
-/// Encodes a type as the text that `$text` returns, and decodes it with its `FromStr`. `$error` describes any other text.
+/// Encodes a type as the text that `$text` returns, and decodes it with its `FromStr`. `$error`
+/// describes any other text.
 #[macro_export]
 macro_rules! cbor_as_text {
     ($type:ty, $text:expr, $error:literal) => {
@@ -66,10 +67,11 @@ pub fn decode<'b, T: Decode<'b, ()> + Encode<()>>(bytes: &'b [u8]) -> Result<T, 
     }
 }
 
-/// Like [`decode`], but skips additional fields that a later revision has appended to the structure.
+/// Like [`decode`], but skips additional fields that a later revision has appended to the
+/// structure.
 ///
-/// `head` is the number of bytes before the array of fields: 0 for a structure, 2 for a choice. All known fields must
-/// be present and canonical.
+/// `head` is the number of bytes before the array of fields: 0 for a structure, 2 for a choice. All
+/// known fields must be present and canonical.
 ///
 /// # Errors
 /// [`CborError`] for any other input.
@@ -87,7 +89,8 @@ pub fn decode_longer<'b, T: Decode<'b, ()> + Encode<()>>(
     else {
         return Err(CborError::Malformed);
     };
-    // An array of n fields starts with the byte 0x80 + n. From 24 fields on, the header would need two bytes.
+    // An array of n fields starts with the byte 0x80 + n. From 24 fields on, the header would need
+    // two bytes.
     let is_canonical = before == known_before
         && (*known_count..0x98).contains(count)
         && fields.starts_with(known_fields);

@@ -1,7 +1,8 @@
 //! Messages about the X.509 certificates of mesh names. Since [`crate::Revision::SIXTH`].
 //!
-//! They never contain a certificate, only the parts in which certificates differ. The receiver builds the rest itself.
-//! A whole chain therefore fits in one datagram, and no sender can change a constraint.
+//! They never contain a certificate, only the parts in which certificates differ. The receiver
+//! builds the rest itself. A whole chain therefore fits in one datagram, and no sender can change a
+//! constraint.
 
 use crate::Name;
 use minicbor::bytes::ByteArray;

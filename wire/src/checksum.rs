@@ -1,7 +1,7 @@
 //! The internet checksum (RFC 1071) of headers and payloads.
 //!
-//! It adds native-endian words of four bytes and does not swap them: the one's complement sum is independent of byte
-//! order (RFC 1071 section 2).
+//! It adds native-endian words of four bytes and does not swap them: the one's complement sum is
+//! independent of byte order (RFC 1071 section 2).
 
 use std::net::IpAddr;
 
@@ -19,13 +19,14 @@ impl Sum {
             .iter()
             .map(|word| u64::from(u32::from_ne_bytes(*word)))
             .sum();
-        // Copying a slice of unknown length would call memcpy, which takes longer than the sum of a header.
+        // Copying a slice of unknown length would call memcpy, which takes longer than the sum of a
+        // header.
         let last = std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0));
         Self(self.0 + sum + u64::from(u32::from_ne_bytes(last)))
     }
 
-    /// The sum of the pseudo-header (RFC 9293 section 3.1, RFC 8200 section 8.1) for `length` bytes of this protocol
-    /// between two addresses.
+    /// The sum of the pseudo-header (RFC 9293 section 3.1, RFC 8200 section 8.1) for `length` bytes
+    /// of this protocol between two addresses.
     #[must_use]
     pub fn of_pseudo_header(
         source: IpAddr,
@@ -47,8 +48,8 @@ impl Sum {
         addresses.with(&[high, low, 0, protocol])
     }
 
-    /// The sum itself, not its complement. A packet has it in the checksum field if the kernel is to complete the
-    /// checksum.
+    /// The sum itself, not its complement. A packet has it in the checksum field if the kernel is
+    /// to complete the checksum.
     #[must_use]
     pub fn folded(self) -> [u8; 2] {
         let mut sum = self.0;

@@ -18,23 +18,23 @@ pub const WANT_KEYS_MAX: usize = 120;
 /// Maximum number of ranges in a [`Message::Digests`], so that it fits in a datagram.
 pub const DIGESTS_MAX: usize = 60;
 
-/// Maximum number of records in the answer to a [`Message::Find`]: more claims than matter and more instances than a
-/// client tries.
+/// Maximum number of records in the answer to a [`Message::Find`]: more claims than matter and more
+/// instances than a client tries.
 pub const FOUND_MAX: u8 = 64;
 
-/// Which sharded records a node holds, and which of them its digest covers. A node that holds all of them, and knows
-/// that it does, omits the report.
+/// Which sharded records a node holds, and which of them its digest covers. A node that holds all
+/// of them, and knows that it does, omits the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct ShardReport {
     /// The shard that the node holds.
     #[n(0)]
     pub shard: Shard,
-    /// The shard that the digest covers, in addition to the records that every node holds. It is the intersection of
-    /// both nodes' shards, as far as the sender knows them.
+    /// The shard that the digest covers, in addition to the records that every node holds. It is
+    /// the intersection of both nodes' shards, as far as the sender knows them.
     #[n(1)]
     pub scope: Shard,
-    /// The shard that the node knows to be complete, because peers that knew it had the same records. It excludes
-    /// ranges that the node has not finished fetching.
+    /// The shard that the node knows to be complete, because peers that knew it had the same
+    /// records. It excludes ranges that the node has not finished fetching.
     #[n(2)]
     pub known: Shard,
 }
@@ -85,7 +85,8 @@ pub enum Message {
         /// Repeated in the pong.
         #[n(0)]
         token: u64,
-        /// Digest of the sender's records. If the receiver's digest differs, the nodes exchange summaries.
+        /// Digest of the sender's records. If the receiver's digest differs, the nodes exchange
+        /// summaries.
         #[n(1)]
         digest: u64,
         /// The shard that the sender holds; [`ShardReport::ALL`] if absent.
@@ -107,7 +108,8 @@ pub enum Message {
         /// The shard that the sender holds, as in the ping.
         #[n(3)]
         share: Option<ShardReport>,
-        /// Whether the sender accepts shaped datagrams; absent if not. Since [`crate::Revision::EIGHTH`].
+        /// Whether the sender accepts shaped datagrams; absent if not. Since
+        /// [`crate::Revision::EIGHTH`].
         #[n(4)]
         accepts_shaping: Option<bool>,
     },
@@ -137,8 +139,8 @@ pub enum Message {
         /// The encoded record.
         #[n(0)]
         bytes: ByteVec,
-        /// For a lease, the seconds since it was signed, as far as the sender knows. Forwarding a lease therefore does
-        /// not prolong it.
+        /// For a lease, the seconds since it was signed, as far as the sender knows. Forwarding a
+        /// lease therefore does not prolong it.
         #[n(1)]
         age_s: Option<u32>,
     },
@@ -148,16 +150,19 @@ pub enum Message {
     /// Requests a circuit to the last node of `route`, or to the receiver if `route` is empty.
     #[n(6)]
     CircuitOpen {
-        /// The sender's label for the circuit. The receiver puts it before datagrams in the opposite direction.
+        /// The sender's label for the circuit. The receiver puts it before datagrams in the
+        /// opposite direction.
         #[n(0)]
         label: u64,
-        /// The hops after the receiver, in order, then the node at the end; at most [`ROUTE_MAX`] nodes.
+        /// The hops after the receiver, in order, then the node at the end; at most [`ROUTE_MAX`]
+        /// nodes.
         #[n(1)]
         route: Vec<NodeId>,
         /// The node that requested the circuit.
         #[n(2)]
         origin: NodeId,
-        /// The hops that the request has passed, in order. Each hop appends itself. At most [`ROUTE_MAX`].
+        /// The hops that the request has passed, in order. Each hop appends itself. At most
+        /// [`ROUTE_MAX`].
         #[n(3)]
         passed: Vec<NodeId>,
     },
@@ -181,8 +186,8 @@ pub enum Message {
         #[n(1)]
         reason: CircuitEnd,
     },
-    /// Asks the receiver to send to the sender's candidates now. Both nodes do so at the same time, so that their NATs
-    /// let the datagrams in.
+    /// Asks the receiver to send to the sender's candidates now. Both nodes do so at the same time,
+    /// so that their NATs let the datagrams in.
     #[n(9)]
     PunchRequest {
         /// Identifies the attempt.
@@ -207,23 +212,24 @@ pub enum Message {
         #[n(6)]
         last_port: Option<u16>,
     },
-    /// Asks for a [`Message::Ping`] from another port. If it arrives, the sender knows that it can be reached from
-    /// outside.
+    /// Asks for a [`Message::Ping`] from another port. If it arrives, the sender knows that it can
+    /// be reached from outside.
     #[n(10)]
     DialBack {
         /// The token of the requested ping.
         #[n(0)]
         token: u64,
-        /// The destination port. The destination address is the one from which the receiver sees the sender.
+        /// The destination port. The destination address is the one from which the receiver sees
+        /// the sender.
         #[n(1)]
         port: u16,
-        /// Whether the ping should come from the receiver's main port instead, to find out if a NAT mapping still
-        /// exists.
+        /// Whether the ping should come from the receiver's main port instead, to find out if a NAT
+        /// mapping still exists.
         #[n(2)]
         is_same_port: bool,
     },
-    /// An admin's open invite. The receiver relays enrolment datagrams between the admin and joiners that prove that
-    /// they hold the invite.
+    /// An admin's open invite. The receiver relays enrolment datagrams between the admin and
+    /// joiners that prove that they hold the invite.
     #[n(11)]
     RelayEnrolment {
         /// The invite.
@@ -236,7 +242,8 @@ pub enum Message {
         #[n(2)]
         open_s: u64,
     },
-    /// An enrolment datagram from a joiner to the admin or back, relayed by a member that can reach both.
+    /// An enrolment datagram from a joiner to the admin or back, relayed by a member that can reach
+    /// both.
     #[n(12)]
     Enrolment {
         /// The relaying member's number for the joiner.
@@ -252,8 +259,8 @@ pub enum Message {
     /// A message about new records.
     #[n(14)]
     Gossip(#[n(0)] GossipMessage),
-    /// Digests of ranges of key hashes, all of the same width. This is the first step in finding out where the records
-    /// of two nodes differ.
+    /// Digests of ranges of key hashes, all of the same width. This is the first step in finding
+    /// out where the records of two nodes differ.
     #[n(15)]
     Digests {
         /// The number of leading bits of a hash that identify a range, at most 64.
@@ -263,19 +270,20 @@ pub enum Message {
         #[n(1)]
         ranges: Vec<RangeDigest>,
     },
-    /// The sender does not need this session. A receiver that needs it does not answer, and the session continues.
+    /// The sender does not need this session. A receiver that needs it does not answer, and the
+    /// session continues.
     #[n(16)]
     Rest {
-        /// Whether this answers a node that does not need the session either. The session then ends now; either node
-        /// can start a new one at any time.
+        /// Whether this answers a node that does not need the session either. The session then ends
+        /// now; either node can start a new one at any time.
         #[n(0)]
         is_agreed: bool,
     },
     /// A message about the network secret.
     #[n(17)]
     Epoch(#[n(0)] EpochMessage),
-    /// Requests all records about a service name or, since [`crate::Revision::THIRD`], all application records with a
-    /// name.
+    /// Requests all records about a service name or, since [`crate::Revision::THIRD`], all
+    /// application records with a name.
     #[n(18)]
     Find {
         /// Repeated in the answer.
@@ -291,8 +299,8 @@ pub enum Message {
         /// The nonce of the request.
         #[n(0)]
         nonce: u16,
-        /// The number of records in the answer, at most [`FOUND_MAX`]; `None` if the sender does not hold the name's
-        /// shard.
+        /// The number of records in the answer, at most [`FOUND_MAX`]; `None` if the sender does
+        /// not hold the name's shard.
         #[n(1)]
         count: Option<u8>,
         /// One of these records.
@@ -302,7 +310,8 @@ pub enum Message {
         #[n(3)]
         age_s: Option<u32>,
     },
-    /// Probes the path MTU: a datagram of this length must arrive unfragmented. [`Message::measure`] creates it.
+    /// Probes the path MTU: a datagram of this length must arrive unfragmented.
+    /// [`Message::measure`] creates it.
     #[n(20)]
     Measure {
         /// Repeated in the answer.
@@ -319,7 +328,8 @@ pub enum Message {
         #[n(0)]
         token: u64,
     },
-    /// Starts an ML-KEM-768 exchange (FIPS 203) of a secret for the next handshakes. Since [`crate::Revision::THIRD`].
+    /// Starts an ML-KEM-768 exchange (FIPS 203) of a secret for the next handshakes. Since
+    /// [`crate::Revision::THIRD`].
     #[n(22)]
     EncapsulationKey {
         /// The sender's encapsulation key, 1184 bytes.
@@ -336,20 +346,21 @@ pub enum Message {
         #[n(1)]
         ciphertext: ByteVec,
     },
-    /// The address from which a hop sees the node at the far end of a circuit. That node itself could claim any
-    /// address. Since [`crate::Revision::THIRD`].
+    /// The address from which a hop sees the node at the far end of a circuit. That node itself
+    /// could claim any address. Since [`crate::Revision::THIRD`].
     #[n(24)]
     Observed {
         /// The receiver's label for the circuit.
         #[n(0)]
         label: u64,
-        /// The observed addresses, at most [`OBSERVED_MAX`]. If the hop and that node are behind the same NAT, the hop
-        /// adds its own public address.
+        /// The observed addresses, at most [`OBSERVED_MAX`]. If the hop and that node are behind
+        /// the same NAT, the hop adds its own public address.
         #[n(1)]
         addresses: Vec<Candidate>,
     },
-    /// The sender's second port, from which it dials back. A [`Message::DialBack`] to this port is answered with a
-    /// pong, which shows whether a NAT uses a different mapping for each destination. Since [`crate::Revision::THIRD`].
+    /// The sender's second port, from which it dials back. A [`Message::DialBack`] to this port is
+    /// answered with a pong, which shows whether a NAT uses a different mapping for each
+    /// destination. Since [`crate::Revision::THIRD`].
     #[n(25)]
     OtherPort {
         /// The second port. The IP address is that of the main port.
@@ -369,12 +380,13 @@ pub enum Message {
     /// A message about the certificates of mesh names. Since [`crate::Revision::SIXTH`].
     #[n(28)]
     Certificate(#[n(0)] Box<CertificateMessage>),
-    /// The path of the sender's packets has stopped answering, so the receiver should check its own. It is sent over the
-    /// alternatives. Since [`crate::Revision::EIGHTH`].
+    /// The path of the sender's packets has stopped answering, so the receiver should check its
+    /// own. It is sent over the alternatives. Since [`crate::Revision::EIGHTH`].
     #[n(29)]
     Stalled,
-    /// The sender combines several uplinks, and this message has left through one of them. The receiver may spread its
-    /// packets over the sources of such messages. Since [`crate::Revision::EIGHTH`].
+    /// The sender combines several uplinks, and this message has left through one of them. The
+    /// receiver may spread its packets over the sources of such messages. Since
+    /// [`crate::Revision::EIGHTH`].
     #[n(30)]
     Combine,
 }
@@ -382,19 +394,21 @@ pub enum Message {
 /// Maximum number of addresses in a [`Message::Observed`].
 pub const OBSERVED_MAX: usize = 2;
 
-/// Maximum encoded length of any message except [`Message::Measure`], so that it fits in a datagram of the slow path.
+/// Maximum encoded length of any message except [`Message::Measure`], so that it fits in a datagram
+/// of the slow path.
 pub const MESSAGE_LENGTH_MAX: usize = SLOW_LENGTH_MAX - OVERHEAD;
 
 impl Message {
-    /// Whether an encoded message has an acceptable length. Only a [`Message::Measure`] may be longer than
-    /// [`MESSAGE_LENGTH_MAX`]; others are rejected without parsing.
+    /// Whether an encoded message has an acceptable length. Only a [`Message::Measure`] may be
+    /// longer than [`MESSAGE_LENGTH_MAX`]; others are rejected without parsing.
     #[must_use]
     pub fn has_length(bytes: &[u8]) -> bool {
         bytes.len() <= MESSAGE_LENGTH_MAX || bytes.starts_with(&MEASURE_PREFIX)
     }
 
-    /// Encodes a [`Message::Measure`] with `length` bytes, but at least [`MEASURE_LENGTH_MIN`]. It probes whether a
-    /// packet of this length fits on the path, because sealing adds the same number of bytes to both.
+    /// Encodes a [`Message::Measure`] with `length` bytes, but at least [`MEASURE_LENGTH_MIN`]. It
+    /// probes whether a packet of this length fits on the path, because sealing adds the same
+    /// number of bytes to both.
     #[must_use]
     pub fn measure(token: u64, length: usize) -> Vec<u8> {
         let with = |padding: usize| {
@@ -408,15 +422,16 @@ impl Message {
     }
 }
 
-/// The start of an encoded [`Message::Measure`]: an array of two elements, and the number of the message.
+/// The start of an encoded [`Message::Measure`]: an array of two elements, and the number of the
+/// message.
 const MEASURE_PREFIX: [u8; 2] = [0x82, 20];
 
-/// Minimum length of a [`Message::measure`]. From this length on, the CBOR length of the padding always takes two
-/// bytes.
+/// Minimum length of a [`Message::measure`]. From this length on, the CBOR length of the padding
+/// always takes two bytes.
 pub const MEASURE_LENGTH_MIN: usize = 512;
 
-/// Maximum number of nodes in a route, without the origin of the circuit and the receiver of the message: three more
-/// hops and the destination. The same limit applies to the hops passed.
+/// Maximum number of nodes in a route, without the origin of the circuit and the receiver of the
+/// message: three more hops and the destination. The same limit applies to the hops passed.
 pub const ROUTE_MAX: usize = 4;
 
 /// Why a circuit was closed or could not be opened.

@@ -1,8 +1,9 @@
 //! Credentials: signed claims about a node (COSE_Sign1, RFC 9052; CWT, RFC 8392).
 //!
-//! The root key signs admins, and admins sign members, so a [`Chain`] has one or two credentials. Every `Chain` value
-//! has been verified or was signed here; there is no other way to construct one. Non-canonical encodings are rejected.
-//! Revocation must use node ids and serials, never a hash of the encoded bytes.
+//! The root key signs admins, and admins sign members, so a [`Chain`] has one or two credentials.
+//! Every `Chain` value has been verified or was signed here; there is no other way to construct
+//! one. Non-canonical encodings are rejected. Revocation must use node ids and serials, never a
+//! hash of the encoded bytes.
 
 mod claims;
 mod provisional;
@@ -23,14 +24,15 @@ use minicbor::{Decode, Encode};
 /// Tolerated clock difference in seconds when the end of a lease is checked.
 pub const CLOCK_SKEW_S: u64 = 3600;
 
-/// Maximum length of a chain in bytes. A member record with a chain and the member's addresses must fit in one
-/// datagram.
+/// Maximum length of a chain in bytes. A member record with a chain and the member's addresses must
+/// fit in one datagram.
 pub const CHAIN_LENGTH_MAX: usize = 860;
 
 /// Why a credential or a chain is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialError {
-    /// The input is not a COSE_Sign1 structure with valid claims, or the claims contradict each other.
+    /// The input is not a COSE_Sign1 structure with valid claims, or the claims contradict each
+    /// other.
     #[error("malformed credential")]
     Malformed,
     /// The claims are not in canonical encoding.
@@ -45,7 +47,8 @@ pub enum CredentialError {
     /// The credential belongs to another network.
     #[error("credential belongs to another network")]
     WrongNetwork,
-    /// The signer is not an admin, or a credential not signed by the root key claims the admin role.
+    /// The signer is not an admin, or a credential not signed by the root key claims the admin
+    /// role.
     #[error("credential is not signed by an admin of the network")]
     Authority,
 }
@@ -71,8 +74,8 @@ impl Credential {
         }
     }
 
-    /// Verifies a credential. The signature covers the network id as external data, so the credential does not contain
-    /// it.
+    /// Verifies a credential. The signature covers the network id as external data, so the
+    /// credential does not contain it.
     fn verify(
         bytes: &[u8],
         signer: &[u8; 32],
@@ -122,8 +125,9 @@ pub fn verify_signature(
 
 /// A node's signature over its Noise key.
 ///
-/// Every chain contains the binding of its subject, so an admin cannot bind another node's id to a Noise key of its
-/// own. The admin does not sign the binding, so it remains valid when a credential is reissued.
+/// Every chain contains the binding of its subject, so an admin cannot bind another node's id to a
+/// Noise key of its own. The admin does not sign the binding, so it remains valid when a credential
+/// is reissued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(transparent)]
 pub struct KeyBinding(#[n(0)] ByteArray<64>);
@@ -158,8 +162,9 @@ fn binding_message(network: &NetworkId, noise_key: &NoisePublicKey) -> Vec<u8> {
     [b"hopmesh noise key ", &network.0[..], &noise_key.0[..]].concat()
 }
 
-/// A node's credential with the node's signature over its Noise key, and the credential of the admin that signed it. An
-/// admin's chain has no second credential, because the root key signs admins.
+/// A node's credential with the node's signature over its Noise key, and the credential of the
+/// admin that signed it. An admin's chain has no second credential, because the root key signs
+/// admins.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chain {
     root: [u8; 32],
@@ -186,9 +191,9 @@ impl Chain {
     /// Creates a member's chain, signed by the admin with this chain.
     ///
     /// # Errors
-    /// [`CredentialError::Authority`] if this chain is not an admin's or the claims contain the admin role,
-    /// [`CredentialError::WrongNetwork`] if the claims are for another network, [`CredentialError::Malformed`] if their
-    /// IPv4 range differs from the admin's.
+    /// [`CredentialError::Authority`] if this chain is not an admin's or the claims contain the
+    /// admin role, [`CredentialError::WrongNetwork`] if the claims are for another network,
+    /// [`CredentialError::Malformed`] if their IPv4 range differs from the admin's.
     pub fn extend(
         &self,
         claims: Claims,
@@ -224,7 +229,8 @@ impl Chain {
         Self::verify_credentials(root, credentials)
     }
 
-    /// Parses and verifies the output of [`Chain::encode_without_root`] for a reader that knows the network's root key.
+    /// Parses and verifies the output of [`Chain::encode_without_root`] for a reader that knows the
+    /// network's root key.
     ///
     /// # Errors
     /// The same as [`Chain::verify`].
@@ -298,8 +304,9 @@ impl Chain {
         self.admin.is_none()
     }
 
-    /// The lowest protocol revision that can read this chain. Earlier nodes get no session with its node, and none of the
-    /// records that contain the chain or that its node signs ([`crate::Record::revision`]).
+    /// The lowest protocol revision that can read this chain. Earlier nodes get no session with its
+    /// node, and none of the records that contain the chain or that its node signs
+    /// ([`crate::Record::revision`]).
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.leaf.claims.revision()
@@ -311,7 +318,8 @@ impl Chain {
         &self.leaf.claims
     }
 
-    /// The claims of the admin that signed the node's credential or its invite; `None` if the root key signed it.
+    /// The claims of the admin that signed the node's credential or its invite; `None` if the root
+    /// key signed it.
     #[must_use]
     pub fn admin(&self) -> Option<&Claims> {
         self.admin.as_ref().map(|admin| &admin.claims)
@@ -329,8 +337,8 @@ impl Chain {
         &self.root
     }
 
-    /// The canonical encoding: a CBOR array of the root key, the admin's credential if any, the node's credential and
-    /// the key binding.
+    /// The canonical encoding: a CBOR array of the root key, the admin's credential if any, the
+    /// node's credential and the key binding.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let root = ByteVec::from(self.root.to_vec());

@@ -1,7 +1,8 @@
 //! Datagrams: the first byte of a UDP payload determines its type.
 //!
-//! The values leave room for STUN (0–3), WireGuard (1–4, then three zeros) and DTLS (20–63) on the same port. Integers
-//! are little-endian. The fast path parses `Data`; all other types go to the Node.
+//! The values leave room for STUN (0–3), WireGuard (1–4, then three zeros) and DTLS (20–63) on the
+//! same port. Integers are little-endian. The fast path parses `Data`; all other types go to the
+//! Node.
 
 mod address_record;
 mod shaped;
@@ -34,8 +35,8 @@ mod kind {
     pub(super) const CHECKSUM_OFFLOADED: u8 = 0xa9;
     pub(super) const FIRST_HALF: u8 = 0xaa;
     pub(super) const SECOND_HALF: u8 = 0xab;
-    /// The first WireGuard message type, its initiation. Types 2 and 3 are its response and cookie reply. Three zero
-    /// bytes follow the type.
+    /// The first WireGuard message type, its initiation. Types 2 and 3 are its response and cookie
+    /// reply. Three zero bytes follow the type.
     pub(super) const WIREGUARD_FIRST: u8 = 1;
     /// The last WireGuard message type, its data.
     pub(super) const WIREGUARD_LAST: u8 = 4;
@@ -44,22 +45,24 @@ mod kind {
 /// Protocol version: the second byte of handshake, enrolment and address record datagrams.
 pub const VERSION: u8 = 1;
 
-/// Length of the header before a sealed packet in bytes: type, three zeros, receiver index, counter.
+/// Length of the header before a sealed packet in bytes: type, three zeros, receiver index,
+/// counter.
 pub const HEADER_LENGTH: usize = 16;
 /// Length of the authentication tag after a sealed packet, in bytes.
 pub const TAG_LENGTH: usize = 16;
 /// Number of bytes that sealing adds to a packet.
 pub const OVERHEAD: usize = HEADER_LENGTH + TAG_LENGTH;
 
-/// Length of every initiation: the minimum MTU of IPv6 (1280) minus the IP and UDP headers. The padding limits the
-/// reply to half of it, which prevents amplification attacks, and hides the length of names.
+/// Length of every initiation: the minimum MTU of IPv6 (1280) minus the IP and UDP headers. The
+/// padding limits the reply to half of it, which prevents amplification attacks, and hides the
+/// length of names.
 pub const INITIATION_LENGTH: usize = 1232;
 /// Maximum length of a reply to an unverified address: half the length of the request.
 pub const UNPROVED_REPLY_LENGTH_MAX: usize = INITIATION_LENGTH / 2;
 /// Maximum length of a slow-path datagram. Longer ones are rejected.
 pub const SLOW_LENGTH_MAX: usize = 1232;
-/// Maximum length of an inner packet, or of half a packet, that fits in one datagram on every IPv6 path, even through
-/// hops, and on almost every IPv4 path.
+/// Maximum length of an inner packet, or of half a packet, that fits in one datagram on every IPv6
+/// path, even through hops, and on almost every IPv4 path.
 pub const WHOLE_LENGTH_MIN: usize = 1232 - OVERHEAD - LABEL_LENGTH;
 
 const INITIATION_HEADER: usize = 10;
@@ -105,8 +108,8 @@ pub enum Datagram<'a> {
     WireGuard,
 }
 
-/// Identifies half of an inner packet that is sent in two datagrams. The second half uses the counter after that of the
-/// first.
+/// Identifies half of an inner packet that is sent in two datagrams. The second half uses the
+/// counter after that of the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fragment {
     /// The first bytes of the packet.
@@ -118,12 +121,14 @@ pub enum Fragment {
 /// Length of the header before a relayed datagram.
 pub const LABEL_LENGTH: usize = 16;
 
-/// A datagram for a hop or for the end of a circuit. It consists of a header and the relayed datagram.
+/// A datagram for a hop or for the end of a circuit. It consists of a header and the relayed
+/// datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Labelled {
     /// The receiver's label for the circuit.
     pub label: u64,
-    /// The last 8 bytes of a sealed datagram's tag, which identify duplicates; `None` for other datagrams.
+    /// The last 8 bytes of a sealed datagram's tag, which identify duplicates; `None` for other
+    /// datagrams.
     pub copy_mark: Option<u64>,
 }
 
@@ -156,8 +161,9 @@ impl Labelled {
     }
 }
 
-/// Whether `bytes` starts with a path MTU probe, which a hop must forward unfragmented. `length` is the length of the
-/// first labelled datagram in `bytes`. Only probes are control messages of more than [`SLOW_LENGTH_MAX`] bytes.
+/// Whether `bytes` starts with a path MTU probe, which a hop must forward unfragmented. `length` is
+/// the length of the first labelled datagram in `bytes`. Only probes are control messages of more
+/// than [`SLOW_LENGTH_MAX`] bytes.
 #[must_use]
 pub fn is_measure(bytes: &[u8], length: usize) -> bool {
     length > LABEL_LENGTH + SLOW_LENGTH_MAX && bytes.get(LABEL_LENGTH) == Some(&kind::CONTROL)
@@ -197,7 +203,8 @@ pub struct Response<'a> {
 /// The two MACs at the end of a handshake message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HandshakeMacs<'a> {
-    /// The epoch mark of the secret that the MACs are derived from ([`crate::NetworkSecret::mark`]).
+    /// The epoch mark of the secret that the MACs are derived from
+    /// ([`crate::NetworkSecret::mark`]).
     pub mark: u8,
     /// The bytes covered by `mac1`. `mac2` covers these bytes and `mac1`.
     pub covered: &'a [u8],
@@ -208,7 +215,8 @@ pub struct HandshakeMacs<'a> {
 }
 
 impl HandshakeMacs<'_> {
-    /// Whether `mac1` is valid. Only a sender that knows the network secret and our Noise key can compute it.
+    /// Whether `mac1` is valid. Only a sender that knows the network secret and our Noise key can
+    /// compute it.
     #[must_use]
     pub fn passes(&self, keys: &MacKeys) -> bool {
         mac::equal(&keys.mac1(self.covered), &self.mac1)
@@ -224,7 +232,8 @@ impl HandshakeMacs<'_> {
 /// Asks the sender of a handshake message to repeat it with `mac2`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CookieReply {
-    /// The epoch mark of the secret that the keys are derived from ([`crate::NetworkSecret::mark`]).
+    /// The epoch mark of the secret that the keys are derived from
+    /// ([`crate::NetworkSecret::mark`]).
     pub mark: u8,
     /// The sender index of the handshake message.
     pub receiver: u32,
@@ -232,8 +241,8 @@ pub struct CookieReply {
     pub nonce: [u8; COOKIE_NONCE_LENGTH],
     /// The sealed cookie.
     pub sealed: [u8; SEALED_COOKIE_LENGTH],
-    /// A MAC under a key derived from the network secret. Replies from non-members are dropped without further
-    /// processing.
+    /// A MAC under a key derived from the network secret. Replies from non-members are dropped
+    /// without further processing.
     pub mac: [u8; MAC_LENGTH],
 }
 
@@ -347,7 +356,8 @@ impl<'a> Datagram<'a> {
 }
 
 impl Sealed {
-    /// Parses the header of a sealed datagram. Returns `None` if it is too short or a reserved byte is not zero.
+    /// Parses the header of a sealed datagram. Returns `None` if it is too short or a reserved byte
+    /// is not zero.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         if bytes.len() < OVERHEAD || bytes[1..4] != [0; 3] {
@@ -492,10 +502,12 @@ fn first_length(body: &[u8]) -> usize {
     }
 }
 
-/// Writes an initiation with padding and MACs. `cookie` is the latest cookie from the receiver, if any.
+/// Writes an initiation with padding and MACs. `cookie` is the latest cookie from the receiver, if
+/// any.
 ///
 /// # Panics
-/// If `noise` is longer than [`INITIATION_NOISE_LENGTH_MAX`]. [`crate::credential::CHAIN_LENGTH_MAX`] prevents this.
+/// If `noise` is longer than [`INITIATION_NOISE_LENGTH_MAX`].
+/// [`crate::credential::CHAIN_LENGTH_MAX`] prevents this.
 #[must_use]
 pub fn write_initiation(
     sender: u32,

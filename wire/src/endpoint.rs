@@ -1,6 +1,8 @@
-//! Endpoints: the DNS names and URLs under which a member can be reached. Since [`crate::Revision::SEVENTH`].
+//! Endpoints: the DNS names and URLs under which a member can be reached. Since
+//! [`crate::Revision::SEVENTH`].
 //!
-//! An endpoint only tells where to try a handshake. Whoever answers there must still prove that it is a member.
+//! An endpoint only tells where to try a handshake. Whoever answers there must still prove that it
+//! is a member.
 
 use std::fmt;
 use std::str::FromStr;
@@ -27,7 +29,8 @@ pub enum Endpoint {
 
 /// The URL of a WebSocket over TLS (RFC 6455 section 3): `wss://mesh.example/hopmesh`.
 ///
-/// The parser also accepts `https://`, and a missing path. It rejects a user, a query and a fragment.
+/// The parser also accepts `https://`, and a missing path. It rejects a user, a query and a
+/// fragment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamUrl {
     server: HostPort,

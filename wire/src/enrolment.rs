@@ -7,9 +7,10 @@
 //! 4  issuer → joiner   Answer                 encrypted with the resulting keys
 //! ```
 //!
-//! Other members do not know the secret. Such a responder sends its id in message 2, the psk is derived from the MAC key,
-//! and message 3 contains a [`SignedRequest`]. An admin then answers like the issuer. Any other member answers with an
-//! [`Offer`], which the joiner signs and presents in a second enrolment.
+//! Other members do not know the secret. Such a responder sends its id in message 2, the psk is
+//! derived from the MAC key, and message 3 contains a [`SignedRequest`]. An admin then answers like
+//! the issuer. Any other member answers with an [`Offer`], which the joiner signs and presents in a
+//! second enrolment.
 
 use crate::datagram::{ENROLMENT_HEADER, LABEL_LENGTH, OVERHEAD, SLOW_LENGTH_MAX, TAG_LENGTH};
 use crate::invite::InviteProof;
@@ -18,11 +19,11 @@ use crate::{Candidate, InviteId, KeyBinding, Name, NetworkId, NodeId, NoisePubli
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
 
-/// Maximum length of an enrolment datagram. It still fits in one datagram when a member relays it in a
-/// [`Message::Enrolment`](crate::control::Message::Enrolment) through a session and a circuit.
+/// Maximum length of an enrolment datagram. It still fits in one datagram when a member relays it
+/// in a [`Message::Enrolment`](crate::control::Message::Enrolment) through a session and a circuit.
 pub const LENGTH_MAX: usize = SLOW_LENGTH_MAX - OVERHEAD - LABEL_LENGTH - MESSAGE_OVERHEAD;
-/// CBOR overhead of that message: three one-byte items (two array headers and the message number), the longest joiner
-/// number, and the longest header of the byte string.
+/// CBOR overhead of that message: three one-byte items (two array headers and the message number),
+/// the longest joiner number, and the longest header of the byte string.
 const MESSAGE_OVERHEAD: usize = 3 + 9 + 3;
 /// Length of the nonce before a sealed [`Answer`] in bytes.
 pub const ANSWER_NONCE_LENGTH: usize = 12;
@@ -45,11 +46,12 @@ pub fn prologue(network: &NetworkId, invite: &InviteId) -> Vec<u8> {
     [b"hopmesh enrolment 1 ", &network.0[..], &invite.0[..]].concat()
 }
 
-/// The members to which a joiner's datagrams may be relayed. The number of the conversation contains this choice, so
-/// the first message keeps its format.
+/// The members to which a joiner's datagrams may be relayed. The number of the conversation
+/// contains this choice, so the first message keeps its format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Routing {
-    /// The member that ranks first. All joiners reach the same one, so it can refuse the use after the last.
+    /// The member that ranks first. All joiners reach the same one, so it can refuse the use after
+    /// the last.
     Ranked = 0,
     /// Only admins, because the joiner doubts the member that ranks first.
     AdminsOnly = 1,
@@ -66,8 +68,8 @@ impl Routing {
         ]))
     }
 
-    /// The choice of the joiner that has sent a first or third message with this body; `None` if the joiner is from before
-    /// [`crate::Revision::SIXTH`], and can only talk to the issuer.
+    /// The choice of the joiner that has sent a first or third message with this body; `None` if
+    /// the joiner is from before [`crate::Revision::SIXTH`], and can only talk to the issuer.
     #[must_use]
     pub fn of(conversation: u32, body: &[u8]) -> Option<Self> {
         let first = body.get(..FIRST_LENGTH)?;
@@ -83,7 +85,8 @@ pub struct Request {
     /// The joiner's id.
     #[n(0)]
     pub node: NodeId,
-    /// The node's signature over the Noise key that the handshake proves. Together they prove possession of both keys.
+    /// The node's signature over the Noise key that the handshake proves. Together they prove
+    /// possession of both keys.
     #[n(1)]
     pub binding: KeyBinding,
     /// The requested name.
@@ -160,12 +163,12 @@ pub enum Answer {
         /// The network secret.
         #[n(3)]
         secret: ByteArray<32>,
-        /// Members that relay enrolments for the issuer, at most [`CONTACTS_MAX`]. A joiner that cannot reach the
-        /// issuer connects through them.
+        /// Members that relay enrolments for the issuer, at most [`CONTACTS_MAX`]. A joiner that
+        /// cannot reach the issuer connects through them.
         #[n(4)]
         contacts: Vec<Contact>,
-        /// The number of the latest version of the access policy, if there is one. The joiner accepts no packet until it
-        /// has that version.
+        /// The number of the latest version of the access policy, if there is one. The joiner
+        /// accepts no packet until it has that version.
         #[n(5)]
         policy_number: Option<u64>,
     },
@@ -240,17 +243,20 @@ pub enum EnrolmentRefusal {
     /// Too many members have joined from the joiner's address prefix.
     #[n(8)]
     #[error(
-        "too many members have joined from addresses near yours: try again in an hour, or ask an admin for an invite"
+        "too many members have joined from addresses near yours: try again in an hour, or ask an \
+         admin for an invite"
     )]
     Crowded,
-    /// An admin has cancelled the invite. Joiners without a [`Routing`] receive [`EnrolmentRefusal::Expired`] instead.
+    /// An admin has cancelled the invite. Joiners without a [`Routing`] receive
+    /// [`EnrolmentRefusal::Expired`] instead.
     #[n(9)]
     #[error("this invite was cancelled: ask an admin for another")]
     Cancelled,
     /// The responder may not admit the joiner, and reaches no node that may.
     #[n(10)]
     #[error(
-        "members have answered, but none of them may add this machine: start the machine that created the invite, then join again"
+        "members have answered, but none of them may add this machine: start the machine that \
+         created the invite, then join again"
     )]
     NeedsAdmin,
 }

@@ -1,5 +1,5 @@
-//! Epochs of the network secret. A record commits to a secret without containing it; the secret itself is only sent
-//! inside sessions.
+//! Epochs of the network secret. A record commits to a secret without containing it; the secret
+//! itself is only sent inside sessions.
 
 use crate::secret::sha256;
 use crate::{Commitment, NetworkId, NetworkSecret};

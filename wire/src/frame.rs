@@ -1,4 +1,5 @@
-//! Finds the IP packet in a frame of a virtual wire. Wires carry anything; only offload needs to know the content.
+//! Finds the IP packet in a frame of a virtual wire. Wires carry anything; only offload needs to
+//! know the content.
 
 use crate::packet::Packet;
 
@@ -9,7 +10,8 @@ const VLAN_LENGTH: usize = 4;
 /// Length of an Ethernet header with two VLAN tags (IEEE 802.1ad), in bytes.
 pub const LINK_LENGTH_MAX: usize = ETHERNET_LENGTH + 2 * VLAN_LENGTH;
 
-/// The length of the link header, and the IP packet after it. `None` unless one packet fills the rest of the frame.
+/// The length of the link header, and the IP packet after it. `None` unless one packet fills the
+/// rest of the frame.
 #[must_use]
 pub fn ip_packet(frame: &[u8], is_ethernet: bool) -> Option<(usize, Packet)> {
     let link = if is_ethernet { link_length(frame)? } else { 0 };
@@ -29,7 +31,8 @@ fn link_length(frame: &[u8]) -> Option<usize> {
     None
 }
 
-/// Like [`crate::icmp::too_big`], for a frame. The report seems to come from the frame's destination.
+/// Like [`crate::icmp::too_big`], for a frame. The report seems to come from the frame's
+/// destination.
 #[must_use]
 pub fn too_big(frame: &[u8], is_ethernet: bool, mtu: u16) -> Option<Vec<u8>> {
     let (link, packet) = ip_packet(frame, is_ethernet)?;

@@ -1,10 +1,10 @@
-//! Messages that broadcast new records along a tree: Plumtree (Leitão, Pereira, Rodrigues, "Epidemic Broadcast Trees",
-//! SRDS 2007).
+//! Messages that broadcast new records along a tree: Plumtree (Leitão, Pereira, Rodrigues,
+//! "Epidemic Broadcast Trees", SRDS 2007).
 //!
-//! A node sends a new record to some neighbours and only announces it to the others. A node that receives a record
-//! twice prunes the second link, so that this sender only announces records from then on. A node that receives an
-//! announcement but not the record requests it and restores the link. The remaining links form a tree that repairs
-//! itself.
+//! A node sends a new record to some neighbours and only announces it to the others. A node that
+//! receives a record twice prunes the second link, so that this sender only announces records from
+//! then on. A node that receives an announcement but not the record requests it and restores the
+//! link. The remaining links form a tree that repairs itself.
 
 use crate::control::HaveEntry;
 use minicbor::{Decode, Encode};

@@ -1,7 +1,8 @@
 //! Payloads of the session handshake, encrypted in its two Noise messages.
 //!
-//! Neither node knows the other's revision yet. Only here does a receiver therefore skip fields that a later revision
-//! has appended. Noise authenticates the payloads, so an attacker cannot force a lower revision.
+//! Neither node knows the other's revision yet. Only here does a receiver therefore skip fields
+//! that a later revision has appended. Noise authenticates the payloads, so an attacker cannot
+//! force a lower revision.
 
 use crate::Revisions;
 use crate::cbor::{CborError, decode_longer};
@@ -43,8 +44,9 @@ impl Suite {
 /// The payload of an initiation.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct InitiationPayload {
-    /// Increases with every initiation of a node: the number of its starts, then milliseconds since the last start. A
-    /// responder rejects a timestamp that does not exceed the highest one seen. It does not depend on the wall clock.
+    /// Increases with every initiation of a node: the number of its starts, then milliseconds since
+    /// the last start. A responder rejects a timestamp that does not exceed the highest one seen.
+    /// It does not depend on the wall clock.
     #[n(0)]
     pub timestamp: u64,
     /// The sender's clock in seconds since 1970. Nodes compare clocks to agree on the date.
@@ -59,13 +61,13 @@ pub struct InitiationPayload {
     /// The revisions that the initiator supports.
     #[n(4)]
     pub revisions: Revisions,
-    /// The id of a secret that both nodes have agreed on with ML-KEM ([`crate::secret::shared_secret_id`]). A responder
-    /// that has the secret answers under the [hybrid psk](crate::NetworkSecret::hybrid_psk). Since
-    /// [`crate::Revision::THIRD`].
+    /// The id of a secret that both nodes have agreed on with ML-KEM
+    /// ([`crate::secret::shared_secret_id`]). A responder that has the secret answers under the
+    /// [hybrid psk](crate::NetworkSecret::hybrid_psk). Since [`crate::Revision::THIRD`].
     #[n(5)]
     pub secret: Option<u32>,
-    /// A random number, chosen at each start of the initiator. It distinguishes two machines that use the same keys.
-    /// Since [`crate::Revision::THIRD`].
+    /// A random number, chosen at each start of the initiator. It distinguishes two machines that
+    /// use the same keys. Since [`crate::Revision::THIRD`].
     #[n(6)]
     pub run: Option<u32>,
 }
@@ -112,7 +114,8 @@ pub enum ResponsePayload {
         /// The responder's clock, seconds since 1970.
         #[n(1)]
         unix_s: u64,
-        /// The revisions that the responder supports, so that people see which node needs an upgrade.
+        /// The revisions that the responder supports, so that people see which node needs an
+        /// upgrade.
         #[n(2)]
         revisions: Revisions,
         /// With [`HandshakeRefusal::Stale`]: the timestamp that the initiator must exceed.
@@ -147,8 +150,8 @@ pub enum HandshakeRefusal {
     /// The nodes have no revision in common.
     #[n(3)]
     Revision,
-    /// The initiation's timestamp does not exceed the latest one. Either the message is a replay, or the initiator was
-    /// restored from a backup and can retry with a later timestamp.
+    /// The initiation's timestamp does not exceed the latest one. Either the message is a replay,
+    /// or the initiator was restored from a backup and can retry with a later timestamp.
     #[n(4)]
     Stale,
     /// Another machine with the initiator's keys has a session.
@@ -224,8 +227,8 @@ mod tests {
         }
     }
 
-    /// Imitates a later revision: appends three fields, one of them nested, to a payload whose array starts after
-    /// `head` bytes.
+    /// Imitates a later revision: appends three fields, one of them nested, to a payload whose
+    /// array starts after `head` bytes.
     fn longer(bytes: &[u8], head: usize) -> Vec<u8> {
         let mut longer = [
             bytes,
@@ -244,8 +247,8 @@ mod tests {
         );
         for mut payload in responses() {
             if let ResponsePayload::Refused { latest, .. } = &mut payload {
-                // An encoder writes null for an absent field only if other fields follow, as they do in a later
-                // revision.
+                // An encoder writes null for an absent field only if other fields follow, as they
+                // do in a later revision.
                 *latest = Some(7);
             }
             assert_eq!(
@@ -270,7 +273,8 @@ mod tests {
                 "trailing bytes must be rejected"
             );
         }
-        // An array with one field less, one whose length takes two bytes, and one of indefinite length.
+        // An array with one field less, one whose length takes two bytes, and one of indefinite
+        // length.
         for head in [&[0x84][..], &[0x98, 5], &[0x9f]] {
             let end: &[u8] = if head == [0x9f] { &[0xff] } else { &[] };
             assert!(

@@ -23,7 +23,8 @@ pub struct HostPort {
 /// The text is not a host with a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "expected a host with a port, such as host.example:41820, 192.0.2.1:41820 or [2001:db8::1]:41820"
+    "expected a host with a port, such as host.example:41820, 192.0.2.1:41820 or \
+     [2001:db8::1]:41820"
 )]
 pub struct HostPortError;
 
@@ -67,8 +68,8 @@ fn dialable(address: IpAddr) -> Option<String> {
     (!address.is_unspecified() && !address.is_multicast()).then(|| address.to_string())
 }
 
-/// Whether a text is a DNS name of letters, digits and hyphens. The last label must contain a letter or hyphen, so that
-/// the name cannot be confused with an address.
+/// Whether a text is a DNS name of letters, digits and hyphens. The last label must contain a
+/// letter or hyphen, so that the name cannot be confused with an address.
 fn is_name(text: &str) -> bool {
     let text = text.strip_suffix('.').unwrap_or(text);
     let last = text.rsplit('.').next().unwrap_or_default();

@@ -1,12 +1,13 @@
 //! ICMP errors for packets that cannot be delivered (RFC 792, RFC 4443).
 //!
-//! An error tells an application immediately what it would otherwise learn from a timeout minutes later. Each error is
-//! a complete packet to the source of the offending packet. This module decides which packets may be answered. The
-//! caller must limit the rate (RFC 4443 section 2.4 f), because only the caller has a clock.
+//! An error tells an application immediately what it would otherwise learn from a timeout minutes
+//! later. Each error is a complete packet to the source of the offending packet. This module
+//! decides which packets may be answered. The caller must limit the rate (RFC 4443 section 2.4 f),
+//! because only the caller has a clock.
 //!
-//! The reporter becomes the source address of the error. It must not be an address of the machine that receives the
-//! error: Linux drops incoming IPv4 packets with a local source address. A node that reports an error to its own
-//! machine can use the destination of the offending packet.
+//! The reporter becomes the source address of the error. It must not be an address of the machine
+//! that receives the error: Linux drops incoming IPv4 packets with a local source address. A node
+//! that reports an error to its own machine can use the destination of the offending packet.
 
 use crate::checksum::Sum;
 use crate::packet::{Forbidden, IPV4_HEADER_LENGTH, IPV6_HEADER_LENGTH, Packet, protocol};
@@ -41,10 +42,10 @@ struct Error {
 
 /// Creates a destination-unreachable error for the packet at the start of `offending`.
 ///
-/// Returns `None` if the RFCs forbid an answer or none is possible. That is the case if `offending` does not parse, is
-/// an ICMP error or of an unknown ICMP type, is not the first fragment, has a source address that does not identify a
-/// single host, or has a multicast or broadcast destination. It is also the case if `reporter` belongs to the other
-/// address family.
+/// Returns `None` if the RFCs forbid an answer or none is possible. That is the case if `offending`
+/// does not parse, is an ICMP error or of an unknown ICMP type, is not the first fragment, has a
+/// source address that does not identify a single host, or has a multicast or broadcast
+/// destination. It is also the case if `reporter` belongs to the other address family.
 #[must_use]
 pub fn unreachable(offending: &[u8], reporter: IpAddr, reason: Unreachable) -> Option<Vec<u8>> {
     let (ipv4_code, ipv6_code) = match reason {
@@ -65,8 +66,9 @@ pub fn unreachable(offending: &[u8], reporter: IpAddr, reason: Unreachable) -> O
     answer(offending, reporter, &ipv4, &ipv6)
 }
 
-/// Creates an error which reports that packets to this destination may have at most `mtu` bytes: "fragmentation needed"
-/// for IPv4 (RFC 1191), whether or not the packet allows fragmentation, and "packet too big" for IPv6.
+/// Creates an error which reports that packets to this destination may have at most `mtu` bytes:
+/// "fragmentation needed" for IPv4 (RFC 1191), whether or not the packet allows fragmentation, and
+/// "packet too big" for IPv6.
 ///
 /// Returns `None` in the same cases as [`unreachable()`].
 #[must_use]
@@ -119,8 +121,8 @@ fn answer(offending: &[u8], reporter: IpAddr, ipv4: &Error, ipv6: &Error) -> Opt
     Some([header, icmp].concat())
 }
 
-/// Applies RFC 1122 section 3.2.2 and RFC 4443 section 2.4 e. Later IPv6 fragments are not answered either, because the
-/// first one was.
+/// Applies RFC 1122 section 3.2.2 and RFC 4443 section 2.4 e. Later IPv6 fragments are not answered
+/// either, because the first one was.
 fn may_answer(packet: &Packet, offending: &[u8]) -> bool {
     let to_group = matches!(
         Forbidden::of(packet.destination),
@@ -140,14 +142,15 @@ fn is_icmp_query(kind: u8) -> bool {
     matches!(kind, 0 | 8..=10 | 13..=18)
 }
 
-/// Types from 128 on are informational. A redirect (RFC 4443 section 2.4 e.2) is not answered either.
+/// Types from 128 on are informational. A redirect (RFC 4443 section 2.4 e.2) is not answered
+/// either.
 fn is_icmpv6_information(kind: u8) -> bool {
     const REDIRECT: u8 = 137;
     kind >= 128 && kind != REDIRECT
 }
 
-/// The IP header of a packet that a node creates itself. `None` if the addresses belong to different families, or the
-/// payload is too long.
+/// The IP header of a packet that a node creates itself. `None` if the addresses belong to
+/// different families, or the payload is too long.
 #[must_use]
 pub fn ip_header(
     source: IpAddr,

@@ -5,7 +5,8 @@ use minicbor::{Decode, Encode};
 use std::fmt;
 use std::sync::LazyLock;
 
-/// Lower-case base32 (RFC 4648 alphabet, no padding). It fits in a DNS label and survives case folding.
+/// Lower-case base32 (RFC 4648 alphabet, no padding). It fits in a DNS label and survives case
+/// folding.
 static BASE32_LOWER: LazyLock<data_encoding::Encoding> = LazyLock::new(|| {
     let mut spec = Specification::new();
     spec.symbols.push_str("abcdefghijklmnopqrstuvwxyz234567");
@@ -86,7 +87,8 @@ id! {
 }
 
 id! {
-    /// Commits to a network secret and its epoch without revealing the secret (see [`crate::epoch`]).
+    /// Commits to a network secret and its epoch without revealing the secret (see
+    /// [`crate::epoch`]).
     Commitment, 32
 }
 

@@ -18,7 +18,8 @@ const FORMAT: Format = Format {
     family: "hopmesh",
     version: '1',
 };
-/// The endpoints come first, as a line of their own in the same word, because older nodes skip text before an invite.
+/// The endpoints come first, as a line of their own in the same word, because older nodes skip text
+/// before an invite.
 const ENDPOINTS_FORMAT: Format = Format {
     family: "hopmeshvia",
     version: '1',
@@ -36,12 +37,14 @@ pub enum InviteRole {
     /// A member that may invite machines, assign addresses and revoke nodes.
     #[n(1)]
     Admin,
-    /// A public member of an open network. The invite is its link, and admits any number of machines.
+    /// A public member of an open network. The invite is its link, and admits any number of
+    /// machines.
     #[n(2)]
     Public,
 }
 
-/// An invite as the joiner receives it. Anyone who reads the line can use it, as often as its [`Terms`] allow.
+/// An invite as the joiner receives it. Anyone who reads the line can use it, as often as its
+/// [`Terms`] allow.
 #[derive(Clone, PartialEq, Eq, Encode, Decode, derive_more::Debug)]
 #[debug("Invite({id:?} to {network_name})")]
 pub struct Invite {
@@ -79,7 +82,8 @@ pub struct Invite {
 pub enum InviteError {
     /// The text does not contain an invite.
     #[error(
-        "this is not an invite: an invite is one line that begins with `{PREFIX}` or `hopmeshvia1`, printed by `hopmesh invite`"
+        "this is not an invite: an invite is one line that begins with `{PREFIX}` or \
+         `hopmeshvia1`, printed by `hopmesh invite`"
     )]
     NotAnInvite,
     /// The invite is truncated, mistyped or altered.
@@ -89,7 +93,8 @@ pub enum InviteError {
     Damaged,
     /// The invite has another format version.
     #[error(
-        "this invite was created by another version of Hopmesh: use the same version on both machines"
+        "this invite was created by another version of Hopmesh: use the same version on both \
+         machines"
     )]
     Version,
 }

@@ -1,11 +1,12 @@
-//! The wire format: ids, credentials, invites, datagrams, control messages, records and inner packets.
+//! The wire format: ids, credentials, invites, datagrams, control messages, records and inner
+//! packets.
 //!
-//! All other crates use these types. Input from the network is parsed here, once; other crates never handle raw bytes.
-//! The formats must not use time, randomness or state. `PROTOCOL.md`, included below, describes them for other
-//! implementations.
+//! All other crates use these types. Input from the network is parsed here, once; other crates
+//! never handle raw bytes. The formats must not use time, randomness or state. `PROTOCOL.md`,
+//! included below, describes them for other implementations.
 //!
-//! As the one crate that all others can use, it also has [`limiter`] and [`SplitMix64`]. Their callers own the state, and
-//! pass in the time and the seed.
+//! As the one crate that all others can use, it also has [`limiter`] and [`SplitMix64`]. Their
+//! callers own the state, and pass in the time and the seed.
 //!
 #![doc = include_str!("../PROTOCOL.md")]
 

@@ -1,5 +1,5 @@
-//! Limits on the work that other machines can cause. Each crate keeps its own numbers, with their reasons, in its
-//! `limits.rs`.
+//! Limits on the work that other machines can cause. Each crate keeps its own numbers, with their
+//! reasons, in its `limits.rs`.
 //!
 //! | limit | type |
 //! |---|---|
@@ -131,7 +131,8 @@ fn start_second(end: &mut Option<Instant>, now: Instant) -> bool {
     has_ended
 }
 
-/// A count that threads share. The caller numbers the seconds, so an event needs no clock. A race can lose a few events.
+/// A count that threads share. The caller numbers the seconds, so an event needs no clock. A race
+/// can lose a few events.
 ///
 /// The upper 32 bits hold the number of the second, so that no reset is needed.
 #[derive(Debug, Default)]
@@ -159,7 +160,8 @@ impl Counter {
     }
 }
 
-/// A fixed number of counters for any number of keys. Keys whose hashes select the same counter share it.
+/// A fixed number of counters for any number of keys. Keys whose hashes select the same counter
+/// share it.
 #[derive(Debug)]
 pub struct CounterTable(Box<[Counter]>);
 
@@ -170,7 +172,8 @@ impl CounterTable {
         Self((0..length.max(1)).map(|_| Counter::default()).collect())
     }
 
-    /// The counter of a key. The `secret` keeps an attacker from choosing a key that shares a victim's counter.
+    /// The counter of a key. The `secret` keeps an attacker from choosing a key that shares a
+    /// victim's counter.
     pub fn counter(&self, secret: impl Hash, key: impl Hash) -> &Counter {
         let mut hasher = DefaultHasher::new();
         (secret, key).hash(&mut hasher);
@@ -191,7 +194,8 @@ pub struct PrefixLimits {
     pub counters: usize,
 }
 
-/// Limits the events per second of each block of addresses, and of all together. Its memory is fixed.
+/// Limits the events per second of each block of addresses, and of all together. Its memory is
+/// fixed.
 #[derive(Debug)]
 pub struct PrefixLimiter {
     limits: PrefixLimits,
@@ -218,7 +222,8 @@ impl PrefixLimiter {
         }
     }
 
-    /// Counts an event for `address`, unless a budget of this second is exhausted. Returns whether it did.
+    /// Counts an event for `address`, unless a budget of this second is exhausted. Returns whether
+    /// it did.
     pub fn take(&mut self, address: IpAddr, now: Instant) -> bool {
         if start_second(&mut self.end, now) {
             self.renew();
@@ -226,7 +231,8 @@ impl PrefixLimiter {
         self.take_shared(address)
     }
 
-    /// Like [`Self::take`], for threads that read no clock. One thread must call [`Self::renew`] every second.
+    /// Like [`Self::take`], for threads that read no clock. One thread must call [`Self::renew`]
+    /// every second.
     pub fn take_shared(&self, address: IpAddr) -> bool {
         let second = self.second.load(Relaxed);
         let block = self
@@ -248,14 +254,16 @@ impl PrefixLimiter {
     }
 }
 
-/// Limits how many things are active at the same time: for each key, and optionally for all keys together.
+/// Limits how many things are active at the same time: for each key, and optionally for all keys
+/// together.
 ///
 /// Only one thread at a time can acquire permits. Any thread can drop them.
 #[derive(Debug)]
 pub struct Quota<K> {
     per_key_max: usize,
     total_max: usize,
-    /// Each permit holds a clone of its key's entry and of `total`, so the reference counts are the numbers of permits.
+    /// Each permit holds a clone of its key's entry and of `total`, so the reference counts are the
+    /// numbers of permits.
     keys: RefCell<BTreeMap<K, Arc<()>>>,
     total: Arc<()>,
 }

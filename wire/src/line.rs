@@ -1,5 +1,5 @@
-//! Lines of text that people copy, print and type: a prefix with a format version, then the content and its checksum in
-//! base32.
+//! Lines of text that people copy, print and type: a prefix with a format version, then the content
+//! and its checksum in base32.
 
 use crate::id::{base32, unbase32};
 use crate::secret::sha256;
@@ -7,7 +7,8 @@ use zeroize::Zeroizing;
 
 /// Number of SHA-256 bytes after the content. They detect truncated or mistyped lines.
 const CHECKSUM_LENGTH: usize = 4;
-/// Maximum number of letters and digits that are read. A line has a few hundred, and may be surrounded by other text.
+/// Maximum number of letters and digits that are read. A line has a few hundred, and may be
+/// surrounded by other text.
 const TEXT_LENGTH_MAX: usize = 2048;
 /// Maximum number of words that a line may be broken into.
 const WORDS_MAX: usize = 256;
@@ -43,8 +44,9 @@ impl Format {
         line
     }
 
-    /// Finds the line in a text and decodes its content. Accepts upper and lower case, and the changes that mail and
-    /// chat programs make: line breaks, quotes, invisible characters and surrounding text.
+    /// Finds the line in a text and decodes its content. Accepts upper and lower case, and the
+    /// changes that mail and chat programs make: line breaks, quotes, invisible characters and
+    /// surrounding text.
     pub(crate) fn read(&self, text: &str) -> Result<Zeroizing<Vec<u8>>, LineError> {
         let mut letters = Zeroizing::new(String::with_capacity(TEXT_LENGTH_MAX));
         let mut ends_of_words = vec![];
@@ -75,8 +77,8 @@ impl Format {
             return Err(LineError::Version);
         }
 
-        // Other text, such as a mail signature, may follow the line. The line ends with the word that completes it to a
-        // valid checksum.
+        // Other text, such as a mail signature, may follow the line. The line ends with the word
+        // that completes it to a valid checksum.
         let bodies = ends_of_words
             .into_iter()
             .filter(|end| *end > begin)

@@ -1,8 +1,9 @@
 //! `mac1` and `mac2`, the two MACs at the end of every handshake message, as in WireGuard.
 //!
-//! The key of `mac1` is derived from the network secret and the receiver's Noise key. A datagram from a non-member
-//! therefore costs one HMAC and a counter. The key of `mac2` is a cookie that the receiver has sent to the sender's
-//! address, so a valid `mac2` proves that the sender can receive there. Both are HMAC-SHA256, truncated to 16 bytes.
+//! The key of `mac1` is derived from the network secret and the receiver's Noise key. A datagram
+//! from a non-member therefore costs one HMAC and a counter. The key of `mac2` is a cookie that the
+//! receiver has sent to the sender's address, so a valid `mac2` proves that the sender can receive
+//! there. Both are HMAC-SHA256, truncated to 16 bytes.
 
 use crate::secret::{cipher, derive};
 use crate::{NetworkSecret, NoisePublicKey};
@@ -71,7 +72,8 @@ impl MacKeys {
         mac(&self.mac1, &[message])
     }
 
-    /// Computes the MAC of a cookie reply. Any member can create and verify it; a non-member cannot.
+    /// Computes the MAC of a cookie reply. Any member can create and verify it; a non-member
+    /// cannot.
     #[must_use]
     pub fn reply_mac(&self, message: &[u8]) -> [u8; MAC_LENGTH] {
         mac(&self.reply, &[message])
@@ -112,8 +114,8 @@ impl MacKeys {
         Cookie::try_from(&*cookie).ok()
     }
 
-    /// Derives a single-use key from each random nonce. This makes a 16-byte nonce safe with a cipher that takes 12
-    /// bytes.
+    /// Derives a single-use key from each random nonce. This makes a 16-byte nonce safe with a
+    /// cipher that takes 12 bytes.
     fn cookie_key(&self, nonce: &[u8; COOKIE_NONCE_LENGTH]) -> aead::LessSafeKey {
         cipher(&derive(&self.cookie, nonce))
     }

@@ -1,4 +1,5 @@
-//! Reduces the maximum segment size that TCP endpoints announce in their SYNs (RFC 9293 section 3.7.1) to the path MTU.
+//! Reduces the maximum segment size that TCP endpoints announce in their SYNs (RFC 9293 section
+//! 3.7.1) to the path MTU.
 
 use crate::checksum::Sum;
 use crate::packet::{IPV4_HEADER_LENGTH, IPV6_HEADER_LENGTH, Packet, protocol};
@@ -22,11 +23,12 @@ pub fn is_syn(packet: &Packet, bytes: &[u8]) -> bool {
         && flags().is_some_and(|flags| flags & SYN != 0)
 }
 
-/// Reduces the segment size in the SYN at the start of `bytes`, so that packets have at most `mtu` bytes. Returns
-/// whether it was larger.
+/// Reduces the segment size in the SYN at the start of `bytes`, so that packets have at most `mtu`
+/// bytes. Returns whether it was larger.
 ///
-/// `has_checksum` means that the checksum is complete; it is then updated (RFC 1624). Otherwise the checksum
-/// field is unused or holds only the sum of the pseudo-header, neither of which depends on the segment size.
+/// `has_checksum` means that the checksum is complete; it is then updated (RFC 1624). Otherwise the
+/// checksum field is unused or holds only the sum of the pseudo-header, neither of which depends on
+/// the segment size.
 pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, has_checksum: bool) -> bool {
     let Some(transport) = Transport::of(packet, bytes).filter(|t| t.kind == TransportKind::Tcp)
     else {
@@ -52,8 +54,8 @@ pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, has_checksum: bool
     let after = mss_max.to_be_bytes();
     header[at..at + 2].copy_from_slice(&after);
     if has_checksum {
-        // The checksum adds 16-bit words from the start of the header. At an odd offset, the value spans two words with
-        // its bytes swapped.
+        // The checksum adds 16-bit words from the start of the header. At an odd offset, the value
+        // spans two words with its bytes swapped.
         let word = |[high, low]: [u8; 2]| {
             if at.is_multiple_of(2) {
                 [high, low]

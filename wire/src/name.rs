@@ -30,7 +30,8 @@ pub enum NameError {
     Reserved,
 }
 
-/// Names with a special meaning to resolvers, browsers or the operating system (RFC 6761; WPAD; ISATAP).
+/// Names with a special meaning to resolvers, browsers or the operating system (RFC 6761; WPAD;
+/// ISATAP).
 const RESERVED: [&str; 3] = ["localhost", "wpad", "isatap"];
 
 impl Name {

@@ -2,7 +2,8 @@
 
 use minicbor::{Decode, Encode};
 
-/// The parts of the remote address that a NAT mapping or filter depends on (RFC 4787, sections 4.1 and 5).
+/// The parts of the remote address that a NAT mapping or filter depends on (RFC 4787, sections 4.1
+/// and 5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Dependence {

@@ -1,9 +1,9 @@
-//! The header before each packet of a TUN device with offload: `struct virtio_net_hdr` (virtio 1.2 section 5.1.6,
-//! Linux's `include/uapi/linux/virtio_net.h`), in native byte order.
+//! The header before each packet of a TUN device with offload: `struct virtio_net_hdr` (virtio 1.2
+//! section 5.1.6, Linux's `include/uapi/linux/virtio_net.h`), in native byte order.
 //!
-//! It describes the work that the kernel has left to us in a packet that we read, and that we leave to the kernel in a
-//! packet that we write. The checksum may be incomplete, and the packet may be a superpacket that has to be split into
-//! segments.
+//! It describes the work that the kernel has left to us in a packet that we read, and that we leave
+//! to the kernel in a packet that we write. The checksum may be incomplete, and the packet may be a
+//! superpacket that has to be split into segments.
 
 /// Length of the header in bytes.
 pub const OFFLOAD_LENGTH: usize = 10;

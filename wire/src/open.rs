@@ -1,4 +1,5 @@
-//! Enrolment in an open network: the public link, the proof of work, and the payloads that differ from an invite's.
+//! Enrolment in an open network: the public link, the proof of work, and the payloads that differ
+//! from an invite's.
 //!
 //! ```text
 //! 1  joiner → admin   e, nonce                    under load, the answer is a challenge for the nonce
@@ -20,7 +21,8 @@ use minicbor::{Decode, Encode};
 
 /// The invite id of every public link.
 pub const LINK_ID: InviteId = InviteId(*b"hopmesh open net");
-/// Leading zero bits of a proof of work: 65,536 hashes on average, a fraction of a second even on a small machine.
+/// Leading zero bits of a proof of work: 65,536 hashes on average, a fraction of a second even on a
+/// small machine.
 pub const WORK_BITS: u32 = 16;
 /// Length of the nonce that ends the first and the third message, in bytes.
 pub const NONCE_LENGTH: usize = 8;
@@ -28,7 +30,8 @@ pub const NONCE_LENGTH: usize = 8;
 pub const FIRST_BODY_LENGTH: usize = FIRST_LENGTH + NONCE_LENGTH;
 /// Length of the second Noise message without a payload, in bytes.
 const SECOND_LENGTH: usize = 96;
-/// Length of the first datagram in bytes: twice that of the longest reply, which contains an admin's chain.
+/// Length of the first datagram in bytes: twice that of the longest reply, which contains an
+/// admin's chain.
 pub const FIRST_DATAGRAM_LENGTH: usize =
     2 * (ENROLMENT_HEADER + SECOND_LENGTH + CHAIN_LENGTH_MAX / 2 + MAC_LENGTH);
 const _: () = assert!(FIRST_DATAGRAM_LENGTH <= LENGTH_MAX);
@@ -100,7 +103,8 @@ pub fn entry_nodes(network: &NetworkId, day: u64) -> [u8; 20] {
     derived(network, &[b"hopmesh open entrances ", &day.to_le_bytes()])
 }
 
-/// The BEP 5 info hash under which joiners announce themselves, so that admins open their NATs for them.
+/// The BEP 5 info hash under which joiners announce themselves, so that admins open their NATs for
+/// them.
 #[must_use]
 pub fn joiners(network: &NetworkId, day: u64) -> [u8; 20] {
     derived(network, &[b"hopmesh open joiners ", &day.to_le_bytes()])

@@ -1,9 +1,9 @@
 //! Parses the header fields of inner IP packets that routing needs.
 //!
-//! This code runs for every packet, so it reads each header byte once and allocates nothing. A packet that
-//! [`Packet::parse`] accepts goes to its stated destination: fragments, IPv4 options and IPv6 extension headers cannot
-//! redirect it. [`Packet::forbidden`] finds addresses that no packet in a mesh may have. This module does not verify
-//! checksums; the kernels at both ends do.
+//! This code runs for every packet, so it reads each header byte once and allocates nothing. A
+//! packet that [`Packet::parse`] accepts goes to its stated destination: fragments, IPv4 options
+//! and IPv6 extension headers cannot redirect it. [`Packet::forbidden`] finds addresses that no
+//! packet in a mesh may have. This module does not verify checksums; the kernels at both ends do.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -11,7 +11,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 pub(crate) const IPV4_HEADER_LENGTH: usize = 20;
 /// Length of the fixed IPv6 header in bytes (RFC 8200).
 pub const IPV6_HEADER_LENGTH: usize = 40;
-/// Maximum number of IPv6 extension headers. Real packets have fewer; the limit bounds the work for one packet.
+/// Maximum number of IPv6 extension headers. Real packets have fewer; the limit bounds the work for
+/// one packet.
 const EXTENSION_HEADERS_MAX: usize = 8;
 /// Number of bytes that are read of a quoted packet: enough for the headers of real packets.
 const QUOTE_LENGTH_MAX: usize = 256;
@@ -54,7 +55,8 @@ pub struct Packet {
     pub payload_offset: usize,
     /// Whether the packet is a fragment.
     pub is_fragment: bool,
-    /// Whether the packet is a fragment other than the first. Its payload does not start with a transport header.
+    /// Whether the packet is a fragment other than the first. Its payload does not start with a
+    /// transport header.
     pub later_fragment: bool,
 }
 
@@ -76,7 +78,8 @@ pub enum PacketError {
     /// Malformed IPv4 options or IPv6 extension headers, or more than eight extension headers.
     #[error("packet has malformed options or extension headers")]
     Options,
-    /// An IPv4 source route or an IPv6 routing header, which would send the packet on to another address.
+    /// An IPv4 source route or an IPv6 routing header, which would send the packet on to another
+    /// address.
     #[error("source-routed packets are not supported")]
     SourceRoute,
 }
@@ -99,7 +102,8 @@ pub enum Forbidden {
     /// `255.255.255.255`.
     #[error("broadcast address")]
     Broadcast,
-    /// An IPv4 address inside an IPv6 address (`::ffff:0:0/96`, `::/96`), which could bypass rules for IPv4.
+    /// An IPv4 address inside an IPv6 address (`::ffff:0:0/96`, `::/96`), which could bypass rules
+    /// for IPv4.
     #[error("IPv4 address inside an IPv6 address")]
     Mapped,
 }
@@ -107,7 +111,8 @@ pub enum Forbidden {
 impl Packet {
     /// Parses the header of the packet at the start of `bytes`.
     ///
-    /// `bytes` may be longer than the packet, but not shorter; [`Packet::length`] is the end of the packet.
+    /// `bytes` may be longer than the packet, but not shorter; [`Packet::length`] is the end of the
+    /// packet.
     ///
     /// # Errors
     /// [`PacketError`] if the packet is malformed, source-routed or a jumbogram.
@@ -120,7 +125,8 @@ impl Packet {
         }
     }
 
-    /// Stands for `length` bytes of unknown content on a virtual wire. It has no addresses and no payload.
+    /// Stands for `length` bytes of unknown content on a virtual wire. It has no addresses and no
+    /// payload.
     #[must_use]
     pub fn opaque(length: usize) -> Self {
         let none = Ipv6Addr::UNSPECIFIED.into();
@@ -136,7 +142,8 @@ impl Packet {
         }
     }
 
-    /// Parses the beginning of a packet that an ICMP error quotes. [`Packet::length`] is the length of the quote.
+    /// Parses the beginning of a packet that an ICMP error quotes. [`Packet::length`] is the length
+    /// of the quote.
     #[must_use]
     pub fn parse_quote(quote: &[u8]) -> Option<Self> {
         let mut copy = [0; QUOTE_LENGTH_MAX];
@@ -151,7 +158,8 @@ impl Packet {
         Self::parse(&copy[..length]).ok()
     }
 
-    /// Why this packet must be dropped, whatever the routes are. The destination is checked first, then the source.
+    /// Why this packet must be dropped, whatever the routes are. The destination is checked first,
+    /// then the source.
     #[must_use]
     pub fn forbidden(&self) -> Option<Forbidden> {
         Forbidden::of(self.destination).or_else(|| Forbidden::of(self.source))

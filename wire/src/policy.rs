@@ -1,7 +1,8 @@
 //! Signed versions of the access policy. This crate does not interpret their files.
 //!
-//! Like a commit in git, a version contains all files and the hashes of its parents. It is longer than a record, so it
-//! travels as a list of chunks, each of which contains the hash of the next. The hash of the first is the version's id.
+//! Like a commit in git, a version contains all files and the hashes of its parents. It is longer
+//! than a record, so it travels as a list of chunks, each of which contains the hash of the next.
+//! The hash of the first is the version's id.
 
 use crate::credential::verify_signature;
 use crate::{Chain, ChunkId, NetworkId, cbor};
@@ -10,7 +11,8 @@ use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 
-/// Maximum number of bytes in a chunk, so that it fits into a record beside the longest credential of an admin.
+/// Maximum number of bytes in a chunk, so that it fits into a record beside the longest credential
+/// of an admin.
 pub const CHUNK_LENGTH_MAX: usize = 480;
 /// Maximum number of chunks of a version. A thousand rules need about 20.
 pub const CHUNKS_MAX: usize = 64;
@@ -48,7 +50,8 @@ impl PolicyChunk {
         ChunkId(crate::secret::sha256(&[&cbor::encode(self)]))
     }
 
-    /// The name of the chunk's record. Later versions sort first, so a full quota displaces the oldest.
+    /// The name of the chunk's record. Later versions sort first, so a full quota displaces the
+    /// oldest.
     #[must_use]
     pub fn record_name(&self) -> String {
         format!("{:016x}-{}", !self.number, self.id())
@@ -92,7 +95,8 @@ pub struct PolicyVersion {
 }
 
 impl PolicyVersion {
-    /// Signs files with the key of `author`, and returns the chunks in order. `None` if the files are too long.
+    /// Signs files with the key of `author`, and returns the chunks in order. `None` if the files
+    /// are too long.
     #[must_use]
     pub fn sign(
         header: VersionHeader,
@@ -130,7 +134,8 @@ impl PolicyVersion {
         (files.len() <= FILES_LENGTH_MAX && chunks.len() <= CHUNKS_MAX).then_some(chunks)
     }
 
-    /// Joins and verifies the version with this id. `None` if a chunk is missing, or no admin of the network signed it.
+    /// Joins and verifies the version with this id. `None` if a chunk is missing, or no admin of
+    /// the network signed it.
     #[must_use]
     pub fn assemble(
         id: ChunkId,

@@ -1,7 +1,8 @@
 //! Records: signed data that nodes replicate.
 //!
-//! Every [`Record`] value has a verified signature. [`Record::content`] checks whether the owner may make the
-//! statement, for which it needs the network id. Of all records with one key, the one with the highest sequence counts.
+//! Every [`Record`] value has a verified signature. [`Record::content`] checks whether the owner
+//! may make the statement, for which it needs the network id. Of all records with one key, the one
+//! with the highest sequence counts.
 
 mod app;
 mod content;
@@ -64,14 +65,15 @@ use std::time::Duration;
 
 /// Maximum length of a record in bytes, so that it fits in one datagram with its control message.
 pub const RECORD_LENGTH_MAX: usize = 1180;
-/// Maximum length of a record's name in bytes. Application records have the longest: a namespace, and some 100 bytes
-/// that the program chooses.
+/// Maximum length of a record's name in bytes. Application records have the longest: a namespace,
+/// and some 100 bytes that the program chooses.
 pub const NAME_LENGTH_MAX: usize = 128;
 
 /// Why a record is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// The record is too long or not canonical CBOR, its kind is unknown, or its payload does not match its kind.
+    /// The record is too long or not canonical CBOR, its kind is unknown, or its payload does not
+    /// match its kind.
     #[error("malformed record")]
     Malformed,
     /// The signature is not that of the record's owner.
@@ -126,12 +128,14 @@ pub struct Body {
     /// The content, encoded according to the kind.
     #[n(7)]
     pub payload: ByteVec,
-    /// The protocol revision that a reader needs, if it is later than that of the kind: see [`Record::revision`].
+    /// The protocol revision that a reader needs, if it is later than that of the kind: see
+    /// [`Record::revision`].
     #[n(8)]
     pub revision: Option<Revision>,
 }
 
-/// An encoded body with its signature. The signature also covers a prefix, which separates the uses of a key.
+/// An encoded body with its signature. The signature also covers a prefix, which separates the uses
+/// of a key.
 #[derive(Encode, Decode)]
 pub(crate) struct Signed {
     #[n(0)]
@@ -174,8 +178,8 @@ impl Record {
     /// Signs a record. `key` must belong to the owner.
     ///
     /// # Errors
-    /// [`RecordError::Malformed`] if the record would be longer than [`RECORD_LENGTH_MAX`] or exceed another limit,
-    /// [`RecordError::Signature`] if `key` does not belong to the owner.
+    /// [`RecordError::Malformed`] if the record would be longer than [`RECORD_LENGTH_MAX`] or
+    /// exceed another limit, [`RecordError::Signature`] if `key` does not belong to the owner.
     pub fn sign(body: Body, key: &SigningKey) -> Result<Self, RecordError> {
         Self::verify(&Signed::sign(SIGNED_PREFIX, &body, key))
     }
@@ -206,8 +210,8 @@ impl Record {
         })
     }
 
-    /// Reads the key and the sequence of an encoded record without verifying its signature. The result must only be
-    /// used to skip known records.
+    /// Reads the key and the sequence of an encoded record without verifying its signature. The
+    /// result must only be used to skip known records.
     #[must_use]
     pub fn peek(bytes: &[u8]) -> Option<(Key, u64)> {
         if bytes.len() > RECORD_LENGTH_MAX {
@@ -246,8 +250,9 @@ impl Record {
         }
     }
 
-    /// The lowest protocol revision whose nodes receive the record and count it in digests. It is that of the kind, unless
-    /// they could not read the owner's credential or one in the payload ([`crate::Chain::revision`]).
+    /// The lowest protocol revision whose nodes receive the record and count it in digests. It is
+    /// that of the kind, unless they could not read the owner's credential or one in the payload
+    /// ([`crate::Chain::revision`]).
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.body.revision.unwrap_or(self.body.kind.revision())
@@ -265,7 +270,8 @@ impl Record {
         hash_of_key(self.body.kind, &self.body.owner, &self.body.name)
     }
 
-    /// The first 64 bits of a hash over key and sequence. The digest of a set of records is the XOR of these hashes.
+    /// The first 64 bits of a hash over key and sequence. The digest of a set of records is the XOR
+    /// of these hashes.
     #[must_use]
     pub fn version_hash(&self) -> u64 {
         hash(&[
@@ -279,15 +285,16 @@ impl Record {
 impl Key {
     /// A 64-bit hash of the key.
     ///
-    /// The first bit is 0 if every node holds the record, and 1 if it is sharded. In a sharded record's hash, the
-    /// [`POSITION_BITS`] of [`Key::position`] follow, so each shard is one contiguous range of hashes. The remaining
-    /// bits are taken from a hash over the whole key.
+    /// The first bit is 0 if every node holds the record, and 1 if it is sharded. In a sharded
+    /// record's hash, the [`POSITION_BITS`] of [`Key::position`] follow, so each shard is one
+    /// contiguous range of hashes. The remaining bits are taken from a hash over the whole key.
     #[must_use]
     pub fn hash(&self) -> u64 {
         hash_of_key(self.kind, &self.owner, &self.name)
     }
 
-    /// The shard key of a sharded record, which is that of its lookup name; `None` for other records.
+    /// The shard key of a sharded record, which is that of its lookup name; `None` for other
+    /// records.
     #[must_use]
     pub fn position(&self) -> Option<ShardKey> {
         self.kind

@@ -1,8 +1,9 @@
-//! Recovery keys: printed copies of a network's root key, either whole or as three shares of which any two are
-//! sufficient.
+//! Recovery keys: printed copies of a network's root key, either whole or as three shares of which
+//! any two are sufficient.
 //!
-//! Shares use Shamir's secret sharing over GF(2⁸), byte by byte: share `x` is `seed + slope · x`. A single share
-//! reveals nothing about the seed, because the slope is random and acts as a one-time pad.
+//! Shares use Shamir's secret sharing over GF(2⁸), byte by byte: share `x` is `seed + slope · x`. A
+//! single share reveals nothing about the seed, because the slope is random and acts as a one-time
+//! pad.
 
 use crate::line::{Format, LineError};
 use crate::{Name, NetworkId, cbor};
@@ -54,17 +55,20 @@ struct KeyShare {
 pub enum RecoveryError {
     /// The text does not contain a recovery key.
     #[error(
-        "this is not a recovery key: a recovery key is one line that begins with `{PREFIX}`, printed by `hopmesh recovery create`"
+        "this is not a recovery key: a recovery key is one line that begins with `{PREFIX}`, \
+         printed by `hopmesh recovery create`"
     )]
     NotARecoveryKey,
     /// The checksum does not match.
     #[error(
-        "this recovery key has a typing error, or a part of it is missing: compare it with the paper"
+        "this recovery key has a typing error, or a part of it is missing: compare it with the \
+         paper"
     )]
     Damaged,
     /// The recovery key has another format version.
     #[error(
-        "this recovery key was created by another version of Hopmesh: install the same or a later version"
+        "this recovery key was created by another version of Hopmesh: install the same or a later \
+         version"
     )]
     Version,
     /// The recovery key belongs to another network.
@@ -78,7 +82,8 @@ pub enum RecoveryError {
     SameShare(Name),
     /// The two shares were not created together.
     #[error(
-        "the shares of {0} and {1} were not created by the same `hopmesh recovery create`: use two shares that were"
+        "the shares of {0} and {1} were not created by the same `hopmesh recovery create`: use \
+         two shares that were"
     )]
     OtherSet(Name, Name),
     /// The input is neither one whole key nor two shares.
@@ -97,8 +102,8 @@ impl RecoveryKey {
         }
     }
 
-    /// Creates three shares for these holders. `slope` and `set` must be random and must not be used for any other
-    /// shares.
+    /// Creates three shares for these holders. `slope` and `set` must be random and must not be
+    /// used for any other shares.
     #[must_use]
     pub fn shares(
         root: &SigningKey,
@@ -133,7 +138,8 @@ impl RecoveryKey {
         self.share.as_ref().map(|share| &share.holder)
     }
 
-    /// Encodes the recovery key as a line for printing. The line is secret and must never be logged.
+    /// Encodes the recovery key as a line for printing. The line is secret and must never be
+    /// logged.
     #[must_use]
     pub fn to_line(&self) -> Zeroizing<String> {
         FORMAT.write(&Zeroizing::new(cbor::encode(self)))
@@ -348,7 +354,8 @@ mod tests {
 
     #[test]
     fn a_single_share_reveals_nothing_about_the_seed() {
-        // For every seed there is exactly one slope that results in this share, so the share excludes no seed.
+        // For every seed there is exactly one slope that results in this share, so the share
+        // excludes no seed.
         for number in 1..=SHARES as u8 {
             let products: std::collections::BTreeSet<u8> =
                 (0..=255).map(|slope| multiply(slope, number)).collect();

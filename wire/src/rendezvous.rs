@@ -1,11 +1,12 @@
-//! Rendezvous points: slots in a public store through which two parties with a shared secret exchange a few bytes.
+//! Rendezvous points: slots in a public store through which two parties with a shared secret
+//! exchange a few bytes.
 //!
-//! The store is a DHT. BEP 44 stores a value under an Ed25519 key, and BEP 5 stores addresses under a 20-byte hash.
-//! Most of these keys are derived from a secret and the day. An observer therefore sees new, random keys every day and
-//! cannot link them to a network or node.
+//! The store is a DHT. BEP 44 stores a value under an Ed25519 key, and BEP 5 stores addresses under
+//! a 20-byte hash. Most of these keys are derived from a secret and the day. An observer therefore
+//! sees new, random keys every day and cannot link them to a network or node.
 //!
-//! This module only derives keys. Every holder of the secret can write to a slot, so values must be signed by their
-//! sender.
+//! This module only derives keys. Every holder of the secret can write to a slot, so values must be
+//! signed by their sender.
 
 use crate::address_record::SealKey;
 use crate::secret::derive;
@@ -15,11 +16,12 @@ use zeroize::{Zeroize, ZeroizeOnDrop};
 
 /// Period in seconds after which a network uses new slots.
 pub const DAY_S: u64 = 86_400;
-/// For how many seconds after midnight yesterday's keys are still looked up. Publishers change to the new keys at
-/// midnight. One that was asleep, or whose clock is slow within the tolerance of credentials, changes later.
+/// For how many seconds after midnight yesterday's keys are still looked up. Publishers change to
+/// the new keys at midnight. One that was asleep, or whose clock is slow within the tolerance of
+/// credentials, changes later.
 pub const YESTERDAY_S: u64 = 2 * 3600;
-/// For how many seconds before midnight tomorrow's keys are already looked up. A publisher's clock may be fast within
-/// the tolerance of credentials.
+/// For how many seconds before midnight tomorrow's keys are already looked up. A publisher's clock
+/// may be fast within the tolerance of credentials.
 pub const TOMORROW_S: u64 = 3600;
 /// The fixed day number whose keys nodes use if their clocks may disagree on the date. Since
 /// [`crate::Revision::FIFTH`].
@@ -73,15 +75,16 @@ impl Slot {
         Self::derived(invite_secret, &[b"hopmesh slot to issuer"])
     }
 
-    /// The slot for the address record that the issuer of an invite leaves for the holder. The record answers the
-    /// holder's record, so it is sealed with [`SealKey::answer_to`] the nonce of that record.
+    /// The slot for the address record that the issuer of an invite leaves for the holder. The
+    /// record answers the holder's record, so it is sealed with [`SealKey::answer_to`] the nonce of
+    /// that record.
     #[must_use]
     pub fn to_joiner(invite_secret: &[u8; 16]) -> Self {
         Self::derived(invite_secret, &[b"hopmesh slot to joiner"])
     }
 
-    /// Like [`Slot::to_issuer`], for a member that answers while the issuer is off. All members know the MAC key, so they
-    /// must not share a slot with the issuer.
+    /// Like [`Slot::to_issuer`], for a member that answers while the issuer is off. All members
+    /// know the MAC key, so they must not share a slot with the issuer.
     #[must_use]
     pub fn to_member(invite_mac_key: &[u8; 32]) -> Self {
         Self::derived(invite_mac_key, &[b"hopmesh slot to issuer"])
@@ -103,7 +106,8 @@ impl Slot {
         derived
     }
 
-    /// The seed of the Ed25519 key under which BEP 44 stores the value. Every holder can write to the slot.
+    /// The seed of the Ed25519 key under which BEP 44 stores the value. Every holder can write to
+    /// the slot.
     #[must_use]
     pub fn seed(&self) -> &[u8; 32] {
         &self.seed

@@ -9,8 +9,8 @@ use crate::transport::{Transport, TransportKind, tcp_flag};
 /// Length of a TCP header without options, in 32-bit words.
 const HEADER_WORDS: u8 = 5;
 
-/// The reset that answers the segment at the start of `offending` (RFC 9293 section 3.10.7.1). `None` unless that is a
-/// TCP segment with an acknowledgement and without a reset.
+/// The reset that answers the segment at the start of `offending` (RFC 9293 section 3.10.7.1).
+/// `None` unless that is a TCP segment with an acknowledgement and without a reset.
 #[must_use]
 pub fn tcp_reset(offending: &[u8]) -> Option<Vec<u8>> {
     let packet = Packet::parse(offending).ok()?;

@@ -1,9 +1,9 @@
-//! Revisions: compatible extensions within one version of the protocol. They are only used with nodes that support
-//! them.
+//! Revisions: compatible extensions within one version of the protocol. They are only used with
+//! nodes that support them.
 //!
-//! In the handshake, two nodes exchange the revisions that they support, and use the highest common one. A revision
-//! only adds features. Each addition names its revision where it is defined; for records this is
-//! [`crate::Record::revision`].
+//! In the handshake, two nodes exchange the revisions that they support, and use the highest common
+//! one. A revision only adds features. Each addition names its revision where it is defined; for
+//! records this is [`crate::Record::revision`].
 
 use minicbor::decode::{Decoder, Error};
 use minicbor::{Decode, Encode};
@@ -20,7 +20,8 @@ impl Revision {
     pub const FIRST: Self = Self(1);
     /// Adds records of guests and routes.
     pub const SECOND: Self = Self(2);
-    /// Adds application records, the ML-KEM exchange of secrets, and several other fields and control messages.
+    /// Adds application records, the ML-KEM exchange of secrets, and several other fields and
+    /// control messages.
     pub const THIRD: Self = Self(3);
     /// Adds the datagrams of virtual wires.
     pub const FOURTH: Self = Self(4);
@@ -101,7 +102,8 @@ impl Revisions {
         }
     }
 
-    /// The revision that two nodes use with each other: the lower of their highest ones, if both support it.
+    /// The revision that two nodes use with each other: the lower of their highest ones, if both
+    /// support it.
     #[must_use]
     pub fn common(self, other: Self) -> Option<Revision> {
         let both = self.highest.min(other.highest);

@@ -1,6 +1,7 @@
 //! Durations in messages about clocks and expiry.
 
-/// A duration in the largest unit that gives at least two, rounded: `2 hours`, `59 minutes`, `50 years`.
+/// A duration in the largest unit that gives at least two, rounded: `2 hours`, `59 minutes`,
+/// `50 years`.
 #[must_use]
 pub fn rough_time(s: u64) -> String {
     const UNITS: [(u64, &str); 4] = [

@@ -1,4 +1,5 @@
-//! The network secret, the keys derived from it, and the cryptographic functions that the formats share.
+//! The network secret, the keys derived from it, and the cryptographic functions that the formats
+//! share.
 
 use ring::{aead, digest, hkdf};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
@@ -24,8 +25,8 @@ impl NetworkSecret {
         self.epoch
     }
 
-    /// The epoch mark: the lowest 8 bits of the epoch number. Handshakes and address records contain it in the clear,
-    /// so that a receiver with several secrets needs to try only one key.
+    /// The epoch mark: the lowest 8 bits of the epoch number. Handshakes and address records
+    /// contain it in the clear, so that a receiver with several secrets needs to try only one key.
     #[must_use]
     pub fn mark(&self) -> u8 {
         self.epoch.to_le_bytes()[0]
@@ -43,8 +44,8 @@ impl NetworkSecret {
         derive(&self.bytes, b"hopmesh session psk")
     }
 
-    /// The pre-shared key for handshakes between two nodes that have agreed on a secret with ML-KEM. Deriving it
-    /// requires both secrets.
+    /// The pre-shared key for handshakes between two nodes that have agreed on a secret with
+    /// ML-KEM. Deriving it requires both secrets.
     #[must_use]
     pub fn hybrid_psk(&self, shared: &[u8; 32]) -> Zeroizing<[u8; 32]> {
         let both = Zeroizing::new([self.psk(), *shared].concat());
@@ -58,8 +59,8 @@ impl NetworkSecret {
     }
 }
 
-/// Derives the X25519 secret key of a member's WireGuard tunnels to its guests from its Noise secret key. A separate
-/// key makes messages of one protocol useless in the other.
+/// Derives the X25519 secret key of a member's WireGuard tunnels to its guests from its Noise
+/// secret key. A separate key makes messages of one protocol useless in the other.
 #[must_use]
 pub fn guest_tunnel_key(noise_secret: &[u8; 32]) -> [u8; 32] {
     derive(noise_secret, b"hopmesh guest door")
@@ -72,7 +73,8 @@ pub fn shared_secret_id(shared: &[u8; 32]) -> u32 {
     u32::from_le_bytes([a, b, c, d])
 }
 
-/// HKDF-SHA256 (RFC 5869) without salt: derives a 32-byte key from `secret` for the purpose `label`.
+/// HKDF-SHA256 (RFC 5869) without salt: derives a 32-byte key from `secret` for the purpose
+/// `label`.
 #[must_use]
 pub fn derive(secret: &[u8], label: &[u8]) -> [u8; 32] {
     let mut key = [0; 32];

@@ -1,5 +1,5 @@
-//! Properties of services: versions, transport protocols, permissions to publish under a name, health checks and
-//! proxy targets.
+//! Properties of services: versions, transport protocols, permissions to publish under a name,
+//! health checks and proxy targets.
 
 use crate::NodeId;
 use minicbor::{Decode, Encode};
@@ -11,8 +11,8 @@ use std::str::FromStr;
 /// Maximum length of a version in bytes.
 const VERSION_LENGTH_MAX: usize = 16;
 
-/// The version of a service, such as `2` or `1.4-rc1`: letters, digits, dots and hyphens. Name and version together
-/// identify a service.
+/// The version of a service, such as `2` or `1.4-rc1`: letters, digits, dots and hyphens. Name and
+/// version together identify a service.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, derive_more::Display)]
 #[debug("{_0:?}")]
 pub struct Version(String);
@@ -93,11 +93,12 @@ pub enum Sharing {
     Members,
 }
 
-/// Longest path of a health check, in bytes: longer than any in practice, and the request still fits into one small segment.
+/// Longest path of a health check, in bytes: longer than any in practice, and the request still
+/// fits into one small segment.
 const HEALTH_PATH_LENGTH_MAX: usize = 255;
 
-/// A health check, which the Node only stores and the daemon runs. Its text form is `none`, `listening`, `tcp`, or
-/// `http:` and a path.
+/// A health check, which the Node only stores and the daemon runs. Its text form is `none`,
+/// `listening`, `tcp`, or `http:` and a path.
 #[derive(Debug, Clone, PartialEq, Eq, Default, derive_more::Display)]
 pub enum HealthCheck {
     /// No check: the instance is healthy while its publisher is connected.
@@ -115,8 +116,8 @@ pub enum HealthCheck {
     Http(HttpPath),
 }
 
-/// Path and query of an HTTP request. It starts with a slash and contains only visible ASCII characters, so that it
-/// cannot inject another header line.
+/// Path and query of an HTTP request. It starts with a slash and contains only visible ASCII
+/// characters, so that it cannot inject another header line.
 #[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub struct HttpPath(String);
 
@@ -128,14 +129,16 @@ pub enum HealthCheckError {
     Word,
     /// The path is invalid.
     #[error(
-        "the path of a health check must begin with / and have at most {HEALTH_PATH_LENGTH_MAX} visible ASCII characters"
+        "the path of a health check must begin with / and have at most {HEALTH_PATH_LENGTH_MAX} \
+         visible ASCII characters"
     )]
     Path,
 }
 
 impl HealthCheck {
-    /// The default check. A local service without `proxies_loopback` has none, so that older programs and
-    /// configurations keep their meaning. For UDP on another host, a connection would prove nothing.
+    /// The default check. A local service without `proxies_loopback` has none, so that older
+    /// programs and configurations keep their meaning. For UDP on another host, a connection would
+    /// prove nothing.
     #[must_use]
     pub fn usual(protocol: Protocol, target: Option<&Target>, proxies_loopback: bool) -> Self {
         match (protocol, target) {
@@ -185,9 +188,11 @@ const NAME_LENGTH_MAX: usize = 253;
 /// Maximum length of one of its labels, in bytes.
 const LABEL_LENGTH_MAX: usize = 63;
 
-/// A host that does not run Hopmesh, and a port. Its text form is `printer.office:631`, `192.0.2.9:631` or `[2001:db8::9]:631`.
+/// A host that does not run Hopmesh, and a port. Its text form is `printer.office:631`,
+/// `192.0.2.9:631` or `[2001:db8::9]:631`.
 ///
-/// The daemon proxies connections to it. The Node only stores it, and never sends it to other nodes.
+/// The daemon proxies connections to it. The Node only stores it, and never sends it to other
+/// nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     host: Host,
@@ -208,7 +213,8 @@ pub enum Host {
 pub enum TargetError {
     /// It is not a host with a port.
     #[error(
-        "expected a host with a port from 1 to 65535, such as printer.office:631, 192.0.2.9:631 or [2001:db8::9]:631"
+        "expected a host with a port from 1 to 65535, such as printer.office:631, 192.0.2.9:631 \
+         or [2001:db8::9]:631"
     )]
     Form,
     /// The address cannot belong to a single machine.
@@ -216,7 +222,8 @@ pub enum TargetError {
     NoMachine(IpAddr),
     /// The address is only valid together with an interface.
     #[error(
-        "{0} is a link-local address, which is not enough to identify a host: use another address of the host, or its name"
+        "{0} is a link-local address, which is not enough to identify a host: use another address \
+         of the host, or its name"
     )]
     LinkLocal(IpAddr),
 }
@@ -235,7 +242,8 @@ impl Target {
     }
 }
 
-/// Checks that an address can belong to a single machine, and converts an IPv4-mapped IPv6 address to IPv4.
+/// Checks that an address can belong to a single machine, and converts an IPv4-mapped IPv6 address
+/// to IPv4.
 ///
 /// # Errors
 /// If the address is unspecified, multicast, broadcast or link-local IPv6.
@@ -280,8 +288,9 @@ impl FromStr for Target {
     }
 }
 
-/// Whether this is a host name: labels of letters, digits, and inner hyphens or underscores, separated by dots. The
-/// last label must contain a non-digit, so that the name cannot be mistaken for an address.
+/// Whether this is a host name: labels of letters, digits, and inner hyphens or underscores,
+/// separated by dots. The last label must contain a non-digit, so that the name cannot be mistaken
+/// for an address.
 fn is_name(text: &str) -> bool {
     let text = text.strip_suffix('.').unwrap_or(text);
     let is_label = |label: &str| {

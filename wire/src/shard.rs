@@ -1,15 +1,16 @@
 //! Shards: how large networks divide the records about services among their nodes.
 //!
-//! Each service name and each node has a [`ShardKey`] of [`POSITION_BITS`] bits. All records about a service name have
-//! the shard key of that name. A node holds a [`Shard`]: all records whose shard keys start with the same bits as its
-//! own. With a prefix of zero bits, it holds all of them.
+//! Each service name and each node has a [`ShardKey`] of [`POSITION_BITS`] bits. All records about
+//! a service name have the shard key of that name. A node holds a [`Shard`]: all records whose
+//! shard keys start with the same bits as its own. With a prefix of zero bits, it holds all of
+//! them.
 
 use crate::NodeId;
 use crate::record::hash;
 use minicbor::{Decode, Encode};
 
-/// Number of bits of a shard key. More bits would allow smaller shards than any network needs. They would also leave
-/// fewer bits of a key hash to distinguish records about the same name.
+/// Number of bits of a shard key. More bits would allow smaller shards than any network needs. They
+/// would also leave fewer bits of a key hash to distinguish records about the same name.
 pub const POSITION_BITS: u32 = 15;
 
 /// A position in the key space that is divided into shards.
@@ -48,8 +49,8 @@ impl ShardKey {
 
 /// All shard keys that start with certain bits, or none.
 ///
-/// The number is a 1 followed by these bits: 1 contains all shard keys, 2 those that start with 0, and 7 those that
-/// start with 11. 0 contains none.
+/// The number is a 1 followed by these bits: 1 contains all shard keys, 2 those that start with 0,
+/// and 7 those that start with 11. 0 contains none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Shard(#[n(0)] u16);
@@ -60,8 +61,8 @@ impl Shard {
     /// The shard with all shard keys.
     pub const WHOLE: Self = Self(1);
 
-    /// The shard of all keys that have the first `depth` bits in common with `position`. `depth` is at most
-    /// [`POSITION_BITS`].
+    /// The shard of all keys that have the first `depth` bits in common with `position`. `depth` is
+    /// at most [`POSITION_BITS`].
     #[must_use]
     pub fn around(position: ShardKey, depth: u8) -> Self {
         let depth = u32::from(depth).min(POSITION_BITS);
@@ -103,15 +104,15 @@ impl Shard {
         }
     }
 
-    /// The other half of the parent shard, which differs in the last bit. The whole and the empty shard return
-    /// themselves.
+    /// The other half of the parent shard, which differs in the last bit. The whole and the empty
+    /// shard return themselves.
     #[must_use]
     pub fn sibling(self) -> Self {
         if self.0 > 1 { Self(self.0 ^ 1) } else { self }
     }
 
-    /// The shard as a number, as described above. The key hashes of its records start with the same [`Shard::depth`] +
-    /// 1 bits.
+    /// The shard as a number, as described above. The key hashes of its records start with the same
+    /// [`Shard::depth`] + 1 bits.
     #[must_use]
     pub fn number(self) -> u16 {
         self.0

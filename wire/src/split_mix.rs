@@ -1,4 +1,5 @@
-//! Seeded pseudo-random numbers. They must never be used for secrets: one number reveals all later ones.
+//! Seeded pseudo-random numbers. They must never be used for secrets: one number reveals all later
+//! ones.
 
 use std::time::Duration;
 

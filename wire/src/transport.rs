@@ -1,8 +1,8 @@
 //! Finds the TCP (RFC 9293) or UDP (RFC 768) header in a packet, and computes its checksum.
 //!
-//! Nodes may omit the checksum between them, because the authentication tag of the datagram protects more than the
-//! checksum does. The checksum field is then undefined, and the receiver completes the checksum or lets its kernel do
-//! it.
+//! Nodes may omit the checksum between them, because the authentication tag of the datagram
+//! protects more than the checksum does. The checksum field is then undefined, and the receiver
+//! completes the checksum or lets its kernel do it.
 
 use crate::checksum::Sum;
 use crate::offload::{PartialChecksum, SegmentKind};
@@ -46,8 +46,8 @@ pub struct Transport {
 }
 
 impl Transport {
-    /// Finds the header in a packet that was parsed from `bytes`. Returns `None` for a fragment, for other protocols,
-    /// and if the header is truncated or states an impossible length.
+    /// Finds the header in a packet that was parsed from `bytes`. Returns `None` for a fragment,
+    /// for other protocols, and if the header is truncated or states an impossible length.
     #[must_use]
     pub fn of(packet: &Packet, bytes: &[u8]) -> Option<Self> {
         if packet.is_fragment {

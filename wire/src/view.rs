@@ -1,13 +1,14 @@
 //! Messages by which nodes find neighbours: HyParView (Leitão, Pereira, Rodrigues, DSN 2007).
 //!
-//! Each node has a few neighbours, its active view, and knows some more members, its passive view. These messages
-//! maintain both views. They keep the network connected, although no node knows more than a few others.
+//! Each node has a few neighbours, its active view, and knows some more members, its passive view.
+//! These messages maintain both views. They keep the network connected, although no node knows more
+//! than a few others.
 
 use crate::NodeId;
 use minicbor::{Decode, Encode};
 
-/// Maximum number of members in a sample: the origin itself, three of its neighbours and four members of its passive
-/// view, as in the paper.
+/// Maximum number of members in a sample: the origin itself, three of its neighbours and four
+/// members of its passive view, as in the paper.
 pub const SAMPLE_MAX: usize = 8;
 
 /// A member in a sample.
@@ -16,14 +17,14 @@ pub struct Sampled {
     /// The member's id.
     #[n(0)]
     pub node: NodeId,
-    /// The member's uptime: the number of binary digits of its minutes. It is unverified, so it must only influence
-    /// preferences.
+    /// The member's uptime: the number of binary digits of its minutes. It is unverified, so it
+    /// must only influence preferences.
     #[n(1)]
     pub age: u8,
 }
 
-/// A message about views. Except for [`ViewMessage::Join`] and its answer, the messages are only exchanged by nodes
-/// that are neighbours or of which one wants the other as a neighbour.
+/// A message about views. Except for [`ViewMessage::Join`] and its answer, the messages are only
+/// exchanged by nodes that are neighbours or of which one wants the other as a neighbour.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum ViewMessage {
     /// The sender is new. The receiver becomes its neighbour and announces it to others.
@@ -42,8 +43,8 @@ pub enum ViewMessage {
     /// Asks the receiver to become a neighbour. Between neighbours, it checks that both still are.
     #[n(2)]
     Neighbour {
-        /// Whether the receiver must make room, because the sender has no neighbours or needs one outside its own
-        /// neighbourhood.
+        /// Whether the receiver must make room, because the sender has no neighbours or needs one
+        /// outside its own neighbourhood.
         #[n(0)]
         is_high_priority: bool,
     },
@@ -57,8 +58,8 @@ pub enum ViewMessage {
     /// The sender is no longer a neighbour of the receiver.
     #[n(4)]
     Disconnect,
-    /// A sample of members that the origin knows, sent on a random walk. The last node of the walk answers with a
-    /// sample of the same size.
+    /// A sample of members that the origin knows, sent on a random walk. The last node of the walk
+    /// answers with a sample of the same size.
     #[n(5)]
     Shuffle {
         /// The node that started the shuffle.
@@ -71,8 +72,8 @@ pub enum ViewMessage {
         #[n(2)]
         sample: Vec<Sampled>,
     },
-    /// Answers a shuffle. It returns along the path of the shuffle, because the answering node may have no session with
-    /// the origin.
+    /// Answers a shuffle. It returns along the path of the shuffle, because the answering node may
+    /// have no session with the origin.
     #[n(6)]
     ShuffleAnswer {
         /// The node that started the shuffle.

@@ -1,5 +1,5 @@
-//! Checks that `PROTOCOL.md` matches the code: every row of its tables is computed here, and every value here has a
-//! row.
+//! Checks that `PROTOCOL.md` matches the code: every row of its tables is computed here, and every
+//! value here has a row.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
@@ -104,7 +104,8 @@ fn mac_keys() -> MacKeys {
     MacKeys::of_receiver(&NetworkSecret::new(1, SECRET), &NOISE_KEY)
 }
 
-/// The rows of the table under a heading. Maps the first cell to the other cells, without backticks.
+/// The rows of the table under a heading. Maps the first cell to the other cells, without
+/// backticks.
 fn table(heading: &str) -> BTreeMap<&'static str, Vec<&'static str>> {
     let section = DOCUMENT
         .split_once(&format!("# {heading}\n"))
@@ -131,7 +132,8 @@ fn cell(text: &'static str) -> &'static str {
         .unwrap_or(text)
 }
 
-/// The first byte identifies the relayed datagram. Only the end of the circuit checks that it is complete.
+/// The first byte identifies the relayed datagram. Only the end of the circuit checks that it is
+/// complete.
 fn labelled(label: u64) -> Vec<u8> {
     let mut header = [0; datagram::LABEL_LENGTH];
     datagram::write_label(&mut header, label);
@@ -1072,8 +1074,8 @@ fn admin_records() -> [(&'static str, Record); 2] {
     .map(|(name, content)| (name, content.sign(2, 100, &root(), None).unwrap()))
 }
 
-/// A service with a label, a claim to its name, an attestation of the claim, a guest, a tombstone of the service, and an
-/// application record of each kind.
+/// A service with a label, a claim to its name, an attestation of the claim, a guest, a tombstone
+/// of the service, and an application record of each kind.
 fn leases() -> [(&'static str, Record); 7] {
     let node = NodeId(root().verifying_key().to_bytes());
     let name = || "web".parse().unwrap();

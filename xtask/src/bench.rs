@@ -1,4 +1,5 @@
-//! `cargo xtask bench`: measures the performance of Hopmesh, alone and compared with other programs. It is not a test.
+//! `cargo xtask bench`: measures the performance of Hopmesh, alone and compared with other
+//! programs. It is not a test.
 
 use std::process::Command;
 
@@ -7,8 +8,9 @@ use crate::process::{Failure, build_hopmesh, build_programs, cargo, run};
 use crate::setup::{packages, tools};
 use crate::test::add_on::{self, AddOn};
 
-/// Runs the benchmarks of all crates, then compares the tunnels. If the first argument names a measurement (`tunnels`,
-/// `paths`, `names`, that of an add-on, or one that `netns-tests/bench --help` lists), runs only that one.
+/// Runs the benchmarks of all crates, then compares the tunnels. If the first argument names a
+/// measurement (`tunnels`, `paths`, `names`, that of an add-on, or one that
+/// `netns-tests/bench --help` lists), runs only that one.
 ///
 /// # Errors
 /// If something cannot be built or run.
@@ -44,7 +46,8 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
     run(command.arg(binary.with_file_name(program)).args(arguments))
 }
 
-/// Builds the benchmark of an add-on and the programs that it runs. Returns the name of the benchmark's program.
+/// Builds the benchmark of an add-on and the programs that it runs. Returns the name of the
+/// benchmark's program.
 fn build_for_add_on(add_on: &AddOn) -> Result<String, Failure> {
     build_programs(add_on.benchmark.crates, "release")?;
 
@@ -54,8 +57,8 @@ fn build_for_add_on(add_on: &AddOn) -> Result<String, Failure> {
     Ok(program)
 }
 
-/// Builds the program of a measurement of the VPN, and returns its name and its arguments. If `name` is an option, first
-/// runs the benchmarks of all crates.
+/// Builds the program of a measurement of the VPN, and returns its name and its arguments. If
+/// `name` is an option, first runs the benchmarks of all crates.
 fn build_for_vpn<'a>(
     name: &str,
     arguments: &'a [String],

@@ -1,7 +1,9 @@
-//! `cargo xtask deb`: builds the Debian packages with `dpkg-deb` and other tools of the base system.
+//! `cargo xtask deb`: builds the Debian packages with `dpkg-deb` and other tools of the base
+//! system.
 //!
-//! `stage` creates the tree of installed files, and `control` writes the metadata for dpkg. The maintainer scripts are
-//! in `packaging/deb`. They must never start a node, open a port or join a network.
+//! `stage` creates the tree of installed files, and `control` writes the metadata for dpkg. The
+//! maintainer scripts are in `packaging/deb`. They must never start a node, open a port or join a
+//! network.
 
 mod add_on;
 mod control;
@@ -18,27 +20,31 @@ use add_on::{ADD_ONS, NODE, Package};
 
 /// The version of the workspace.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The folder of the JavaScript libraries that `hopmesh` embeds, with their lock file and their licences.
+/// The folder of the JavaScript libraries that `hopmesh` embeds, with their lock file and their
+/// licences.
 pub(crate) const VENDOR: &str = "cli/src/web/vendor";
 
 /// The inputs and outputs of a build.
 #[derive(Clone)]
 pub(crate) struct Build {
     package: &'static Package,
-    /// The architecture of the static, stripped programs of a release. `None`: ordinary programs for this machine.
+    /// The architecture of the static, stripped programs of a release. `None`: ordinary programs
+    /// for this machine.
     release: Option<&'static Architecture>,
     /// The folder with the content of the package.
     pub(crate) tree: PathBuf,
     /// The `hopmesh` binary. The daemon and the programs of add-ons are in the same folder.
     binary: PathBuf,
-    /// The time of the last commit, in seconds since 1970. All files get it, so that builds are reproducible.
+    /// The time of the last commit, in seconds since 1970. All files get it, so that builds are
+    /// reproducible.
     pub(crate) unix_s: String,
     /// The same time in RFC 5322 format, for the changelog.
     date: String,
 }
 
-/// Builds the named packages, or all, and prints their paths. `--profile release` gives smaller, faster programs.
-/// `--binary FILE` uses an existing `hopmesh` and the programs beside it. `--output FOLDER` replaces `target/package`.
+/// Builds the named packages, or all, and prints their paths. `--profile release` gives smaller,
+/// faster programs. `--binary FILE` uses an existing `hopmesh` and the programs beside it.
+/// `--output FOLDER` replaces `target/package`.
 ///
 /// # Errors
 /// If the build fails, or if `dpkg-deb` is not installed.
@@ -176,7 +182,8 @@ impl Build {
         self.package.programs.iter().map(paths).collect()
     }
 
-    /// Reads a file in `packaging/deb`, and fills in the name, version, units and dependencies of the package.
+    /// Reads a file in `packaging/deb`, and fills in the name, version, units and dependencies of
+    /// the package.
     pub(crate) fn template(&self, file: &str) -> Result<String, Failure> {
         let path = checkout().join("packaging/deb").join(file);
         let text = std::fs::read_to_string(&path).map_err(|error| unusable(&path, &error))?;

@@ -1,8 +1,10 @@
-//! `cargo xtask dist`: builds all files of a release in `target/dist`. `cargo xtask sign` is its last step alone.
+//! `cargo xtask dist`: builds all files of a release in `target/dist`. `cargo xtask sign` is its
+//! last step alone.
 //!
 //! 1. Checks the key and installs the tools, because the build takes hours.
 //! 2. Builds each part, even if another one fails.
-//! 3. If all have succeeded, adds the bill of materials, the checksums, the apt repository and the signatures.
+//! 3. If all have succeeded, adds the bill of materials, the checksums, the apt repository and the
+//!    signatures.
 
 mod architecture;
 mod image;

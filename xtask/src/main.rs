@@ -1,8 +1,8 @@
-//! The task runner: `cargo xtask up`, `join`, `test`, `bench`, `deb`, `dist` and `sign`. It needs only cargo, so it has
-//! no dependencies.
+//! The task runner: `cargo xtask up`, `join`, `test`, `bench`, `deb`, `dist` and `sign`. It needs
+//! only cargo, so it has no dependencies.
 //!
-//! Must never: install, change or run anything that the command does not need. Commands that need root run
-//! individually through sudo, and cargo itself always runs as the user.
+//! Must never: install, change or run anything that the command does not need. Commands that need
+//! root run individually through sudo, and cargo itself always runs as the user.
 
 mod bench;
 mod deb;

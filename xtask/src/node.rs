@@ -11,7 +11,8 @@ use crate::setup::packages;
 /// Every invite contains this, also one that begins with DNS names.
 const INVITE_PREFIX: &str = "hopmesh1";
 
-/// Builds both programs and replaces this process with `hopmesh`, so that signals and the exit code are passed through.
+/// Builds both programs and replaces this process with `hopmesh`, so that signals and the exit code
+/// are passed through.
 ///
 /// # Errors
 /// If the binary cannot be built or started.
@@ -38,8 +39,9 @@ pub(crate) fn run(what: &str, arguments: &[String]) -> Result<(), Failure> {
     )))
 }
 
-/// Restarts this program with the invite on standard input, from which `hopmesh join -` reads it. As an argument of
-/// this program or of sudo, the invite would be visible to all users of the machine. Returns only if the restart fails.
+/// Restarts this program with the invite on standard input, from which `hopmesh join -` reads it.
+/// As an argument of this program or of sudo, the invite would be visible to all users of the
+/// machine. Returns only if the restart fails.
 fn hide(what: &str, arguments: &[String], place: usize) -> std::io::Error {
     let restart = || {
         let (input, mut invite_goes_in) = std::io::pipe()?;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use crate::process::{Failure, output};
 
-/// Time between two uses of sudo that keep its password valid. Its timeout is 15 minutes, or 5 outside Debian.
+/// Time between two uses of sudo that keep its password valid. Its timeout is 15 minutes, or 5
+/// outside Debian.
 const SUDO_REFRESH: Duration = Duration::from_secs(60);
 
 /// How commands can run as root on this machine.
@@ -54,7 +55,8 @@ impl Privilege {
         }
     }
 
-    /// Returns the same command for root, with the environment variables that it sets, and those of [`is_preserved`].
+    /// Returns the same command for root, with the environment variables that it sets, and those of
+    /// [`is_preserved`].
     pub(crate) fn elevate(self, command: Command) -> Command {
         if self == Self::Root {
             return command;
@@ -76,7 +78,8 @@ impl Privilege {
         sudo
     }
 
-    /// Keeps sudo from asking for the password again until this process ends, such as after a long build.
+    /// Keeps sudo from asking for the password again until this process ends, such as after a long
+    /// build.
     pub(crate) fn keep_alive(self) {
         if self == Self::Sudo {
             thread::spawn(|| {
@@ -92,7 +95,8 @@ impl Privilege {
     }
 }
 
-/// Whether root needs a variable of the user: the settings of our tests, and the proxy for their downloads.
+/// Whether root needs a variable of the user: the settings of our tests, and the proxy for their
+/// downloads.
 fn is_preserved(name: &str) -> bool {
     name.starts_with("HOPMESH_")
         || ["CI", "UPDATE"].contains(&name)

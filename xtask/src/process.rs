@@ -38,13 +38,13 @@ pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
 /// Creates a command without the environment variables that would disturb builds and tests.
 pub(crate) fn plain_command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    // Backtraces slow down failing tests and cost a fifth of the CPU time in benchmarks. Enable them manually if you
-    // need them.
+    // Backtraces slow down failing tests and cost a fifth of the CPU time in benchmarks. Enable
+    // them manually if you need them.
     command
         .env_remove("RUST_BACKTRACE")
         .env_remove("RUST_LIB_BACKTRACE");
-    // Cargo describes xtask itself in these variables. Some build scripts read them, and cargo would build everything
-    // again after each change between `cargo` and `cargo xtask`.
+    // Cargo describes xtask itself in these variables. Some build scripts read them, and cargo
+    // would build everything again after each change between `cargo` and `cargo xtask`.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"]
             .iter()
@@ -56,7 +56,8 @@ pub(crate) fn plain_command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Creates a cargo command for all packages with all features. Commands with the same selection share their builds.
+/// Creates a cargo command for all packages with all features. Commands with the same selection
+/// share their builds.
 pub(crate) fn workspace<const N: usize>(action: &str, arguments: [&str; N]) -> Command {
     let mut command = cargo([
         action,
@@ -98,7 +99,8 @@ pub(crate) fn run(command: &mut Command) -> Result<(), Failure> {
     )))
 }
 
-/// Runs a command between a heading and its duration. Passes each line of its output, including errors, to `read`.
+/// Runs a command between a heading and its duration. Passes each line of its output, including
+/// errors, to `read`.
 ///
 /// # Errors
 /// If the command cannot be started or fails.
@@ -143,7 +145,8 @@ pub(crate) fn output(command: &mut Command) -> Option<String> {
         .then(|| String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
-/// The cargo profile that `up`, `join` and `deb` share, so that a new user waits for only one build.
+/// The cargo profile that `up`, `join` and `deb` share, so that a new user waits for only one
+/// build.
 pub(crate) const QUICK_PROFILE: &str = "quick";
 
 /// The crates of `hopmesh` and `hopmeshd`.

@@ -1,11 +1,14 @@
 //! `cargo xtask test`: the tests of the VPN, or the named groups.
 //!
 //! 1. Builds all tests once, and meanwhile installs the programs that the selected ones need.
-//! 2. Runs the unit tests and those in namespaces, which use real time. `.config/nextest.toml` schedules them.
-//! 3. Meanwhile runs the simulators, `lint` and the doctests at idle priority. They only compute, so load cannot fail them.
+//! 2. Runs the unit tests and those in namespaces, which use real time. `.config/nextest.toml`
+//!    schedules them.
+//! 3. Meanwhile runs the simulators, `lint` and the doctests at idle priority. They only compute,
+//!    so load cannot fail them.
 //! 4. Tests mixed networks if a format has changed, and runs `long` and `platforms` on request.
 //!
-//! All steps run even if one fails. The last line of the output is the number of passed and failed tests.
+//! All steps run even if one fails. The last line of the output is the number of passed and failed
+//! tests.
 
 pub(crate) mod add_on;
 mod documents;
@@ -36,8 +39,8 @@ const IN_NAMESPACES: &str = "package(/-netns-tests$/)";
 /// Runs the named groups, or all tests of the VPN.
 ///
 /// # Errors
-/// If the arguments are invalid, or a named group needs root and cannot get it. Otherwise if something failed, after
-/// printing the summary.
+/// If the arguments are invalid, or a named group needs root and cannot get it. Otherwise if
+/// something failed, after printing the summary.
 pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
     let mut parts = arguments.splitn(2, |argument| argument == "--");
     let names = parts.next().unwrap_or_default();
@@ -69,13 +72,15 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
         Err(failure) => summary.fail("preparation", &failure),
     }
     if !selection.filters.is_empty() && summary.is_empty() {
-        let advice = "no test of these groups matches; those of an add-on are in its own group, such as `hub`";
+        let advice = "no test of these groups matches; those of an add-on are in its own group, \
+            such as `hub`";
         summary.fail("selection", &Failure::Failed(advice.into()));
     }
     summary.report()
 }
 
-/// Installs the missing programs while the tests are built. Returns `None` if no selected group uses nextest.
+/// Installs the missing programs while the tests are built. Returns `None` if no selected group
+/// uses nextest.
 fn prepare<'a>(
     selection: &Selection<'a>,
     root: Option<Privilege>,
@@ -199,7 +204,8 @@ fn unit(selection: &Selection<'_>, nextest: &Nextest<'_>, filter: &str, summary:
     summary.nextest("unit", command);
 }
 
-/// Runs the steps whose results do not depend on the machine's load, in the processor time that other tests leave.
+/// Runs the steps whose results do not depend on the machine's load, in the processor time that
+/// other tests leave.
 fn compute(selection: &Selection<'_>, nextest: &Nextest<'_>) -> Summary {
     let mut summary = Summary::default();
     if let Some(filter) = selection.filter(Group::Sim) {

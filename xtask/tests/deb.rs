@@ -25,7 +25,8 @@ fn build() -> Vec<PathBuf> {
         "there is no {}: run `cargo xtask test`",
         hopmesh.display()
     );
-    // nextest runs each test in its own process. The first one builds the packages, and lists them after the run's ID.
+    // nextest runs each test in its own process. The first one builds the packages, and lists them
+    // after the run's ID.
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
     fs::create_dir_all(&folder).expect("the target directory is writable");
     let lock = File::create(folder.join("lock")).expect("the target directory is writable");
@@ -39,7 +40,8 @@ fn build() -> Vec<PathBuf> {
         return paths.lines().map(PathBuf::from).collect();
     }
     let mut deb = Command::new(xtask);
-    // xz takes half a minute for the debug binaries, and lintian rejects packages without compression.
+    // xz takes half a minute for the debug binaries, and lintian rejects packages without
+    // compression.
     deb.args(["deb", "--binary"])
         .arg(&hopmesh)
         .arg("--output")
@@ -383,7 +385,8 @@ mod long {
                 &["--allow-root", "--no-tag-display-limit"],
                 package,
             );
-            // The crate unsafe-libyaml-norway translates libyaml to Rust, so it cannot use Debian's library.
+            // The crate unsafe-libyaml-norway translates libyaml to Rust, so it cannot use Debian's
+            // library.
             let expected = "E: hopmesh-work: embedded-library libyaml [usr/bin/hopmesh-work]";
             assert!(
                 printed

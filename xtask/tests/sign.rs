@@ -4,7 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// Creates a key, an unsigned release with one package, and the folders of an apt that knows only this release.
+/// Creates a key, an unsigned release with one package, and the folders of an apt that knows only
+/// this release.
 const PREPARE: &str = r#"umask 022
 mkdir -p release tree/DEBIAN home apt/etc/apt apt/var/lib/apt/lists/partial apt/var/cache/apt/archives/partial
 printf '%s\n' 'Package: hopmesh' 'Version: 1' 'Architecture: all' 'Maintainer: a' 'Description: a' >tree/DEBIAN/control
@@ -15,7 +16,8 @@ echo "deb [signed-by=$PWD/trusted.gpg] copy:$PWD/release ./" >apt/etc/apt/source
 "$NEW_KEY" key"#;
 const SIGN: &str = r#""$XTASK" sign --key key release; cp release/hopmesh.gpg trusted.gpg"#;
 const DOWNLOAD: &str = "apt-get update; apt-get download hopmesh";
-const VERIFY: &str = "cd release; gpgv --keyring ../trusted.gpg SHA256SUMS.asc SHA256SUMS; sha256sum --check SHA256SUMS";
+const VERIFY: &str = "cd release; gpgv --keyring ../trusted.gpg SHA256SUMS.asc SHA256SUMS; \
+    sha256sum --check SHA256SUMS";
 
 #[test]
 #[ignore = "needs apt and GnuPG: `cargo xtask test` runs it"]

@@ -1,4 +1,5 @@
-// The group `cargo xtask test hub`. `xtask/src/test/add_on.rs` includes this file, and explains the fields.
+// The group `cargo xtask test hub`. `xtask/src/test/add_on.rs` includes this file, and explains the
+// fields.
 AddOn {
     name: "hub",
     packages: Packages { installed: &["python3-paho-mqtt"], downloaded: &["mosquitto"] },

@@ -95,7 +95,8 @@ impl Access {
         }
     }
 
-    /// Waits for a change, and returns the grants after it. `None` if the subject is no longer a member.
+    /// Waits for a change, and returns the grants after it. `None` if the subject is no longer a
+    /// member.
     pub(crate) async fn next_grants(
         &self,
         subject: &Subject,
@@ -151,8 +152,8 @@ const TYPE: usize = 4;
 const STATE: usize = 17;
 const UID: usize = 80;
 
-/// Asks the kernel for the user whose socket at `client` is connected to `server` (sock_diag(7)). Fails if no process
-/// holds such a socket.
+/// Asks the kernel for the user whose socket at `client` is connected to `server` (sock_diag(7)).
+/// Fails if no process holds such a socket.
 fn socket_owner(client: SocketAddr, server: SocketAddr) -> io::Result<u32> {
     let protocol = Some(netlink::SOCK_DIAG);
     let socket = socket_with(

@@ -88,7 +88,8 @@ impl Clients {
         }
     }
 
-    /// Serves an MQTT client that has already been identified. `read` has the bytes that were taken from the stream.
+    /// Serves an MQTT client that has already been identified. `read` has the bytes that were taken
+    /// from the stream.
     pub(crate) async fn serve_mqtt(
         &self,
         subject: &Subject,
@@ -113,7 +114,8 @@ impl Clients {
         let Some((subject, _permit)) = self.admit(&stream).await else {
             return;
         };
-        // The webmesh package retries after a refused upgrade, but hangs if an open socket closes before the first reply.
+        // The webmesh package retries after a refused upgrade, but hangs if an open socket closes
+        // before the first reply.
         if self.access.grants(&subject).await.is_err() {
             return;
         }

@@ -186,8 +186,8 @@ fn remove_device(hub: &Hub, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// The hub's part of `hopmesh status`, `hopmesh doctor` and the node's metrics. A missing link is no problem there,
-/// because its usual cause is a machine that sleeps.
+/// The hub's part of `hopmesh status`, `hopmesh doctor` and the node's metrics. A missing link is
+/// no problem there, because its usual cause is a machine that sleeps.
 pub(crate) fn report(hub: &Hub) -> Report {
     let Status {
         hubs,
@@ -287,7 +287,8 @@ fn status(hub: &Hub) -> Status {
             });
         } else {
             status.problems.push(format!(
-                "{node} and another machine both claim the name {name}: run `hopmesh hub revoke {name}` on one of the machines"
+                "{node} and another machine both claim the name {name}: run \
+                 `hopmesh hub revoke {name}` on one of the machines"
             ));
         }
     }
@@ -301,7 +302,8 @@ fn link_problems(hub: &Hub) -> Vec<String> {
         let error = link.error.as_ref().filter(|_| !link.is_open())?;
         let node = peer.name;
         Some(format!(
-            "no link to {node} on tcp/{LINK_PORT} ({error}): run `hopmesh why {node}` here, and `hopmesh hub status` there"
+            "no link to {node} on tcp/{LINK_PORT} ({error}): run `hopmesh why {node}` here, and \
+             `hopmesh hub status` there"
         ))
     };
     hub.links

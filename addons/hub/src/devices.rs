@@ -13,7 +13,8 @@ use tokio::sync::watch;
 use crate::file;
 use crate::limits::{DEVICE_FILTERS_MAX, DEVICES_MAX, NAME_MAX, PASSWORD_ITERATIONS};
 
-/// The topics of a new device without rules: the layouts of ESPHome, Tasmota, Shelly and Home Assistant's discovery.
+/// The topics of a new device without rules: the layouts of ESPHome, Tasmota, Shelly and Home
+/// Assistant's discovery.
 const DEFAULT_PUBLISH: [&str; 5] = [
     "NAME/#",
     "tele/NAME/#",
@@ -195,7 +196,8 @@ impl Rules {
         for filter in self.publish.iter().chain(&self.subscribe) {
             ensure!(
                 hub_broker::is_filter(filter) && !filter.starts_with("$share/"),
-                "{filter:?} is not a topic filter: + replaces a whole level, and # must be the last one"
+                "{filter:?} is not a topic filter: + replaces a whole level, and # must be the \
+                 last one"
             );
         }
         ensure!(

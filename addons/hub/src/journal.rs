@@ -1,8 +1,8 @@
 //! Reads the journals in which commit 3b3775b and its successors kept the hub's state.
 //!
-//! The file is a sequence of batches: a length, a CRC-32, and changes. A change is a key and a value, each with its
-//! length; the length [`DELETED`] stands for no value. Numbers have 32 bits and are big-endian. An incomplete batch has
-//! no effect.
+//! The file is a sequence of batches: a length, a CRC-32, and changes. A change is a key and a
+//! value, each with its length; the length [`DELETED`] stands for no value. Numbers have 32 bits
+//! and are big-endian. An incomplete batch has no effect.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -39,7 +39,8 @@ pub(crate) fn read(path: &Path) -> Result<Entries> {
     Ok(entries)
 }
 
-/// Removes a journal whose content is stored elsewhere. It must not come back after a power failure.
+/// Removes a journal whose content is stored elsewhere. It must not come back after a power
+/// failure.
 pub(crate) fn remove(path: &Path) -> Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

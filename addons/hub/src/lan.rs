@@ -1,6 +1,7 @@
 //! The listeners for devices on the LAN. A port is open only while a device needs it.
 //!
-//! A device is a stranger until its CONNECT has the right password. Only then does the broker see its connection.
+//! A device is a stranger until its CONNECT has the right password. Only then does the broker see
+//! its connection.
 
 mod authority;
 
@@ -161,7 +162,8 @@ impl Lan {
             chosen.clone()
         };
         if addresses.is_empty() {
-            let text = "devices cannot connect: this machine has no private address; set HOPMESH_HUB_LAN_ADDRESSES";
+            let text = "devices cannot connect: this machine has no private address; set \
+                HOPMESH_HUB_LAN_ADDRESSES";
             self.warn(text.into(), String::new());
         }
         let listeners = |ip| {
@@ -229,8 +231,8 @@ impl Lan {
         }
     }
 
-    /// Returns when this connection has to make room: it is the oldest one of the source that has the most. Idle
-    /// strangers thus cannot keep devices out.
+    /// Returns when this connection has to make room: it is the oldest one of the source that has
+    /// the most. Idle strangers thus cannot keep devices out.
     async fn displaced(&self, source: IpAddr) {
         let (sender, dropped) = oneshot::channel();
         {
@@ -345,7 +347,8 @@ impl Lan {
     }
 }
 
-/// The private addresses (RFC 1918, RFC 4193) of all interfaces but tunnels, such as those of Hopmesh.
+/// The private addresses (RFC 1918, RFC 4193) of all interfaces but tunnels, such as those of
+/// Hopmesh.
 fn lan_addresses() -> Vec<IpAddr> {
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
     let addresses = interfaces

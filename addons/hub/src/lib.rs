@@ -1,4 +1,5 @@
-//! `hopmesh-hub`: channels and topics between programs. `addons/hub/README.md` describes it for users.
+//! `hopmesh-hub`: channels and topics between programs. `addons/hub/README.md` describes it for
+//! users.
 //!
 //! ```text
 //! MQTT, WebSocket ─▶ clients ─┐             ┌─▶ hub_broker::Broker   topics
@@ -9,8 +10,8 @@
 //!                                 reports
 //! ```
 //!
-//! This crate does the I/O. The two engines make all decisions about messages. `service` creates the parts and
-//! hands each of them the parts that it uses.
+//! This crate does the I/O. The two engines make all decisions about messages. `service` creates
+//! the parts and hands each of them the parts that it uses.
 
 mod access;
 mod cli {

@@ -1,7 +1,8 @@
 //! Keeps one link to each other hub.
 //!
-//! Each engine has its own stream of [`sdk::link`]. A message on a stream is a 32-bit big-endian length and the engine's
-//! bytes. An idle link sends nothing, so possibly only one end notices a failure. For that reason, both ends dial.
+//! Each engine has its own stream of [`sdk::link`]. A message on a stream is a 32-bit big-endian
+//! length and the engine's bytes. An idle link sends nothing, so possibly only one end notices a
+//! failure. For that reason, both ends dial.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -129,7 +130,8 @@ impl Links {
         let _closed = self.transport.serve_streams(socket, &STREAMS, serve).await;
     }
 
-    /// An open link outlives the peer's record, which is missing for a moment when a daemon restarts.
+    /// An open link outlives the peer's record, which is missing for a moment when a daemon
+    /// restarts.
     async fn keep_linked(self: Rc<Self>, peer: Peer) {
         let mut states = self.states.subscribe();
         let mut pause = REDIAL_MIN;

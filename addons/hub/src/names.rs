@@ -1,9 +1,10 @@
 //! The names of programs, their owners, and the tokens for this machine's names.
 //!
-//! A machine claims a name with the permanent record `hub/name/NAME`, whose value is the time in milliseconds since
-//! 1970, in decimal. A hub keeps the first owner that it has seen until that record is deleted, so a later claim cannot
-//! take a name, even with an earlier time. A hub that first sees several claims accepts none. The time only decides
-//! which of two hubs must withdraw if both register at the same moment.
+//! A machine claims a name with the permanent record `hub/name/NAME`, whose value is the time in
+//! milliseconds since 1970, in decimal. A hub keeps the first owner that it has seen until that
+//! record is deleted, so a later claim cannot take a name, even with an earlier time. A hub that
+//! first sees several claims accepts none. The time only decides which of two hubs must withdraw if
+//! both register at the same moment.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -73,11 +74,13 @@ impl Names {
         })
     }
 
-    /// Claims a name for this machine, and returns its secret. A repeated call returns the same secret and adds origins.
+    /// Claims a name for this machine, and returns its secret. A repeated call returns the same
+    /// secret and adds origins.
     pub(crate) async fn register(&self, name: &str, origins: Vec<String>) -> Result<String> {
         ensure!(
             is_valid(name),
-            "a name has up to {NAME_MAX} letters, digits, '.', '_' and '-', starts with a letter or digit, and is not \"ws\""
+            "a name has up to {NAME_MAX} letters, digits, '.', '_' and '-', starts with a letter \
+             or digit, and is not \"ws\""
         );
         let _writing = self.writing.lock().await;
         match self
@@ -193,7 +196,8 @@ impl Names {
         Ok(())
     }
 
-    /// Deletes our claim, and waits until the records show that, so that the next command does not see the claim.
+    /// Deletes our claim, and waits until the records show that, so that the next command does not
+    /// see the claim.
     async fn release(&self, name: &str) -> Result<()> {
         let key = (format!("{PREFIX}{name}"), self.node.id.clone());
         self.node
@@ -232,7 +236,8 @@ fn choose_owners(
         .collect()
 }
 
-/// Whether a program may have this name. The webmesh package uses "ws" for the hub, and "-" for all programs.
+/// Whether a program may have this name. The webmesh package uses "ws" for the hub, and "-" for all
+/// programs.
 fn is_valid(name: &str) -> bool {
     let is_plain = name
         .bytes()
@@ -242,7 +247,8 @@ fn is_valid(name: &str) -> bool {
 
 fn already_owned(Claim { name, node, .. }: &Claim) -> String {
     format!(
-        "the name {name} belongs to the machine {node}: choose another, or run `hopmesh hub revoke {name}` there"
+        "the name {name} belongs to the machine {node}: choose another, or run \
+         `hopmesh hub revoke {name}` there"
     )
 }
 

@@ -1,6 +1,8 @@
-//! Writes lost messages and refused clients to the log, and keeps the recent problems for `hub status`.
+//! Writes lost messages and refused clients to the log, and keeps the recent problems for
+//! `hub status`.
 //!
-//! The first occurrence of an event is logged at once. Repetitions are counted, and logged at growing intervals.
+//! The first occurrence of an event is logged at once. Repetitions are counted, and logged at
+//! growing intervals.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

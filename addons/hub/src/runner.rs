@@ -97,8 +97,8 @@ impl<E: Engine> Runner<E> {
         })
     }
 
-    /// Runs the timer and the commits. Returns if the store fails, because the hub could no longer keep the messages
-    /// that it acknowledges.
+    /// Runs the timer and the commits. Returns if the store fails, because the hub could no longer
+    /// keep the messages that it acknowledges.
     pub(crate) async fn run(&self) -> Result<()> {
         tokio::select! {
             never = self.run_timer() => never,
@@ -235,8 +235,8 @@ impl<E: Engine> Runner<E> {
         Ok(())
     }
 
-    /// Writes the queue to the socket. After a failure, it discards messages instead of returning, because the client's
-    /// last messages may still be unread.
+    /// Writes the queue to the socket. After a failure, it discards messages instead of returning,
+    /// because the client's last messages may still be unread.
     async fn write(
         &self,
         id: ConnectionId,

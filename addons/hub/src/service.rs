@@ -189,7 +189,8 @@ fn bind_loopback(port: u16, setting: &str) -> Result<Vec<TcpListener>> {
             Ok(listener) => listeners.push(listener),
             Err(error) if address.is_ipv6() && error.kind() != ErrorKind::AddrInUse => {}
             Err(error) => bail!(
-                "cannot listen on port {port}: {error}; free the port, or set HOPMESH_HUB_{setting}_PORT (see `hopmesh hub run --help`)"
+                "cannot listen on port {port}: {error}; free the port, or set \
+                 HOPMESH_HUB_{setting}_PORT (see `hopmesh hub run --help`)"
             ),
         }
     }

@@ -31,7 +31,8 @@ pub(crate) struct Settings {
     /// Largest MQTT message from a client, with its topic, up to 10M [default: 4M]
     #[arg(long, env = "HOPMESH_HUB_SIZE_LIMIT", value_name = "SIZE", value_parser = parse_size_limit)]
     size_limit: Option<usize>,
-    /// Disk space for the MQTT messages that wait for subscribers; they also take half as much memory [default: 512M]
+    /// Disk space for the MQTT messages that wait for subscribers; they also take half as much
+    /// memory [default: 512M]
     #[arg(long, env = "HOPMESH_HUB_DISK_LIMIT", value_name = "SIZE", value_parser = parse_size)]
     disk_limit: Option<usize>,
 }

@@ -1,4 +1,5 @@
-//! A map on disk, in a redb database. A thread of its own commits the changes, in the order in which they were made.
+//! A map on disk, in a redb database. A thread of its own commits the changes, in the order in
+//! which they were made.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -40,7 +41,8 @@ struct Writer {
 }
 
 impl Store {
-    /// Reads or creates `NAME.redb` in a directory. The journal `NAME` of an older version moves into it.
+    /// Reads or creates `NAME.redb` in a directory. The journal `NAME` of an older version moves
+    /// into it.
     pub(crate) fn open(directory: &Path, name: &str) -> Result<(Self, Entries)> {
         let journal = directory.join(name);
         let path = journal.with_extension("redb");
@@ -75,8 +77,8 @@ impl Store {
         Ok((store, entries))
     }
 
-    /// Starts an atomic commit. When the future has succeeded, the changes survive a power failure. It returns
-    /// the bytes of further messages for which the disk has room.
+    /// Starts an atomic commit. When the future has succeeded, the changes survive a power failure.
+    /// It returns the bytes of further messages for which the disk has room.
     pub(crate) fn commit(&self, changes: Changes) -> impl Future<Output = Result<usize>> {
         let (done, result) = oneshot::channel();
         let _failed_earlier = self.commits.send((changes, done));
@@ -91,7 +93,8 @@ impl Store {
 
 /// Opens the database and returns its content, which `imported` replaces unless that is empty.
 fn load(path: &Path, imported: Entries) -> Result<(Database, Entries), redb::Error> {
-    // redb cannot open a file whose creation was interrupted, so the file gets its name only when it is complete.
+    // redb cannot open a file whose creation was interrupted, so the file gets its name only when
+    // it is complete.
     if !path.try_exists()? {
         let new = path.with_extension("new");
         File::options()
@@ -161,7 +164,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Queues stop growing before the disk is full, because the deletions that drain them need space too.
+    /// Queues stop growing before the disk is full, because the deletions that drain them need
+    /// space too.
     fn room(&self) -> usize {
         let Ok(disk) = rustix::fs::statvfs(&self.path) else {
             return usize::MAX;
@@ -186,7 +190,8 @@ fn explain(path: &Path, error: &redb::Error) -> anyhow::Error {
         || matches!(error, redb::Error::Io(error) if is_unreadable(error))
     {
         anyhow!(
-            "{path} is damaged ({error}): restore it from a backup, or move it away to start without its messages"
+            "{path} is damaged ({error}): restore it from a backup, or move it away to start \
+             without its messages"
         )
     } else {
         anyhow!("cannot write {path} ({error}): check the free space and the permissions")

@@ -1,4 +1,5 @@
-//! The entries `hopmesh/KEY` in the extra context of a connection, which describe a vwire to the local program.
+//! The entries `hopmesh/KEY` in the extra context of a connection, which describe a vwire to the
+//! local program.
 
 use nsm_protocol::connection::Connection;
 
@@ -48,8 +49,8 @@ impl Annotation {
     }
 }
 
-/// Annotates the connection of an end with this role, whose other end is on `node`. Removes the annotations that the
-/// other end has written, so that programs can trust all of them.
+/// Annotates the connection of an end with this role, whose other end is on `node`. Removes the
+/// annotations that the other end has written, so that programs can trust all of them.
 pub(crate) fn describe_end(connection: &mut Connection, role: &str, node: &str) {
     connection
         .context

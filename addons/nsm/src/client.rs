@@ -1,4 +1,5 @@
-//! Decides how one request of a client gets its vwire. A state machine without I/O; `driver` drives it.
+//! Decides how one request of a client gets its vwire. A state machine without I/O; `driver` drives
+//! it.
 //!
 //! ```text
 //! Authorizing ─ known end ─────────────────────────────▶ Calling ─▶ Configuring ─▶ Done
@@ -6,8 +7,9 @@
 //!      └─────── other services ─▶ Reading ─▶ Opening ─▶ Calling ─▶ Configuring ─▶ Done
 //! ```
 //!
-//! After a failed refresh, the request continues as if it had no end. After a failed candidate, it opens an end for the
-//! next one, or pauses and reads the directory again. An event that the state does not expect is ignored.
+//! After a failed refresh, the request continues as if it had no end. After a failed candidate, it
+//! opens an end for the next one, or pauses and reads the directory again. An event that the state
+//! does not expect is ignored.
 
 mod driver;
 
@@ -60,8 +62,8 @@ pub(crate) struct Draft {
     pub(crate) state: EndState,
 }
 
-/// Work for the driver, which completes each output before it polls again. Outputs apply to the end opened last, or else
-/// to the existing end.
+/// Work for the driver, which completes each output before it polls again. Outputs apply to the end
+/// opened last, or else to the existing end.
 pub(crate) enum Output {
     /// Close the known end, because this request replaces it.
     CloseKnown,
@@ -79,7 +81,8 @@ pub(crate) enum Output {
     Release,
     /// The request has ended.
     Finish(Outcome),
-    /// Call [`Client::handle_wake`] at this time, or when the directory changes. Without a time, no pause is running.
+    /// Call [`Client::handle_wake`] at this time, or when the directory changes. Without a time, no
+    /// pause is running.
     Wait(Option<Instant>),
 }
 
@@ -203,7 +206,8 @@ impl<'a> Client<'a> {
                 };
                 self.configure(purpose, draft, &node);
             }
-            // A vwire keeps its endpoint while the other manager restarts. Only an expired lease shows that it is gone.
+            // A vwire keeps its endpoint while the other manager restarts. Only an expired lease
+            // shows that it is gone.
             (State::Calling(Purpose::Refresh, draft, node), Err(error))
                 if error.code() == Code::Unavailable =>
             {
@@ -323,7 +327,8 @@ impl<'a> Client<'a> {
         let context = state.connection.context.get_or_insert_default();
         // NSM's client crashes without a DNS context.
         context.dns_context.get_or_insert_default();
-        // That client repeats our answer in its next request, so the endpoint must not be able to edit the exclusions.
+        // That client repeats our answer in its next request, so the endpoint must not be able to
+        // edit the exclusions.
         context.ip_context.get_or_insert_default().excluded_prefixes =
             self.request.excluded_prefixes(&[]);
         let is_guest = vwire.role() == WireRole::Guest;

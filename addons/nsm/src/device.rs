@@ -20,10 +20,12 @@ use crate::message::EndState;
 
 pub(crate) const KERNEL: &str = "KERNEL";
 
-/// The descriptor of the namespace that a mechanism names, or why it is missing. A refresh that changes nothing needs none.
+/// The descriptor of the namespace that a mechanism names, or why it is missing. A refresh that
+/// changes nothing needs none.
 pub(crate) type Namespace = Result<OwnedFd>;
 
-/// Takes the namespace of the first KERNEL mechanism, and closes all others, which would keep their namespaces alive.
+/// Takes the namespace of the first KERNEL mechanism, and closes all others, which would keep their
+/// namespaces alive.
 pub(crate) fn receive<'a>(
     descriptors: &Descriptors,
     mechanisms: impl IntoIterator<Item = &'a Mechanism>,
@@ -145,7 +147,8 @@ impl Devices {
         Ok(unknown)
     }
 
-    /// Gives an end a new state and the device for it. An existing device stays unless its plan or namespace has changed.
+    /// Gives an end a new state and the device for it. An existing device stays unless its plan or
+    /// namespace has changed.
     pub(crate) async fn configure(
         &self,
         end: &End,
@@ -174,7 +177,8 @@ impl Devices {
         Ok(())
     }
 
-    /// Removes the routing rules of a closed end. If that fails, the rules only lead to empty tables.
+    /// Removes the routing rules of a closed end. If that fails, the rules only lead to empty
+    /// tables.
     pub(crate) async fn remove_rules(&self, end: &End, caller: Owner, namespace: Namespace) {
         let ip = end
             .connection()
@@ -195,7 +199,8 @@ impl Devices {
             inode::url(namespace)? == inode::url(std::fs::File::open("/proc/self/ns/net")?)?;
         if is_with_node && crate::plan::would_capture_node(plan) {
             return Err(Status::failed_precondition(
-                "the service's routes would cut off this node: use --netns or --container, or `hopmesh exit use`",
+                "the service's routes would cut off this node: use --netns or --container, or \
+                 `hopmesh exit use`",
             ));
         }
         // An advertised default route would capture the node's packets too.
@@ -269,7 +274,8 @@ fn complete_plan(end: &End, state: &mut EndState, plan: Plan) -> Plan {
         };
         plan.ignores_advertisements = true;
     }
-    // Without a needless flag, the digest is that of earlier versions, so an upgrade keeps the device.
+    // Without a needless flag, the digest is that of earlier versions, so an upgrade keeps the
+    // device.
     plan.ignores_advertisements &= plan.is_bare();
     let description = serde_json::json!([parameters.get(inode::PARAMETER), plan]).to_string();
     state.device = digest(&SHA256, description.as_bytes()).as_ref().into();

@@ -1,4 +1,5 @@
-//! The services and endpoints of all nodes: the records whose owners have the grant `offer:SERVICE`.
+//! The services and endpoints of all nodes: the records whose owners have the grant
+//! `offer:SERVICE`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -33,7 +34,8 @@ pub(crate) struct Offer {
 pub(crate) struct Directory {
     /// The version and the latest definition, by name.
     pub(crate) services: BTreeMap<String, (u64, NetworkService)>,
-    /// This node's own definitions. They apply here, so that no other node can remove the chain before our endpoints.
+    /// This node's own definitions. They apply here, so that no other node can remove the chain
+    /// before our endpoints.
     defined_here: BTreeMap<String, NetworkService>,
     /// The offers, by service.
     pub(crate) offers: BTreeMap<String, Vec<Rc<Offer>>>,
@@ -107,7 +109,8 @@ impl Directory {
             .unwrap_or_default()
     }
 
-    /// The version with which a definition becomes the latest one. Repeating the latest one changes no record.
+    /// The version with which a definition becomes the latest one. Repeating the latest one changes
+    /// no record.
     pub(crate) fn version_for(&self, service: &NetworkService) -> u64 {
         let (version, latest) = self
             .services
@@ -121,7 +124,8 @@ impl Directory {
         version.saturating_add(is_new.into())
     }
 
-    /// Whether vwires to a node's endpoints carry Ethernet frames. That node's own registration has priority.
+    /// Whether vwires to a node's endpoints carry Ethernet frames. That node's own registration has
+    /// priority.
     pub(crate) fn is_ethernet(&self, service: &str, node: &str) -> bool {
         let own = self
             .is_ethernet

@@ -19,7 +19,8 @@ use tonic::{Request, Status};
 use crate::limits::LEASE;
 use crate::message::{EndState, excerpt};
 
-/// The role of a client whose vwire belongs to the manager of another network. Our node does not know such an end.
+/// The role of a client whose vwire belongs to the manager of another network. Our node does not
+/// know such an end.
 pub(crate) const GATEWAY: WireRole = WireRole::Unspecified;
 /// The header with which the manager of another network names its caller.
 const HEADER: &str = "hopmesh-owner-bin";
@@ -215,7 +216,8 @@ impl From<&Peer> for Owner {
 }
 
 impl Owner {
-    /// The process for which a request is made. Only root and the user of the managers may name another one.
+    /// The process for which a request is made. Only root and the user of the managers may name
+    /// another one.
     pub(crate) fn of<T>(request: &Request<T>) -> Result<Self, Status> {
         let peer = Peer::of(request)?;
         let Some(named) = request.metadata().get_bin(HEADER) else {
@@ -235,7 +237,8 @@ impl Owner {
         self.is_operator || self.uid == owner.uid
     }
 
-    /// The user who must own a namespace before the helper changes it for this process. Root owns all.
+    /// The user who must own a namespace before the helper changes it for this process. Root owns
+    /// all.
     pub(crate) fn acting_uid(self) -> u32 {
         if self.is_operator { 0 } else { self.uid }
     }
@@ -248,7 +251,8 @@ impl Owner {
         request
     }
 
-    /// Waits for the end of the process. If that cannot be observed, its ends and records stay until their leases expire.
+    /// Waits for the end of the process. If that cannot be observed, its ends and records stay
+    /// until their leases expire.
     pub(crate) async fn exited(&self) {
         match self
             .pid

@@ -185,7 +185,8 @@ impl Endpoints {
             .map(|()| end)
     }
 
-    /// Renews the vwires of a node's clients. Queued notices come first, because they have the specific reasons.
+    /// Renews the vwires of a node's clients. Queued notices come first, because they have the
+    /// specific reasons.
     fn renew(&self, node: &str, numbers: &[u32]) -> Vec<Notice> {
         let mut notices = self.table.notices.take(node);
         for &number in numbers {
@@ -224,7 +225,8 @@ impl Endpoints {
         state.connection.mechanism = answer.mechanism;
         state.connection.path = answer.path.or(state.connection.path);
         describe_endpoint_end(&mut state.connection, &node, state.peer_uid);
-        // The endpoint now has state for this connection. If the next steps fail, Close must name that connection.
+        // The endpoint now has state for this connection. If the next steps fail, Close must name
+        // that connection.
         end.state
             .borrow_mut()
             .connection
@@ -239,7 +241,8 @@ impl Endpoints {
     fn registered(&self, name: &str) -> Result<(Rc<Server>, NetworkServiceEndpoint)> {
         self.registry.endpoint(name).ok_or_else(|| {
             let message = format!("the endpoint {name} is not running: start it again");
-            // After a restart of the manager, an endpoint keeps its vwires while it registers again.
+            // After a restart of the manager, an endpoint keeps its vwires while it registers
+            // again.
             if self.started.elapsed() < LEASE {
                 Status::unavailable(message)
             } else {

@@ -10,7 +10,8 @@ use crate::annotation::{self, Annotation};
 use crate::message::{Call, EndState, Envelope, Registration, Reply, excerpt};
 use crate::{plan, selection};
 
-/// The first byte selects a format, and the rest is a message in it. Returns whether the message is valid.
+/// The first byte selects a format, and the rest is a message in it. Returns whether the message is
+/// valid.
 pub fn message(bytes: &[u8]) -> bool {
     match bytes {
         [0, rest @ ..] => decode(rest).map(call).is_some(),

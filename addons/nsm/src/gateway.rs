@@ -1,6 +1,8 @@
-//! `SERVICE@NETWORK`: passes a request to this machine's manager of another network, on behalf of the caller.
+//! `SERVICE@NETWORK`: passes a request to this machine's manager of another network, on behalf of
+//! the caller.
 //!
-//! That manager owns the vwire and applies its own policy. After our restart, the client's next request finds the vwire again.
+//! That manager owns the vwire and applies its own policy. After our restart, the client's next
+//! request finds the vwire again.
 
 use std::rc::Rc;
 
@@ -27,7 +29,8 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Creates a vwire, or refreshes the `known` one, and commits its end. The caller holds the lock of the end.
+    /// Creates a vwire, or refreshes the `known` one, and commits its end. The caller holds the
+    /// lock of the end.
     pub(crate) async fn request(
         &self,
         request: &Request,
@@ -104,8 +107,8 @@ impl Gateway {
             .map(drop)
     }
 
-    /// Connects to the other manager, and translates a connection for it. With `--state-dir`, the directory of the other
-    /// network is the sibling with its name.
+    /// Connects to the other manager, and translates a connection for it. With `--state-dir`, the
+    /// directory of the other network is the sibling with its name.
     async fn dial_and_translate(&self, connection: &Connection) -> Result<(Dialled, Connection)> {
         let is_name = |name: &str| {
             !name.is_empty()
@@ -126,7 +129,8 @@ impl Gateway {
             .state_dir
             .map(|directory| directory.with_file_name(network));
         let not_running = format!(
-            "the manager of the network {network} is not running: start it with `systemctl enable --now hopmesh-nsm@{network}`"
+            "the manager of the network {network} is not running: start it with \
+             `systemctl enable --now hopmesh-nsm@{network}`"
         );
         let other = dial(&options, not_running).await?;
         if !other.peer.is_operator {
@@ -155,7 +159,8 @@ impl Gateway {
     }
 }
 
-/// Connects to the manager of the network that `options` selects. `not_running` is the error message if there is none.
+/// Connects to the manager of the network that `options` selects. `not_running` is the error
+/// message if there is none.
 pub(crate) async fn dial(options: &Options, not_running: String) -> Result<Dialled> {
     let path = options.socket(PROGRAM);
     let explain =

@@ -46,7 +46,8 @@ pub(crate) struct Handlers {
 
 type Job = Box<dyn FnOnce(Rc<Handlers>, sdk::Permit) + Send>;
 
-/// Passes calls to the [`Handlers`] through a channel, because tonic requires services that can move between threads.
+/// Passes calls to the [`Handlers`] through a channel, because tonic requires services that can
+/// move between threads.
 #[derive(Clone)]
 struct Api(mpsc::Sender<(Peer, Job)>);
 
@@ -161,7 +162,8 @@ async fn request_vwire(
     let owner = Owner::of(&request)?;
     let (metadata, _, request) = request.into_parts();
     let mut connection = request.connection.unwrap_or_default();
-    // The preferences come first: the previous mechanism of a restarted client may name a namespace that is gone.
+    // The preferences come first: the previous mechanism of a restarted client may name a namespace
+    // that is gone.
     let mechanisms = request
         .mechanism_preferences
         .iter()

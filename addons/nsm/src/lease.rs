@@ -1,4 +1,5 @@
-//! Keeps ends alive in the node and at the other manager, and closes those whose lease or token has expired.
+//! Keeps ends alive in the node and at the other manager, and closes those whose lease or token has
+//! expired.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -84,7 +85,8 @@ async fn follow_daemon(table: &Rc<Table>) -> Result<()> {
     }
 }
 
-/// Asks the node again under the lock, because a refresh that replaces the device closes the end and opens it again.
+/// Asks the node again under the lock, because a refresh that replaces the device closes the end
+/// and opens it again.
 async fn close_if_unknown(table: Rc<Table>, id: String, reason: CloseReason) {
     let Some(end) = table.get(&Key::Id(id.clone())) else {
         return;
@@ -117,7 +119,8 @@ impl PeerLeases {
         }
     }
 
-    /// Renews all vwires to a node in one call, and fetches its notices, for as long as there are any vwires.
+    /// Renews all vwires to a node in one call, and fetches its notices, for as long as there are
+    /// any vwires.
     pub(crate) fn start(self: &Rc<Self>, node: String) {
         if !self.renewing.borrow_mut().insert(node.clone()) {
             return;

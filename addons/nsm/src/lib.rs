@@ -1,6 +1,8 @@
-//! The manager of network services: it implements the API of Network Service Mesh on the node's virtual wires (vwires).
+//! The manager of network services: it implements the API of Network Service Mesh on the node's
+//! virtual wires (vwires).
 //!
-//! Each part owns its state, and calls only parts in the rows below it. `manager` creates and connects them.
+//! Each part owns its state, and calls only parts in the rows below it. `manager` creates and
+//! connects them.
 //!
 //! ```text
 //! grpc                  the NSM socket: identifies the caller and checks its path
@@ -15,7 +17,8 @@
 //! device      policy    the end in the node and its device; the access policy
 //! ```
 //!
-//! `directory`, `end` and `message` are data. `client`, `search`, `request`, `selection` and `plan` have no I/O.
+//! `directory`, `end` and `message` are data. `client`, `search`, `request`, `selection` and `plan`
+//! have no I/O.
 //!
 //! The manager never sees a packet, and keeps no namespace descriptor beyond a request.
 
@@ -81,7 +84,8 @@ struct Arguments {
 enum Action {
     /// Run the manager in the foreground
     Run {
-        /// Prefix in which no client of this machine accepts addresses or routes; a shorter route still applies
+        /// Prefix in which no client of this machine accepts addresses or routes; a shorter route
+        /// still applies
         #[arg(
             long,
             env = "HOPMESH_NSM_EXCLUDE",

@@ -112,7 +112,8 @@ impl Links {
             None => Err(Status::unimplemented(
                 "upgrade hopmesh-nsm on the endpoint's machine",
             )),
-            // A poll ends with its link, so it takes no notices that it cannot deliver. Other calls must finish.
+            // A poll ends with its link, so it takes no notices that it cannot deliver. Other calls
+            // must finish.
             Some(call @ Call::Poll(())) => self.endpoints.answer(&node, call).await,
             Some(call) => {
                 spawn_local(async move {

@@ -40,7 +40,8 @@ impl Locks {
         }
     }
 
-    /// Returns `None` if the end has another owner by then: the request of a restarted program may hold the lock.
+    /// Returns `None` if the end has another owner by then: the request of a restarted program may
+    /// hold the lock.
     pub(crate) async fn lock_if_owned(&self, end: &End, owner: Owner) -> Option<Lock<'_>> {
         let lock = self.lock(&end.key).await;
         (end.owner() == owner).then_some(lock)

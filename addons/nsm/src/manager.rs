@@ -1,4 +1,5 @@
-//! Creates the parts of the manager, connects them and runs them. The picture in `lib.rs` shows their order.
+//! Creates the parts of the manager, connects them and runs them. The picture in `lib.rs` shows
+//! their order.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -43,7 +44,8 @@ struct Manager {
     handlers: Rc<Handlers>,
 }
 
-/// Runs the manager until it fails. Vwires and records stay for the time of their leases, so a restart keeps them.
+/// Runs the manager until it fails. Vwires and records stay for the time of their leases, so a
+/// restart keeps them.
 pub(crate) async fn run(options: Options, excluded: Vec<IpNet>) -> Result<()> {
     let socket = Socket::bind(&options.socket(PROGRAM))?;
     let workloads = Socket::bind(&workload_socket(&options))?;

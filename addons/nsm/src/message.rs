@@ -1,4 +1,5 @@
-//! The manager's own formats, all Protocol Buffers: records, calls between managers, and the state of an end.
+//! The manager's own formats, all Protocol Buffers: records, calls between managers, and the state
+//! of an end.
 
 use nsm_protocol::connection::Connection;
 use nsm_protocol::registry::{NetworkService, NetworkServiceEndpoint};
@@ -94,7 +95,8 @@ pub(crate) struct Notice {
     pub(crate) closed: Option<String>,
 }
 
-/// The state of an end. The node keeps a copy as `Wire.context`, from which a restarted manager continues.
+/// The state of an end. The node keeps a copy as `Wire.context`, from which a restarted manager
+/// continues.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct EndState {
     /// The connection as the local program knows it.

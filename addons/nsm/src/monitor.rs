@@ -1,6 +1,7 @@
 //! Reports the changes of ends to local programs and to the managers of clients.
 //!
-//! A caller of MonitorConnections sees the ends of its own user, and an operator without TLS sees all unless it selects an ID.
+//! A caller of MonitorConnections sees the ends of its own user, and an operator without TLS sees
+//! all unless it selects an ID.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,7 +23,8 @@ use crate::message::{Notice, Sink, excerpt};
 /// Sends the changes of ends to the local programs that monitor them.
 #[derive(Default)]
 pub(crate) struct Monitors {
-    /// The monitors, by [`Scope::id`] and a serial number, so that an event skips those of other vwires.
+    /// The monitors, by [`Scope::id`] and a serial number, so that an event skips those of other
+    /// vwires.
     by_id: RefCell<BTreeMap<(String, u64), Monitor>>,
     next_serial: Cell<u64>,
 }
@@ -48,8 +50,8 @@ impl Scope {
         }
     }
 
-    /// The selected ends of all users, unless the selector has an ID. Any user can choose the same ID, and a client
-    /// would mistake the events of that user's vwire for its own.
+    /// The selected ends of all users, unless the selector has an ID. Any user can choose the same
+    /// ID, and a client would mistake the events of that user's vwire for its own.
     pub(crate) fn of_operator(selector: MonitorScopeSelector, uid: u32) -> Self {
         let scope = Self::of_user(selector, uid);
         if scope.id().is_empty() {
@@ -77,7 +79,8 @@ impl Scope {
 }
 
 impl Monitors {
-    /// Sends those of `ends` that are in the scope, with their counters, and then events until the caller leaves.
+    /// Sends those of `ends` that are in the scope, with their counters, and then events until the
+    /// caller leaves.
     pub(crate) async fn stream(
         &self,
         devices: &Devices,
@@ -122,7 +125,8 @@ impl Monitors {
         );
     }
 
-    /// The monitors of a single vwire do not see that it was replaced, because its client would heal it.
+    /// The monitors of a single vwire do not see that it was replaced, because its client would
+    /// heal it.
     pub(crate) fn publish_close(&self, end: &End, reason: &CloseReason) {
         let mut connection = Connection {
             state: State::Down.into(),
@@ -137,7 +141,8 @@ impl Monitors {
         self.publish(end, ConnectionEventType::Delete, &connection, audience);
     }
 
-    /// Sends an event to the monitors of the IDs in `audience` and to those without an ID. Drops any that are behind.
+    /// Sends an event to the monitors of the IDs in `audience` and to those without an ID. Drops
+    /// any that are behind.
     fn publish(
         &self,
         end: &End,
@@ -192,7 +197,8 @@ async fn initial_state(
     }
 }
 
-/// The selector's segments must match consecutive segments of the path. Empty fields match everything.
+/// The selector's segments must match consecutive segments of the path. Empty fields match
+/// everything.
 fn selects(selector: &MonitorScopeSelector, connection: &Connection) -> bool {
     let run = &selector.path_segments;
     let services = &selector.network_services;
@@ -219,10 +225,12 @@ fn segments(connection: &Connection) -> &[PathSegment] {
         .map_or(&[], |path| &path.path_segments)
 }
 
-/// The notices for the managers of clients. Only a client's manager makes calls, so it must fetch them.
+/// The notices for the managers of clients. Only a client's manager makes calls, so it must fetch
+/// them.
 #[derive(Default)]
 pub(crate) struct Notices {
-    /// One queue per node ID. If a notice about a closed end is lost, the next renewal reports that end.
+    /// One queue per node ID. If a notice about a closed end is lost, the next renewal reports that
+    /// end.
     queues: RefCell<BTreeMap<String, watch::Sender<Vec<Notice>>>>,
 }
 

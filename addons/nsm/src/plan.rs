@@ -1,8 +1,9 @@
 //! Turns the context of a connection into the configuration of a device. Pure functions.
 //!
-//! The other end may be hostile. A client never chooses anything that is configured at the endpoint. An endpoint chooses
-//! the addresses and routes of the client's device, except within the client's excluded prefixes. The name of a device,
-//! its bridge and its namespace come only from the program at that end.
+//! The other end may be hostile. A client never chooses anything that is configured at the
+//! endpoint. An endpoint chooses the addresses and routes of the client's device, except within the
+//! client's excluded prefixes. The name of a device, its bridge and its namespace come only from
+//! the program at that end.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -13,8 +14,9 @@ use nsm_protocol::connectioncontext::{self as context, ConnectionContext, IpCont
 
 use crate::limits::{HOST_ROUTE_LENGTH_MIN, MTU_MIN};
 
-/// The context for a request to an endpoint: its previous answer, and the parts that a client may choose. Stock endpoints
-/// return addresses and routes of the request unchecked, so those are not among them.
+/// The context for a request to an endpoint: its previous answer, and the parts that a client may
+/// choose. Stock endpoints return addresses and routes of the request unchecked, so those are not
+/// among them.
 pub(crate) fn for_endpoint(
     client: ConnectionContext,
     previous: Option<ConnectionContext>,
@@ -52,7 +54,8 @@ pub(crate) fn mtu(path: u32, requested: u32) -> u32 {
     }
 }
 
-/// The client's device. `excluded` must come from the client's request, not from the endpoint's answer.
+/// The client's device. `excluded` must come from the client's request, not from the endpoint's
+/// answer.
 pub(crate) fn client(context: &ConnectionContext, excluded: &[String]) -> Result<Plan> {
     let ip = context.ip_context.clone().unwrap_or_default();
     let excluded = prefixes(excluded)?;
@@ -74,12 +77,14 @@ pub(crate) fn client(context: &ConnectionContext, excluded: &[String]) -> Result
     let mut plan = device(context, own, &peers, &ip.src_routes, mac)?;
     // An advertisement could add addresses and routes in an excluded prefix.
     plan.ignores_advertisements = !excluded.is_empty();
-    // A shorter route stays whole: its parts would take precedence over other routes of the namespace.
+    // A shorter route stays whole: its parts would take precedence over other routes of the
+    // namespace.
     plan.routes
         .retain(|route| !excluded.iter().any(|prefix| prefix.contains(&route.prefix)));
     for policy in &ip.policies {
         let rule = rule(policy, &peers)?;
-        // A rule precedes the main table, so it must select only packets from this vwire's addresses.
+        // A rule precedes the main table, so it must select only packets from this vwire's
+        // addresses.
         let sources = plan.addresses.iter().map(IpNet::addr);
         for source in sources.filter(|source| policy.from.is_empty() || rule.from.contains(source))
         {
@@ -117,8 +122,8 @@ pub(crate) fn endpoint(context: &ConnectionContext) -> Result<Plan> {
     })
 }
 
-/// Whether the device would capture the node's own packets if it were in the node's namespace. The kernel adds a route
-/// to the subnet of each address.
+/// Whether the device would capture the node's own packets if it were in the node's namespace. The
+/// kernel adds a route to the subnet of each address.
 pub(crate) fn would_capture_node(plan: &Plan) -> bool {
     let routes = plan.routes.iter().map(|route| &route.prefix);
     routes

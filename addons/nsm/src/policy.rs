@@ -58,7 +58,8 @@ impl Policy {
         }
     }
 
-    /// Both managers apply this check. Only a provider of the service may use the labels of a step in its chain.
+    /// Both managers apply this check. Only a provider of the service may use the labels of a step
+    /// in its chain.
     pub(crate) async fn authorize_client(
         &self,
         user: User<'_>,
@@ -78,7 +79,8 @@ impl Policy {
         self.require(user, OFFER, service).await.map(drop)
     }
 
-    /// An endpoint chooses its clients' routes, so a grant for a whole machine is not enough for each of its users.
+    /// An endpoint chooses its clients' routes, so a grant for a whole machine is not enough for
+    /// each of its users.
     pub(crate) async fn authorize_registration(&self, caller: &Peer, service: &str) -> Result<()> {
         let grantee = self
             .require(self.local_user(caller.uid), OFFER, service)
@@ -118,8 +120,8 @@ impl Policy {
         self.authorize_endpoint(endpoint, &end.vwire.service).await
     }
 
-    /// Returns the grantee of the most specific grant that applies. Fails with `PERMISSION_DENIED` if none does, and with
-    /// another code if the grants are unknown.
+    /// Returns the grantee of the most specific grant that applies. Fails with `PERMISSION_DENIED`
+    /// if none does, and with another code if the grants are unknown.
     async fn require(&self, user: User<'_>, action: &str, service: &str) -> Result<Grantee> {
         let reply = self.grants.current_or_last(user.node).await?;
         let matches = |grant: &&api::Grant| {
@@ -138,7 +140,8 @@ impl Policy {
             .ok_or_else(denied)
     }
 
-    /// An endpoint without a record counts as selected, because a restarted daemon lacks the record for a moment.
+    /// An endpoint without a record counts as selected, because a restarted daemon lacks the record
+    /// for a moment.
     fn is_selected(&self, end: &End) -> bool {
         let directory = self.directory.borrow();
         let connection = &end.state.borrow().connection;

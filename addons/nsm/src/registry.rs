@@ -1,6 +1,8 @@
-//! Register, Unregister and Find. Decides which user may write which record of this node, and keeps the leased ones alive.
+//! Register, Unregister and Find. Decides which user may write which record of this node, and keeps
+//! the leased ones alive.
 //!
-//! A service with `matches` is a permanent record. All other records are leases, which end with their process.
+//! A service with `matches` is a permanent record. All other records are leases, which end with
+//! their process.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -38,7 +40,8 @@ pub(crate) struct Registry {
     table: Rc<Table>,
     /// The leases, by the name of their record.
     leases: RefCell<BTreeMap<String, Lease>>,
-    /// A writer holds this lock from the check of a record's owner until the directory shows the change.
+    /// A writer holds this lock from the check of a record's owner until the directory shows the
+    /// change.
     writing: Mutex<()>,
 }
 
@@ -95,7 +98,8 @@ impl Registry {
             self.leases.borrow_mut().remove(&record);
             return Ok(service);
         }
-        // Every endpoint registers its service, which must not change a definition or the record of another user.
+        // Every endpoint registers its service, which must not change a definition or the record of
+        // another user.
         match self.record(&record) {
             Some(known) if known.version > 0 => return Ok(known.service.unwrap_or(service)),
             Some(known) if known.uid != caller.uid && self.is_offered(&service.name) => {
@@ -138,7 +142,8 @@ impl Registry {
             .record(&record)
             .is_some_and(|known| known.uid != caller.uid)
         {
-            // The name of a permanent offer is public, and another user must not be able to occupy it.
+            // The name of a permanent offer is public, and another user must not be able to occupy
+            // it.
             let is_protected = self
                 .endpoint(&endpoint.name)
                 .is_some_and(|(server, _)| server.owner.is_operator);
@@ -183,7 +188,8 @@ impl Registry {
         Ok(endpoint)
     }
 
-    /// Deletes a record of this node. A service stays without `matches` while an endpoint here needs its payload.
+    /// Deletes a record of this node. A service stays without `matches` while an endpoint here
+    /// needs its payload.
     pub(crate) async fn unregister(self: &Rc<Self>, caller: &Peer, record: &str) -> Result<()> {
         let _writing = self.writing.lock().await;
         let Some(known) = self.record(record) else {
@@ -262,7 +268,8 @@ impl Registry {
         self.send_changes(query.watch, select, reply, sink).await;
     }
 
-    /// Sends the differences between the caller's view and the directory, so a slow caller needs no queue.
+    /// Sends the differences between the caller's view and the directory, so a slow caller needs no
+    /// queue.
     async fn send_changes<K: Ord, T: Clone + PartialEq, R>(
         &self,
         is_watch: bool,
@@ -361,7 +368,8 @@ impl Registry {
         leased.or_else(|| self.directory.borrow().own.get(name).cloned())
     }
 
-    /// Keeps a record published until `ended` completes. A renewal without changes does not need the daemon.
+    /// Keeps a record published until `ended` completes. A renewal without changes does not need
+    /// the daemon.
     async fn publish_until(
         self: &Rc<Self>,
         record: String,
@@ -414,7 +422,8 @@ impl Registry {
         self.write(record, None).await
     }
 
-    /// Renews the leases, and publishes them again after a restart of the daemon, which forgets them.
+    /// Renews the leases, and publishes them again after a restart of the daemon, which forgets
+    /// them.
     pub(crate) async fn run(&self) -> ! {
         let mut changes = self.directory.clone();
         changes.mark_unchanged();
@@ -476,7 +485,8 @@ fn lifetime(
     token_expiry: SystemTime,
     now: SystemTime,
 ) -> Duration {
-    // A renewal may repeat the expiry from our previous answer, which is not a request for a shorter lease.
+    // A renewal may repeat the expiry from our previous answer, which is not a request for a
+    // shorter lease.
     let requested = endpoint
         .expiration_time
         .filter(|_| endpoint.initial_registration_time.is_none());

@@ -27,8 +27,9 @@ pub(crate) fn report(table: &Table, directory: &Directory, handlers: &Handlers) 
         ..Report::default()
     };
     if !table.devices.helper.exists() {
-        let problem = "the helper that creates the devices of wires is not running: run `sudo systemctl start \
-            hopmesh-wire-helper.socket`, or `sudo hopmesh-wire-helper` with the manager's --state-dir";
+        let problem = "the helper that creates the devices of wires is not running: run \
+            `sudo systemctl start hopmesh-wire-helper.socket`, or `sudo hopmesh-wire-helper` with \
+            the manager's --state-dir";
         report.problems.push(problem.to_owned());
     }
     for permanent in Permanent::all(&handlers.clients.gateway.options) {
@@ -51,8 +52,8 @@ pub(crate) fn report(table: &Table, directory: &Directory, handlers: &Handlers) 
         if !is_up {
             let unit = permanent.unit();
             report.problems.push(format!(
-                "the permanent {kind} {id} of the service {service} is down: see `journalctl -u {unit}`, or run `sudo \
-                hopmesh wire close {id}`"
+                "the permanent {kind} {id} of the service {service} is down: see \
+                 `journalctl -u {unit}`, or run `sudo hopmesh wire close {id}`"
             ));
         }
     }

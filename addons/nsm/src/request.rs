@@ -67,7 +67,8 @@ impl Request {
         state
     }
 
-    /// The state of a refreshed end. It keeps its endpoint and context, and belongs to the process that has sent this request.
+    /// The state of a refreshed end. It keeps its endpoint and context, and belongs to the process
+    /// that has sent this request.
     pub(crate) fn state_after(&self, id: &str, previous: EndState) -> EndState {
         let mut state = EndState {
             peer_uid: previous.peer_uid,

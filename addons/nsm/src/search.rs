@@ -1,7 +1,7 @@
 //! The order in which a request tries endpoints, and when it gives up. No I/O.
 //!
-//! A search has rounds. Each round reads the directory and tries its candidates. Further rounds follow for a short time,
-//! because an endpoint may have just started.
+//! A search has rounds. Each round reads the directory and tries its candidates. Further rounds
+//! follow for a short time, because an endpoint may have just started.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -44,7 +44,8 @@ impl Search {
         let labels =
             selection::label_options(&directory.service(service), &request.connection.labels);
         let last_error = Status::not_found(format!(
-            "no endpoint offers the service {service:?} for this client: see `hopmesh wire list`, or add one with `hopmesh wire offer{}`",
+            "no endpoint offers the service {service:?} for this client: see `hopmesh wire list`, \
+             or add one with `hopmesh wire offer{}`",
             excerpt(&labels)
         ));
         Self {
@@ -55,7 +56,8 @@ impl Search {
         }
     }
 
-    /// Endpoints on reachable machines come first, and among them the endpoint that the request names.
+    /// Endpoints on reachable machines come first, and among them the endpoint that the request
+    /// names.
     pub(crate) fn start_round(
         &mut self,
         request: &Request,

@@ -6,7 +6,8 @@ use nsm_protocol::registry::{Match, NetworkService, NetworkServiceEndpoint};
 
 pub(crate) type Labels = BTreeMap<String, String>;
 
-/// The endpoints that may serve a client with these labels. As in NSM, all of them may if no match applies.
+/// The endpoints that may serve a client with these labels. As in NSM, all of them may if no match
+/// applies.
 pub(crate) fn candidates<T>(
     service: &NetworkService,
     client: &Labels,
@@ -57,7 +58,8 @@ pub(crate) fn label_options(service: &NetworkService, client: &Labels) -> String
         .collect()
 }
 
-/// Whether a client may use this endpoint. An endpoint chosen by fall-through stays valid when a better one appears.
+/// Whether a client may use this endpoint. An endpoint chosen by fall-through stays valid when a
+/// better one appears.
 pub(crate) fn permits(
     service: &NetworkService,
     client: &Labels,
@@ -66,7 +68,8 @@ pub(crate) fn permits(
     !candidates(service, client, vec![endpoint], |endpoint| endpoint).is_empty()
 }
 
-/// Whether the labels claim that the client is a step of the service's chain, and so would skip the steps before it.
+/// Whether the labels claim that the client is a step of the service's chain, and so would skip the
+/// steps before it.
 pub(crate) fn is_pass_through(service: &NetworkService, client: &Labels) -> bool {
     let is_step = |rule: &Match| {
         let mut routes = service
@@ -145,7 +148,8 @@ fn selects(selector: &Labels, labels: &Labels, client: &Labels) -> bool {
     })
 }
 
-/// Replaces `{{ .key }}` and `{{ index . "key" }}` with the client's labels. Any other template matches nothing.
+/// Replaces `{{ .key }}` and `{{ index . "key" }}` with the client's labels. Any other template
+/// matches nothing.
 fn expand(mut template: &str, client: &Labels) -> Option<String> {
     let mut text = String::new();
     while let Some((before, rest)) = template.split_once("{{") {

@@ -45,7 +45,8 @@ impl Server {
         self.owner.pid == caller.pid && inode::url(&self.socket_file).is_ok_and(|own| own == url)
     }
 
-    /// Turns `connection` into a request and sends it. Returns the answer, and the process that has sent it.
+    /// Turns `connection` into a request and sends it. Returns the answer, and the process that has
+    /// sent it.
     pub(crate) async fn request(&self, connection: &mut Connection) -> Result<(Connection, Peer)> {
         self.call(async |Dialled { channel, peer }| {
             prepare(&peer, connection);
@@ -112,7 +113,8 @@ impl Server {
     }
 }
 
-/// Follows the events of an endpoint, if it has a monitor. They affect only the endpoints' ends of the same user.
+/// Follows the events of an endpoint, if it has a monitor. They affect only the endpoints' ends of
+/// the same user.
 async fn forward_events(server: Dialled, table: Rc<Table>) -> Result<()> {
     let mut monitor = MonitorConnectionClient::new(server.channel);
     let mut events = monitor
@@ -137,7 +139,8 @@ async fn forward_events(server: Dialled, table: Rc<Table>) -> Result<()> {
     Ok(())
 }
 
-/// Turns an endpoint's last answer into a request. An endpoint may wait for each descriptor that a request names.
+/// Turns an endpoint's last answer into a request. An endpoint may wait for each descriptor that a
+/// request names.
 fn prepare(server: &Peer, connection: &mut Connection) {
     path::prepare(SEGMENT, server, connection);
     if let Some(mechanism) = &mut connection.mechanism {

@@ -1,7 +1,7 @@
 //! The table of this machine's ends. It enters and closes them, and reports each change.
 //!
-//! A request takes the [`Table::lock`] of its key, creates an end, sets it up, and commits it. The table never calls
-//! towards the other end itself: it emits an [`Output`] for that.
+//! A request takes the [`Table::lock`] of its key, creates an end, sets it up, and commits it. The
+//! table never calls towards the other end itself: it emits an [`Output`] for that.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -27,7 +27,8 @@ use crate::monitor::{Monitors, Notices};
 pub(crate) enum Output {
     /// A client has a vwire to the node with this ID, so its lease there must be renewed.
     Renew(String),
-    /// Everything beyond this end, towards the endpoint, must be closed. Dropping `done` reports the completion.
+    /// Everything beyond this end, towards the endpoint, must be closed. Dropping `done` reports
+    /// the completion.
     CloseOnward {
         end: Rc<End>,
         done: oneshot::Sender<()>,
@@ -90,7 +91,8 @@ impl Table {
         self.range(|number| Key::Number(WireRole::Client, node.into(), number))
     }
 
-    /// The ends for which a client or this manager has chosen this ID, or all ends for an empty one.
+    /// The ends for which a client or this manager has chosen this ID, or all ends for an empty
+    /// one.
     pub(crate) fn with_id(&self, id: &str) -> Vec<Rc<End>> {
         if id.is_empty() {
             return self.all();
@@ -119,8 +121,8 @@ impl Table {
         Ok(Rc::new(End::new(vwire, state, permit)))
     }
 
-    /// Enters a new or refreshed end, and watches its owner. A client's end outlives its owner for a while, so that a
-    /// restarted client can refresh it.
+    /// Enters a new or refreshed end, and watches its owner. A client's end outlives its owner for
+    /// a while, so that a restarted client can refresh it.
     pub(crate) fn commit(self: &Rc<Self>, end: &Rc<End>) {
         if !self.contains(end) {
             tracing::info!(
@@ -219,7 +221,8 @@ impl Table {
         }
     }
 
-    /// Frees the device of an end and everything towards the endpoint. After a failure, leases free the rest.
+    /// Frees the device of an end and everything towards the endpoint. After a failure, leases free
+    /// the rest.
     pub(crate) async fn release(&self, end: &Rc<End>) {
         let (done, closed_onward) = oneshot::channel();
         let _stopping = self.outputs.send(Output::CloseOnward {

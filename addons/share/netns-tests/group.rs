@@ -1,4 +1,5 @@
-// The group `cargo xtask test share`. `xtask/src/test/add_on.rs` includes this file, and explains the fields.
+// The group `cargo xtask test share`. `xtask/src/test/add_on.rs` includes this file, and explains
+// the fields.
 AddOn {
     name: "share",
     // Pebble is an ACME server for tests. The package `certbot` would also start a timer.

@@ -69,8 +69,8 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
             "the agent is ready on udp/{}",
             agent.network.socket.local.port()
         );
-        // These three parts get their own tasks, because each message wakes them and would otherwise poll all
-        // other parts too.
+        // These three parts get their own tasks, because each message wakes them and would
+        // otherwise poll all other parts too.
         let gateway = spawn_local(gateway::run(agent.clone()));
         let registration = spawn_local(registration::run(agent.clone()));
         spawn_local(rendezvous::run(agent.clone()));
@@ -230,7 +230,8 @@ impl Agent {
             .collect()
     }
 
-    /// Keeps this node's application record `name` equal to `value`. An empty value means no record.
+    /// Keeps this node's application record `name` equal to `value`. An empty value means no
+    /// record.
     pub(crate) async fn announce(&self, name: &str, value: impl Fn() -> Vec<u8>) -> Result<()> {
         let records = self.node.records(name).await?;
         let own = (name.to_owned(), self.node.id.clone());

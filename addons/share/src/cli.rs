@@ -20,9 +20,9 @@ use crate::{PROGRAM, web};
 #[derive(Debug, Parser)]
 #[command(bin_name = "hopmesh share", version, arg_required_else_help = true)]
 #[command(override_usage = "hopmesh share [OPTIONS] <NAME>\n       hopmesh share <COMMAND>")]
-#[command(
-    after_help = "Example:\n  hopmesh share web --port 8080 --for 2h\n\nVisitors use `hopmesh open`."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh share web --port 8080 --for 2h\n\n\
+        Visitors use `hopmesh open`.")]
 pub struct ShareCommand {
     #[command(subcommand)]
     action: Option<Action>,
@@ -152,7 +152,8 @@ impl Create {
     }
 }
 
-/// The command queries the node itself, because the query needs an operator and the agent is not one.
+/// The command queries the node itself, because the query needs an operator and the agent is not
+/// one.
 async fn node_uses_dht(options: &Options) -> Option<bool> {
     let client = api::connect(&options.daemon_socket()).await.ok()?;
     Some(

@@ -156,7 +156,8 @@ fn node_forbids_dht(agent: &Agent, request: &CreateRequest) -> Result<bool> {
         .context("the node does not answer: run `sudo hopmesh up`")?;
     ensure!(
         uses_dht || request.listing.is_none(),
-        "the public directory needs the DHT, but this node has `[dht] enabled = false`: enable it, or leave out --public"
+        "the public directory needs the DHT, but this node has `[dht] enabled = false`: enable \
+         it, or leave out --public"
     );
     Ok(!uses_dht)
 }
@@ -220,9 +221,9 @@ pub(crate) fn summarize(agent: &Agent, shared: &Shared) -> Summary {
             "has no public address and does not use the DHT"
         };
         problems.push(format!(
-            "most visitors cannot reach this machine, because it {cause}: run hopmesh-share on a member with a \
-             public address"
-));
+            "most visitors cannot reach this machine, because it {cause}: run hopmesh-share on a \
+             member with a public address"
+        ));
     }
     problems.extend(shared.tunnel.borrow().clone().and_then(Result::err));
     problems.extend(directory::problem(agent, shared));

@@ -1,4 +1,5 @@
-//! The public directory: owners list shares under topics, and `hopmesh find` reads them. See `dht/README.md`.
+//! The public directory: owners list shares under topics, and `hopmesh find` reads them. See
+//! `dht/README.md`.
 //!
 //! Must never: list a share without `--public`, or publish an invite to a private network.
 
@@ -50,7 +51,8 @@ async fn publish(agent: &Agent, shared: &Shared, listing: &Listing) -> ! {
     let key = share.key();
     loop {
         dht.bootstrap().await;
-        // The list comes first, because its lookup yields the address and the DHT nodes for the link.
+        // The list comes first, because its lookup yields the address and the DHT nodes for the
+        // link.
         let public = key.verifying_key().to_bytes();
         let is_enlisted = dht
             .write(|client| client.enlist(topic, &public, unix_time().as_secs()))
@@ -85,7 +87,8 @@ async fn publish(agent: &Agent, shared: &Shared, listing: &Listing) -> ! {
     }
 }
 
-/// Keeps a tombstone stored until all copies of the entry have expired, or a new share has replaced it.
+/// Keeps a tombstone stored until all copies of the entry have expired, or a new share has replaced
+/// it.
 async fn withdraw(agent: &Agent, shared: &Shared, listing: &Listing) {
     let replaces = |other: &Shared| {
         other.end().is_none()
@@ -120,7 +123,8 @@ pub(crate) fn sequence() -> i64 {
 // The public description of a share. A doc comment would replace the help text of the command.
 #[derive(Debug, Clone, Serialize, Deserialize, clap::Args)]
 pub(crate) struct Listing {
-    /// List the share in the public directory under this title; anyone can then use it and see your IP address
+    /// List the share in the public directory under this title; anyone can then use it and see your
+    /// IP address
     #[arg(long = "public", required = false, requires_all = ["name", "topic"], value_parser = title)]
     title: String,
     /// The word with which `hopmesh find` finds the entry

@@ -1,7 +1,9 @@
 //! Finds a path from a visitor to the owner, and another one when it fails. `search` does the I/O.
 //!
-//! 1. Ping the public addresses and the LAN, ask the gateways for cookies, and send openers to the owner's NAT.
-//! 2. Ask the owner to punch: through each gateway that has sent a cookie, and through the mailbox in the DHT.
+//! 1. Ping the public addresses and the LAN, ask the gateways for cookies, and send openers to the
+//!    owner's NAT.
+//! 2. Ask the owner to punch: through each gateway that has sent a cookie, and through the mailbox
+//!    in the DHT.
 //! 3. Take the first path with an answer. Replace a relayed path if a direct one answers.
 //! 4. If the path stays relayed, negotiate harder attempts (`upgrade`).
 //!
@@ -43,8 +45,8 @@ pub(crate) struct Path {
 pub(crate) enum Purpose {
     /// The user opens the link.
     Visit,
-    /// `find` measures a link that the user has not chosen. Its author must not direct datagrams into the user's
-    /// LAN, or cause hard attempts.
+    /// `find` measures a link that the user has not chosen. Its author must not direct datagrams
+    /// into the user's LAN, or cause hard attempts.
     Measurement,
 }
 
@@ -59,7 +61,8 @@ pub(crate) enum Output {
     Wait(Instant),
 }
 
-/// The search for one link. After each input, call [`Finder::poll_output`] until it returns [`Output::Wait`].
+/// The search for one link. After each input, call [`Finder::poll_output`] until it returns
+/// [`Output::Wait`].
 pub(crate) struct Finder {
     /// All requests have the ID and the nonce of this message.
     ping: Message,
@@ -71,14 +74,16 @@ pub(crate) struct Finder {
     pinged: Instant,
     answered: Instant,
     next_ping: Instant,
-    /// The direct route that has fallen silent, and the time until which we ping it. A new attempt would take longer.
+    /// The direct route that has fallen silent, and the time until which we ping it. A new attempt
+    /// would take longer.
     silent: Option<(Route, Instant)>,
     /// The routes with failed handshakes, and the ends of their penalties.
     avoided: BTreeMap<Route, Instant>,
     introduction: Option<Attempt>,
     /// Counts the introductions that relayed Pongs start.
     referrals: TokenBucket,
-    /// The gateway that we keep only because it carried the path when the owner's record dropped it.
+    /// The gateway that we keep only because it carried the path when the owner's record dropped
+    /// it.
     retired: Option<SocketAddr>,
     upgrade: Upgrade,
     dht: Schedule,
@@ -312,7 +317,8 @@ impl Finder {
             datagram: self.ping.encode(&[]),
         });
         // A probe that arrives too early can move the owner to another port.
-        // Until probing is due, restart the introduction each second, so that it sends only openers.
+        // Until probing is due, restart the introduction each second, so that it sends only
+        // openers.
         if self
             .introduction
             .as_ref()
@@ -331,7 +337,8 @@ impl Finder {
     }
 
     fn handle_silence(&mut self, route: Route, now: Instant) {
-        // The search tries the addresses of the location itself, and takes care not to probe them too early.
+        // The search tries the addresses of the location itself, and takes care not to probe them
+        // too early.
         let mut located = self.location.direct.iter().chain(&self.location.reflexive);
         if !route.is_relayed() && !located.any(|&address| route == Route::main(address)) {
             self.silent = Some((route, self.answered + SILENT_PATH_TIMEOUT));
@@ -347,7 +354,8 @@ impl Finder {
             .extend(self.silent.map(|(route, _)| route.send(self.ping, &[])));
     }
 
-    /// Pings a direct path. The token tells the owner that we use this path, and not another that has answered.
+    /// Pings a direct path. The token tells the owner that we use this path, and not another that
+    /// has answered.
     fn confirm(&mut self, path: Path) {
         self.actions.push_back(path.route.send(
             Message {

@@ -1,7 +1,8 @@
-//! A member with a public address relays encrypted datagrams between other members and their visitors.
+//! A member with a public address relays encrypted datagrams between other members and their
+//! visitors.
 //!
-//! Must never: keep state for a visitor, send more bytes than it has received, or relay to an address that has not
-//! asked for it.
+//! Must never: keep state for a visitor, send more bytes than it has received, or relay to an
+//! address that has not asked for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -31,7 +32,8 @@ struct Gateway {
     started: Instant,
     /// The announced address.
     address: Option<SocketAddr>,
-    /// The port that only reports addresses, or 0. Two ports show whether a NAT has a port per destination.
+    /// The port that only reports addresses, or 0. Two ports show whether a NAT has a port per
+    /// destination.
     other_port: u16,
     /// The rendezvous keys of current members.
     keys: BTreeMap<RendezvousId, BTreeSet<[u8; 32]>>,

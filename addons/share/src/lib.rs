@@ -1,9 +1,10 @@
 //! Shares one service with people outside a Hopmesh network.
 //!
-//! The owner runs an `agent` next to its node. It keeps the `shares`, stays reachable through `rendezvous` and
-//! `registration`, and admits visitors in `reception`. A `visitor` has only a `link`: its `finder` looks for a path,
-//! and `tunnel` carries the service's traffic on it. Both ends use one `socket` for everything.
-//! `finder`, the owner's `responder` and their common `traversal` are state machines without I/O.
+//! The owner runs an `agent` next to its node. It keeps the `shares`, stays reachable through
+//! `rendezvous` and `registration`, and admits visitors in `reception`. A `visitor` has only a
+//! `link`: its `finder` looks for a path, and `tunnel` carries the service's traffic on it. Both
+//! ends use one `socket` for everything. `finder`, the owner's `responder` and their common
+//! `traversal` are state machines without I/O.
 //!
 //! Must never: let a visitor choose a target, or reveal a name or address of the mesh.
 //!

@@ -46,7 +46,8 @@ pub(crate) enum LinkError {
     #[error("this is not a link: a link starts with {PREFIX}, and `hopmesh share` prints it")]
     Missing,
     #[error(
-        "this is an invite to a whole network, not a link to one service: use it with `hopmesh join`"
+        "this is an invite to a whole network, not a link to one service: use it with \
+         `hopmesh join`"
     )]
     Invite,
     #[error("this is a link for browsers: open it in one")]
@@ -54,7 +55,8 @@ pub(crate) enum LinkError {
     #[error("this link is from a newer version of Hopmesh: update this machine")]
     Version,
     #[error(
-        "this link is incomplete or was altered: copy all of it again, or ask its owner for a new one"
+        "this link is incomplete or was altered: copy all of it again, or ask its owner for a new \
+         one"
     )]
     Altered,
     #[error("this link expired {} ago by this machine's clock: ask its owner for a new one", rounded_duration(*.0))]
@@ -110,8 +112,8 @@ impl fmt::Display for Link {
     }
 }
 
-/// Finds a link in pasted text. The link may be in upper or lower case, broken into lines, quoted, or between
-/// other words.
+/// Finds a link in pasted text. The link may be in upper or lower case, broken into lines, quoted,
+/// or between other words.
 impl FromStr for Link {
     type Err = LinkError;
 

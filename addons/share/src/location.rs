@@ -1,5 +1,5 @@
-//! The addresses at which an owner is reachable. A link has those from its creation, and a record in the DHT
-//! has the current ones.
+//! The addresses at which an owner is reachable. A link has those from its creation, and a record
+//! in the DHT has the current ones.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -11,8 +11,8 @@ use crate::limits::{ADDRESSES_MAX, PORT};
 use crate::link::derive;
 use crate::message::take;
 
-/// The addresses at which an owner is reachable. They never include mesh addresses or addresses in the
-/// owner's LAN.
+/// The addresses at which an owner is reachable. They never include mesh addresses or addresses in
+/// the owner's LAN.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Location {
     /// The agent's local port, to which visitors in the same LAN broadcast.
@@ -157,8 +157,8 @@ pub(crate) fn public_ips() -> Vec<IpAddr> {
         .collect()
 }
 
-/// Whether `ip` is this machine's address in a Hopmesh network. With an exit, that address is the source of
-/// all traffic, so a gateway or DHT node on the exit reports it.
+/// Whether `ip` is this machine's address in a Hopmesh network. With an exit, that address is the
+/// source of all traffic, so a gateway or DHT node on the exit reports it.
 pub(crate) fn is_in_mesh(ip: IpAddr) -> bool {
     let has_ip = |entry: &InterfaceAddress| {
         let v4 = entry
@@ -184,7 +184,8 @@ pub(crate) fn is_in_mesh(ip: IpAddr) -> bool {
     })
 }
 
-/// Whether `gateway` may make us send to `address`. A host on the internet must not direct us into a local network.
+/// Whether `gateway` may make us send to `address`. A host on the internet must not direct us into
+/// a local network.
 pub(crate) fn may_refer(gateway: SocketAddr, address: SocketAddr) -> bool {
     is_internet(address.ip()) || !is_internet(gateway.ip())
 }

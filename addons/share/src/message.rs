@@ -1,4 +1,5 @@
-//! The messages that find and relay paths. All have the same header, so that no answer is larger than its request.
+//! The messages that find and relay paths. All have the same header, so that no answer is larger
+//! than its request.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
@@ -26,7 +27,8 @@ pub(crate) enum Kind {
     Forward,
     /// A relayed payload.
     Deliver,
-    /// Describes the sender's NAT. A visitor requests an attempt with it, and the owner agrees with its own.
+    /// Describes the sender's NAT. A visitor requests an attempt with it, and the owner agrees with
+    /// its own.
     Offer,
 }
 

@@ -31,8 +31,8 @@ impl Network {
         let (sender, krpc) = mpsc::channel(QUEUE_MAX);
         let socket = Arc::new(Socket::bind(port, sender)?);
         let mut config = EndpointConfig::default();
-        // QUIC's fixed bit distinguishes its packets from our messages. The payload size also limits the
-        // buffer for KRPC.
+        // QUIC's fixed bit distinguishes its packets from our messages. The payload size also
+        // limits the buffer for KRPC.
         config
             .grease_quic_bit(false)
             .max_udp_payload_size(DATAGRAM_BYTES_MAX)
@@ -103,7 +103,8 @@ pub(crate) struct Events {
 }
 
 impl Dht {
-    /// Resolves and adds the bootstrap nodes, unless other nodes answer. A slow name is added later.
+    /// Resolves and adds the bootstrap nodes, unless other nodes answer. A slow name is added
+    /// later.
     pub(crate) async fn bootstrap(self: &Rc<Self>) {
         let is_recent = self
             .resolved_at

@@ -1,4 +1,5 @@
-//! The settings of QUIC. TLS uses raw public keys (RFC 7250): the server name selects a share, and the link pins its key.
+//! The settings of QUIC. TLS uses raw public keys (RFC 7250): the server name selects a share, and
+//! the link pins its key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -95,7 +96,8 @@ fn transport() -> Arc<TransportConfig> {
         .datagram_send_buffer_size(DATAGRAM_BUFFER_BYTES)
         .max_idle_timeout(Some(VarInt::from_u32(IDLE_TIMEOUT_MS).into()))
         .keep_alive_interval(Some(KEEPALIVE))
-        // The path changes without quinn's knowledge, so datagrams keep the size that fits all paths.
+        // The path changes without quinn's knowledge, so datagrams keep the size that fits all
+        // paths.
         .mtu_discovery_config(None);
     transport.into()
 }

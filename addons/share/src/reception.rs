@@ -1,4 +1,5 @@
-//! The owner's end of a connection: validates the visitor's address, admits it, and connects it to the service.
+//! The owner's end of a connection: validates the visitor's address, admits it, and connects it to
+//! the service.
 
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -51,8 +52,8 @@ pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
     }
 }
 
-/// The limits of connections, and of those that are not yet admitted. A gateway can invent addresses, so its visitors
-/// count separately.
+/// The limits of connections, and of those that are not yet admitted. A gateway can invent
+/// addresses, so its visitors count separately.
 pub(crate) struct Entrance {
     sources: Quota<(Option<SocketAddr>, IpAddr)>,
     direct: Quota<()>,
@@ -95,8 +96,8 @@ async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, permits: (Per
     drop(handshake);
     let protocol = visit.shared.share.protocol;
     let visit = Rc::new(visit);
-    // The tasks outlive the connection's close. Otherwise they could finish their streams as if the data were
-    // complete.
+    // The tasks outlive the connection's close. Otherwise they could finish their streams as if the
+    // data were complete.
     let mut tasks = JoinSet::new();
     tokio::select! {
         reason = visit.shared.ended() => refuse(&connection, reason),

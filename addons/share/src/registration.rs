@@ -1,7 +1,7 @@
 //! Registers an owner at the gateways of its network.
 //!
-//! Any member can announce a gateway, and a gateway in a link sees and can disturb its visitors. So links name the
-//! gateways of other members only if no admin's gateway works.
+//! Any member can announce a gateway, and a gateway in a link sees and can disturb its visitors. So
+//! links name the gateways of other members only if no admin's gateway works.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -120,7 +120,8 @@ impl Registrations {
         }
     }
 
-    /// Keeps the gateways that work, and tries the others in turn. Each owner has its own order, which spreads the load.
+    /// Keeps the gateways that work, and tries the others in turn. Each owner has its own order,
+    /// which spreads the load.
     fn choose(&self, agent: &Agent, started: Instant) {
         let mut all: Vec<_> = self.announced.borrow().keys().copied().collect();
         let mut confirmed = self.confirmed.borrow_mut();
@@ -162,7 +163,8 @@ impl Registrations {
             return;
         };
         if message.kind == Kind::Cookie {
-            // The signature covers the gateway's address, so that one gateway cannot register as us at another.
+            // The signature covers the gateway's address, so that one gateway cannot register as us
+            // at another.
             let request = Message {
                 kind: Kind::Register,
                 address: gateway,
@@ -189,8 +191,8 @@ impl Registrations {
         {
             tracing::info!("registered at the gateway {gateway}");
         }
-        // Some NATs use a different port for each gateway, and the location must not alternate between
-        // those ports.
+        // Some NATs use a different port for each gateway, and the location must not alternate
+        // between those ports.
         if message.address.is_ipv4()
             && may_refer(gateway, message.address)
             && self.gateways(message.id).first() == Some(&gateway)

@@ -1,4 +1,5 @@
-//! Keeps an owner reachable: publishes its location, reads its mailboxes, and does the I/O of the `responder`.
+//! Keeps an owner reachable: publishes its location, reads its mailboxes, and does the I/O of the
+//! `responder`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

@@ -68,7 +68,8 @@ pub(crate) fn report(agent: &Agent) -> Report {
         "Connections of visitors that were admitted.",
         shares.admitted.get(),
     );
-    let help = "Connections with a valid link that were refused, because the share had ended, was used up or was full.";
+    let help = "Connections with a valid link that were refused, because the share had ended, was \
+        used up or was full.";
     report.add(Counter, "refused_total", help, shares.refused.get());
     report
 }

@@ -1,7 +1,8 @@
-//! The owner's half of finding a path: answers pings, and punches towards visitors. `rendezvous` does the I/O.
+//! The owner's half of finding a path: answers pings, and punches towards visitors. `rendezvous`
+//! does the I/O.
 //!
-//! Anyone can cause an introduction, so it sends only a few probes. A negotiated attempt may send thousands. It needs
-//! an admitted visitor, and only one runs at a time.
+//! Anyone can cause an introduction, so it sends only a few probes. A negotiated attempt may send
+//! thousands. It needs an admitted visitor, and only one runs at a time.
 
 mod budget;
 mod negotiation;
@@ -29,7 +30,8 @@ pub(crate) trait Owner {
     fn is_open(&self, id: RendezvousId) -> bool;
     /// Whether the connection of an admitted visitor to a share with this ID now uses this route.
     fn has_visitor(&self, id: RendezvousId, route: Route) -> bool;
-    /// The gateways that the location of this ID may name. They are those of admins, if one of these works.
+    /// The gateways that the location of this ID may name. They are those of admins, if one of
+    /// these works.
     fn gateways(&self, id: RendezvousId) -> Vec<SocketAddr>;
     /// The main socket's address as a gateway has last seen it.
     fn reflexive(&self) -> Option<SocketAddr>;
@@ -57,7 +59,8 @@ pub(crate) struct Responder {
     actions: Actions,
 }
 
-/// The source of an introduction. Each source has its own limit, so that a flood blocks no other share or source.
+/// The source of an introduction. Each source has its own limit, so that a flood blocks no other
+/// share or source.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Origin {
     Mailbox(RendezvousId),
@@ -131,7 +134,8 @@ impl Responder {
             token: self.run,
             ..Message::new(Kind::Pong, request.id, request.nonce)
         };
-        // The holder of an ended link gets the reason on the relayed path, but not the owner's address.
+        // The holder of an ended link gets the reason on the relayed path, but not the owner's
+        // address.
         if let (
             Kind::Call,
             Route::Relayed {
@@ -147,7 +151,8 @@ impl Responder {
         self.actions.push_back(route.send(pong, &[]));
     }
 
-    /// Opens our NAT for a visitor now, and sends it a few punches later. Returns whether the NAT is open.
+    /// Opens our NAT for a visitor now, and sends it a few punches later. Returns whether the NAT
+    /// is open.
     fn introduce(&mut self, origin: Origin, visitor: SocketAddr, now: Instant) -> bool {
         let subscriber = |address: SocketAddr| BlockSize::SUBSCRIBER.block_of(address.ip());
         let others = || {

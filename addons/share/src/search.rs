@@ -44,7 +44,8 @@ impl Search {
         }
     }
 
-    /// Searches and checks paths. Returns if the DHT has the owner's statement that the share has ended.
+    /// Searches and checks paths. Returns if the DHT has the owner's statement that the share has
+    /// ended.
     pub(crate) async fn run(&self) -> Refusal {
         let socket = &self.network.socket;
         let mut messages = socket.messages();

@@ -55,9 +55,11 @@ pub(crate) struct Shared {
     pub(crate) target: TargetCache,
     /// Whether the first attempt to store the location in the DHT has ended.
     pub(crate) has_tried_dht: Cell<bool>,
-    /// Whether the last attempt to list a public share has succeeded; `None` until the first has ended.
+    /// Whether the last attempt to list a public share has succeeded; `None` until the first has
+    /// ended.
     pub(crate) is_listed: Cell<Option<bool>>,
-    /// The state of the tunnel for browsers after its first attempt. An error is a sentence for the user.
+    /// The state of the tunnel for browsers after its first attempt. An error is a sentence for the
+    /// user.
     pub(crate) tunnel: RefCell<Option<Result<(), String>>>,
     /// The QUIC connections of the current visits, by their stable IDs.
     connections: RefCell<BTreeMap<usize, Connection>>,
@@ -99,7 +101,8 @@ impl Shares {
         })
     }
 
-    /// Ends the shares of an earlier node, because this machine has since left the network or replaced its keys.
+    /// Ends the shares of an earlier node, because this machine has since left the network or
+    /// replaced its keys.
     pub(crate) fn bind_to_node(&mut self, node: &str) {
         match self.node.replace(node.to_owned()) {
             Some(earlier) if earlier == node => {}
@@ -140,7 +143,8 @@ impl Shares {
             .any(|shared| shared.rendezvous == id && shared.end().is_none())
     }
 
-    /// Whether the connection of an admitted visitor to a share with this ID now uses this address or alias.
+    /// Whether the connection of an admitted visitor to a share with this ID now uses this address
+    /// or alias.
     pub(crate) fn has_visitor(&self, id: RendezvousId, path: SocketAddr) -> bool {
         let uses_path = |connection: &Connection| connection.remote_address() == path;
         let all = self.all.borrow();
@@ -149,9 +153,9 @@ impl Shares {
         })
     }
 
-    /// The key for a new share. A link locates the owner while its key is in use, so a private share gets a
-    /// new key if the budget for idle traffic allows it. Otherwise it reuses the key of the newest private
-    /// share.
+    /// The key for a new share. A link locates the owner while its key is in use, so a private
+    /// share gets a new key if the budget for idle traffic allows it. Otherwise it reuses the key
+    /// of the newest private share.
     pub(crate) fn choose_rendezvous(&self, is_public: bool) -> RendezvousKey {
         let mut siblings = self.all();
         siblings
@@ -166,8 +170,8 @@ impl Shares {
         )
     }
 
-    /// The keys to register at gateways. The keys of ended shares remain for a while, so that late visitors
-    /// get the reason.
+    /// The keys to register at gateways. The keys of ended shares remain for a while, so that late
+    /// visitors get the reason.
     pub(crate) fn rendezvous_keys(&self) -> BTreeMap<RendezvousId, RendezvousKey> {
         let end = |shared: &Shared| shared.history.borrow().ended_unix.unwrap_or(u64::MAX);
         let mut all = self.all();
@@ -207,7 +211,8 @@ impl Shares {
         Ok(shared)
     }
 
-    /// Ends a share and its connections. The file is written soon afterwards, or by [`Shares::save`].
+    /// Ends a share and its connections. The file is written soon afterwards, or by
+    /// [`Shares::save`].
     pub(crate) fn stop(&self, shared: &Shared) {
         shared
             .history
@@ -361,8 +366,8 @@ pub(crate) struct RendezvousKey(pub(crate) [u8; 32]);
 /// The part of a share that changes.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct History {
-    /// The time of the stop or the expiry. It is stored, so that setting the clock back cannot revive a
-    /// share.
+    /// The time of the stop or the expiry. It is stored, so that setting the clock back cannot
+    /// revive a share.
     pub(crate) ended_unix: Option<u64>,
     /// The admitted visitors, if their number is limited.
     pub(crate) users: BTreeSet<[u8; 16]>,

@@ -1,8 +1,9 @@
-//! One UDP socket for QUIC, the DHT and our messages, so that all of them use the same mapping of the NAT.
+//! One UDP socket for QUIC, the DHT and our messages, so that all of them use the same mapping of
+//! the NAT.
 //!
-//! quinn reads the socket, and [`Socket::demultiplex`] takes out the datagrams that are not QUIC. Aliases from the
-//! discard prefix 100::/64 hide paths from quinn: one for each relayed path, one for each path on one of the `spares`,
-//! and [`OWNER`].
+//! quinn reads the socket, and [`Socket::demultiplex`] takes out the datagrams that are not QUIC.
+//! Aliases from the discard prefix 100::/64 hide paths from quinn: one for each relayed path, one
+//! for each path on one of the `spares`, and [`OWNER`].
 
 mod endpoint;
 mod spares;
@@ -29,7 +30,8 @@ use spares::Spares;
 const ALIASES: u128 = 0x100 << 112;
 /// The port of the aliases of relayed paths.
 const RELAYED_PORT: u16 = 1;
-/// A visitor's alias for its current path. A QUIC client cannot follow a server to another address by itself.
+/// A visitor's alias for its current path. A QUIC client cannot follow a server to another address
+/// by itself.
 pub(crate) const OWNER: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::from_bits(ALIASES)), 2);
 
 #[derive(Debug)]
@@ -152,8 +154,8 @@ impl Socket {
         }
     }
 
-    /// Sends a datagram to an address or alias. A failure counts as packet loss, which all protocols here
-    /// recover from.
+    /// Sends a datagram to an address or alias. A failure counts as packet loss, which all
+    /// protocols here recover from.
     pub(crate) fn send(&self, to: SocketAddr, datagram: &[u8]) {
         let paths = self.paths();
         let socket = SockRef::from(&self.udp);
@@ -174,8 +176,8 @@ impl Socket {
         };
     }
 
-    /// Sends a datagram that opens our NAT and expires before it reaches the other NAT. A NAT that receives a
-    /// datagram too early may move its host to another port (docs/internals/paths.md).
+    /// Sends a datagram that opens our NAT and expires before it reaches the other NAT. A NAT that
+    /// receives a datagram too early may move its host to another port (docs/internals/paths.md).
     fn send_opener(&self, id: SocketId, to: SocketAddr, datagram: &[u8], ttl: u8) {
         let paths = self.paths();
         let socket = if id == SocketId::MAIN {
@@ -207,8 +209,8 @@ impl Socket {
         }
     }
 
-    /// Broadcasts a datagram to a port in the LAN. Datagrams to untrusted addresses never get the broadcast
-    /// permission.
+    /// Broadcasts a datagram to a port in the LAN. Datagrams to untrusted addresses never get the
+    /// broadcast permission.
     fn broadcast(&self, port: u16, datagram: &[u8]) {
         if self.udp.set_broadcast(true).is_ok() {
             self.send((Ipv4Addr::BROADCAST, port).into(), datagram);

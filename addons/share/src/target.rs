@@ -1,4 +1,5 @@
-//! The service behind a share. It is always on this machine: a member cannot give away the service of another.
+//! The service behind a share. It is always on this machine: a member cannot give away the service
+//! of another.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Instant;
@@ -21,8 +22,8 @@ pub(crate) type TargetCache = Mutex<Option<(Instant, Option<Service>)>>;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Service {
     pub(crate) address: SocketAddr,
-    /// Whether the node's proxy listens at this address. The proxy cannot answer loopback addresses, and
-    /// hides the source from its target anyway.
+    /// Whether the node's proxy listens at this address. The proxy cannot answer loopback
+    /// addresses, and hides the source from its target anyway.
     is_proxied: bool,
 }
 
@@ -66,7 +67,8 @@ impl Shared {
     }
 }
 
-/// Waits for a service that this node may have published only a moment ago, and returns its protocol.
+/// Waits for a service that this node may have published only a moment ago, and returns its
+/// protocol.
 pub(crate) async fn await_published(node: &Node, name: &str) -> Result<Protocol> {
     retry(async || Ok(resolve(node, name).await?.1)).await
 }
@@ -103,7 +105,8 @@ async fn resolve(node: &Node, name: &str) -> Result<(Service, Protocol)> {
             )
         }
         (None, None) => bail!(
-            "this machine does not publish {name}: name its local port with `hopmesh share {name} --port PORT`"
+            "this machine does not publish {name}: name its local port with `hopmesh share {name} \
+             --port PORT`"
         ),
     };
     let ip: IpAddr = own
@@ -125,7 +128,8 @@ async fn resolve(node: &Node, name: &str) -> Result<(Service, Protocol)> {
     ))
 }
 
-/// Only `List` shows whether an instance is proxied, and only `Watch` finds unhealthy instances in other shards.
+/// Only `List` shows whether an instance is proxied, and only `Watch` finds unhealthy instances in
+/// other shards.
 async fn instances(node: &Node, name: &str) -> Result<Vec<api::Instance>> {
     let listed = node
         .client()?

@@ -1,13 +1,15 @@
-//! The parts of NAT traversal that the visitor's `finder` and the owner's `responder` have in common.
+//! The parts of NAT traversal that the visitor's `finder` and the owner's `responder` have in
+//! common.
 //!
 //! ```text
 //! introduction ──▶ relayed path ──▶ survey, Offer ──▶ survey, Offer in return ──▶ negotiated attempt ──▶ direct path
 //! ```
 //!
-//! The crate `nat` classifies the NATs, chooses the strategy and schedules the probes. These modules only translate
-//! between it and our messages.
+//! The crate `nat` classifies the NATs, chooses the strategy and schedules the probes. These
+//! modules only translate between it and our messages.
 //!
-//! Must never: read a clock, draw entropy or use a socket. This also applies to `finder` and `responder`.
+//! Must never: read a clock, draw entropy or use a socket. This also applies to `finder` and
+//! `responder`.
 
 mod attempt;
 mod offer;
@@ -44,7 +46,8 @@ pub(crate) enum Route {
 /// A task for the socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Send a datagram. A TTL makes it an opener, which expires before it reaches the other side's NAT.
+    /// Send a datagram. A TTL makes it an opener, which expires before it reaches the other side's
+    /// NAT.
     Send {
         route: Route,
         datagram: Vec<u8>,

@@ -19,8 +19,8 @@ use crate::limits::{LARGE_PAYLOADS_MAX, PAYLOAD_BYTES_MAX, STREAMS_MAX};
 /// The code that resets a stream if the service does not accept the connection.
 pub(crate) const UNREACHABLE: VarInt = VarInt::from_u32(1);
 
-/// Copies both directions until both have ended. A failure or cancellation resets the TCP connection, so that
-/// truncated data never looks complete.
+/// Copies both directions until both have ended. A failure or cancellation resets the TCP
+/// connection, so that truncated data never looks complete.
 pub(crate) async fn splice(
     mut tcp: TcpStream,
     mut send: SendStream,
@@ -31,7 +31,8 @@ pub(crate) async fn splice(
     let outbound = async {
         match tokio::io::copy(&mut reader, &mut send).await {
             Ok(_) => Ok(send.finish()?),
-            // The other end has stopped reading, but its answer or its close reason may still be in flight.
+            // The other end has stopped reading, but its answer or its close reason may still be in
+            // flight.
             Err(error)
                 if error
                     .get_ref()
@@ -68,7 +69,8 @@ impl Payloads {
         }
     }
 
-    /// Sends a payload in a datagram, or in a stream if it does not fit. Drops it if the path is congested.
+    /// Sends a payload in a datagram, or in a stream if it does not fit. Drops it if the path is
+    /// congested.
     pub(crate) fn send(&self, flow: u32, payload: &[u8]) {
         let bytes = [&flow.to_be_bytes(), payload].concat();
         let connection = self.connection.clone();
@@ -88,7 +90,8 @@ impl Payloads {
         }
     }
 
-    /// The next payload, or `None` when the connection has ended. `large` holds the streams that are being read.
+    /// The next payload, or `None` when the connection has ended. `large` holds the streams that
+    /// are being read.
     pub(crate) async fn receive(
         &self,
         large: &mut JoinSet<Option<Vec<u8>>>,
@@ -109,7 +112,8 @@ impl Payloads {
     }
 }
 
-/// The UDP flows of a connection. A new flow replaces the least recently used one if there are too many.
+/// The UDP flows of a connection. A new flow replaces the least recently used one if there are too
+/// many.
 pub(crate) fn flows<K: Hash + Eq, V>() -> LruCache<K, V> {
     LruCache::new(NonZero::new(STREAMS_MAX as usize).expect("the limit is not zero"))
 }

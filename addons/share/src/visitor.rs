@@ -1,4 +1,5 @@
-//! `hopmesh open`, the visitor's end: connects to the owner of a link, and offers the service at a local port.
+//! `hopmesh open`, the visitor's end: connects to the owner of a link, and offers the service at a
+//! local port.
 
 use std::io::{BufRead, IsTerminal, Read};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -30,17 +31,19 @@ use crate::socket::OWNER;
 use crate::tunnel::{self, Payloads, UNREACHABLE};
 use crate::{poll_while, quic};
 
-const NO_ANSWER: &str = "the owner does not answer: its machine may be off, the link may have ended, or this \
-    network may block UDP; between two strict NATs, the owner needs a member with a public address that runs hopmesh-share";
+const NO_ANSWER: &str = "the owner does not answer: its machine may be off, the link may have \
+    ended, or this network may block UDP; between two strict NATs, the owner needs a member with \
+    a public address that runs hopmesh-share";
 
 /// Make a shared service available at a local port, without joining its network
 #[derive(Debug, Parser)]
 #[command(bin_name = "hopmesh open", version)]
-#[command(
-    after_help = "Example:\n  hopmesh open hopshare1… --port 8080\n\nOwners create links with `hopmesh share`."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh open hopshare1… --port 8080\n\n\
+        Owners create links with `hopmesh share`.")]
 pub struct OpenCommand {
-    /// The link. If it is missing or -, it is read from standard input, where other users cannot see it
+    /// The link. If it is missing or -, it is read from standard input, where other users cannot
+    /// see it
     link: Vec<String>,
     /// Port at 127.0.0.1 [default: any free port]
     #[arg(long)]
@@ -201,7 +204,8 @@ impl Visitor {
         }
     }
 
-    /// Moves the connection to each new path. Returns when the agent has restarted, and so has lost the connection.
+    /// Moves the connection to each new path. Returns when the agent has restarted, and so has lost
+    /// the connection.
     async fn follow(&self, mut path: Path) -> Result<()> {
         loop {
             let next = self.search.next_path(Some(path)).await;
@@ -267,7 +271,8 @@ async fn serve_tcp(
             continue;
         };
         let (mut send, receive) = connection.open_bi().await.ok()?;
-        // The owner sees a stream only when it has data, and in some protocols the server sends first.
+        // The owner sees a stream only when it has data, and in some protocols the server sends
+        // first.
         send.write_all(&[0]).await.ok()?;
         while tasks.try_join_next().is_some() {}
         tasks.spawn_local(async move {
@@ -313,8 +318,8 @@ async fn serve_udp(socket: &UdpSocket, connection: &Connection) -> Option<()> {
     }
 }
 
-/// Measures the round-trip time to the owner of a link. The secret is not sent, so this counts as neither a
-/// use nor a visit.
+/// Measures the round-trip time to the owner of a link. The secret is not sent, so this counts as
+/// neither a use nor a visit.
 pub(crate) async fn probe(network: &Rc<Network>, link: &Link) -> Option<Duration> {
     let search = Search::new(network.clone(), link.clone(), Purpose::Measurement);
     let connect = async {

@@ -1,15 +1,17 @@
 //! Links for browsers (`--https`).
 //!
-//! An agent with a `certificate` runs a site, and announces its domain in a record. The `owner` of a share chooses one
-//! of these gateways, and keeps one connection to it through the mesh:
+//! An agent with a `certificate` runs a site, and announces its domain in a record. The `owner` of
+//! a share chooses one of these gateways, and keeps one connection to it through the mesh:
 //!
 //! 1. Both agents prove their identity ([`Peers`]).
 //! 2. The gateway sends an [`Offer`] or the reason why it has none.
-//! 3. The gateway proves its certificate in a TLS handshake. The rest of the connection is inside that session.
+//! 3. The gateway proves its certificate in a TLS handshake. The rest of the connection is inside
+//!    that session.
 //! 4. The owner sends the 16 bytes of its secret, and the gateway confirms with one byte.
 //! 5. The connection becomes a tunnel of the crate `https`.
 //!
-//! Because the owner connects, the access policy decides which members may put pages under a gateway's domain.
+//! Because the owner connects, the access policy decides which members may put pages under a
+//! gateway's domain.
 
 pub(crate) mod certificate;
 pub(crate) mod owner;
@@ -60,8 +62,8 @@ pub(crate) struct WebLink {
     pub(crate) gateway: String,
     gateway_id: String,
     secret: [u8; 16],
-    /// Whether the gateway must prove its certificate on each connection. It is false for this machine, and if either
-    /// agent was too old for that when the link was created.
+    /// Whether the gateway must prove its certificate on each connection. It is false for this
+    /// machine, and if either agent was too old for that when the link was created.
     #[serde(default)]
     needs_proof: bool,
 }
@@ -127,8 +129,8 @@ pub(crate) fn domain(text: &str) -> Result<String, &'static str> {
         .ok_or("expected a domain such as share.example.org")
 }
 
-/// Starts the site for browsers, and announces its domain. Without a certificate, it listens on no port and announces
-/// nothing.
+/// Starts the site for browsers, and announces its domain. Without a certificate, it listens on no
+/// port and announces nothing.
 async fn run_site(agent: &Rc<Agent>) -> Result<()> {
     while let Err(error) = reload(agent) {
         tracing::warn!("browsers are not served: {error:#}");
@@ -167,7 +169,10 @@ fn listen(agent: &Rc<Agent>) -> Result<JoinSet<()>> {
         listener => listener,
     };
     let listener = listener.with_context(|| {
-        format!("cannot listen on tcp/{port}; free it, or choose another port with HOPMESH_SHARE_HTTPS_PORT")
+        format!(
+            "cannot listen on tcp/{port}; free it, or choose another port with \
+            HOPMESH_SHARE_HTTPS_PORT"
+        )
     })?;
     let mut tasks = JoinSet::new();
     let own = agent.clone();

@@ -1,4 +1,5 @@
-// The group `cargo xtask test work`. `xtask/src/test/add_on.rs` includes this file, and explains the fields.
+// The group `cargo xtask test work`. `xtask/src/test/add_on.rs` includes this file, and explains
+// the fields.
 AddOn {
     name: "work",
     packages: Packages { installed: &[], downloaded: &[] },

@@ -1,4 +1,5 @@
-//! The grants and addresses of the nodes that have records. They stay in force while the daemon is down.
+//! The grants and addresses of the nodes that have records. They stay in force while the daemon is
+//! down.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,8 +21,8 @@ pub(crate) const WIRE: &str = "wire";
 /// The action that lets a node provide a network service.
 pub(crate) const OFFER: &str = "offer";
 
-/// The name on which a node needs [`DEPLOY`] to change this object. The settings of a machine affect all
-/// workloads, and a role can reveal all secrets.
+/// The name on which a node needs [`DEPLOY`] to change this object. The settings of a machine
+/// affect all workloads, and a role can reveal all secrets.
 pub(crate) fn scope(key: &Key) -> &str {
     let is_global = matches!(
         key.kind,
@@ -32,7 +33,8 @@ pub(crate) fn scope(key: &Key) -> &str {
 
 pub(crate) struct Access {
     cache: GrantCache,
-    /// The result of the last [`Self::load`], so that all decisions of one plan use the same grants.
+    /// The result of the last [`Self::load`], so that all decisions of one plan use the same
+    /// grants.
     nodes: RefCell<BTreeMap<NodeId, Rc<api::GrantsReply>>>,
 }
 
@@ -79,7 +81,8 @@ impl Access {
 
     pub(crate) fn require(&self, node: &str, action: &str, name: &str) -> Result<(), Error> {
         let text = format!(
-            "the access policy does not grant {action}:{name} to this machine: an admin can add a rule with `hopmesh policy edit`"
+            "the access policy does not grant {action}:{name} to this machine: an admin can add a \
+             rule with `hopmesh policy edit`"
         );
         self.allows(node, action, name)
             .then_some(())

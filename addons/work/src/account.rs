@@ -35,7 +35,8 @@ impl ApiServer {
     }
 }
 
-/// Adds the files and variables that clients of the API expect, unless the container's own mounts are in the way.
+/// Adds the files and variables that clients of the API expect, unless the container's own mounts
+/// are in the way.
 pub(crate) fn mount(container: &mut Container, credentials: &Credentials) {
     let mut own = container
         .files

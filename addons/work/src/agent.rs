@@ -72,8 +72,8 @@ pub(crate) struct Settings {
     pub(crate) disk: u64,
     pub(crate) kube_port: u16,
     pub(crate) kube_secret: String,
-    /// The slots, by `uid` and ordinal, that other machines claimed while they had the grant and that may
-    /// have volumes. A volume claim has the ordinal 0.
+    /// The slots, by `uid` and ordinal, that other machines claimed while they had the grant and
+    /// that may have volumes. A volume claim has the ordinal 0.
     pub(crate) pins: BTreeSet<(NodeId, u64, u32)>,
     /// [`work_placement::Machine::claims`].
     #[serde(default)]
@@ -161,7 +161,8 @@ impl Agent {
         })
     }
 
-    /// A program that has taken our port may have received the secret, so a new port gets a new secret.
+    /// A program that has taken our port may have received the secret, so a new port gets a new
+    /// secret.
     fn listen_for_kubectl(&self) -> Result<TcpListener> {
         let old = self.settings.borrow().kube_port;
         let bind = |port| sdk::bind((Ipv4Addr::LOCALHOST, port).into());

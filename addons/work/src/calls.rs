@@ -1,7 +1,8 @@
 //! Calls between agents. The agent that answers checks the caller's grants.
 //!
-//! All calls to one agent share a link, which closes when it is idle. A call is a stream of [`sdk::link`]. The request and
-//! its reply are each a 32-bit big-endian length and JSON. After that, the stream may carry frames.
+//! All calls to one agent share a link, which closes when it is idle. A call is a stream of
+//! [`sdk::link`]. The request and its reply are each a 32-bit big-endian length and JSON. After
+//! that, the stream may carry frames.
 
 use std::rc::Rc;
 
@@ -245,7 +246,8 @@ impl Agent {
         Ok((reply, stream))
     }
 
-    /// A host may read a secret only once a workload imports it, so its copy of the workload includes the imports.
+    /// A host may read a secret only once a workload imports it, so its copy of the workload
+    /// includes the imports.
     fn is_complete(&self, store: &Store, key: &Key, head: &Head) -> bool {
         let is_host = self.access.allows(&self.node.id, HOST, &key.name);
         let imports = store
@@ -297,8 +299,8 @@ async fn serve_call(agent: Rc<Agent>, peer: Peer, mut stream: Stream) -> Result<
     Ok(())
 }
 
-/// Copies both ways until the caller closes. Closing first could discard output that the caller has not read
-/// yet.
+/// Copies both ways until the caller closes. Closing first could discard output that the caller has
+/// not read yet.
 pub(crate) async fn splice(caller: Stream, replica: Stream) {
     let (mut from_caller, mut to_caller) = tokio::io::split(caller);
     let (mut from_replica, mut to_replica) = tokio::io::split(replica);

@@ -1,6 +1,7 @@
 //! The services with their endpoints, as DNS records, routes and variables. Nothing here does I/O.
 //!
-//! The records follow Kubernetes' DNS-Based Service Discovery, version 1.1.0. Services have only IPv4 addresses.
+//! The records follow Kubernetes' DNS-Based Service Discovery, version 1.1.0. Services have only
+//! IPv4 addresses.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -53,7 +54,8 @@ pub(crate) fn build<'a>(
         .iter()
         .for_each(|service| *users.entry(service.address).or_default() += 1);
     for service in &mut services {
-        // Two sides of a partition can create services with the same address. Neither may get the other's clients.
+        // Two sides of a partition can create services with the same address. Neither may get the
+        // other's clients.
         service.address = service.address.filter(|_| users[&service.address] == 1);
         let instances = instances
             .get(&service.name)
@@ -212,7 +214,8 @@ impl Service {
 
     fn endpoint(&self, instance: &api::Instance) -> Option<Endpoint> {
         let guest = instance.labels.get(GUEST_LABEL)?;
-        // An older agent does not tell endpoints from the replicas of a workload with the same name.
+        // An older agent does not tell endpoints from the replicas of a workload with the same
+        // name.
         let (host, named) = match instance.labels.get(HOST_LABEL) {
             Some(host) => (host, instance.labels.get(ENDPOINT_LABEL)?.as_str()),
             None => (guest, ""),
@@ -285,7 +288,8 @@ impl Service {
             let named = self
                 .port_name(index)
                 .map(|name| format!("_{name}._{protocol}.{domain}"));
-            // Programs such as peer-finder ask for the SRV records of the service itself, which CoreDNS answers.
+            // Programs such as peer-finder ask for the SRV records of the service itself, which
+            // CoreDNS answers.
             for name in named.into_iter().chain([domain.into()]) {
                 records.push(ViewRecord {
                     port: (*number).into(),

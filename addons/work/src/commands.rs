@@ -253,7 +253,8 @@ async fn offer(agent: &Agent, offer: Option<Offer>) -> Result<Report> {
         if !agent.access.has_any(&agent.node.id, &[HOST]) {
             let name = agent.mirror.borrow().node_name.clone();
             text += &format!(
-                "\nIt runs nothing until an admin adds this rule with `hopmesh policy edit`:\n[[allow]]\nfrom = \"node:{name}\"\nto = \"host:*\""
+                "\nIt runs nothing until an admin adds this rule with \
+                 `hopmesh policy edit`:\n[[allow]]\nfrom = \"node:{name}\"\nto = \"host:*\""
             );
         }
         if let Err(error) = agent.reserve_addresses().await {

@@ -1,5 +1,5 @@
-//! Keeps the last revision of each workload that was ready on this machine. If a replica of that revision ends while
-//! its update is stuck, for example in a reboot, it starts again as it was.
+//! Keeps the last revision of each workload that was ready on this machine. If a replica of that
+//! revision ends while its update is stuck, for example in a reboot, it starts again as it was.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -46,7 +46,8 @@ pub(crate) async fn attached(agent: &Agent, pod: &str) -> Result<Wire> {
         .clone())
 }
 
-/// Restores the wire, the firewall and the names whenever they are missing or outdated. Returns only after a failure.
+/// Restores the wire, the firewall and the names whenever they are missing or outdated. Returns
+/// only after a failure.
 pub(crate) async fn keep(
     agent: &Agent,
     pod: &Pod,
@@ -232,8 +233,8 @@ pub(crate) async fn withdraw(agent: &Agent, pod: &str, kept: &[PublishRequest]) 
 }
 
 impl Agent {
-    /// Reserves a block of guest addresses early. An admin must assign the block, and may be offline when a
-    /// replica arrives.
+    /// Reserves a block of guest addresses early. An admin must assign the block, and may be
+    /// offline when a replica arrives.
     pub(crate) async fn reserve_addresses(&self) -> Result<()> {
         self.open_guest("work-offer", "work-offer", PROBE_LEASE_S)
             .await?;

@@ -1,7 +1,9 @@
-//! Resolves the tags of images once for each rollout, and pulls new images while the old replicas still run.
+//! Resolves the tags of images once for each rollout, and pulls new images while the old replicas
+//! still run.
 //!
-//! The first replica of a revision publishes its digests with its claim, and later ones pull by these digests. If two
-//! replicas resolve a tag at once and get different images, the later one counts as outdated.
+//! The first replica of a revision publishes its digests with its claim, and later ones pull by
+//! these digests. If two replicas resolve a tag at once and get different images, the later one
+//! counts as outdated.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -26,7 +28,8 @@ const ALGORITHM: &str = "sha256:";
 /// The keys of a pull secret, in the new and the old format of Docker.
 const LOGIN_KEYS: [&str; 2] = [".dockerconfigjson", ".dockercfg"];
 
-/// The SHA-256 of each container's image, or an empty text if it has none. They are in base64, so that all fit a record.
+/// The SHA-256 of each container's image, or an empty text if it has none. They are in base64, so
+/// that all fit a record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Digests(Vec<String>);
 
@@ -100,7 +103,8 @@ impl Digests {
     }
 }
 
-/// The images that a slot should have with the current revision. Each run of a schedule resolves its own.
+/// The images that a slot should have with the current revision. Each run of a schedule resolves
+/// its own.
 pub(crate) fn resolved<'a>(
     claims: impl Iterator<Item = &'a Claim>,
     slot: &Slot,
@@ -120,7 +124,8 @@ pub(crate) fn resolved<'a>(
 }
 
 impl Agent {
-    /// Puts the images of a replica into the machine's store, and makes its containers use exactly these.
+    /// Puts the images of a replica into the machine's store, and makes its containers use exactly
+    /// these.
     pub(crate) async fn provide_images(
         &self,
         slot: &Slot,
@@ -139,7 +144,8 @@ impl Agent {
         Ok(digests)
     }
 
-    /// Keeps a prefetch for each workload with a slot that will get a new revision, or is about to start with it.
+    /// Keeps a prefetch for each workload with a slot that will get a new revision, or is about to
+    /// start with it.
     pub(crate) fn prefetch(self: &Rc<Self>, slots: &[Slot]) {
         let network = self.network.borrow();
         let mut earlier = self.prefetches.take();

@@ -6,7 +6,8 @@ use work_model::{Container, Fact, Key, Labels};
 
 use crate::limits::IMPORTED_MAX;
 
-/// `read` returns the values of an object, or `None` if it does not exist. A container's own values take precedence.
+/// `read` returns the values of an object, or `None` if it does not exist. A container's own values
+/// take precedence.
 pub(crate) fn resolve(
     container: &mut Container,
     read: impl Fn(&Key) -> Result<Option<Labels>>,
@@ -81,7 +82,8 @@ pub(crate) fn expand(container: &mut Container) -> Result<()> {
     Ok(())
 }
 
-/// A reference to an unknown variable stays as it is. `room` bounds the result, which could double with each variable.
+/// A reference to an unknown variable stays as it is. `room` bounds the result, which could double
+/// with each variable.
 fn expand_text(mut text: &str, variables: &Labels, room: &mut usize) -> Result<String> {
     let mut result = String::new();
     while let Some((before, after)) = text.split_once('$') {

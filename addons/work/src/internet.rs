@@ -1,4 +1,5 @@
-//! Gives the replicas of this machine the access to the internet that its offer states. The daemon enforces it.
+//! Gives the replicas of this machine the access to the internet that its offer states. The daemon
+//! enforces it.
 
 use std::rc::Rc;
 

@@ -1,7 +1,8 @@
 //! `hopmesh work on`: runs a command in a replica for each message of a topic.
 //!
-//! The replicas share one MQTT subscription, and each takes one message at a time. A message is acknowledged when its
-//! command has ended, so the hubs give it to another replica if this one fails first.
+//! The replicas share one MQTT subscription, and each takes one message at a time. A message is
+//! acknowledged when its command has ended, so the hubs give it to another replica if this one
+//! fails first.
 
 use anyhow::{Context, Result};
 use hub::Client;
@@ -14,12 +15,14 @@ pub(crate) const IDLE: [&str; 3] = [
     "-c",
     "[ -p /tmp/.jobs ] || mkfifo /tmp/.jobs; exec cat 0<>/tmp/.jobs",
 ];
-/// The script that runs a job. Its arguments are the topic and the command. It prints a line if the command
-/// has exited by itself, even with an error: repeating a failing job would block all later jobs.
+/// The script that runs a job. Its arguments are the topic and the command. It prints a line if the
+/// command has exited by itself, even with an error: repeating a failing job would block all later
+/// jobs.
 const JOB: &str = r#"[ -p /tmp/.jobs ] || exit
 TOPIC=$0 "$@" >/tmp/.jobs 2>&1 || echo "the job for $0 has failed with exit code $?" >/tmp/.jobs
 echo done"#;
-/// The hubs hold messages this long for a workload without a replica. It is also their limit for an unreachable hub.
+/// The hubs hold messages this long for a workload without a replica. It is also their limit for an
+/// unreachable hub.
 const SESSION_EXPIRY_S: u32 = 600;
 
 /// Returns only after a failure of the hub or the replica.

@@ -39,13 +39,14 @@ pub(crate) const MANIFEST_MAX: usize = 4 << 20;
 pub(crate) const STORE_MAX: usize = 64 << 20;
 /// Names that a machine remembers, including deleted ones. They fill a file of 4 MB.
 pub(crate) const OBJECTS_MAX: usize = 20_000;
-/// A generation may exceed the Unix time in milliseconds by this much, so no author can exhaust an object's
-/// generations.
+/// A generation may exceed the Unix time in milliseconds by this much, so no author can exhaust an
+/// object's generations.
 pub(crate) const GENERATION_LEAD: u128 = 1 << 32;
 
 /// Bytes of a record's value. The daemon allows 1040 with the name.
 pub(crate) const RECORD_MAX: usize = 1024;
-/// Heads that a machine publishes. With its slots, volume claims and leases, they fit the daemon's 256 records.
+/// Heads that a machine publishes. With its slots, volume claims and leases, they fit the daemon's
+/// 256 records.
 pub(crate) const HEADS_MAX: usize = 250 - work_placement::limits::SLOTS_MAX;
 /// Volume claims in one record.
 pub(crate) const BINDINGS_PER_RECORD: usize = 25;
@@ -53,9 +54,11 @@ pub(crate) const BINDINGS_PER_RECORD: usize = 25;
 pub(crate) const LABELS_BYTES_MAX: usize = 512;
 /// Characters of a replica's problem, which shares a record with its slot.
 pub(crate) const PROBLEM_MAX: usize = 400;
-/// The lease of a machine without an offer. No decision depends on it, and renewals are idle traffic.
+/// The lease of a machine without an offer. No decision depends on it, and renewals are idle
+/// traffic.
 pub(crate) const IDLE_LEASE_S: u32 = 1200;
-/// The lease of a replica's wire: the daemon's maximum, so that replicas stay reachable without their agent.
+/// The lease of a replica's wire: the daemon's maximum, so that replicas stay reachable without
+/// their agent.
 pub(crate) const VWIRE_LEASE_S: u32 = 86_400;
 /// The lease of the guest that asks for a block of addresses. It outlasts that request.
 pub(crate) const PROBE_LEASE_S: u32 = 60;
@@ -72,28 +75,34 @@ pub(crate) const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const SUBSCRIBED_AFTER: Duration = Duration::from_secs(1);
 /// Time for which replicas may stop gracefully after the machine's owner has withdrawn the offer.
 pub(crate) const WITHDRAWAL_GRACE: Duration = Duration::from_secs(10);
-/// A scheduled run that is further ahead than this comes from a wrong clock. Otherwise it has happened early.
+/// A scheduled run that is further ahead than this comes from a wrong clock. Otherwise it has
+/// happened early.
 pub(crate) const CLOCK_SKEW_MAX_S: u64 = 600;
 /// Interval for deleting a job whose time to live has passed.
 pub(crate) const EXPIRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval for checking the wires of a pod. Their manager keeps a wire for 30 s after its process has died.
+/// Interval for checking the wires of a pod. Their manager keeps a wire for 30 s after its process
+/// has died.
 pub(crate) const WIRE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time for a call to the daemon that must not delay a stop.
 pub(crate) const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for loading the grants of all machines. The daemon may have to evaluate Rego for them.
 pub(crate) const GRANTS_TIMEOUT: Duration = Duration::from_secs(20);
-/// Concurrent changes of wires. The daemon serves 16 calls at a time, and watches and renewals need some.
+/// Concurrent changes of wires. The daemon serves 16 calls at a time, and watches and renewals need
+/// some.
 pub(crate) const VWIRE_CALLS_MAX: usize = 4;
 
 /// DNS records for replicas. They fit the 4 MiB of a call to the daemon.
 pub(crate) const CLUSTER_RECORDS_MAX: usize = 12_000;
 /// Characters of a DNS name.
 pub(crate) const DNS_NAME_MAX: usize = 253;
-/// Services that get variables in a replica. Each has at least seven, and Linux limits the environment.
+/// Services that get variables in a replica. Each has at least seven, and Linux limits the
+/// environment.
 pub(crate) const LINKED_SERVICES_MAX: usize = 256;
-/// Remembered endpoints of clients with affinity. A forgotten client moves only if endpoints were added.
+/// Remembered endpoints of clients with affinity. A forgotten client moves only if endpoints were
+/// added.
 pub(crate) const AFFINITIES_MAX: usize = 10_000;
-/// Concurrent changes of replicas' firewalls. A new endpoint changes all of them, and each starts a process.
+/// Concurrent changes of replicas' firewalls. A new endpoint changes all of them, and each starts a
+/// process.
 pub(crate) const FIREWALL_CALLS_MAX: usize = 4;
 /// Node ports of all services. Each has two sockets.
 pub(crate) const NODE_PORTS_MAX: usize = 512;
@@ -101,8 +110,8 @@ pub(crate) const NODE_PORTS_MAX: usize = 512;
 pub(crate) const NODE_PORT_CLIENTS_MAX: usize = 4096;
 /// UDP clients of one socket. A new one replaces the one that has been idle for longest.
 pub(crate) const UDP_CLIENTS_MAX: usize = 256;
-/// The endpoint of a UDP client is checked after each change of a service or a policy, and also at this interval,
-/// because a change of the local pods is not signalled.
+/// The endpoint of a UDP client is checked after each change of a service or a policy, and also at
+/// this interval, because a change of the local pods is not signalled.
 pub(crate) const UDP_TARGET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Connections that wait at a node port while the agent plans.
 pub(crate) const NODE_PORT_BACKLOG: i32 = 1024;

@@ -1,12 +1,15 @@
-//! `hopmesh work`: the commands, and the agent that runs on each machine. `addons/work/README.md` describes them for users.
+//! `hopmesh work`: the commands, and the agent that runs on each machine. `addons/work/README.md`
+//! describes them for users.
 //!
 //! 1. `cli` sends a request, which `commands` answers. kubectl uses `calls` instead.
 //! 2. `objects` puts the manifest into the `store`, and `records` publishes its head.
 //! 3. Other agents fetch the manifest with `calls`.
-//! 4. `reconcile` gives the planner a `view` of all records, and derives the `state` that people see.
-//! 5. Each replica of this machine has a task in `pod`. It gets its `images`, `imports` and `volumes`, and `guest`
-//!    keeps it on the mesh.
-//! 6. `services` turns the `names` of all replicas into a `catalog` for DNS, cluster addresses and `node_ports`.
+//! 4. `reconcile` gives the planner a `view` of all records, and derives the `state` that people
+//!    see.
+//! 5. Each replica of this machine has a task in `pod`. It gets its `images`, `imports` and
+//!    `volumes`, and `guest` keeps it on the mesh.
+//! 6. `services` turns the `names` of all replicas into a `catalog` for DNS, cluster addresses and
+//!    `node_ports`.
 
 mod access;
 mod account;

@@ -1,5 +1,5 @@
-//! Mirrors the state of this machine's pods from the daemon and the runtime, and keeps the last state while
-//! either restarts.
+//! Mirrors the state of this machine's pods from the daemon and the runtime, and keeps the last
+//! state while either restarts.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! The instances that a pod publishes, and the ports of the services that select it.
 //!
-//! Each machine publishes only its own pods, so no machine needs the manifests of other workloads. `catalog.rs` reads
-//! the instances of all machines.
+//! Each machine publishes only its own pods, so no machine needs the manifests of other workloads.
+//! `catalog.rs` reads the instances of all machines.
 
 use api::{Protocol, PublishRequest, Sharing};
 use work_model::{Key, Labels, Port};
@@ -16,8 +16,8 @@ use crate::store::digest;
 pub(crate) const GUEST_LABEL: &str = "hopmesh.guest";
 /// The name of the pod below the name of the instance. Older agents do not set it.
 pub(crate) const HOST_LABEL: &str = "hopmesh.host";
-/// Marks an endpoint of the service with the instance's name. The value has one field for each port of the service,
-/// separated by commas: the pod's port if the service refers to it by name.
+/// Marks an endpoint of the service with the instance's name. The value has one field for each port
+/// of the service, separated by commas: the pod's port if the service refers to it by name.
 pub(crate) const ENDPOINT_LABEL: &str = "hopmesh.endpoint";
 /// A name needs a port, so a replica without a port publishes the discard port.
 const NO_PORT: Port = Port {
@@ -48,12 +48,13 @@ pub(crate) fn instances(
         selecting(context, services).filter(|service| is_ready || service.options.includes_unready)
     {
         let port = service.ports.first().map(|(port, _)| *port);
-        // An endpoint that counts while it is not ready has no health check: only a dead machine makes it unhealthy.
+        // An endpoint that counts while it is not ready has no health check: only a dead machine
+        // makes it unhealthy.
         let is_own = service.name == *workload
             && !context.ends
             && !(service.options.includes_unready && context.health.is_some());
-        // A service may select several workloads with the same ordinals. The runs of a job reuse their guest's versions,
-        // because withdrawn ones still count against the quota.
+        // A service may select several workloads with the same ordinals. The runs of a job reuse
+        // their guest's versions, because withdrawn ones still count against the quota.
         let mut endpoint = match &context.guest {
             None if is_own => own(),
             None => instance(
@@ -85,7 +86,8 @@ pub(crate) fn instances(
     instances
 }
 
-/// Clients on the mesh use the port of a service at the pod's own address. The pod's known ports stay as they are.
+/// Clients on the mesh use the port of a service at the pod's own address. The pod's known ports
+/// stay as they are.
 pub(crate) fn redirects(context: &Context, services: &[Service]) -> Vec<Redirect> {
     let resolve = |service: &Service| -> Vec<Redirect> {
         let target = |index| match service.target_name(index) {

@@ -1,7 +1,8 @@
 //! Relays the node ports of services to their endpoints, on a machine with an offer.
 //!
-//! The sockets are bound to the mesh addresses and to the mesh interface, because Linux accepts packets for any of its
-//! addresses on any interface. The node has applied the access policy to all packets from there.
+//! The sockets are bound to the mesh addresses and to the mesh interface, because Linux accepts
+//! packets for any of its addresses on any interface. The node has applied the access policy to all
+//! packets from there.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -177,7 +178,8 @@ impl Listener {
         }
     }
 
-    /// Keeps the `known` association if the client may still use its endpoint, or else chooses an endpoint.
+    /// Keeps the `known` association if the client may still use its endpoint, or else chooses an
+    /// endpoint.
     async fn check_or_associate(
         self,
         agent: &Agent,
@@ -195,7 +197,8 @@ impl Listener {
         }
     }
 
-    /// The endpoints for a client, starting at a random one. Of two services with the same port, the first has it.
+    /// The endpoints for a client, starting at a random one. Of two services with the same port,
+    /// the first has it.
     async fn targets(self, agent: &Agent, client: IpAddr) -> Vec<SocketAddrV4> {
         let own = Port {
             number: self.address.port(),
@@ -217,7 +220,8 @@ impl Listener {
     }
 }
 
-/// Whether a network policy closes this port of a local pod. Its firewall cannot tell relayed clients from the machine.
+/// Whether a network policy closes this port of a local pod. Its firewall cannot tell relayed
+/// clients from the machine.
 fn is_isolated(agent: &Agent, target: SocketAddrV4, is_udp: bool) -> bool {
     let address = target.ip().to_string();
     let mirror = agent.mirror.borrow();

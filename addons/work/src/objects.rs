@@ -1,4 +1,5 @@
-//! How an object gets from its author to the other machines: its head as a record, and its manifest over a link.
+//! How an object gets from its author to the other machines: its head as a record, and its manifest
+//! over a link.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,8 +68,8 @@ impl Agent {
         self.await_copies(key, &head).await
     }
 
-    /// Checks that no node has the name of the object or of its etcd. Such a node would receive their
-    /// clients.
+    /// Checks that no node has the name of the object or of its etcd. Such a node would receive
+    /// their clients.
     async fn require_free_names(&self, key: &Key) -> Result<(), Error> {
         if ![Kind::Workload, Kind::Service].contains(&key.kind) {
             return Ok(());
@@ -211,7 +212,8 @@ impl Agent {
         signers
     }
 
-    /// Heads that hosts still follow although their signers are gone. They are never accepted, but the next change must beat them.
+    /// Heads that hosts still follow although their signers are gone. They are never accepted, but
+    /// the next change must beat them.
     pub(crate) fn orphans(&self) -> BTreeMap<Key, Head> {
         let store = self.store.borrow();
         let is_later = |(key, head): &(Key, Head)| {
@@ -262,8 +264,8 @@ impl Agent {
         }
     }
 
-    /// Our own heads, all deletions, and heads whose author's record is gone, as many as fit. A host also
-    /// reports orphans.
+    /// Our own heads, all deletions, and heads whose author's record is gone, as many as fit. A
+    /// host also reports orphans.
     pub(crate) fn heads_to_publish(&self, signers: &Signers) -> Vec<(Key, Head)> {
         let store = self.store.borrow();
         let us = &self.node.id;
@@ -272,13 +274,14 @@ impl Agent {
             if !self.access.allows(us, DEPLOY, scope(key)) {
                 return self.may_report(us, key) && !signers.contains_key(row);
             }
-            // Signing a head vouches for its imports, which are only checked when the manifest arrives.
+            // Signing a head vouches for its imports, which are only checked when the manifest
+            // arrives.
             let Some(version) = store.current(key) else {
                 return head.is_gone();
             };
             let covers = |node: &NodeId| {
-                // Our signature would give an author access to our topics and wires after it has lost the grant for
-                // them.
+                // Our signature would give an author access to our topics and wires after it has
+                // lost the grant for them.
                 let suffices = |(action, name)| {
                     (action != DEPLOY && *node == head.author)
                         || self.access.allows(node, action, name)
@@ -289,8 +292,8 @@ impl Agent {
             store.submitted.contains(key) || !signers.get(row).into_iter().flatten().any(covers)
         });
         heads.retain(records::fits);
-        // A reported head counts as signed once this machine gets the grant, so it must not name an unchecked
-        // manifest.
+        // A reported head counts as signed once this machine gets the grant, so it must not name an
+        // unchecked manifest.
         for (_, head) in heads
             .iter_mut()
             .filter(|(key, _)| store.current(key).is_none())

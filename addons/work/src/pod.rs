@@ -1,4 +1,5 @@
-//! One replica on this machine. Its task feeds a [`Life`] with what happens, and runs the [`steps`] that it asks for.
+//! One replica on this machine. Its task feeds a [`Life`] with what happens, and runs the [`steps`]
+//! that it asks for.
 
 mod steps;
 
@@ -59,7 +60,8 @@ pub(crate) struct Context {
     pub(crate) ends: bool,
     #[serde(default)]
     failures_max: u32,
-    /// Only the copy in the runtime has them, because the images are pulled after the pod's creation.
+    /// Only the copy in the runtime has them, because the images are pulled after the pod's
+    /// creation.
     #[serde(default)]
     digests: Digests,
     head: Head,
@@ -85,7 +87,8 @@ struct Driver {
     agent: Rc<Agent>,
     pod: Rc<Pod>,
     life: Life,
-    /// The context as stored in the runtime. It distinguishes this pod from an earlier one with the same name.
+    /// The context as stored in the runtime. It distinguishes this pod from an earlier one with the
+    /// same name.
     saved: Option<String>,
     digests: Digests,
     /// The result of [`Step::Admit`], until the start.
@@ -159,7 +162,8 @@ fn health_check(template: &Template) -> Option<String> {
     }
 }
 
-/// The runs of a schedule reuse the names of guests, because a withdrawn name counts against the node's quota for hours.
+/// The runs of a schedule reuse the names of guests, because a withdrawn name counts against the
+/// node's quota for hours.
 fn free_guest(agent: &Agent, workload: &str) -> String {
     let pods = agent.pods.borrow();
     let running = pods
@@ -291,7 +295,8 @@ impl Driver {
     }
 
     async fn run(mut self, program: Option<Rc<Program>>) {
-        // A step waits for something between two events, and each round of the loop takes all events.
+        // A step waits for something between two events, and each round of the loop takes all
+        // events.
         let (sender, mut events) = mpsc::unbounded_channel();
         let steps = Rc::new(Steps::new(
             self.agent.clone(),

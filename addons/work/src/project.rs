@@ -183,7 +183,8 @@ pub(crate) async fn down(agent: &Agent, name: &str, volumes: Volumes) -> Result<
     let text = match volumes {
         _ if claims == 0 => format!("Deleted {name}; its replicas are stopping.\n"),
         Volumes::Keep => format!(
-            "Deleted {name}; its replicas are stopping. Its volumes remain until you add --volumes.\n"
+            "Deleted {name}; its replicas are stopping. Its volumes remain until you add \
+             --volumes.\n"
         ),
         Volumes::Delete => format!("Deleted {name} and its volumes.\n"),
     };
@@ -254,7 +255,8 @@ async fn require_permitted(agent: &Agent, project: &Project, gone: &[Key]) -> Re
     Ok(())
 }
 
-/// Whether a workload must be created again. As in Compose, `up` starts the services that have ended.
+/// Whether a workload must be created again. As in Compose, `up` starts the services that have
+/// ended.
 fn must_start_over(agent: &Agent, key: &Key, content: &Content) -> bool {
     let old = agent.manifest(key).map(|manifest| manifest.content);
     let (Some(Content::Workload(old)), Content::Workload(new)) = (old, content) else {
@@ -267,7 +269,8 @@ fn must_start_over(agent: &Agent, key: &Key, content: &Content) -> bool {
         || agent.state.borrow().replicas.iter().any(has_ended)
 }
 
-/// Makes all changes at once, because each waits for its copies. Returns a warning, which may be empty.
+/// Makes all changes at once, because each waits for its copies. Returns a warning, which may be
+/// empty.
 async fn submit<'a>(
     agent: &Agent,
     changes: impl Iterator<Item = (&'a Key, Option<&'a Content>)>,

@@ -148,7 +148,8 @@ impl Reconciler {
             let network = agent.read_network(&self.claims.borrow());
             agent.network.send_replace(network);
         }
-        // A restarted daemon briefly lacks the records of other nodes. A new planner waits for them.
+        // A restarted daemon briefly lacks the records of other nodes. A new planner waits for
+        // them.
         let epoch = agent.mirror.borrow().epoch;
         if std::mem::replace(&mut self.epoch, epoch) != epoch || agent.node.client().is_err() {
             self.planner = new_planner(agent, &self.claims.borrow());
@@ -187,7 +188,8 @@ impl Reconciler {
         plan.deadline_ms
     }
 
-    /// The claims of the pods. A pod whose images differ from those of an older replica counts as outdated.
+    /// The claims of the pods. A pod whose images differ from those of an older replica counts as
+    /// outdated.
     fn observe(&self) -> Vec<Claim> {
         let network = self.agent.network.borrow();
         let mirror = self.agent.mirror.borrow();

@@ -1,8 +1,9 @@
 //! The records in the namespace `work`. All values are JSON.
 //!
-//! A deleted name counts against the node's quota for two hours, so heads and slots have numbered names that are reused.
-//! [`Reservation`] and [`Leased`] are for the nodes, in their namespace `replicas` (docs/reference/api.md). Nodes of version
-//! 0.2 read the heads and the slots instead, and later ones still do (`src/driver/version_0_2.rs`).
+//! A deleted name counts against the node's quota for two hours, so heads and slots have numbered
+//! names that are reused. [`Reservation`] and [`Leased`] are for the nodes, in their namespace
+//! `replicas` (docs/reference/api.md). Nodes of version 0.2 read the heads and the slots instead,
+//! and later ones still do (`src/driver/version_0_2.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -115,7 +116,8 @@ impl Bindings {
 pub(crate) trait Row: Clone + PartialEq + Serialize + DeserializeOwned {
     const PREFIX: &str;
 
-    /// Whether both rows have the same key. An update reuses the row's number, so readers see no gap.
+    /// Whether both rows have the same key. An update reuses the row's number, so readers see no
+    /// gap.
     fn is_same(&self, other: &Self) -> bool;
 }
 

@@ -79,7 +79,8 @@ pub(crate) fn mode(program: &Program, claims: &[&Claim], now_unix: u64) -> work_
     }
 }
 
-/// Deletes the finished jobs whose time to live has passed. Every machine that may deploy a job does so.
+/// Deletes the finished jobs whose time to live has passed. Every machine that may deploy a job
+/// does so.
 pub(crate) async fn delete_expired(agent: Rc<Agent>) {
     loop {
         sleep(EXPIRY_INTERVAL).await;
@@ -139,7 +140,8 @@ fn expiry_unix(name: &str, object: &Object, replicas: &[Replica]) -> Option<u64>
     )
 }
 
-/// The ordinal of the latest run, if it may still start. Of several missed runs, only the last one happens.
+/// The ordinal of the latest run, if it may still start. Of several missed runs, only the last one
+/// happens.
 fn due(schedule: &Schedule, created_unix: u64, now_unix: u64) -> Option<u32> {
     let (cron, zone) = parse(schedule).ok().filter(|_| !schedule.is_suspended)?;
     let now = Timestamp::from_second(now_unix.try_into().ok()?)

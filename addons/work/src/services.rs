@@ -1,4 +1,5 @@
-//! Keeps the catalog of services current, and gives it to the node's DNS server and to each pod's firewall.
+//! Keeps the catalog of services current, and gives it to the node's DNS server and to each pod's
+//! firewall.
 //!
 //! Both keep their last state while the agent is down, so names and cluster addresses keep working.
 
@@ -54,7 +55,8 @@ impl Services {
         self.catalog.borrow().clone().unwrap_or_default()
     }
 
-    /// The targets that a client may use. With affinity, it keeps one endpoint for as long as that is ready.
+    /// The targets that a client may use. With affinity, it keeps one endpoint for as long as that
+    /// is ready.
     pub(crate) fn choose(
         &self,
         client: &str,
@@ -115,7 +117,8 @@ async fn keep_catalog(agent: &Agent) {
             _ = store.changed() => {}
             _ = instances.changed() => {}
         }
-        // The daemon reports the removal of one endpoint and the addition of its successor separately.
+        // The daemon reports the removal of one endpoint and the addition of its successor
+        // separately.
         sleep(PLAN_PAUSE).await;
     }
 }
@@ -157,7 +160,8 @@ async fn keep_names(agent: &Agent) {
 async fn set_dns_view(agent: &Agent, request: api::SetDnsViewRequest) -> Result<(), tonic::Status> {
     let mut wires = agent.node.client()?.wires();
     if wires.set_dns_view(request.clone()).await.is_err() {
-        // A node of version 0.2 knows only this call. It refuses the other one as unknown or as forbidden.
+        // A node of version 0.2 knows only this call. It refuses the other one as unknown or as
+        // forbidden.
         wires.set_cluster_names(request).await?;
     }
     Ok(())
@@ -188,7 +192,8 @@ impl Agent {
         routes
     }
 
-    /// The effect of the network policies on one pod. As in Kubernetes, its own machine always reaches it.
+    /// The effect of the network policies on one pod. As in Kubernetes, its own machine always
+    /// reaches it.
     pub(crate) fn isolation(&self, context: &Context) -> Option<Isolation> {
         let mut open: Option<Vec<Port>> = None;
         for (key, version) in &self.store.borrow().versions {
@@ -238,7 +243,8 @@ impl Agent {
     }
 }
 
-/// Checks the options of a service. One invalid name would make the node refuse the records of all services.
+/// Checks the options of a service. One invalid name would make the node refuse the records of all
+/// services.
 pub(crate) fn check(ports: &[(Port, u16)], options: &ServiceOptions) -> Result<()> {
     ensure!(
         [0, ports.len()].contains(&options.ports.len()),

@@ -1,4 +1,5 @@
-//! The current head of each object, and the manifests by their SHA-256. A change is on disk before it has any effect.
+//! The current head of each object, and the manifests by their SHA-256. A change is on disk before
+//! it has any effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -26,8 +27,8 @@ pub(crate) struct Store {
     pub(crate) heads: BTreeMap<Key, Head>,
     /// The latest received version of each object.
     pub(crate) versions: BTreeMap<Key, Rc<Version>>,
-    /// The objects whose head was created on this machine. The `author` field of a head is only a claim by
-    /// its signer.
+    /// The objects whose head was created on this machine. The `author` field of a head is only a
+    /// claim by its signer.
     pub(crate) submitted: BTreeSet<Key>,
 }
 
@@ -81,8 +82,9 @@ impl Version {
             .chain(logins)
     }
 
-    /// The grants, as action and name, that the author needs for the data that the workload reads. Otherwise
-    /// a grant for one workload would reveal all secrets and claims, and all topics and wires that its host may use.
+    /// The grants, as action and name, that the author needs for the data that the workload reads.
+    /// Otherwise a grant for one workload would reveal all secrets and claims, and all topics and
+    /// wires that its host may use.
     pub(crate) fn needed_grants(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let topic = self
             .workload()

@@ -12,7 +12,8 @@ use crate::limits::{
 };
 use crate::{schedule, volumes};
 
-/// Checks a new manifest, and reports each problem on its own line. Stored manifests need to pass only [`check`].
+/// Checks a new manifest, and reports each problem on its own line. Stored manifests need to pass
+/// only [`check`].
 pub(crate) fn check_submitted(key: &Key, content: &Content) -> Result<()> {
     let mut results = vec![check(key, content)];
     if let Content::Workload(workload) = content {
@@ -240,7 +241,8 @@ fn check_name(name: &str, maximum: usize) -> Result<()> {
         && name.trim_matches('-') == name;
     ensure!(
         is_label && (1..=maximum).contains(&name.len()),
-        "{name:?} is not a valid name: use up to {maximum} lower-case letters, digits and inner hyphens"
+        "{name:?} is not a valid name: use up to {maximum} lower-case letters, digits and inner \
+         hyphens"
     );
     Ok(())
 }

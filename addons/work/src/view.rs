@@ -205,7 +205,8 @@ impl Agent {
         }
     }
 
-    /// The volume claims of other machines that may host one of their users, or could when they got them.
+    /// The volume claims of other machines that may host one of their users, or could when they got
+    /// them.
     fn valid_bindings<'a>(
         &self,
         records: &'a Records,
@@ -239,8 +240,8 @@ impl Agent {
         bindings
     }
 
-    /// The claims of other machines that have the grant. A machine that loses the grant keeps the slots of
-    /// its volumes, parked.
+    /// The claims of other machines that have the grant. A machine that loses the grant keeps the
+    /// slots of its volumes, parked.
     fn valid_claims<'a>(
         &self,
         records: &'a Records,

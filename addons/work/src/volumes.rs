@@ -1,7 +1,8 @@
-//! Persistent volumes: binds claims to this machine, lists and deletes volumes, and sweeps those of deleted objects.
+//! Persistent volumes: binds claims to this machine, lists and deletes volumes, and sweeps those of
+//! deleted objects.
 //!
-//! The runner stores a volume under a label: `NAME-ORDINAL` for a slot, or `NAME-cDIGESTUID` for a claim. So a claim that is
-//! created again starts empty.
+//! The runner stores a volume under a label: `NAME-ORDINAL` for a slot, or `NAME-cDIGESTUID` for a
+//! claim. So a claim that is created again starts empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -42,7 +43,8 @@ pub(crate) fn claim_key(name: &str) -> Key {
     }
 }
 
-/// `uid` is the [`claim_id`]. Different names can have the same prefix, so the label also has a digest of the name.
+/// `uid` is the [`claim_id`]. Different names can have the same prefix, so the label also has a
+/// digest of the name.
 fn label(claim: &str, uid: u64) -> String {
     let prefix = claim.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
     format!(
@@ -93,7 +95,8 @@ impl Agent {
             .map(|head| claim_id(name, head.uid))
     }
 
-    /// Records that the claims of these containers are on this machine, and replaces their names with labels.
+    /// Records that the claims of these containers are on this machine, and replaces their names
+    /// with labels.
     pub(crate) async fn bind_claims(&self, containers: &mut [Container]) -> Result<()> {
         let has_claims = containers
             .iter()
@@ -113,7 +116,8 @@ impl Agent {
             if !self.settings.borrow().claims.contains_key(&uid) {
                 if let Some(orphan) = orphans.iter().find(|orphan| is_claim_of(orphan, claim)) {
                     bail!(
-                        "{orphan} has the data of an earlier claim {claim}: save that, and run `hopmesh work volumes --delete {orphan}`"
+                        "{orphan} has the data of an earlier claim {claim}: save that, and run \
+                         `hopmesh work volumes --delete {orphan}`"
                     );
                 }
                 self.change_settings(|settings| {
@@ -304,10 +308,11 @@ async fn collect(agent: &Agent) -> (Vec<(Machine, Volume)>, Vec<String>) {
     (volumes, problems)
 }
 
-/// Deletes the data of deleted claims, and of etcd members whose workload is gone, when their pods have stopped.
+/// Deletes the data of deleted claims, and of etcd members whose workload is gone, when their pods
+/// have stopped.
 ///
-/// Only a deletion that this machine has seen counts. A claim can also get another `uid` because it was created on both
-/// sides of a partition. Its data then stays until somebody deletes it.
+/// Only a deletion that this machine has seen counts. A claim can also get another `uid` because it
+/// was created on both sides of a partition. Its data then stays until somebody deletes it.
 pub(crate) async fn sweep(agent: Rc<Agent>) {
     let mut network = agent.network.subscribe();
     let mut doomed = BTreeSet::new();

@@ -1,6 +1,7 @@
 //! The wires that a pod's annotation asks for.
 //!
-//! The host opens them with its own identity. So the workload's author needs the same grants, for as long as they exist.
+//! The host opens them with its own identity. So the workload's author needs the same grants, for
+//! as long as they exist.
 
 use std::future::pending;
 
@@ -22,8 +23,8 @@ pub(crate) fn check(annotations: &Labels) -> Result<()> {
         .map_err(|error| anyhow::anyhow!("{error:#}"))
 }
 
-/// The grants that the author needs, as action and name. With labels, a client can skip the hops of a chain or take
-/// another client's name, if its machine may offer the service.
+/// The grants that the author needs, as action and name. With labels, a client can skip the hops of
+/// a chain or take another client's name, if its machine may offer the service.
 pub(crate) fn needed_grants<'a>(
     annotations: &'a Labels,
 ) -> impl Iterator<Item = (&'static str, &'a str)> {
@@ -37,7 +38,8 @@ pub(crate) fn needed_grants<'a>(
         .flat_map(grants)
 }
 
-/// Opens the wires, and restores them. Calls `attached` whenever all of them exist. Returns only after a failure.
+/// Opens the wires, and restores them. Calls `attached` whenever all of them exist. Returns only
+/// after a failure.
 pub(crate) async fn keep(agent: &Agent, pod: &Pod, attached: impl Fn()) -> Result<()> {
     let annotations = &pod.context.annotations;
     if annotation(annotations).is_empty() {

@@ -98,23 +98,29 @@ pub enum Standalone {
     /// Undo the changes that a killed node left on this machine
     #[command(
         hide = true,
-        after_help = "Example:\n  hopmesh restore-host\n\n\
-        `hopmesh up` also does this. As a unit's ExecStopPost=, the command keeps the routes that stop packets for the mesh \
-        from leaving unencrypted, because the node has already removed them or will start again."
+        after_help = "Example:\n  \
+            hopmesh restore-host\n\n\
+            `hopmesh up` also does this. As a unit's ExecStopPost=, the command keeps the routes \
+            that stop packets for the mesh from leaving unencrypted, because the node has already \
+            removed them or will start again."
     )]
     RestoreHost,
     /// Turn on the kill switch before the node starts
     #[command(
         hide = true,
-        after_help = "Example:\n  hopmesh close-exit\n\n\
-        `hopmesh up` also does this, but only once the network is up. If no exit is selected, the command does nothing."
+        after_help = "Example:\n  \
+            hopmesh close-exit\n\n\
+            `hopmesh up` also does this, but only once the network is up. If no exit is selected, \
+            the command does nothing."
     )]
     CloseExit,
     /// Configure this machine's resolver for a node that does not run as root
     #[command(
         hide = true,
-        after_help = "Example:\n  hopmesh set-resolver\n\n\
-        The unit hopmesh-resolver.socket starts this command for each request, which it reads from standard input."
+        after_help = "Example:\n  \
+            hopmesh set-resolver\n\n\
+            The unit hopmesh-resolver.socket starts this command for each request, which it reads \
+            from standard input."
     )]
     SetResolver,
     /// Evaluate Rego documents for the daemon
@@ -130,13 +136,13 @@ pub enum Standalone {
 
 /// Arguments of `dht-node`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  hopmesh dht-node --listen 192.0.2.1:6881\n  \
-    hopmesh dht-node --listen 192.0.2.2:6881 --bootstrap 192.0.2.1:6881\n\n\
-    Members find each other through this node if `dht.bootstrap` in their configuration contains its address. \
-    The node needs no membership and no root, stores nothing on disk, and runs in the foreground until SIGINT or \
-    SIGTERM. A single node is enough for a DHT; with several, any of them may fail."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh dht-node --listen 192.0.2.1:6881\n  \
+        hopmesh dht-node --listen 192.0.2.2:6881 --bootstrap 192.0.2.1:6881\n\n\
+        Members find each other through this node if `dht.bootstrap` in their configuration \
+        contains its address. The node needs no membership and no root, stores nothing on disk, \
+        and runs in the foreground until SIGINT or SIGTERM. A single node is enough for a DHT; \
+        with several, any of them may fail.")]
 pub struct DhtNode {
     /// IPv4 address and UDP port to listen on; port 0 selects a free one
     #[arg(long, value_name = "ADDR:PORT", default_value_t = DHT_LISTEN)]

@@ -21,7 +21,8 @@ pub struct Configuration {
 pub enum ConfigError {
     /// This user may not read the file.
     #[error(
-        "cannot read configuration {0}: this user may not read it; for the service, give it the group hopmesh and mode 0640"
+        "cannot read configuration {0}: this user may not read it; for the service, give it the \
+         group hopmesh and mode 0640"
     )]
     NotPermitted(PathBuf),
     /// The file cannot be read, for the reason in the second field.

@@ -1,4 +1,5 @@
-//! The context of a command: global options, the resulting paths, and the output, which removes control characters.
+//! The context of a command: global options, the resulting paths, and the output, which removes
+//! control characters.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -58,8 +59,8 @@ impl<'w> Context<'w> {
         }
     }
 
-    /// Reads which networks this machine is in. Without `--network`, selects the only one. The user's own networks hide
-    /// those of the machine, unless `--network` names one of these.
+    /// Reads which networks this machine is in. Without `--network`, selects the only one. The
+    /// user's own networks hide those of the machine, unless `--network` names one of these.
     pub fn find_networks(&mut self) {
         if self.global.state_dir.is_none() {
             let is_selected = |name: &String| {
@@ -74,8 +75,8 @@ impl<'w> Context<'w> {
         }
     }
 
-    /// Moves a node that an ordinary user starts to that user's directories, if the command line or the user's
-    /// configuration asks for userspace.
+    /// Moves a node that an ordinary user starts to that user's directories, if the command line or
+    /// the user's configuration asks for userspace.
     ///
     /// # Errors
     /// If the directories cannot be created.
@@ -120,7 +121,8 @@ impl<'w> Context<'w> {
         }
     }
 
-    /// The state directory, unless it is the machine's usual one: the user has named it, or it is the user's own.
+    /// The state directory, unless it is the machine's usual one: the user has named it, or it is
+    /// the user's own.
     pub fn state_dir(&self) -> Option<&Path> {
         (self.global.state_dir.is_some() || self.user_dirs.is_some())
             .then_some(&self.paths.state_dir)
@@ -148,8 +150,8 @@ impl<'w> Context<'w> {
             .collect()
     }
 
-    /// Whether this machine seems not to be in the selected network. A state directory that the user has named is not
-    /// examined.
+    /// Whether this machine seems not to be in the selected network. A state directory that the
+    /// user has named is not examined.
     pub fn lacks_membership(&self) -> bool {
         self.global.state_dir.is_none() && !self.networks.iter().any(|name| name == self.network())
     }
@@ -167,7 +169,8 @@ impl<'w> Context<'w> {
         }
     }
 
-    /// Like [`Context::require_network`], for a command that cannot be undone: the default is not enough.
+    /// Like [`Context::require_network`], for a command that cannot be undone: the default is not
+    /// enough.
     ///
     /// # Errors
     /// Without `--network`, on a machine in several networks.
@@ -212,7 +215,8 @@ impl<'w> Context<'w> {
         format!("{} {command}", self.program())
     }
 
-    /// A command line with sudo for the same network. Root does not look for a node in the user's directories.
+    /// A command line with sudo for the same network. Root does not look for a node in the user's
+    /// directories.
     pub fn sudo_line(&self, command: &str) -> String {
         if self.user_dirs.is_none() {
             return format!("{SUDO}{}", self.command_line(command));
@@ -229,7 +233,8 @@ impl<'w> Context<'w> {
         self.user_dirs.is_some()
     }
 
-    /// Adds `--network` to the commands in an error message, unless they select this network without it.
+    /// Adds `--network` to the commands in an error message, unless they select this network
+    /// without it.
     pub fn adapt_hints(&self, failure: Failure) -> Failure {
         match (failure, &self.global.network) {
             (Failure::Failed(message), Some(network))
@@ -262,7 +267,8 @@ impl<'w> Context<'w> {
         }
     }
 
-    /// Prints one line of text. Removes control characters, because the text may contain data from the network.
+    /// Prints one line of text. Removes control characters, because the text may contain data from
+    /// the network.
     pub fn print_line(&mut self, line: impl Into<Line>) -> Result<(), Failure> {
         let line: Line = line.into();
         Ok(writeln!(self.out, "{line}").and_then(|()| self.out.flush())?)

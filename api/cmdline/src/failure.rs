@@ -11,7 +11,8 @@ const FAILED: u8 = 1;
 /// Exit status for an invalid command line. The command was not run.
 const USAGE: u8 = 2;
 
-/// The error for a method that the daemon lacks, as after an upgrade. The daemon's own message may be empty.
+/// The error for a method that the daemon lacks, as after an upgrade. The daemon's own message may
+/// be empty.
 pub const OUTDATED_DAEMON: &str = "the daemon is older than this command: restart it";
 
 /// Why a command ended.
@@ -49,8 +50,8 @@ impl Failure {
     }
 }
 
-/// Prints `hopmesh: MESSAGE` to standard error, and an object to standard output if JSON was requested. Write errors
-/// are ignored, because there is no other place to report them.
+/// Prints `hopmesh: MESSAGE` to standard error, and an object to standard output if JSON was
+/// requested. Write errors are ignored, because there is no other place to report them.
 fn print_error(message: &str, more: &str, json: bool, out: &mut dyn Write, err: &mut dyn Write) {
     let message = clean(message);
     let _lost = write!(err, "{}hopmesh: {message}\n{more}", journal::error_prefix());

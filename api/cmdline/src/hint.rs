@@ -1,7 +1,9 @@
-//! Adapts the commands in a message to the selected network. Most messages come from code that does not know the command
-//! line. On a machine in two networks, a bare `hopmesh leave` would leave the wrong one.
+//! Adapts the commands in a message to the selected network. Most messages come from code that does
+//! not know the command line. On a machine in two networks, a bare `hopmesh leave` would leave the
+//! wrong one.
 
-/// Replaces `hopmesh` with `program` in each command between backquotes, unless that command selects a network itself.
+/// Replaces `hopmesh` with `program` in each command between backquotes, unless that command
+/// selects a network itself.
 #[must_use]
 pub fn adapt(message: &str, program: &str) -> String {
     let adapt_part = |(index, part): (usize, &str)| {

@@ -1,4 +1,5 @@
-//! Reads secrets, such as invites and recovery keys, so that they do not appear in the arguments of a process.
+//! Reads secrets, such as invites and recovery keys, so that they do not appear in the arguments of
+//! a process.
 
 use std::env;
 use std::fs::File;
@@ -25,9 +26,10 @@ const FILE_VARIABLE: &str = "HOPMESH_INVITE_FILE";
 const CREDENTIAL: &str = "hopmesh.invite";
 
 impl JoinArguments {
-    /// The invite from the first of these: the argument, the file, the credential, the environment, and the input.
-    /// Returns `None` if the user has named no source, and the input is empty. Also does so if this machine
-    /// `is_member` and the file is missing or empty, because a secret is often removed after its use.
+    /// The invite from the first of these: the argument, the file, the credential, the environment,
+    /// and the input. Returns `None` if the user has named no source, and the input is empty. Also
+    /// does so if this machine `is_member` and the file is missing or empty, because a secret is
+    /// often removed after its use.
     ///
     /// # Errors
     /// If the source cannot be read or contains no invite, or if the invite cannot be hidden.
@@ -70,9 +72,9 @@ impl JoinArguments {
         }
     }
 
-    /// If an argument or the environment has the invite, starts this program again with the invite on standard input.
-    /// The process may run for months, all users of this machine can see its arguments, and its children would inherit
-    /// its environment.
+    /// If an argument or the environment has the invite, starts this program again with the invite
+    /// on standard input. The process may run for months, all users of this machine can see its
+    /// arguments, and its children would inherit its environment.
     ///
     /// # Errors
     /// If the environment has no valid invite, or the program cannot be started again.
@@ -113,7 +115,8 @@ impl JoinArguments {
     }
 }
 
-/// If the environment has an invite that this command does not need, starts this program again without it.
+/// If the environment has an invite that this command does not need, starts this program again
+/// without it.
 ///
 /// # Errors
 /// If the program cannot be started again.
@@ -143,8 +146,8 @@ fn empty(source: &str) -> Failure {
     Failure::Failed(format!("{source} is empty: it must contain an invite"))
 }
 
-/// Reads the next line of standard input; the result is empty at the end of the input. On a terminal, prints the prompt
-/// first and accepts several pasted lines.
+/// Reads the next line of standard input; the result is empty at the end of the input. On a
+/// terminal, prints the prompt first and accepts several pasted lines.
 ///
 /// # Errors
 /// If the prompt cannot be written, or the input cannot be read.

@@ -7,8 +7,8 @@ use wire::Invite;
 
 use crate::{Context, Failure};
 
-const EXPERIMENTAL: &str = "This mode is experimental on this system: it has been compiled, but never tested on a real \
-    machine. Please report problems with `hopmesh bug-report`.";
+const EXPERIMENTAL: &str = "This mode is experimental on this system: it has been compiled, but \
+    never tested on a real machine. Please report problems with `hopmesh bug-report`.";
 
 /// The output of `hopmeshd prepare`, as JSON.
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,7 +1,8 @@
 //! Parses the arguments of an add-on, and gives it completions and manual pages.
 //!
-//! `hopmesh` completes `hopmesh NAME WORDS…` by running `hopmesh-NAME --complete WORDS…`, so an add-on needs no script
-//! for each shell. A package gets its pages from `hopmesh-NAME --manual DIR`.
+//! `hopmesh` completes `hopmesh NAME WORDS…` by running `hopmesh-NAME --complete WORDS…`, so an
+//! add-on needs no script for each shell. A package gets its pages from
+//! `hopmesh-NAME --manual DIR`.
 
 use std::process::exit;
 

@@ -1,7 +1,9 @@
-//! Finds the words that can follow a partial command line. It reads the parser's definition, so a new command needs no
-//! code here: the placeholder of an argument, such as `NODE` or `SERVICE`, selects the names.
+//! Finds the words that can follow a partial command line. It reads the parser's definition, so a
+//! new command needs no code here: the placeholder of an argument, such as `NODE` or `SERVICE`,
+//! selects the names.
 //!
-//! clap_complete has such an engine too, but only as an unstable feature, and its static scripts offer hidden commands.
+//! clap_complete has such an engine too, but only as an unstable feature, and its static scripts
+//! offer hidden commands.
 
 use clap::{Arg, Command};
 
@@ -44,8 +46,8 @@ pub struct Position<'a> {
 }
 
 impl<'a> Position<'a> {
-    /// Follows `words`, which exclude the program's name. `program` must be built, so that its commands have the global
-    /// options.
+    /// Follows `words`, which exclude the program's name. `program` must be built, so that its
+    /// commands have the global options.
     #[must_use]
     pub fn after(program: &'a Command, words: &[String]) -> Self {
         let mut position = Self {

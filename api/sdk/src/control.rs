@@ -1,7 +1,7 @@
 //! The socket between a program's commands and its service. It is not a public API.
 //!
-//! A message is a 32-bit big-endian length and JSON. The command sends a request, and the service replies with a
-//! `Result`. After that, the connection may carry anything else.
+//! A message is a 32-bit big-endian length and JSON. The command sends a request, and the service
+//! replies with a `Result`. After that, the connection may carry anything else.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -48,7 +48,8 @@ pub async fn call<T: DeserializeOwned>(
     Ok((reply.map_err(|message| anyhow!(message))?, stream))
 }
 
-/// Explains why a connection to the socket at `path` has failed. `not_running` is the message if no service listens there.
+/// Explains why a connection to the socket at `path` has failed. `not_running` is the message if no
+/// service listens there.
 #[must_use]
 pub fn connect_error(error: io::Error, path: &Path, not_running: String) -> anyhow::Error {
     if matches!(

@@ -1,4 +1,5 @@
-//! The cache of grants. It avoids a call to the daemon for each request, and keeps answering while the daemon restarts.
+//! The cache of grants. It avoids a call to the daemon for each request, and keeps answering while
+//! the daemon restarts.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,7 +32,8 @@ impl GrantCache {
     /// The grants and mesh addresses of a machine, by name, address or ID. Empty means this node.
     ///
     /// # Errors
-    /// `NOT_FOUND` if the machine is not a member. Another code if the daemon must be asked and does not answer.
+    /// `NOT_FOUND` if the machine is not a member. Another code if the daemon must be asked and
+    /// does not answer.
     pub async fn current(&self, machine: &str) -> Result<Rc<GrantsReply>> {
         let version = *self.node.changes().borrow();
         self.replies

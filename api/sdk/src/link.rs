@@ -1,7 +1,8 @@
-//! Links between the instances of an add-on: HTTP/2 on a TCP connection that [`Peers`] has authenticated.
+//! Links between the instances of an add-on: HTTP/2 on a TCP connection that [`Peers`] has
+//! authenticated.
 //!
-//! A link carries either requests with a body, or byte streams that CONNECT opens (RFC 9113, section 8.5). The add-on
-//! defines their content.
+//! A link carries either requests with a body, or byte streams that CONNECT opens (RFC 9113,
+//! section 8.5). The add-on defines their content.
 //!
 //! | | client | server |
 //! |---|---|---|
@@ -52,7 +53,8 @@ pub struct Timeouts {
 }
 
 impl Links {
-    /// Links to and from `peers`. Pass each connection to the port of `options` to one of the `serve_*` methods.
+    /// Links to and from `peers`. Pass each connection to the port of `options` to one of the
+    /// `serve_*` methods.
     #[must_use]
     pub fn new(peers: Peers, options: LinkOptions) -> Self {
         Self {
@@ -78,7 +80,8 @@ impl Links {
             .await
     }
 
-    /// Runs `exchange` on the link to the node with this ID. All calls share one link, which opens on demand.
+    /// Runs `exchange` on the link to the node with this ID. All calls share one link, which opens
+    /// on demand.
     ///
     /// # Errors
     /// If the link does not open, `exchange` fails, or a deadline passes.
@@ -124,7 +127,8 @@ impl Links {
             .retain(|_, link| Rc::strong_count(link) > 1);
     }
 
-    /// Serves an accepted connection until it closes. An error of `respond` resets only its own request.
+    /// Serves an accepted connection until it closes. An error of `respond` resets only its own
+    /// request.
     ///
     /// # Errors
     /// If the client is not an instance of the add-on, or the connection fails.
@@ -143,8 +147,8 @@ impl Links {
             .await
     }
 
-    /// Serves an accepted connection until it closes or is idle. Calls `serve` for each stream in a task of its own,
-    /// with the stream's entry in [`StreamOptions::protocols`].
+    /// Serves an accepted connection until it closes or is idle. Calls `serve` for each stream in a
+    /// task of its own, with the stream's entry in [`StreamOptions::protocols`].
     ///
     /// # Errors
     /// If the client is not an instance of the add-on, or the connection fails.
@@ -166,7 +170,8 @@ impl Links {
             .await
     }
 
-    /// An open link outlives the peer's record, which is missing for a moment when a daemon restarts.
+    /// An open link outlives the peer's record, which is missing for a moment when a daemon
+    /// restarts.
     async fn sender(&self, link: &SharedLink, node: &str) -> Result<Sender> {
         let mut opened = link.opened.lock().await;
         if let Some((peer, sender)) = &*opened

@@ -1,4 +1,5 @@
-//! TCP listeners. A program never listens on all addresses: only a mesh address proves the identity of a client.
+//! TCP listeners. A program never listens on all addresses: only a mesh address proves the identity
+//! of a client.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -16,7 +16,8 @@ use crate::limits::RETRY;
 /// Application records by their whole name and the node ID of their owner.
 pub type Records = BTreeMap<(String, String), Record>;
 
-/// A connection to the daemon that reopens by itself. It needs the permissions `status` and `allowed`.
+/// A connection to the daemon that reopens by itself. It needs the permissions `status` and
+/// `allowed`.
 #[derive(Debug, Clone)]
 pub struct Node {
     /// The node ID in base32.
@@ -100,7 +101,8 @@ impl Node {
         }
     }
 
-    /// A number that grows when grants, members or addresses may have changed, and when the daemon is back.
+    /// A number that grows when grants, members or addresses may have changed, and when the daemon
+    /// is back.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         let mut changes = self.changes.clone();
@@ -123,8 +125,8 @@ impl Node {
             .into_inner())
     }
 
-    /// Follows the records whose names start with `prefix`. Waits for the first complete list, and keeps the last one
-    /// while the daemon does not run.
+    /// Follows the records whose names start with `prefix`. Waits for the first complete list, and
+    /// keeps the last one while the daemon does not run.
     ///
     /// # Errors
     /// If this user may not read records.

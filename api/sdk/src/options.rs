@@ -1,4 +1,5 @@
-//! The global options that `hopmesh` passes to an external command, and the paths that follow from them.
+//! The global options that `hopmesh` passes to an external command, and the paths that follow from
+//! them.
 
 use std::path::PathBuf;
 
@@ -96,7 +97,8 @@ fn not_running(program: &str, network: &String, networks: &[String]) -> String {
         );
     }
     format!(
-        "hopmesh-{program} is not running: start it with `systemctl enable --now hopmesh-{program}@{network}`"
+        "hopmesh-{program} is not running: start it with \
+         `systemctl enable --now hopmesh-{program}@{network}`"
     )
 }
 

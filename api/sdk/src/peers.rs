@@ -1,9 +1,9 @@
 //! Finds the instances of a program on other machines, and authenticates them.
 //!
-//! A mesh address proves the machine, but any user of that machine can connect from it or listen on it. Only the
-//! program's own user can write its records. So each instance publishes a new X25519 key in the record
-//! `PROGRAM/instance`, and both ends of a connection first prove that they know the secret of their two keys. The mesh
-//! encrypts the connection, so a fixed proof is enough.
+//! A mesh address proves the machine, but any user of that machine can connect from it or listen on
+//! it. Only the program's own user can write its records. So each instance publishes a new X25519
+//! key in the record `PROGRAM/instance`, and both ends of a connection first prove that they know
+//! the secret of their two keys. The mesh encrypts the connection, so a fixed proof is enough.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -70,8 +70,8 @@ impl Peers {
             let put = async { self.node.client()?.records().put(request.clone()).await }.await;
             sleep(RETRY).await;
             if put.is_ok() {
-                // A daemon that restarts forgets its leases, and may receive the lease of our previous instance from
-                // its peers.
+                // A daemon that restarts forgets its leases, and may receive the lease of our
+                // previous instance from its peers.
                 let is_lost = |all: &Records| {
                     all.get(&own)
                         .is_none_or(|found| found.value != request.value)
@@ -117,7 +117,8 @@ impl Peers {
         self.records.clone()
     }
 
-    /// Connects to a port at the first mesh address of a peer, and authenticates both ends. The caller sets the timeout.
+    /// Connects to a port at the first mesh address of a peer, and authenticates both ends. The
+    /// caller sets the timeout.
     ///
     /// # Errors
     /// If the peer is not a member or refuses the connection, or another program answers.
@@ -149,7 +150,8 @@ impl Peers {
         Ok(stream)
     }
 
-    /// Authenticates both ends of an accepted connection. The caller holds the permit while the connection is open.
+    /// Authenticates both ends of an accepted connection. The caller holds the permit while the
+    /// connection is open.
     pub async fn accept(&self, stream: &mut TcpStream) -> Option<(Peer, Permit)> {
         let address = stream.peer_addr().ok()?.ip();
         let permit = self.accepted.acquire(address)?;
@@ -195,8 +197,8 @@ impl Peers {
         }
     }
 
-    /// The proofs of the client and the server: the halves of an HMAC-SHA256, so that neither proof can be reflected as
-    /// the other.
+    /// The proofs of the client and the server: the halves of an HMAC-SHA256, so that neither proof
+    /// can be reflected as the other.
     fn proofs(&self, peer: &Peer, client: &str, server: &str) -> [u128; 2] {
         let key = hmac::Key::new(
             hmac::HMAC_SHA256,

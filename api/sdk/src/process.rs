@@ -34,7 +34,8 @@ pub fn run(command: impl Future<Output = Result<()>>) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Runs a service until SIGTERM or SIGINT, with a log on standard error. `HOPMESH_LOG` sets the level.
+/// Runs a service until SIGTERM or SIGINT, with a log on standard error. `HOPMESH_LOG` sets the
+/// level.
 ///
 /// # Errors
 /// If the service fails.

@@ -1,4 +1,5 @@
-//! Renders QR codes for machines with a camera: in half-block characters, or as modules for the web page.
+//! Renders QR codes for machines with a camera: in half-block characters, or as modules for the web
+//! page.
 
 use qrcode::render::unicode::Dense1x2;
 use qrcode::{EcLevel, QrCode};
@@ -25,7 +26,8 @@ pub fn exact_lines(text: &str) -> Vec<String> {
     image.lines().map(str::to_owned).collect()
 }
 
-/// The rows of the QR code and its quiet zone, with `#` for each dark module. Empty if `text` is too long.
+/// The rows of the QR code and its quiet zone, with `#` for each dark module. Empty if `text` is
+/// too long.
 #[must_use]
 pub fn modules(text: &str) -> Vec<String> {
     let Ok(code) = QrCode::with_error_correction_level(text, EcLevel::L) else {

@@ -1,7 +1,9 @@
-//! How the service of an add-on appears in `hopmesh status`, `hopmesh doctor` and the node's metrics.
+//! How the service of an add-on appears in `hopmesh status`, `hopmesh doctor` and the node's
+//! metrics.
 //!
-//! A service runs `serve`, which builds a [`Report`] for each request on a socket beside its control socket. The command
-//! line and the daemon call [`gather`]. Nothing is sent or computed in between.
+//! A service runs `serve`, which builds a [`Report`] for each request on a socket beside its
+//! control socket. The command line and the daemon call [`gather`]. Nothing is sent or computed in
+//! between.
 
 #[cfg(target_os = "linux")]
 mod socket;
@@ -75,8 +77,8 @@ impl Report {
     }
 }
 
-/// Asks the services of a network, and returns them by the names of their programs, like `hub`. A service is left out if
-/// it neither runs nor is expected to.
+/// Asks the services of a network, and returns them by the names of their programs, like `hub`. A
+/// service is left out if it neither runs nor is expected to.
 pub async fn gather(network: &str, state_dir: Option<&Path>) -> BTreeMap<&'static str, Health> {
     cfg_select! {
         target_os = "linux" => { socket::gather(network, state_dir).await }

@@ -43,7 +43,8 @@ pub enum Tone {
     Faint,
 }
 
-/// A line of output. It contains no control characters except the colours that a [`Screen`] has added.
+/// A line of output. It contains no control characters except the colours that a [`Screen`] has
+/// added.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Line(String);
 
@@ -59,7 +60,8 @@ impl Default for Screen {
 }
 
 impl Screen {
-    /// The screen behind standard output. Only a terminal gets colours, unless `NO_COLOR` is set or `TERM` is `dumb`.
+    /// The screen behind standard output. Only a terminal gets colours, unless `NO_COLOR` is set or
+    /// `TERM` is `dumb`.
     #[must_use]
     pub fn of_stdout() -> Self {
         let stdout = io::stdout();

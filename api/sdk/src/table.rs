@@ -3,10 +3,12 @@
 //! Put the most useful columns first. If a table is too wide, it shrinks in this order:
 //!
 //! 1. Columns named in [`Table::abbreviating`] lose their last words, and the last column wraps.
-//! 2. A very long cell gets a line of its own, so that one long name does not cost every row a column.
+//! 2. A very long cell gets a line of its own, so that one long name does not cost every row a
+//!    column.
 //! 3. Columns are left out from the right, and a note names them.
 //!
-//! No other cell is ever cut, because people copy names and addresses. With `--wide`, each row is one complete line.
+//! No other cell is ever cut, because people copy names and addresses. With `--wide`, each row is
+//! one complete line.
 
 #[cfg(test)]
 mod tests;
@@ -16,7 +18,8 @@ use crate::text::{abbreviate, clean, width, wrap};
 
 /// Spaces between two columns.
 const GAP: usize = 2;
-/// A wider cell may get a line of its own. Most host names and every IPv4 address with a port are shorter.
+/// A wider cell may get a line of its own. Most host names and every IPv4 address with a port are
+/// shorter.
 const ALIGNED_WIDTH_MAX: usize = 30;
 /// Minimum width of an abbreviated column: a word or two, and `…`.
 const ABBREVIATED_WIDTH_MIN: usize = 14;
@@ -239,8 +242,8 @@ fn total_width(columns: &[Column]) -> usize {
         .saturating_sub(GAP)
 }
 
-/// The lines of one row. A cell that would touch the previous one starts a new line. A cell that would cross the right
-/// edge moves to the left.
+/// The lines of one row. A cell that would touch the previous one starts a new line. A cell that
+/// would cross the right edge moves to the left.
 fn render_row(row: &[Cell], columns: &[Column], room: usize, screen: Screen) -> Vec<Line> {
     let mut lines = vec![];
     let mut line = Line::default();

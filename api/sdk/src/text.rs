@@ -2,7 +2,8 @@
 
 use unicode_width::UnicodeWidthStr;
 
-/// Replaces each character that could control the terminal or disguise a line with a space, so that words stay apart.
+/// Replaces each character that could control the terminal or disguise a line with a space, so that
+/// words stay apart.
 #[must_use]
 pub fn printable(text: &str) -> String {
     text.replace(is_unsafe, " ")
@@ -26,8 +27,8 @@ pub fn width(text: &str) -> usize {
     text.width()
 }
 
-/// Wraps `text` to lines of at most `width_max` columns. Text between backquotes is meant for copying, so it is never
-/// split. A word that is too long gets its own line.
+/// Wraps `text` to lines of at most `width_max` columns. Text between backquotes is meant for
+/// copying, so it is never split. A word that is too long gets its own line.
 #[must_use]
 pub fn wrap(text: &str, width_max: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
@@ -52,8 +53,8 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(ends).filter(|word| !word.is_empty())
 }
 
-/// Shortens `text` to at most `width_max` columns, and marks that with `…`. It drops whole words, because part of an
-/// address or a port looks like another one. Only the first word is ever cut.
+/// Shortens `text` to at most `width_max` columns, and marks that with `…`. It drops whole words,
+/// because part of an address or a port looks like another one. Only the first word is ever cut.
 #[must_use]
 pub fn abbreviate(text: &str, width_max: usize) -> String {
     if width(text) <= width_max {

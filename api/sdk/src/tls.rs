@@ -1,6 +1,7 @@
 //! A small certificate authority for an add-on's own TLS servers. Its certificates do not expire.
 //!
-//! A self-signed certificate would be simpler, but some clients, such as Erlang's, refuse a server that is its own authority.
+//! A self-signed certificate would be simpler, but some clients, such as Erlang's, refuse a server
+//! that is its own authority.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -57,7 +58,8 @@ impl Authority {
         pem::encode_config(&block, EncodeConfig::new().set_line_ending(LineEnding::LF))
     }
 
-    /// Issues a certificate for a server's address and DNS names. Names that are not ASCII are left out.
+    /// Issues a certificate for a server's address and DNS names. Names that are not ASCII are left
+    /// out.
     ///
     /// # Errors
     /// If the authority's key is damaged.

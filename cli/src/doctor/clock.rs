@@ -10,8 +10,8 @@ use wire::rough_time;
 
 use super::{Inputs, Outcome};
 
-/// Clocks that differ by at most this many seconds count as equal. This covers the error of a time service and a slow
-/// response.
+/// Clocks that differ by at most this many seconds count as equal. This covers the error of a time
+/// service and a slow response.
 const AGREEMENT_S: u64 = 30;
 /// Maximum number of peers named in a message.
 const NAMED_MAX: usize = 3;
@@ -21,11 +21,14 @@ const NAMED_MAX: usize = 3;
 struct ClockFacts {
     /// The current time, in seconds since 1970.
     now_s: u64,
-    /// Modification time of the newest of our own files, in seconds since 1970. The true time cannot be earlier.
+    /// Modification time of the newest of our own files, in seconds since 1970. The true time
+    /// cannot be earlier.
     written_s: u64,
-    /// Whether a time service keeps the clock synchronised; `None` if the kernel does not provide this.
+    /// Whether a time service keeps the clock synchronised; `None` if the kernel does not provide
+    /// this.
     is_synchronised: Option<bool>,
-    /// Connected peers that reported their time, and by how many seconds their clocks are ahead of ours.
+    /// Connected peers that reported their time, and by how many seconds their clocks are ahead of
+    /// ours.
     peers: Vec<(String, i64)>,
 }
 
@@ -51,8 +54,8 @@ fn reported_offsets(status: &api::StatusReply) -> Vec<(String, i64)> {
         .collect()
 }
 
-/// Uses the modification times of the executable and the state directory. The executable contains no build date, so
-/// that builds are reproducible.
+/// Uses the modification times of the executable and the state directory. The executable contains
+/// no build date, so that builds are reproducible.
 fn written_s(inputs: &Inputs) -> u64 {
     let files = [
         std::env::current_exe().ok(),
@@ -94,7 +97,8 @@ fn judge(facts: &ClockFacts) -> Outcome {
             agreement(peers)
         )),
         Some(false) => Outcome::warning(
-            "the clock is not synchronized; invites and links expire at the wrong time if it drifts",
+            "the clock is not synchronized; invites and links expire at the wrong time if it \
+             drifts",
             advice::SYNCHRONISE_CLOCK,
         ),
         None => Outcome::skipped(format!(
@@ -107,8 +111,8 @@ fn judge(facts: &ClockFacts) -> Outcome {
     Outcome::worst(found, || Outcome::ok(agreement(peers)))
 }
 
-/// A difference alone does not show which clock is wrong. Ours is, if most of the peers that reported their time
-/// disagree with it and agree with each other.
+/// A difference alone does not show which clock is wrong. Ours is, if most of the peers that
+/// reported their time disagree with it and agree with each other.
 fn judge_peers(peers: &[(String, i64)]) -> Option<Outcome> {
     let is_apart = |(_, ahead_s): &&(String, i64)| ahead_s.unsigned_abs() > CLOCK_SKEW_S;
     let apart: Vec<&(String, i64)> = peers.iter().filter(is_apart).collect();

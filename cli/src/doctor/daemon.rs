@@ -1,4 +1,5 @@
-//! Checks that the daemon is running, and repeats the problems that it reports, including those of the DHT.
+//! Checks that the daemon is running, and repeats the problems that it reports, including those of
+//! the DHT.
 
 use platform::service;
 
@@ -13,7 +14,8 @@ pub(super) fn judge(reached: &Reached, network: &str, program: &str) -> Outcome 
         Reached::Down => Outcome::failed(
             format!("no daemon is running for network {network}"),
             format!(
-                "start it with `{program} up`; on a machine that is not a member yet, use `{program} join`"
+                "start it with `{program} up`; on a machine that is not a member yet, use \
+                 `{program} join`"
             ),
         ),
         Reached::NotPermitted => Outcome::skipped(not_permitted(network)),
@@ -72,8 +74,10 @@ pub(super) fn judge_dht(dht: Option<&api::Dht>) -> Outcome {
     }
     if !dht.bootstrapped || dht.nodes == 0 {
         return Outcome::warning(
-            "the DHT does not answer, so members cannot find each other if all their addresses change",
-            "allow outgoing UDP to all ports; if the network forbids this, set `[dht] bootstrap` to a node of your own",
+            "the DHT does not answer, so members cannot find each other if all their addresses \
+             change",
+            "allow outgoing UDP to all ports; if the network forbids this, set `[dht] bootstrap` \
+             to a node of your own",
         );
     }
     Outcome::ok(format!("answers, {} nodes known", dht.nodes))

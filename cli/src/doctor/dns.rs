@@ -29,7 +29,8 @@ struct DnsFacts {
     own: BTreeSet<IpAddr>,
     /// The response of the daemon's DNS server, or why there is none.
     server: Result<BTreeSet<IpAddr>, String>,
-    /// Whether the configuration leaves the host's resolver unchanged; `None` if the configuration is not readable.
+    /// Whether the configuration leaves the host's resolver unchanged; `None` if the configuration
+    /// is not readable.
     is_host_off: Option<bool>,
     /// The reason why the host's resolver asks no DNS server at all.
     obstacle: Option<Trouble>,
@@ -86,7 +87,8 @@ fn query(address: SocketAddr, name: &str, kind: RecordType) -> io::Result<Vec<Ip
     socket.connect(address)?;
     socket.set_read_timeout(Some(QUERY_TIME_MAX))?;
 
-    // The server is on this machine, and only it can reply to a connected socket, so the id need not be random.
+    // The server is on this machine, and only it can reply to a connected socket, so the id need
+    // not be random.
     let mut message = Message::new(1, MessageType::Query, OpCode::Query);
     message.add_query(Query::query(
         Name::from_ascii(format!("{name}.")).map_err(io::Error::other)?,
@@ -115,8 +117,8 @@ fn query(address: SocketAddr, name: &str, kind: RecordType) -> io::Result<Vec<Ip
         .collect())
 }
 
-/// Resolves the name with the C library, like any program. It runs in its own thread because the C library has no
-/// timeout.
+/// Resolves the name with the C library, like any program. It runs in its own thread because the C
+/// library has no timeout.
 fn ask_host(name: &str) -> Result<BTreeSet<IpAddr>, String> {
     let (sender, answer) = mpsc::channel();
     let asked = (name.to_owned(), 0);
@@ -147,10 +149,12 @@ fn judge(facts: &DnsFacts) -> Outcome {
         Err(why) => {
             return Outcome::failed(
                 format!("the daemon's DNS server does not answer ({why})"),
-                "check whether a firewall on this machine drops port 53, or another program uses it; the daemon's log shows which",
+                "check whether a firewall on this machine drops port 53, or another program uses \
+                 it; the daemon's log shows which",
             );
         }
-        // The server omits the IPv6 address while this machine publishes a server that listens only on IPv4.
+        // The server omits the IPv6 address while this machine publishes a server that listens only
+        // on IPv4.
         Ok(answered) if answered.is_empty() || !answered.is_subset(own) => {
             return Outcome::failed(
                 format!(
@@ -158,14 +162,16 @@ fn judge(facts: &DnsFacts) -> Outcome {
                     listed(answered),
                     listed(own)
                 ),
-                "restart the daemon; if this does not help, report the problem with `hopmesh bug-report`",
+                "restart the daemon; if this does not help, report the problem with \
+                 `hopmesh bug-report`",
             );
         }
         Ok(_) => {}
     }
 
     match host {
-        // The C library omits an address family if this machine has no other address of that family.
+        // The C library omits an address family if this machine has no other address of that
+        // family.
         Ok(found) if !found.is_empty() && found.is_subset(own) => {
             Outcome::ok(format!("programs can resolve {name}"))
         }
@@ -186,7 +192,8 @@ fn judge(facts: &DnsFacts) -> Outcome {
         ),
         Err(why) => Outcome::failed(
             format!(
-                "programs cannot resolve {name} ({why}), although the daemon's DNS server can; {described}"
+                "programs cannot resolve {name} ({why}), although the daemon's DNS server can; \
+                 {described}"
             ),
             advice::INSTALL_RESOLVER,
         ),

@@ -22,7 +22,8 @@ pub(super) fn check(status: &api::StatusReply) -> Outcome {
     }
 }
 
-/// Adds the problems that rules of iptables-legacy cause. Only root can read those, and the service does not run as root.
+/// Adds the problems that rules of iptables-legacy cause. Only root can read those, and the service
+/// does not run as root.
 pub(crate) fn add_legacy_problems(status: &mut api::StatusReply) {
     if firewall::has_legacy_rules()
         && let Ok((findings, audience)) = inspect(status)

@@ -22,7 +22,8 @@ pub(super) fn routes(status: &api::StatusReply) -> Outcome {
     doctor::check_routes(&ranges, &status.interface.clone().unwrap_or_default().name)
 }
 
-/// Only `hopmeshd` knows the format of the files in the state directory, so that program runs the check.
+/// Only `hopmeshd` knows the format of the files in the state directory, so that program runs the
+/// check.
 pub(super) fn state(inputs: &Inputs) -> Outcome {
     let daemon = match hopmeshd::find() {
         Ok(daemon) => daemon,

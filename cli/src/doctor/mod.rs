@@ -1,7 +1,9 @@
-//! `doctor`: diagnoses problems of this machine that affect a node, and shows them with their solutions, the worst first.
+//! `doctor`: diagnoses problems of this machine that affect a node, and shows them with their
+//! solutions, the worst first.
 //!
-//! Each check is in a file here or, if it depends on the operating system, in [`platform::doctor`]. `check` collects
-//! facts, and `judge`, a pure function that is tested with real examples, evaluates them.
+//! Each check is in a file here or, if it depends on the operating system, in [`platform::doctor`].
+//! `check` collects facts, and `judge`, a pure function that is tested with real examples,
+//! evaluates them.
 //!
 //! **Invariant:** checks change nothing and send nothing to other machines. A check
 //! that cannot see its facts is reported as skipped, never as passed.
@@ -35,10 +37,14 @@ use crate::add_ons::AddOns;
 use crate::client::Daemon;
 use crate::text::{Line, Screen, Table, Tone};
 
-/// Check this machine for problems: device, permissions, clock, files, port, firewall, routes, names
+/// Check this machine for problems: device, permissions, clock, files, port, firewall, routes,
+/// names
 #[derive(Debug, Args)]
-#[command(after_help = format!("Example:\n  hopmesh doctor\n  {SUDO}hopmesh doctor --json | jq .checks\n\n\
-    The command changes nothing. It can check more as root, and also works without a running daemon."))]
+#[command(after_help = format!("Example:\n  \
+    hopmesh doctor\n  \
+    {SUDO}hopmesh doctor --json | jq .checks\n\n\
+    The command changes nothing. It can check more as root, and also works without a running \
+    daemon."))]
 pub(crate) struct Doctor {}
 
 impl Doctor {
@@ -66,7 +72,8 @@ pub(crate) struct Finding {
     pub(crate) outcome: Outcome,
 }
 
-/// The input of all checks. Answers of the daemon are missing if it was not reached or did not respond.
+/// The input of all checks. Answers of the daemon are missing if it was not reached or did not
+/// respond.
 #[derive(Debug)]
 pub(crate) struct Inputs {
     pub(crate) network: String,
@@ -75,7 +82,8 @@ pub(crate) struct Inputs {
     pub(crate) paths: Paths,
     /// The configuration, or why it cannot be read.
     pub(crate) settings: Result<Settings, ConfigError>,
-    /// Process ID and user ID of the daemon. `None` if it is not running or this user cannot reach its socket.
+    /// Process ID and user ID of the daemon. `None` if it is not running or this user cannot reach
+    /// its socket.
     pub(crate) daemon: Option<(u32, u32)>,
     /// Whether the daemon was reached, with its answers.
     pub(crate) reached: Reached,
@@ -168,8 +176,9 @@ fn reach(context: &Context<'_>) -> Result<Reached, Failure> {
     })
 }
 
-/// Runs all checks. They compare the machine with the daemon's earlier answers. If one fails, and the daemon has changed
-/// its MTU, name or addresses meanwhile, they run once more with its new answers.
+/// Runs all checks. They compare the machine with the daemon's earlier answers. If one fails, and
+/// the daemon has changed its MTU, name or addresses meanwhile, they run once more with its new
+/// answers.
 pub(crate) fn examine(context: &Context<'_>, current: &mut Inputs) -> Vec<Finding> {
     let findings = run_checks(current);
     if count(&findings, "failed") > 0
@@ -184,8 +193,8 @@ pub(crate) fn examine(context: &Context<'_>, current: &mut Inputs) -> Vec<Findin
     findings
 }
 
-/// Runs each check after those that it depends on. This takes a few seconds at most, because every wait has a
-/// timeout.
+/// Runs each check after those that it depends on. This takes a few seconds at most, because every
+/// wait has a timeout.
 fn run_checks(inputs: &Inputs) -> Vec<Finding> {
     let with_answers = |check: &dyn Fn(&Answers) -> Outcome| {
         inputs.answers().map_or_else(|skipped| skipped, check)
@@ -309,8 +318,8 @@ fn headline(findings: &[Finding]) -> String {
     }
 }
 
-/// Rows of outcome, check and text. Checks that were skipped for the same reason share a row; without a daemon, these are
-/// most of them.
+/// Rows of outcome, check and text. Checks that were skipped for the same reason share a row;
+/// without a daemon, these are most of them.
 fn rows(findings: &[Finding]) -> Vec<[String; 3]> {
     let mut problems = Vec::new();
     let mut skipped: Vec<(&str, Vec<&str>)> = Vec::new();

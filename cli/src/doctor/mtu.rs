@@ -9,8 +9,8 @@ use super::{Inputs, Outcome};
 
 /// The minimum MTU for mesh packets on every path, in bytes.
 const MESH_MTU_MIN: u32 = MTU_MIN as u32;
-/// Minimum MTU of the underlay interface, in bytes, without IP fragmentation: the smallest mesh MTU, our header and
-/// tag, and the headers of UDP and IPv4.
+/// Minimum MTU of the underlay interface, in bytes, without IP fragmentation: the smallest mesh
+/// MTU, our header and tag, and the headers of UDP and IPv4.
 const UNDERLAY_MTU_MIN: u32 = MESH_MTU_MIN + OVERHEAD as u32 + 8 + 20;
 
 /// Facts about MTUs, in bytes.
@@ -19,7 +19,8 @@ struct MtuFacts {
     interface: String,
     /// The MTU that the daemon has set.
     wanted: u32,
-    /// Whether the configuration is known to leave the MTU to the daemon, which lowers it with a delay.
+    /// Whether the configuration is known to leave the MTU to the daemon, which lowers it with a
+    /// delay.
     is_automatic: bool,
     /// The current MTU of the interface; `None` if the interface does not exist.
     actual: Option<u32>,
@@ -80,7 +81,8 @@ fn judge(facts: &MtuFacts) -> Outcome {
     {
         found.push(Outcome::warning(
             format!("{interface} has an MTU of {wanted}, but no path supports more than {widest}"),
-            "if this lasts for more than ten minutes, remove `[interface] mtu` from the configuration",
+            "if this lasts for more than ten minutes, remove `[interface] mtu` from the \
+             configuration",
         ));
     }
 

@@ -86,7 +86,8 @@ fn judge(facts: &PortFacts) -> Outcome {
         (Some(_), _, true) => Outcome::ok(format!("the daemon uses UDP port {port}")),
         (Some(_), _, false) => Outcome::warning(
             format!("UDP port {port} is also used by {}", others.join(", ")),
-            "stop that program, or give the daemon another port (`[listen] port` in the configuration)",
+            "stop that program, or give the daemon another port (`[listen] port` in the \
+             configuration)",
         ),
         (None, 0, _) => Outcome::ok(format!("UDP port {port} is free")),
         (None, _, _) => {

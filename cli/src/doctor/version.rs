@@ -1,4 +1,5 @@
-//! Compares the versions of the command, the daemon and the unit, and looks for peers with a later version.
+//! Compares the versions of the command, the daemon and the unit, and looks for peers with a later
+//! version.
 
 use std::path::PathBuf;
 
@@ -121,7 +122,8 @@ fn judge_peers(peers: &[(String, u32)]) -> Option<Outcome> {
     };
     Some(Outcome::warning(
         format!(
-            "this machine is older than {}{more}: they support protocol revision {latest}, this machine {ours}",
+            "this machine is older than {}{more}: they support protocol revision {latest}, this \
+             machine {ours}",
             names.join(", ")
         ),
         "upgrade Hopmesh on this machine, then restart the daemon",

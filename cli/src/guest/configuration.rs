@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use data_encoding::BASE64;
 use zeroize::Zeroizing;
 
-/// Interval between keepalive packets of an idle guest, in seconds, so that its NAT keeps the mapping. The WireGuard
-/// documentation recommends this value.
+/// Interval between keepalive packets of an idle guest, in seconds, so that its NAT keeps the
+/// mapping. The WireGuard documentation recommends this value.
 const KEEPALIVE_S: u32 = 25;
 
 /// The data for the configuration of a guest.
@@ -54,7 +54,8 @@ impl Configuration<'_> {
         remarks
     }
 
-    /// The text of the configuration. Our own daemon provides all values except names, so no other node can inject lines.
+    /// The text of the configuration. Our own daemon provides all values except names, so no other
+    /// node can inject lines.
     pub(crate) fn text(&self) -> Zeroizing<String> {
         let api::AddGuestReply {
             guest,

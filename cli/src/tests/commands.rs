@@ -11,7 +11,8 @@ use super::screens::assert_snapshot;
 use super::services::services;
 use super::{FakeDaemon, hopmesh, status};
 
-/// A node called `a`, with the peers `b`, `c` and `d`, the guest `phone`, and the services `db` and `web`.
+/// A node called `a`, with the peers `b`, `c` and `d`, the guest `phone`, and the services `db` and
+/// `web`.
 fn daemon() -> FakeDaemon {
     let machine = |name: &str, host: &str, addresses: &[&str]| api::Machine {
         name: name.to_owned(),

@@ -248,7 +248,8 @@ fn doctor_checks_the_real_machine_and_fails_if_a_check_fails() {
         "outcome": "failed",
         "reason": "no daemon is running for network lab",
         "to_do": format!(
-            "start it with `hopmesh --network lab --state-dir {0} up`; on a machine that is not a member yet, use `hopmesh --network lab --state-dir {0} join`",
+            "start it with `hopmesh --network lab --state-dir {0} up`; on a machine that is not a \
+             member yet, use `hopmesh --network lab --state-dir {0} join`",
             state.display()
         ),
     });

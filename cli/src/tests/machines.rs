@@ -1,4 +1,5 @@
-//! Tests of `machines`, `promote`, `demote`, and of commands that concern the guests of other machines.
+//! Tests of `machines`, `promote`, `demote`, and of commands that concern the guests of other
+//! machines.
 
 use super::screens::assert_snapshot;
 use super::{FakeDaemon, assert_sends};
@@ -135,7 +136,8 @@ fn changes_that_older_machines_ignore_print_a_warning() {
     }
     assert_eq!(
         daemon.run(&["demote", "b"]).out,
-        "b is now a member\nthe machines that it had admitted stay members: d, e\nWarning: upgrade c\n"
+        "b is now a member\nthe machines that it had admitted stay members: d, e\nWarning: \
+         upgrade c\n"
     );
     assert_eq!(
         daemon.run(&["revoke", "phone"]).out,

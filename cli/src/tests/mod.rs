@@ -1,4 +1,5 @@
-//! Tests of the command line from its arguments to the exit status, with a real control socket and a fake daemon.
+//! Tests of the command line from its arguments to the exit status, with a real control socket and
+//! a fake daemon.
 
 mod broadcast;
 mod commands;

@@ -1,4 +1,5 @@
-//! Snapshots of the main screens, in `cli/snapshots`. `UPDATE=1 cargo test -p hopmesh-cli` rewrites them.
+//! Snapshots of the main screens, in `cli/snapshots`. `UPDATE=1 cargo test -p hopmesh-cli` rewrites
+//! them.
 
 use std::fs;
 use std::path::Path;
@@ -89,11 +90,18 @@ fn troubled() -> api::StatusReply {
     };
     reply.peers[0].name = "runner-".repeat(9);
     reply.problems = [
-        "No peer answers: check that this machine's network allows outgoing UDP; `hopmesh netcheck` and `hopmesh why NODE` show details. After missing more than 16 revocations, rejoin with `hopmesh leave` and a new invite.",
-        "Cannot save a state file: no space is left to write /var/lib/hopmesh/home/records.state: free some; the previous state is kept. The node retries every few seconds; until then, a restart loses new changes.",
-        "The configuration of listen.port, interface.mtu has changed: restart the node to apply it.",
-        "This machine does not resolve names of the mesh: the system bus (unix:path=/run/dbus/system_bus_socket) does not answer: no such file; start dbus.",
-        "This machine has IPv6 switched off, so it uses only IPv4. To use both, run `sysctl net.ipv6.conf.all.disable_ipv6=0` and restart the node.",
+        "No peer answers: check that this machine's network allows outgoing UDP; \
+         `hopmesh netcheck` and `hopmesh why NODE` show details. After missing more than 16 \
+         revocations, rejoin with `hopmesh leave` and a new invite.",
+        "Cannot save a state file: no space is left to write /var/lib/hopmesh/home/records.state: \
+         free some; the previous state is kept. The node retries every few seconds; until then, a \
+         restart loses new changes.",
+        "The configuration of listen.port, interface.mtu has changed: restart the node to apply \
+         it.",
+        "This machine does not resolve names of the mesh: the system bus \
+         (unix:path=/run/dbus/system_bus_socket) does not answer: no such file; start dbus.",
+        "This machine has IPv6 switched off, so it uses only IPv4. To use both, run \
+         `sysctl net.ipv6.conf.all.disable_ipv6=0` and restart the node.",
     ]
     .map(str::to_owned)
     .into();

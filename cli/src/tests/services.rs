@@ -1,4 +1,5 @@
-//! Tests of `publish`, `unpublish`, `services`, `resolve` and `watch`: requests, JSON and text output.
+//! Tests of `publish`, `unpublish`, `services`, `resolve` and `watch`: requests, JSON and text
+//! output.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,8 @@ fn instance(name: &str, number: u8, version: &str, rtt_ms: Option<f64>) -> api::
     }
 }
 
-/// Two services. `web` has four instances, one of them unhealthy. `db` has no instances, and its owner is not a member.
+/// Two services. `web` has four instances, one of them unhealthy. `db` has no instances, and its
+/// owner is not a member.
 pub(crate) fn services() -> api::ListServicesReply {
     let service =
         |name: &str, owner: &str, owner_id: &str, basis: OwnershipBasis, instances| api::Service {
@@ -132,7 +134,8 @@ fn services_warns_when_the_list_is_incomplete() {
         })
     };
     let done = part(4).run(&["services"]);
-    let last = "this node stores 1/4 of the services, and recently requested ones; `hopmesh services resolve NAME` also queries other nodes\n";
+    let last = "this node stores 1/4 of the services, and recently requested ones; \
+        `hopmesh services resolve NAME` also queries other nodes\n";
     assert!(
         done.out.ends_with(last) && done.out.contains("db "),
         "{}",

@@ -72,8 +72,8 @@ const COMMANDS: &[&[&str]] = &[
     &["man", "man1"],
 ];
 
-/// Commands that start a daemon or need none. These tests do not run them, because some of them, such as `install`,
-/// change the machine.
+/// Commands that start a daemon or need none. These tests do not run them, because some of them,
+/// such as `install`, change the machine.
 const WITHOUT_DAEMON: &[&str] = &[
     "doctor",
     "bug-report",
@@ -302,7 +302,8 @@ fn commands_that_need_a_daemon_fail_clearly_without_one() {
         }
         let done = hopmesh(&[&["--state-dir", state_dir, "--json"], words].concat());
         let sentence = format!(
-            "no daemon is running for network home: start it with `hopmesh --state-dir {state_dir} up`"
+            "no daemon is running for network home: start it with \
+             `hopmesh --state-dir {state_dir} up`"
         );
         assert_eq!(
             (done.code, done.err.as_str()),
@@ -313,8 +314,8 @@ fn commands_that_need_a_daemon_fail_clearly_without_one() {
     }
 }
 
-/// Arguments of `invite` with every option, and the resulting requests without options, with every option, and with
-/// `--replace`.
+/// Arguments of `invite` with every option, and the resulting requests without options, with every
+/// option, and with `--replace`.
 fn invites() -> ([&'static str; 11], [api::InviteRequest; 3]) {
     let plain = api::InviteRequest {
         role: api::Role::Member.into(),

@@ -1,5 +1,5 @@
-//! The data that `top` shows: the latest status, the rates since the previous one, the sort order and the scroll
-//! position.
+//! The data that `top` shows: the latest status, the rates since the previous one, the sort order
+//! and the scroll position.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -57,7 +57,8 @@ impl Column {
         Self::ALL[(self as usize + count).saturating_add_signed(step) % count]
     }
 
-    /// Whether the column contains numbers. They are aligned to the right and sorted in descending order by default.
+    /// Whether the column contains numbers. They are aligned to the right and sorted in descending
+    /// order by default.
     pub(super) fn is_figure(self) -> bool {
         !matches!(self, Self::Name | Self::Path)
     }

@@ -1,5 +1,5 @@
-//! Draws a [`Model`] on a terminal of any size. Apart from text, only bold and dim styles carry meaning, so it works
-//! with any colour scheme.
+//! Draws a [`Model`] on a terminal of any size. Apart from text, only bold and dim styles carry
+//! meaning, so it works with any colour scheme.
 
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -27,7 +27,8 @@ const COLUMNS: [ColumnLayout; 9] = [
 ];
 /// Longer names are abbreviated, so that they do not displace the rates.
 const NAME_WIDTH_MAX: u16 = 24;
-/// A path may displace the last columns up to this width: that of `direct` with any IPv4 address and port.
+/// A path may displace the last columns up to this width: that of `direct` with any IPv4 address
+/// and port.
 const PATH_WIDTH_CLAIMED_MAX: u16 = 28;
 /// Minimum terminal height for showing more than the list.
 const FULL_LAYOUT_HEIGHT_MIN: u16 = 8;
@@ -127,7 +128,8 @@ fn draw_list(frame: &mut Frame<'_>, model: &Model, area: Rect) {
     );
 }
 
-/// The columns that fit, from left to right, with their final widths. The path gets the room that is left.
+/// The columns that fit, from left to right, with their final widths. The path gets the room that
+/// is left.
 fn columns(model: &Model, room: u16) -> Vec<ColumnLayout> {
     let mut left = room;
     let mut columns = vec![];
@@ -156,7 +158,8 @@ fn columns(model: &Model, room: u16) -> Vec<ColumnLayout> {
     columns
 }
 
-/// The width that the texts of a column need. Figures claim nothing, so that the columns do not move every second.
+/// The width that the texts of a column need. Figures claim nothing, so that the columns do not
+/// move every second.
 fn claimed_width(model: &Model, column: Column) -> u16 {
     if column.is_figure() {
         return 0;

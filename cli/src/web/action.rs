@@ -1,8 +1,9 @@
-//! The requests that need the key: all changes, and reading the policy, DNS entries, the log, the invites and the add-ons.
+//! The requests that need the key: all changes, and reading the policy, DNS entries, the log, the
+//! invites and the add-ons.
 //!
-//! Most are one call to the daemon, with the API's request and reply as JSON. The daemon validates the values and decides
-//! whether this node may make the change. A method that is not listed here, such as copying the root key, is out of the
-//! browser's reach.
+//! Most are one call to the daemon, with the API's request and reply as JSON. The daemon validates
+//! the values and decides whether this node may make the change. A method that is not listed here,
+//! such as copying the root key, is out of the browser's reach.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use super::add_ons::{self, List};
 use crate::client::{self, Reconnecting};
 use crate::guest;
 
-/// Timeout for the daemon's response. It ends before the browser's connection does, so that the page can report it.
+/// Timeout for the daemon's response. It ends before the browser's connection does, so that the
+/// page can report it.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A request from the page, such as `{"revoke": {"node": "laptop"}}`.
@@ -59,7 +61,8 @@ pub(super) enum Action {
     AddOn { list: List },
 }
 
-/// An edited policy document. The base is required, so that the page never overwrites another admin's change.
+/// An edited policy document. The base is required, so that the page never overwrites another
+/// admin's change.
 #[derive(Debug, Deserialize)]
 pub(super) struct Edit {
     document: String,
@@ -137,7 +140,8 @@ fn reply(result: Result<Response<impl Serialize>, Status>) -> Result<Value, Stat
     Ok(json!(result?.into_inner()))
 }
 
-/// Returns the guest and its configuration. The QR code is empty if the user must complete the configuration first.
+/// Returns the guest and its configuration. The QR code is empty if the user must complete the
+/// configuration first.
 async fn add_guest(client: &Client, name: String, full_tunnel: bool) -> Result<Value, Status> {
     let (secret, public_key) = guest::create_keys();
     let request = api::AddGuestRequest {

@@ -1,4 +1,5 @@
-//! The lists of add-ons. The node does not know them, so the console runs their commands, as a user would.
+//! The lists of add-ons. The node does not know them, so the console runs their commands, as a user
+//! would.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -1,11 +1,14 @@
-//! Authorizes requests for the page. The first browser that presents the token receives a cookie and a key.
+//! Authorizes requests for the page. The first browser that presents the token receives a cookie
+//! and a key.
 //!
-//! Other programs on this machine can connect to a loopback port. So can any web site in a local browser, with a form
-//! or a script, or with a name that resolves to 127.0.0.1 (DNS rebinding). Therefore a request must contain our host
-//! name, must not come from another site, and must carry a secret that only one browser has.
+//! Other programs on this machine can connect to a loopback port. So can any web site in a local
+//! browser, with a form or a script, or with a name that resolves to 127.0.0.1 (DNS rebinding).
+//! Therefore a request must contain our host name, must not come from another site, and must carry
+//! a secret that only one browser has.
 //!
-//! The cookie only permits viewing, because browsers send it to all ports of 127.0.0.1, including another user's web
-//! server. Actions also require the key. The page keeps it in storage that other ports cannot read.
+//! The cookie only permits viewing, because browsers send it to all ports of 127.0.0.1, including
+//! another user's web server. Actions also require the key. The page keeps it in storage that other
+//! ports cannot read.
 
 use std::net::SocketAddr;
 
@@ -105,7 +108,8 @@ pub(super) struct Auth {
 }
 
 impl Auth {
-    /// Creates the secrets for the page at `address`. Also returns the URL that opens the page once.
+    /// Creates the secrets for the page at `address`. Also returns the URL that opens the page
+    /// once.
     pub(super) fn new(address: SocketAddr) -> (Self, String) {
         let token = Secret::new();
         let url = format!("http://{address}/?token={}", token.0);
@@ -128,7 +132,8 @@ impl Auth {
         )
     }
 
-    /// The URL that replaces the one with the token. The key is in the fragment, which browsers never send.
+    /// The URL that replaces the one with the token. The key is in the fragment, which browsers
+    /// never send.
     pub(super) fn location(&self) -> String {
         format!("/#key={}", self.key.0)
     }

@@ -1,4 +1,5 @@
-//! The console's files, which are part of the program. Browsers load them as they are, so there is no build step.
+//! The console's files, which are part of the program. Browsers load them as they are, so there is
+//! no build step.
 
 /// Pairs each path with the content of its file.
 macro_rules! files {
@@ -46,7 +47,8 @@ const FILES: &[(&str, &str)] = files![
     "vendor/libraries.js",
 ];
 
-/// The first segments of the paths of pages. They share one file, whose script shows the page for the path.
+/// The first segments of the paths of pages. They share one file, whose script shows the page for
+/// the path.
 const PAGES: [&str; 9] = [
     "", "machines", "add", "services", "dns", "routes", "access", "log", "add-ons",
 ];

@@ -20,16 +20,18 @@ use crate::client::Reconnecting;
 
 const JSON: &str = "application/json";
 
-/// Maximum size of an action in bytes. The largest one contains a policy document twice: before and after the edit.
+/// Maximum size of an action in bytes. The largest one contains a policy document twice: before and
+/// after the edit.
 pub(super) const BODY_MAX: usize = 1024 * 1024;
 
-/// Headers of every response. They prevent the page from loading external resources, from being embedded or
-/// cached, and from turning text into HTML.
+/// Headers of every response. They prevent the page from loading external resources, from being
+/// embedded or cached, and from turning text into HTML.
 const SECURITY_HEADERS: [(HeaderName, &str); 8] = [
     (
         header::CONTENT_SECURITY_POLICY,
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-         base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src \
+         'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+         require-trusted-types-for 'script'",
     ),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::X_FRAME_OPTIONS, "DENY"),

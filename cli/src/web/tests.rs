@@ -87,7 +87,8 @@ impl Site {
     fn talk(&self, bytes: &[u8]) -> String {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        // The server may close the connection before it has received an oversized request completely.
+        // The server may close the connection before it has received an oversized request
+        // completely.
         let _cut_off = stream.write_all(bytes);
         let mut answer = vec![];
         let _reset = stream.read_to_end(&mut answer);
@@ -182,7 +183,8 @@ fn the_token_works_once_and_the_cookie_afterwards() {
         (again.status, again.body.as_str()),
         (
             403,
-            "This URL works only once and was already used: run `hopmesh web` again for a new one.\n"
+            "This URL works only once and was already used: run `hopmesh web` again for a new \
+             one.\n"
         )
     );
     for (path, kind, words) in [

@@ -1,4 +1,5 @@
-//! The requests that need only the cookie. Each is one call that changes nothing, and returns the API's reply as JSON.
+//! The requests that need only the cookie. Each is one call that changes nothing, and returns the
+//! API's reply as JSON.
 
 use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
@@ -14,7 +15,8 @@ use crate::client::Reconnecting;
 /// How long a reply is cached, so that further open pages do not cause more requests to the daemon.
 const CACHE_TTL: Duration = Duration::from_millis(500);
 
-/// A part of the network's state. Machines are named by their IPv6 mesh addresses, which never change.
+/// A part of the network's state. Machines are named by their IPv6 mesh addresses, which never
+/// change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum View {
     Status,
@@ -27,7 +29,8 @@ pub(super) enum View {
     History(Option<Ipv6Addr>),
 }
 
-/// The connection for views, and its recent replies. Calls run one at a time, which bounds the number of replies.
+/// The connection for views, and its recent replies. Calls run one at a time, which bounds the
+/// number of replies.
 pub(super) struct Views {
     daemon: Reconnecting,
     cache: Vec<(View, Instant, Bytes)>,

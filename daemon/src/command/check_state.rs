@@ -1,4 +1,5 @@
-//! `check-state`: checks the state directory for `hopmesh doctor`: owner, mode, free space, damaged files and leftovers.
+//! `check-state`: checks the state directory for `hopmesh doctor`: owner, mode, free space, damaged
+//! files and leftovers.
 
 use std::fs;
 use std::io;
@@ -36,7 +37,8 @@ pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
 
     let owner = file::owner(path, &metadata);
     let mode = file::mode(path, &metadata);
-    // While the daemon is not running, the correct owner is unknown: a service takes over the directory when it starts.
+    // While the daemon is not running, the correct owner is unknown: a service takes over the
+    // directory when it starts.
     let user = user.unwrap_or(owner);
 
     if !metadata.is_dir() {
@@ -150,7 +152,8 @@ fn judge_file(path: &str, name: &str, file: &Found) -> Option<Outcome> {
         )),
         Found::SetAside => Some(Outcome::warning(
             format!("{path}/{name} was damaged and set aside"),
-            "check the disk's health (`smartctl -a`), and remove the file when you no longer need it",
+            "check the disk's health (`smartctl -a`), and remove the file when you no longer need \
+             it",
         )),
         Found::Leftover => Some(Outcome::warning(
             format!("{path}/{name} is left over from an interrupted write"),

@@ -1,7 +1,7 @@
 //! `dht-node`: serves BitTorrent's DHT, for networks without access to the public one.
 //!
-//! The node does not belong to a Hopmesh network and knows no secret. It stores any value within limits, and only in
-//! memory. Members use it if it is in their `dht.bootstrap`.
+//! The node does not belong to a Hopmesh network and knows no secret. It stores any value within
+//! limits, and only in memory. Members use it if it is in their `dht.bootstrap`.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};

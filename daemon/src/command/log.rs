@@ -1,5 +1,5 @@
-//! The daemon's log on standard error, which a service manager stores. The systemd journal adds the time itself, and
-//! reads the level from a prefix of each line (sd-daemon(3)).
+//! The daemon's log on standard error, which a service manager stores. The systemd journal adds the
+//! time itself, and reads the level from a prefix of each line (sd-daemon(3)).
 
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
@@ -43,7 +43,8 @@ pub(super) fn start(level: LogLevel) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The level while a user waits for a start: only problems, unless the configuration asks for details.
+/// The level while a user waits for a start: only problems, unless the configuration asks for
+/// details.
 pub(super) fn only_problems(level: LogLevel) -> LogLevel {
     if level == LogLevel::Info {
         LogLevel::Warn
@@ -61,8 +62,8 @@ pub(crate) fn set_level(level: LogLevel) {
 }
 
 fn filter(wanted: Option<&str>, level: LogLevel) -> Result<Targets, Failure> {
-    // Without internet access, the DHT crate logs an error every second; the daemon reports this itself. boringtun logs
-    // an error when a phone is switched off.
+    // Without internet access, the DHT crate logs an error every second; the daemon reports this
+    // itself. boringtun logs an error when a phone is switched off.
     let configured = format!("{level},mainline=off,boringtun=off");
     let wanted = wanted
         .filter(|wanted| !wanted.is_empty())

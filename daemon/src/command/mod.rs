@@ -1,7 +1,8 @@
 //! The command line of `hopmeshd`: runs a node, or works on the state of one that is not running.
 //!
-//! The systemd units start this program directly. People use `hopmesh`, which passes some commands on with their
-//! arguments unchanged, so [`cmdline`] defines these arguments, the output and the exit status for both programs.
+//! The systemd units start this program directly. People use `hopmesh`, which passes some commands
+//! on with their arguments unchanged, so [`cmdline`] defines these arguments, the output and the
+//! exit status for both programs.
 
 mod check_state;
 mod dht_node;
@@ -50,10 +51,12 @@ enum Command {
     OpenExit,
     #[command(flatten)]
     Standalone(Standalone),
-    /// Make this machine a member so that the service can start, and print the result as JSON for `hopmesh`
+    /// Make this machine a member so that the service can start, and print the result as JSON for
+    /// `hopmesh`
     #[command(hide = true, subcommand)]
     Prepare(Start),
-    /// Run the node for launchd or Windows, unless this machine has left the network: only people create networks
+    /// Run the node for launchd or Windows, unless this machine has left the network: only people
+    /// create networks
     #[command(hide = true, subcommand)]
     Service(Start),
     /// Check the state directory, and print the result as JSON for `hopmesh doctor`
@@ -65,8 +68,8 @@ enum Command {
     },
 }
 
-/// Runs the command in `arguments`, which start with the program's name, and returns the exit status. `up` and `join`
-/// return when the node stops.
+/// Runs the command in `arguments`, which start with the program's name, and returns the exit
+/// status. `up` and `join` return when the node stops.
 pub(crate) fn run(
     arguments: impl IntoIterator<Item = OsString>,
     out: &mut dyn Write,

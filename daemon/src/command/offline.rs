@@ -17,7 +17,8 @@ pub(super) fn leave(context: &mut Context<'_>, force: bool) -> Result<(), Failur
     )
 }
 
-/// Undoes the changes to this machine that a killed node left behind. The systemd unit runs this after the daemon.
+/// Undoes the changes to this machine that a killed node left behind. The systemd unit runs this
+/// after the daemon.
 pub(super) fn restore_host(context: &mut Context<'_>) -> Result<(), Failure> {
     let is_restart = service::is_after_service();
     let restored =
@@ -30,7 +31,8 @@ pub(super) fn restore_host(context: &mut Context<'_>) -> Result<(), Failure> {
     context.print(&json!({ "restored": restored }), [text])
 }
 
-/// Turns on the kill switch of a machine that uses an exit. A systemd unit runs this at boot, before the network is up.
+/// Turns on the kill switch of a machine that uses an exit. A systemd unit runs this at boot,
+/// before the network is up.
 pub(super) fn close_exit(context: &mut Context<'_>) -> Result<(), Failure> {
     let closed = block_on(offline::close_exit(&context.paths.state_dir).map_err(failed))?;
     let text = if closed {
@@ -47,7 +49,8 @@ pub(super) fn open_exit(context: &mut Context<'_>) -> Result<(), Failure> {
     context.print(&json!({ "opened": opened }), ["this machine uses no exit"])
 }
 
-/// Answers one request of a node that may not change the resolver itself. systemd starts this as root.
+/// Answers one request of a node that may not change the resolver itself. systemd starts this as
+/// root.
 pub(super) fn set_resolver() -> Result<(), Failure> {
     block_on(async {
         let Some(served) = service::serve_resolver(&open_journal).await else {

@@ -10,7 +10,8 @@ const ERASE: &str = "\x1b[K";
 const WRAP_OFF: &str = "\x1b[?7l";
 const WRAP_ON: &str = "\x1b[?7h";
 
-/// On a terminal, each step replaces the previous one, and the line disappears at the end. A pipe gets only the title.
+/// On a terminal, each step replaces the previous one, and the line disappears at the end. A pipe
+/// gets only the title.
 pub(super) struct ProgressLine<'w> {
     /// `None` if nothing more is to be printed.
     title: Option<String>,

@@ -20,8 +20,8 @@ use super::progress::ProgressLine;
 use super::{block_on, failed, log};
 use crate::launch::{self, FIRST_INVITE_LIFETIME, LaunchParams};
 
-/// The commands that start a node. They accept `--foreground` because `hopmesh` passes it on. With it, `join` fails if
-/// the node is already running.
+/// The commands that start a node. They accept `--foreground` because `hopmesh` passes it on. With
+/// it, `join` fails if the node is already running.
 #[derive(Debug, Subcommand)]
 pub(super) enum Start {
     /// Run this machine's node, and create a network if this machine is in none
@@ -111,7 +111,8 @@ impl Start {
         let first_invite_s = (is_new && is_private).then_some(FIRST_INVITE_LIFETIME.as_secs());
 
         if is_new {
-            // If this machine was a member before, the directory still belongs to the service's user.
+            // If this machine was a member before, the directory still belongs to the service's
+            // user.
             offline::take_over(state_dir).map_err(failed)?;
             let params = self.params(invite, context)?;
             log::start(log::only_problems(params.settings.log.level))?;
@@ -139,7 +140,8 @@ impl Start {
         })
     }
 
-    /// Reads the invite of `join`, which selects the network unless the command line does. A member needs no invite.
+    /// Reads the invite of `join`, which selects the network unless the command line does. A member
+    /// needs no invite.
     fn select_network(
         &self,
         context: &mut Context<'_>,
@@ -159,7 +161,8 @@ impl Start {
             None if matches!(self, Self::Join(_))
                 && !offline::is_member(&context.paths.state_dir) =>
             {
-                let advice = "run `hopmesh invite` on an admin's machine, and paste its output here, or set HOPMESH_INVITE";
+                let advice = "run `hopmesh invite` on an admin's machine, and paste its output \
+                    here, or set HOPMESH_INVITE";
                 return Err(Failure::Usage(format!("no invite: {advice}")));
             }
             Some(_) | None => context.require_network()?,
@@ -167,8 +170,8 @@ impl Start {
 
         if let Some(network) = unfinished_network(context) {
             return Err(Failure::Failed(format!(
-                "this machine has not finished joining {network}: run `hopmesh join` with an invite, or create a \
-                network with `hopmesh --network NAME up`"
+                "this machine has not finished joining {network}: run `hopmesh join` with an \
+                 invite, or create a network with `hopmesh --network NAME up`"
             )));
         }
         Ok(invite)
@@ -226,8 +229,9 @@ impl Start {
     }
 }
 
-/// If the command would create the default network, another one for which a failed `join` has left keys. The user
-/// probably wants that one, and users without root even see it as a network whose node is not running.
+/// If the command would create the default network, another one for which a failed `join` has left
+/// keys. The user probably wants that one, and users without root even see it as a network whose
+/// node is not running.
 fn unfinished_network(context: &Context<'_>) -> Option<String> {
     if context.global.network.is_some() || !context.lacks_membership() {
         return None;
@@ -256,8 +260,8 @@ fn running_status(context: &Context<'_>) -> Result<Option<api::StatusReply>, Fai
     })
 }
 
-/// Fails if root runs this node in the foreground. If such a node was killed, undoes its changes to the host, because
-/// the service has no permission to do so.
+/// Fails if root runs this node in the foreground. If such a node was killed, undoes its changes to
+/// the host, because the service has no permission to do so.
 fn clean_up_foreground_run(state_dir: &Path) -> Result<(), Failure> {
     if state_dir
         .metadata()
@@ -272,10 +276,13 @@ fn clean_up_foreground_run(state_dir: &Path) -> Result<(), Failure> {
 fn save_proxy(state_dir: &Path, err: &mut dyn Write) {
     let warning = match offline::save_proxy(state_dir) {
         Ok(false) => return,
-        Ok(true) => "saved the proxy's password for the service, which sends it unencrypted in any network that blocks UDP; \
-            to remove it, start the node with an empty HTTPS_PROXY"
+        Ok(true) => "saved the proxy's password for the service, which sends it unencrypted in \
+            any network that blocks UDP; to remove it, start the node with an empty HTTPS_PROXY"
             .to_owned(),
-        Err(error) => format!("cannot save the proxy for the service: {}", hopmesh::engine::CallError::from(error)),
+        Err(error) => format!(
+            "cannot save the proxy for the service: {}",
+            hopmesh::engine::CallError::from(error)
+        ),
     };
     let _lost = writeln!(err, "{warning}");
 }

@@ -1,7 +1,7 @@
 //! Decides what each caller may do.
 //!
-//! Every user can connect to the socket. The kernel identifies the user of each connection, and each method is
-//! authorized before its request is parsed.
+//! Every user can connect to the socket. The kernel identifies the user of each connection, and
+//! each method is authorized before its request is parsed.
 
 use config::Permission;
 use platform::accounts::Accounts;
@@ -16,15 +16,16 @@ use super::programs::{Permissions, permissions_of};
 /// The callers that a method accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Only root and the daemon's own user, who can read the daemon's keys from the state directory. Members of the
-    /// group can control the daemon, but that right can be revoked; a copied key cannot.
+    /// Only root and the daemon's own user, who can read the daemon's keys from the state
+    /// directory. Members of the group can control the daemon, but that right can be revoked; a
+    /// copied key cannot.
     Owner,
     /// Also members of the group [`GROUP`].
     Operator,
     /// Also the users of programs with this permission.
     Program(Permission),
-    /// Every user, as a viewer. Operators, and programs with this permission, are not limited as viewers are. The
-    /// method must change nothing, and return no secret.
+    /// Every user, as a viewer. Operators, and programs with this permission, are not limited as
+    /// viewers are. The method must change nothing, and return no secret.
     Viewer(Option<Permission>),
 }
 
@@ -45,8 +46,9 @@ enum Rights {
 }
 
 impl Caller {
-    /// Identifies the process at the other end of `connection`. The account files are read again for each connection, so
-    /// that new members of the group need not wait for a restart. Root and the daemon's own user do not need them.
+    /// Identifies the process at the other end of `connection`. The account files are read again
+    /// for each connection, so that new members of the group need not wait for a restart. Root and
+    /// the daemon's own user do not need them.
     pub(super) fn of(connection: &Connection, daemon_uid: u32) -> Self {
         let Some(Credentials { uid, gid }) = connection.peer() else {
             return Self {
@@ -72,7 +74,8 @@ impl Caller {
         self.uid == Some(0)
     }
 
-    /// The user ID of a program, which sees only its own objects. `None` for callers who control the daemon.
+    /// The user ID of a program, which sees only its own objects. `None` for callers who control
+    /// the daemon.
     pub(crate) fn program(&self) -> Option<u32> {
         matches!(self.rights, Rights::Program(_)).then(|| self.uid.unwrap_or(u32::MAX))
     }
@@ -92,7 +95,8 @@ impl Caller {
         }
     }
 
-    /// Returns `PERMISSION_DENIED` with an explanation, unless the caller may call a method with this access.
+    /// Returns `PERMISSION_DENIED` with an explanation, unless the caller may call a method with
+    /// this access.
     pub(super) fn check(&self, access: Access) -> Result<(), Status> {
         let refusal = match (&self.rights, access) {
             (Rights::Owner, _) | (_, Access::Viewer(_)) => return Ok(()),
@@ -125,14 +129,15 @@ impl Caller {
         Err(Status::permission_denied(refusal))
     }
 
-    /// Returns `PERMISSION_DENIED` with an explanation, unless the caller may write application records in this
-    /// namespace.
+    /// Returns `PERMISSION_DENIED` with an explanation, unless the caller may write application
+    /// records in this namespace.
     pub(crate) fn check_namespace(&self, namespace: &str) -> Result<(), Status> {
         match &self.rights {
             Rights::Program(Permissions { namespaces, .. }) if !namespaces.contains(namespace) => {
                 let folder = administrators_folder();
                 Err(Status::permission_denied(format!(
-                    "{} may not write records in the namespace {namespace}: add \"{namespace}\" to `namespaces` in its file in {folder}",
+                    "{} may not write records in the namespace {namespace}: add \"{namespace}\" \
+                     to `namespaces` in its file in {folder}",
                     self.name()
                 )))
             }
@@ -154,8 +159,8 @@ fn administrators_folder() -> &'static str {
         .unwrap_or(&"a folder that only Linux and macOS have")
 }
 
-/// The rights of a user in these groups, or `None` if the user is neither the owner nor an operator. `group` is the ID
-/// of [`GROUP`], if that exists.
+/// The rights of a user in these groups, or `None` if the user is neither the owner nor an
+/// operator. `group` is the ID of [`GROUP`], if that exists.
 fn rights(uid: u32, groups: &[u32], daemon_uid: u32, group: Option<u32>) -> Option<Rights> {
     if [0, daemon_uid].contains(&uid) {
         Some(Rights::Owner)
@@ -282,7 +287,8 @@ pub(super) mod tests {
         assert_eq!(refusal.code(), tonic::Code::PermissionDenied);
         assert_eq!(
             refusal.message(),
-            "user 990 may not write records in the namespace work: add \"work\" to `namespaces` in its file in /etc/hopmesh/callers"
+            "user 990 may not write records in the namespace work: add \"work\" to `namespaces` \
+             in its file in /etc/hopmesh/callers"
         );
         assert!(
             user(990, &[Permission::Records])

@@ -1,5 +1,6 @@
-//! The files in which packages declare what their programs may do. They are read again for each connection of a user
-//! who may not do everything, so that an installed package need not restart the daemon.
+//! The files in which packages declare what their programs may do. They are read again for each
+//! connection of a user who may not do everything, so that an installed package need not restart
+//! the daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;

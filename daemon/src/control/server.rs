@@ -1,7 +1,7 @@
 //! Accepts connections and serves HTTP/2 on them.
 //!
-//! The gRPC services run on plain hyper. The server in tonic would add a second web framework, and it does not let us
-//! limit connections and authorize callers ourselves.
+//! The gRPC services run on plain hyper. The server in tonic would add a second web framework, and
+//! it does not let us limit connections and authorize callers ourselves.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -29,41 +29,46 @@ use super::authorization::{Access, Caller};
 /// The response to one request, as the servers that tonic generates return it.
 pub(crate) type GrpcFuture = BoxFuture<Response<Body>, Infallible>;
 
-/// Maximum number of connections per user. A further connection closes an idle one of the same user. Most clients need
-/// a connection only for a moment, a monitor for longer.
+/// Maximum number of connections per user. A further connection closes an idle one of the same
+/// user. Most clients need a connection only for a moment, a monitor for longer.
 pub(super) const CONNECTIONS_PER_USER_MAX: usize = 32;
-/// Maximum number of connections of all users except root, because each needs a file descriptor. Connections of root
-/// are counted separately, so that no other user can displace them.
+/// Maximum number of connections of all users except root, because each needs a file descriptor.
+/// Connections of root are counted separately, so that no other user can displace them.
 const CONNECTIONS_MAX: usize = 128;
-/// Maximum number of connections per user without any right. They are counted separately too, so that they cannot
-/// displace operators and programs.
+/// Maximum number of connections per user without any right. They are counted separately too, so
+/// that they cannot displace operators and programs.
 const CONNECTIONS_PER_VIEWER_MAX: usize = 16;
 /// Maximum number of connections of all such users.
 const VIEWER_CONNECTIONS_MAX: usize = 32;
 /// Maximum number of concurrent calls per connection.
 const CALLS_MAX: u32 = 16;
-/// The same for a user without any right. Each call may hold a long response that the client never reads.
+/// The same for a user without any right. Each call may hold a long response that the client never
+/// reads.
 const VIEWER_CALLS_MAX: u32 = 2;
 /// Maximum size of a request, in bytes. The largest valid request contains a few names.
 const REQUEST_MAX: usize = 16 * 1024;
-/// Maximum size of a request that only operators may send, in bytes. An edited policy includes its previous text.
+/// Maximum size of a request that only operators may send, in bytes. An edited policy includes its
+/// previous text.
 const OPERATOR_REQUEST_MAX: usize = 2 * wire::policy::FILES_LENGTH_MAX + REQUEST_MAX;
 /// Maximum size of a request about wires, in bytes: one request can renew all of them.
 const WIRES_REQUEST_MAX: usize = 1 << 20;
-/// Maximum number of descriptors per connection that wait for their calls. A client sends them before the calls are
-/// served.
+/// Maximum number of descriptors per connection that wait for their calls. A client sends them
+/// before the calls are served.
 const DESCRIPTORS_MAX: usize = 1024;
 /// The only callers whose descriptors are kept.
 const WIRES: Access = Access::Program(Permission::Wires);
-/// Pause after a failed accept. The usual cause, a lack of file descriptors, does not pass immediately.
+/// Pause after a failed accept. The usual cause, a lack of file descriptors, does not pass
+/// immediately.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long pending responses may take after the shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
 
-/// Serves gRPC on `socket` until `shutdown` completes. Then removes the socket, sends the pending responses and returns.
+/// Serves gRPC on `socket` until `shutdown` completes. Then removes the socket, sends the pending
+/// responses and returns.
 ///
-/// `access` returns who may call the method at a path, such as `/hopmesh.v1.Identity/WhoIs`. `answer` responds to the
-/// requests of callers who may. Must run on a tokio runtime with I/O and time enabled.
+/// `access` returns who may call the method at a path, such as `/hopmesh.v1.Identity/WhoIs`.
+/// `answer` responds to the requests of callers who may. Must run on a tokio runtime with I/O and
+/// time enabled.
 pub(crate) async fn serve(
     socket: Socket,
     access: fn(&str) -> Access,
@@ -123,8 +128,8 @@ async fn accept(socket: &Socket) -> Connection {
     }
 }
 
-/// Serves one connection until the client closes it. After the sender of `closed` is dropped, completes the pending
-/// calls and closes the connection.
+/// Serves one connection until the client closes it. After the sender of `closed` is dropped,
+/// completes the pending calls and closes the connection.
 pub(super) async fn serve_connection(
     stream: Connection,
     caller: Caller,

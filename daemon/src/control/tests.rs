@@ -1,4 +1,5 @@
-//! End-to-end tests of the server with a real socket and client. The tests answer the calls themselves.
+//! End-to-end tests of the server with a real socket and client. The tests answer the calls
+//! themselves.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

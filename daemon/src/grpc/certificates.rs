@@ -14,7 +14,8 @@ use super::Reply;
 use super::convert::invalid;
 use crate::control_thread::ControlThread;
 
-/// How long a call waits for an admin that is online. Admins attest a new name first, which takes some seconds.
+/// How long a call waits for an admin that is online. Admins attest a new name first, which takes
+/// some seconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a call waits for a session with an admin, or for another admin after a refusal.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

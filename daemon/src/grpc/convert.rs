@@ -11,7 +11,8 @@ use wire::service::Protocol;
 /// Maximum length of a text that identifies a node, in bytes: that of a DNS name.
 const NODE_TEXT_MAX: usize = 255;
 
-/// A name, a mesh address or a prefix of a node ID, without control characters. The Node looks it up.
+/// A name, a mesh address or a prefix of a node ID, without control characters. The Node looks it
+/// up.
 pub(super) fn parse_node(text: String) -> Result<String, Status> {
     if text.is_empty() || text.len() > NODE_TEXT_MAX || text.contains(char::is_control) {
         return Err(invalid("expected a node's name, mesh address or ID prefix"));

@@ -1,4 +1,5 @@
-//! The state of the node and its connectivity. `status` and `netcheck` convert the Node's views to messages.
+//! The state of the node and its connectivity. `status` and `netcheck` convert the Node's views to
+//! messages.
 
 mod netcheck;
 mod speedtest;

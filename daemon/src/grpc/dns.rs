@@ -66,7 +66,8 @@ impl api::dns_server::Dns for ControlThread {
 }
 
 impl ControlThread {
-    /// Makes the change that `parse` returns for this machine's zone, and replies with the entries that it concerns.
+    /// Makes the change that `parse` returns for this machine's zone, and replies with the entries
+    /// that it concerns.
     async fn change_dns(
         &self,
         parse: impl FnOnce(&str) -> Result<Change, DnsError> + Send + 'static,

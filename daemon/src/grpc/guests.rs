@@ -17,8 +17,8 @@ use super::convert::{invalid, parse_address, parse_node, status, texts};
 use super::machines::removal_warnings;
 use crate::control_thread::{ControlThread, ReplySender};
 
-/// How long a command waits for a new guest's address. A running admin assigns one within a second; if that admin
-/// fails, another one does so `GRANT_DELAY_S` later.
+/// How long a command waits for a new guest's address. A running admin assigns one within a second;
+/// if that admin fails, another one does so `GRANT_DELAY_S` later.
 pub(super) const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The port on which programs query DNS.
 const DNS_PORT: u16 = 53;
@@ -120,9 +120,10 @@ impl NewGuests {
                 Some(_) if now < new.until => self.0.push(new),
                 Some(_) | None => {
                     let _was_there = driver.node.naming_mut().remove_guest(&new.name, now);
-                    let message = "no admin has assigned an IPv4 address to the guest: start an admin's machine \
-                        (`hopmesh status` there shows the role), then add the guest again. If one is running, the address range may be full: \
-                        remove guests, or revoke machines that are gone";
+                    let message = "no admin has assigned an IPv4 address to the guest: start an \
+                        admin's machine (`hopmesh status` there shows the role), then add the \
+                        guest again. If one is running, the address range may be full: remove \
+                        guests, or revoke machines that are gone";
                     let _gone = new.reply.send(Err(Status::deadline_exceeded(message)));
                 }
             }
@@ -133,8 +134,8 @@ impl NewGuests {
 fn add(driver: &mut Driver, request: GuestRequest, full_tunnel: bool) -> Result<(), Status> {
     if full_tunnel && !driver.report().routes_to_internet {
         return Err(Status::failed_precondition(
-            "this machine cannot route a guest's internet traffic: run `hopmesh exit offer` to make it an exit, or \
-            `hopmesh exit use NODE` to use one; then add the guest again",
+            "this machine cannot route a guest's internet traffic: run `hopmesh exit offer` to \
+             make it an exit, or `hopmesh exit use NODE` to use one; then add the guest again",
         ));
     }
     driver
@@ -251,7 +252,8 @@ pub(crate) fn guest_network(driver: &Driver) -> GuestNetwork {
     }
 }
 
-/// The names and addresses at which this machine can be dialled, best first, and a warning if they may not work.
+/// The names and addresses at which this machine can be dialled, best first, and a warning if they
+/// may not work.
 fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) {
     let netcheck = driver.node.status().netcheck(clock::now());
     let mapped = match report.reachability.port_mapping {
@@ -288,12 +290,13 @@ fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) 
     let is_open =
         !netcheck.profile.translates && endpoints.first().is_some_and(|a| !is_private(a.ip()));
     let warning = (!is_certain && !is_open).then(|| {
-            format!(
-                "No peer has reached this machine from outside, so the guest may only be able to connect from this machine's local \
-                 network: forward UDP port {port} on the router, or set `addresses.advertise` in the configuration to a public \
-                 address or DNS name, or add the guest on another machine."
-            )
-        });
+        format!(
+            "No peer has reached this machine from outside, so the guest may only be able to \
+                 connect from this machine's local network: forward UDP port {port} on the \
+                 router, or set `addresses.advertise` in the configuration to a public address or \
+                 DNS name, or add the guest on another machine."
+        )
+    });
     ([names, texts(&endpoints)].concat(), warning)
 }
 

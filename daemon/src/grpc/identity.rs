@@ -55,7 +55,8 @@ async fn proxied_caller(
     match Vec::from_iter(callers.find(source, server, protocol).await)[..] {
         [caller] => Ok(caller),
         [] => Err(Status::not_found(format!(
-            "no machine of this network has the address {address}, and this node proxies no open connection from {source}"
+            "no machine of this network has the address {address}, and this node proxies no open \
+             connection from {source}"
         ))),
         _ => Err(Status::failed_precondition(format!(
             "this node proxies several callers from {source}: add --server and --protocol"
@@ -65,12 +66,13 @@ async fn proxied_caller(
 
 fn who_is(node: &Node, address: IpAddr) -> Result<api::WhoIsReply, Status> {
     let found = node.naming().who_is(address).ok_or_else(|| {
-            let [v4, v6] = node.claims().network_prefixes();
-            let message = format!(
-                "no machine of this network has the address {address}: mesh addresses are in {v4} and {v6}, and `hopmesh peers --wide` lists them"
-            );
-            Status::not_found(message)
-        })?;
+        let [v4, v6] = node.claims().network_prefixes();
+        let message = format!(
+            "no machine of this network has the address {address}: mesh addresses are in {v4} \
+                 and {v6}, and `hopmesh peers --wide` lists them"
+        );
+        Status::not_found(message)
+    })?;
     Ok(reply(found, node.claims().node))
 }
 

@@ -38,7 +38,8 @@ pub(super) fn cancel(
     })
 }
 
-/// The id of an invite, or the beginning of one. An error never repeats the text, which may be most of a secret.
+/// The id of an invite, or the beginning of one. An error never repeats the text, which may be most
+/// of a secret.
 pub(super) fn parse_id(text: &str) -> Result<String, Status> {
     if text.len() <= ID_LENGTH && text.chars().all(|c| c.is_ascii_alphanumeric()) {
         return Ok(text.to_owned());

@@ -31,7 +31,8 @@ impl api::log_server::Log for ControlThread {
     }
 }
 
-/// The part of the log that a request asks for. `member` is the node that now has the requested name.
+/// The part of the log that a request asks for. `member` is the node that now has the requested
+/// name.
 fn select(mut log: Log, request: &api::LogRequest, member: Option<NodeId>) -> api::LogReply {
     if let Some(machine) = &request.machine {
         log.retain_machine(&machine.to_ascii_lowercase(), member);

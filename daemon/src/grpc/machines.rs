@@ -131,6 +131,7 @@ pub(super) fn removal_warnings(revocation: &GuestRevocation) -> Vec<String> {
     let name = &guest.name;
     let host = &guest.host_name;
     vec![format!(
-        "an older Hopmesh on {names} still accepts {name}: upgrade {host}, or run `hopmesh guest remove {name}` there"
+        "an older Hopmesh on {names} still accepts {name}: upgrade {host}, or run \
+         `hopmesh guest remove {name}` there"
     )]
 }

@@ -260,7 +260,8 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
         && (name.is_some() || address.is_some() || !services.is_empty() || !tags.is_empty())
     {
         return Err(invalid(
-            "a replacement gets the old machine's name, address, services and tags: leave these options out",
+            "a replacement gets the old machine's name, address, services and tags: leave these \
+             options out",
         ));
     }
     let is_ephemeral = request.is_ephemeral;
@@ -395,7 +396,8 @@ impl Renaming {
         let _gone = reply.send(answer.map_err(status));
     }
 
-    /// Answers the waiting call when this machine has its new name, or when no admin has assigned it in time.
+    /// Answers the waiting call when this machine has its new name, or when no admin has assigned
+    /// it in time.
     pub(crate) fn review(&mut self, node: &Node) {
         let Some(Waiting {
             selected,
@@ -408,8 +410,8 @@ impl Renaming {
         let answer = if *node.name() == name {
             Ok(renamed_to(&selected, &name, node))
         } else {
-            let message = "an admin must sign the new name, but none has answered: start an admin's machine, or the founder's if this machine \
-                is an admin, and try again";
+            let message = "an admin must sign the new name, but none has answered: start an \
+                admin's machine, or the founder's if this machine is an admin, and try again";
             Err(Status::deadline_exceeded(message))
         };
         let _gone = reply.send(answer);

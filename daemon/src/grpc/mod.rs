@@ -1,4 +1,5 @@
-//! The gRPC services on the control socket, and who may call them. Each subject implements its service in its own file.
+//! The gRPC services on the control socket, and who may call them. Each subject implements its
+//! service in its own file.
 
 mod certificates;
 pub(crate) mod convert;
@@ -65,7 +66,8 @@ type Replies<T> = BoxStream<'static, Result<T, Status>>;
 /// The path of the method that sends a ping.
 const PING: &str = "/hopmesh.v1.Diagnosis/Ping";
 
-/// The access rule for the method at `path`. Viewers and programs can call only the methods that are named here.
+/// The access rule for the method at `path`. Viewers and programs can call only the methods that
+/// are named here.
 pub(crate) fn access(path: &str) -> Access {
     let permission = match path {
         "/hopmesh.v1.Membership/CreateRecoveryKey" => return Access::Owner,
@@ -99,7 +101,8 @@ pub(crate) fn access(path: &str) -> Access {
     Access::Program(permission)
 }
 
-/// The services for [`control::serve`](crate::control::serve), which send `jobs` to the control thread.
+/// The services for [`control::serve`](crate::control::serve), which send `jobs` to the control
+/// thread.
 pub(crate) fn services(
     jobs: mpsc::Sender<Job>,
     viewers: Viewers,
@@ -110,7 +113,8 @@ pub(crate) fn services(
     }
 }
 
-/// The control thread for one call. A caller without a right of its own is a viewer, if the configuration admits these.
+/// The control thread for one call. A caller without a right of its own is a viewer, if the
+/// configuration admits these.
 fn admit(
     caller: &Caller,
     path: &str,

@@ -1,6 +1,8 @@
-//! The access policy: its documents, their history, tags, and questions. `change` tests a new document.
+//! The access policy: its documents, their history, tags, and questions. `change` tests a new
+//! document.
 //!
-//! Calls take a copy of the policy from the control thread, and compute on another thread: a policy can be long.
+//! Calls take a copy of the policy from the control thread, and compute on another thread: a policy
+//! can be long.
 
 mod change;
 mod grants;
@@ -192,7 +194,8 @@ impl ControlThread {
             .await
     }
 
-    /// The inventory with all known services and the given ones. Services of other shards are looked up.
+    /// The inventory with all known services and the given ones. Services of other shards are
+    /// looked up.
     async fn inventory(&self, services: BTreeSet<Name>) -> Result<Inventory, Status> {
         let (mut inventory, zone) = self
             .run(|driver| {
@@ -217,7 +220,8 @@ impl ControlThread {
         Ok(inventory)
     }
 
-    /// The name of the node that a text selects; other texts stay as they are. An empty text selects this node.
+    /// The name of the node that a text selects; other texts stay as they are. An empty text
+    /// selects this node.
     async fn full_name(&self, text: String) -> Result<String, Status> {
         self.run(move |driver| match driver.node.select(&text) {
             _ if text.is_empty() => Ok(driver.node.name().to_string()),
@@ -310,7 +314,8 @@ fn parse_port(text: &str) -> Result<Option<Ports>, String> {
     }
 }
 
-/// Adds the answers of the Rego documents for these pairs of parties, and for the grants of all machines.
+/// Adds the answers of the Rego documents for these pairs of parties, and for the grants of all
+/// machines.
 async fn with_rego(table: Table, files: &PolicyFiles, pairs: BTreeSet<(usize, usize)>) -> Table {
     let documents = Arc::new(files::rego(files));
     if documents.is_empty() {
@@ -345,7 +350,8 @@ fn answer(table: &Table, questions: &[Question], is_set: bool) -> api::AllowedRe
     )
 }
 
-/// Denies what the policy allows if the destination is this machine, and its inbound filter is closed for it.
+/// Denies what the policy allows if the destination is this machine, and its inbound filter is
+/// closed for it.
 fn with_inbound_filter(
     reply: api::AllowedReply,
     node: &overlay::Node,
@@ -357,7 +363,8 @@ fn with_inbound_filter(
     if !reply.is_allowed || is_open || to != node.name().as_str() {
         return reply;
     }
-    let reason = "the policy allows it, but this machine's inbound filter does not: publish the port, or add it to `inbound.allow`";
+    let reason = "the policy allows it, but this machine's inbound filter does not: publish the \
+        port, or add it to `inbound.allow`";
     api::AllowedReply {
         reason: reason.to_owned(),
         ..api::AllowedReply::default()

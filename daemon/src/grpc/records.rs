@@ -1,8 +1,9 @@
 //! Application records: reads and writes them for programs, and streams their changes.
 //!
-//! The Node publishes immutable snapshots of all records that it holds, and every read uses the latest one. A read waits
-//! for the next snapshot if the latest lacks changes that the Node already has, so programs find what they have put. Each
-//! watch is a task that compares successive snapshots.
+//! The Node publishes immutable snapshots of all records that it holds, and every read uses the
+//! latest one. A read waits for the next snapshot if the latest lacks changes that the Node already
+//! has, so programs find what they have put. Each watch is a task that compares successive
+//! snapshots.
 
 #[cfg(test)]
 mod tests;
@@ -27,19 +28,22 @@ use super::{Replies, Reply};
 use crate::control::Caller;
 use crate::control_thread::ControlThread;
 
-/// Maximum number of concurrent reads, including watches. In a large network, a program watches each name separately.
+/// Maximum number of concurrent reads, including watches. In a large network, a program watches
+/// each name separately.
 const READERS_MAX: usize = 256;
-/// Maximum number of records in one message of a list: 300 kB. Many gRPC clients reject messages of more than 4 MB.
+/// Maximum number of records in one message of a list: 300 kB. Many gRPC clients reject messages of
+/// more than 4 MB.
 const LISTED_AT_ONCE: usize = 256;
 /// Number of changes that a watch may have ready for its reader.
 const UNREAD_MAX: usize = 64;
-/// A watch ends if its reader accepts no change for this long, because it keeps old records in memory.
+/// A watch ends if its reader accepts no change for this long, because it keeps old records in
+/// memory.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for the records of a name that other nodes hold. The Node queries them for two seconds, and the next snapshot
-/// may take another second.
+/// Timeout for the records of a name that other nodes hold. The Node queries them for two seconds,
+/// and the next snapshot may take another second.
 const FIND_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval at which a watch looks its name up again. The Node keeps the records of a name for 30 s after each lookup
-/// (`overlay::limits::LOOKUP_IDLE_TIMEOUT`).
+/// Interval at which a watch looks its name up again. The Node keeps the records of a name for 30 s
+/// after each lookup (`overlay::limits::LOOKUP_IDLE_TIMEOUT`).
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The latest snapshot, and all later ones. The channel closes when the daemon stops.
@@ -154,7 +158,8 @@ impl ControlThread {
         Ok(snapshots)
     }
 
-    /// The records that this node holds, with all records of a name. Asks other nodes for them if necessary.
+    /// The records that this node holds, with all records of a name. Asks other nodes for them if
+    /// necessary.
     async fn find_records(&self, name: &AppRecordName) -> Result<Snapshots, Status> {
         let wanted = name.clone();
         self.run(move |driver| start_lookup(&mut driver.node, &wanted))
@@ -163,7 +168,8 @@ impl ControlThread {
         let found = snapshots.wait_for(|snapshot| snapshot.is_complete_for(name));
         let late = |_| {
             Status::deadline_exceeded(format!(
-                "other machines hold the records called {name}, and none of them answers: try again in a moment"
+                "other machines hold the records called {name}, and none of them answers: try \
+                 again in a moment"
             ))
         };
         timeout(FIND_TIMEOUT, found)
@@ -174,7 +180,8 @@ impl ControlThread {
     }
 }
 
-/// Starts to look up a name on other nodes if this one does not hold it. The result is in a later snapshot.
+/// Starts to look up a name on other nodes if this one does not hold it. The result is in a later
+/// snapshot.
 fn start_lookup(node: &mut Node, name: &AppRecordName) -> Result<(), Status> {
     let busy =
         || Status::resource_exhausted("too many names are looked up now: try again in a moment");
@@ -368,7 +375,8 @@ fn gone() -> Status {
     Status::cancelled("the client has disconnected")
 }
 
-/// The differences between two lists that are ordered by name and owner. Removed records come first.
+/// The differences between two lists that are ordered by name and owner. Removed records come
+/// first.
 fn changes<'a>(
     before: &'a [AppRecord],
     after: &'a [AppRecord],

@@ -21,8 +21,8 @@ impl api::routes_server::Routes for ControlThread {
         let advertised = self.run(move |driver| {
             if !offer.is_masqueraded && matches!(driver.network(), Network::Stack(_)) {
                 return Err(Status::failed_precondition(
-                    "with --userspace, a router forwards from its own address: leave out --no-snat, or run the node \
-                     with a TUN device",
+                    "with --userspace, a router forwards from its own address: leave out \
+                     --no-snat, or run the node with a TUN device",
                 ));
             }
             driver
@@ -106,7 +106,8 @@ fn parse_offer(request: &api::AdvertiseRouteRequest) -> Result<AdvertisedRoute, 
         && !offer.is_valid()
     {
         return Err(invalid(format!(
-            "{behind} cannot be advertised as {prefix}: they must be different subnets of the same address family and length"
+            "{behind} cannot be advertised as {prefix}: they must be different subnets of the \
+             same address family and length"
         )));
     }
     Ok(offer)

@@ -1,7 +1,7 @@
 //! The service `Services` of the API.
 //!
-//! Most answers are views of an [`overlay::Zone`], an immutable snapshot of all names: `zone` creates responses from it, and
-//! `watch` a stream of changes.
+//! Most answers are views of an [`overlay::Zone`], an immutable snapshot of all names: `zone`
+//! creates responses from it, and `watch` a stream of changes.
 
 #[cfg(test)]
 mod tests;
@@ -23,10 +23,11 @@ use super::convert::{invalid, parse_node, status, texts};
 use super::{Replies, Reply, certificates};
 use crate::control_thread::ControlThread;
 
-/// Maximum number of concurrent watchers. Each keeps a connection open for a long time, and some must remain for other
-/// commands.
+/// Maximum number of concurrent watchers. Each keeps a connection open for a long time, and some
+/// must remain for other commands.
 const WATCHERS_MAX: usize = 16;
-/// Default TTL in seconds. Records of a crashed node expire within a minute, and renewals cost next to nothing.
+/// Default TTL in seconds. Records of a crashed node expire within a minute, and renewals cost next
+/// to nothing.
 const TTL_S_DEFAULT: u32 = 60;
 
 #[tonic::async_trait]
@@ -41,7 +42,8 @@ impl api::services_server::Services for ControlThread {
             .run(move |driver| publish(driver, definition, &nodes))
             .await?;
 
-        // The next job runs after the host has redirected the port, so the caller can connect at once.
+        // The next job runs after the host has redirected the port, so the caller can connect at
+        // once.
         let _applied_or_busy = self.run(|_| Ok(())).await;
 
         if reply.url.is_some()
@@ -55,7 +57,8 @@ impl api::services_server::Services for ControlThread {
                 .map(|warning| format!(" {warning}"))
                 .unwrap_or_default();
             reply.warning = Some(format!(
-                "It has no certificate yet, because {error}. HTTPS starts as soon as the certificate arrives.{other}"
+                "It has no certificate yet, because {error}. HTTPS starts as soon as the \
+                 certificate arrives.{other}"
             ));
         }
         Ok(Response::new(reply))
@@ -201,8 +204,8 @@ fn start_watch(driver: &Driver) -> Result<ZoneWatch, Status> {
     Ok(driver.snapshots.subscribe_zones(&driver.node))
 }
 
-/// The service, and the nodes that may also publish under its name, which are not looked up yet. The Node
-/// decides whether the network allows them.
+/// The service, and the nodes that may also publish under its name, which are not looked up yet.
+/// The Node decides whether the network allows them.
 fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<String>), Status> {
     let protocol = match request.protocol() {
         api::Protocol::Unspecified | api::Protocol::Tcp => Protocol::Tcp,

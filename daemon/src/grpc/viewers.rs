@@ -1,6 +1,7 @@
 //! Viewers: local users without any right, who may still look at the node.
 //!
-//! `access` names the methods that they may call. This file limits their calls, and selects what they see.
+//! `access` names the methods that they may call. This file limits their calls, and selects what
+//! they see.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,8 +24,9 @@ const ALL_CALLS: Rate = Rate::per_second(40, 400);
 const USER_PINGS: Rate = Rate::per_second(5, 10);
 /// Pings of all viewers.
 const ALL_PINGS: Rate = Rate::per_second(10, 16);
-/// Viewers can ping only while fewer pings than this are unanswered, so that they cannot lock out root. The rates do
-/// not ensure that: a call is counted when it begins, and a client can hold back its request.
+/// Viewers can ping only while fewer pings than this are unanswered, so that they cannot lock out
+/// root. The rates do not ensure that: a call is counted when it begins, and a client can hold back
+/// its request.
 const PINGS_MAX: usize = overlay::limits::PINGS_MAX / 2;
 /// Longest wait for the answer to a viewer's ping.
 const PING_TIMEOUT_MAX: Duration = Duration::from_secs(3);

@@ -166,7 +166,8 @@ impl api::wires_server::Wires for VwireService {
         Ok(Response::new(Box::pin(try_unfold(
             changes,
             |mut changes| async {
-                let ended = "the daemon is shutting down, or the client reads changes too slowly: watch again";
+                let ended = "the daemon is shutting down, or the client reads changes too slowly: \
+                    watch again";
                 let change = changes
                     .recv()
                     .await
@@ -180,7 +181,8 @@ impl api::wires_server::Wires for VwireService {
 impl VwireService {
     /// Waits until a guest has its addresses, and closes its end if they do not arrive.
     async fn with_addresses(&self, port: u32) -> Result<api::Wire, Status> {
-        const WHY: &str = "no admin has assigned an IPv4 address to the guest: start an admin's machine, or remove guests";
+        const WHY: &str = "no admin has assigned an IPv4 address to the guest: start an admin's \
+            machine, or remove guests";
         let complete = self.retry(ADDRESS_TIMEOUT, move |daemon, _| {
             // The caller cannot renew the lease before it has the reply.
             let wire = daemon.vwires.describe_port(port)?;

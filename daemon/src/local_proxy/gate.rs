@@ -1,8 +1,9 @@
-//! Decides who may use a local port, and for which targets. The kernel names the owner of each client's socket.
+//! Decides who may use a local port, and for which targets. The kernel names the owner of each
+//! client's socket.
 //!
-//! **Must never** admit a client whose owner is unknown, unless everyone is allowed; or connect to this machine for
-//! another user, because the server there would see the node's own user; or take a socket of the node itself for the
-//! owner's, because it carries the traffic of others.
+//! **Must never** admit a client whose owner is unknown, unless everyone is allowed; or connect to
+//! this machine for another user, because the server there would see the node's own user; or take a
+//! socket of the node itself for the owner's, because it carries the traffic of others.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -57,7 +58,8 @@ impl Default for Shared {
 pub(super) struct Gate {
     pub(super) dialer: Dialer,
     shared: Arc<Shared>,
-    /// The sockets of published services. Empty for a fixed target: publishing its port shares nothing else.
+    /// The sockets of published services. Empty for a fixed target: publishing its port shares
+    /// nothing else.
     callers: Callers,
     /// Names or IDs of users, or "everyone".
     allow: Arc<[String]>,
@@ -174,7 +176,8 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Identifies a TCP client again after its first byte: only then is a socket of a published service known.
+    /// Identifies a TCP client again after its first byte: only then is a socket of a published
+    /// service known.
     pub(super) fn confirm(self, client: SocketAddr, server: SocketAddr) -> Option<Self> {
         let standing = self.gate.standing(Protocol::Tcp, client, server);
         if standing == self.standing {
@@ -238,7 +241,8 @@ impl Client {
             .is_ok_and(|addresses| !addresses.contains(&address))
     }
 
-    /// Waits until a connection of this client must end, because it bypasses an exit that was chosen later.
+    /// Waits until a connection of this client must end, because it bypasses an exit that was
+    /// chosen later.
     pub(super) fn diverted(&self, target: &Connection) -> impl Future<Output = ()> + use<> {
         let outside = if matches!(target, Connection::System(_)) {
             target.peer_addr().ok()

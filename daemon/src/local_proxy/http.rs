@@ -1,7 +1,7 @@
 //! The HTTP proxy (RFC 9110): CONNECT, and requests for `http:` URLs.
 //!
-//! **Must never** act on a request with only a path. Any web page can make the browser send those to a loopback port,
-//! but it can send neither CONNECT nor an absolute URL.
+//! **Must never** act on a request with only a path. Any web page can make the browser send those
+//! to a loopback port, but it can send neither CONNECT nor an absolute URL.
 
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};

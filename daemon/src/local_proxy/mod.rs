@@ -1,4 +1,5 @@
-//! The ports through which programs of this machine reach the mesh: the proxy, and those of `forward` and `nc`.
+//! The ports through which programs of this machine reach the mesh: the proxy, and those of
+//! `forward` and `nc`.
 //!
 //! ```text
 //!  program ─▶ gate: who is it? ─▶ socks, http, or a fixed target ─▶ hopmesh::engine::Dialer ─▶ the mesh, or outside
@@ -29,7 +30,8 @@ use wire::service::Protocol;
 use gate::{Client, Gate, OwnPort, Shared};
 pub(crate) use tunnel::Tunnels;
 
-/// The usual port of SOCKS, and the next ones, so that a second node gets the same port at each start.
+/// The usual port of SOCKS, and the next ones, so that a second node gets the same port at each
+/// start.
 const DEFAULT_PORTS: RangeInclusive<u16> = 1080..=1089;
 
 /// The proxy, and the thread of all ports. Dropping it closes them, and their connections.
@@ -53,8 +55,8 @@ struct Port {
 }
 
 impl LocalProxy {
-    /// Opens, changes or closes the proxy as the configuration says. A change closes its connections, because their users
-    /// may no longer be allowed.
+    /// Opens, changes or closes the proxy as the configuration says. A change closes its
+    /// connections, because their users may no longer be allowed.
     pub(crate) fn configure(&mut self, driver: &Driver) {
         let settings = &driver.settings().proxy;
         if self.settings.as_ref() == Some(settings) && self.problem.is_none() {

@@ -12,7 +12,8 @@ use super::gate::{Client, Gate, Standing};
 
 /// Time for a local program to say what it wants.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after a socket error. The usual cause, a lack of file descriptors, does not pass immediately.
+/// Pause after a socket error. The usual cause, a lack of file descriptors, does not pass
+/// immediately.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs `serve` for each connection, forever. Dropping the future closes them.
@@ -54,7 +55,8 @@ pub(super) async fn accept(listener: &TcpListener, gate: &Gate) -> (TcpStream, S
     }
 }
 
-/// Runs [`hopmesh::engine::relay`] for the `stream` of a client, while its target may be reached that way.
+/// Runs [`hopmesh::engine::relay`] for the `stream` of a client, while its target may be reached
+/// that way.
 pub(super) async fn relay(
     client: &Client,
     stream: TcpStream,

@@ -28,8 +28,8 @@ pub(crate) struct Tunnels {
 }
 
 impl Tunnels {
-    /// Opens a port, and returns its address and the problems of its clients. Dropping the receiver closes the port and
-    /// its connections.
+    /// Opens a port, and returns its address and the problems of its clients. Dropping the receiver
+    /// closes the port and its connections.
     pub(crate) async fn forward(
         self,
         listen: SocketAddr,

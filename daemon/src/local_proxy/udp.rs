@@ -1,4 +1,5 @@
-//! UDP for local programs: each pair of a client's socket and a target is a flow with its own socket.
+//! UDP for local programs: each pair of a client's socket and a target is a flow with its own
+//! socket.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,15 +22,18 @@ use super::gate::{Client, Gate, Standing};
 
 /// The largest UDP payload, in bytes.
 const DATAGRAM_LENGTH_MAX: usize = 65_535;
-/// Flows of one port. A further one replaces the least recently used: a DNS client needs one for each query.
+/// Flows of one port. A further one replaces the least recently used: a DNS client needs one for
+/// each query.
 const FLOWS_MAX: usize = 256;
 /// Datagrams that wait for their flow, for example while its name is resolved.
 const WAITING_MAX: usize = 64;
 /// A flow ends after this time without a datagram (RFC 4787 REQ-5).
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Another user may get the port of a client that has ended, so its owner is checked again after this time.
+/// Another user may get the port of a client that has ended, so its owner is checked again after
+/// this time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A flow without answers checks at this interval whether its target's name has moved to another address.
+/// A flow without answers checks at this interval whether its target's name has moved to another
+/// address.
 const MOVE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Where the datagrams of a port go.
@@ -111,7 +115,8 @@ pub(super) async fn serve(socket: UdpSocket, gate: &Gate, target: Target) -> io:
 }
 
 impl Target {
-    /// The target and the payload of a client's datagram. Fragments are dropped, as RFC 1928 permits.
+    /// The target and the payload of a client's datagram. Fragments are dropped, as RFC 1928
+    /// permits.
     async fn parse<'a>(&self, datagram: &'a [u8]) -> Option<((String, u16), &'a [u8])> {
         match self {
             Self::Fixed(HostPort { host, port }) => Some(((host.clone(), *port), datagram)),
@@ -145,7 +150,8 @@ fn make_room(flows: &mut BTreeMap<FlowKey, Flow>) {
     }
 }
 
-/// Carries the datagrams of one flow in both directions, until it is idle or dropped, or must take another way.
+/// Carries the datagrams of one flow in both directions, until it is idle or dropped, or must take
+/// another way.
 async fn carry(
     client: Client,
     (source, (host, port)): FlowKey,

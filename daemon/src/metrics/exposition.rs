@@ -1,4 +1,5 @@
-//! The text format of Prometheus, version 0.0.4. Each metric family has a help line, a type and samples.
+//! The text format of Prometheus, version 0.0.4. Each metric family has a help line, a type and
+//! samples.
 
 use std::fmt::{Display, Write};
 
@@ -12,12 +13,14 @@ pub(super) struct Exposition {
 }
 
 impl Exposition {
-    /// Starts a family of values that can increase and decrease. `name` contains letters and underscores.
+    /// Starts a family of values that can increase and decrease. `name` contains letters and
+    /// underscores.
     pub(super) fn gauge(&mut self, name: &'static str, help: &str) -> Family<'_> {
         self.family(name, "gauge", help)
     }
 
-    /// Starts a family of values that only increase, and start at zero with the daemon. `name` ends in `_total`.
+    /// Starts a family of values that only increase, and start at zero with the daemon. `name` ends
+    /// in `_total`.
     pub(super) fn counter(&mut self, name: &'static str, help: &str) -> Family<'_> {
         self.family(name, "counter", help)
     }
@@ -94,7 +97,8 @@ mod tests {
         assert_eq!(
             exposition.finish(),
             "# HELP a_total All of a.\n# TYPE a_total counter\na_total 7\n\
-             # HELP b_seconds How long.\n# TYPE b_seconds gauge\nb_seconds{peer=\"x\\\"y\\\\z\\n\",kind=\"hop\"} 0.25\n"
+             # HELP b_seconds How long.\n# TYPE b_seconds \
+             gauge\nb_seconds{peer=\"x\\\"y\\\\z\\n\",kind=\"hop\"} 0.25\n"
         );
     }
 }

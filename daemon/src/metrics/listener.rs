@@ -1,7 +1,8 @@
 //! Metrics over HTTP, on a loopback port from the configuration.
 //!
-//! Any program on this machine can connect to a loopback port. It can read node names and counters, but change nothing.
-//! Each scrape is one call to the control thread, with the same limits as calls from the control socket.
+//! Any program on this machine can connect to a loopback port. It can read node names and counters,
+//! but change nothing. Each scrape is one call to the control thread, with the same limits as calls
+//! from the control socket.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -46,7 +47,8 @@ impl Listener {
     }
 }
 
-/// Serves metrics until `end` completes. `scrape` returns their text, or `None` if the daemon is busy or shutting down.
+/// Serves metrics until `end` completes. `scrape` returns their text, or `None` if the daemon is
+/// busy or shutting down.
 pub(crate) async fn serve<F>(
     listener: Listener,
     scrape: impl Fn() -> F + Clone + Send + 'static,

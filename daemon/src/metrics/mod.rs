@@ -1,8 +1,9 @@
 //! Metrics of a node in the text format of Prometheus.
 //!
-//! All values are read at the time of the scrape, from counters and views that exist anyway, so metrics add no cost per
-//! packet. [`render`] converts [`Observed`] to text. The control socket returns this text (`hopmesh metrics`), and so
-//! does [`serve`] over HTTP if the configuration specifies a loopback port.
+//! All values are read at the time of the scrape, from counters and views that exist anyway, so
+//! metrics add no cost per packet. [`render`] converts [`Observed`] to text. The control socket
+//! returns this text (`hopmesh metrics`), and so does [`serve`] over HTTP if the configuration
+//! specifies a loopback port.
 //!
 //! Must never: change the meaning of a metric. Dashboards depend on it.
 

@@ -13,8 +13,8 @@ use super::event_counters::EventCounters;
 use super::exposition::Exposition;
 use hopmesh::engine::{DnsCounters, ProxyCounters};
 
-/// Maximum number of peers with individual samples; those with the most traffic are included. A network can have
-/// thousands of nodes, and Prometheus stores seven series for each.
+/// Maximum number of peers with individual samples; those with the most traffic are included. A
+/// network can have thousands of nodes, and Prometheus stores seven series for each.
 pub(crate) const PEERS_MAX: usize = 1000;
 
 /// Counters of wires.
@@ -244,7 +244,8 @@ fn shaping(out: &mut Exposition, peers: &[&PeerView]) {
     out.gauge("hopmesh_peer_shaped_queue_seconds", help)
         .by("peer", each(|figures| f64::from(figures.queue_us) / 1e6));
 
-    let help = "1 for the reason why packets to a peer take their path: usual, loss, delay, stall or combined.";
+    let help = "1 for the reason why packets to a peer take their path: usual, loss, delay, stall \
+        or combined.";
     let mut choices = out.gauge("hopmesh_peer_path_choice", help);
     for peer in peers {
         choices.sample(
@@ -260,7 +261,8 @@ fn shaping(out: &mut Exposition, peers: &[&PeerView]) {
 /// Reads one of a peer's counters.
 type Counter = fn(&PeerView) -> u64;
 
-/// There is no total over all peers: it would decrease when a peer is revoked, and a counter must not decrease.
+/// There is no total over all peers: it would decrease when a peer is revoked, and a counter must
+/// not decrease.
 const TRAFFIC: [(&str, &str, Counter); 5] = [
     (
         "hopmesh_peer_received_bytes_total",
@@ -309,7 +311,8 @@ fn changes(out: &mut Exposition, observed: &Observed<'_>) {
         [("silent", events.lost), ("closed", events.closed)],
     );
 
-    let help = "Handshakes including rekeys, by outcome: session initiated by this node, by the peer, or refused by the peer.";
+    let help = "Handshakes including rekeys, by outcome: session initiated by this node, by the \
+        peer, or refused by the peer.";
     let outcomes = [
         ("initiated", handshakes.initiated),
         ("answered", handshakes.answered),
@@ -393,7 +396,8 @@ fn proxied_services(out: &mut Exposition, observed: &Observed<'_>) {
         refused,
         unreached,
     } = observed.proxy;
-    let help = "Connections of proxied services, by outcome: passed, refused because of a limit, or target unreachable.";
+    let help = "Connections of proxied services, by outcome: passed, refused because of a limit, \
+        or target unreachable.";
     out.counter("hopmesh_proxied_connections_total", help).by(
         "outcome",
         [
@@ -421,7 +425,8 @@ fn dns(out: &mut Exposition, counters: &DnsCounters) {
     )
     .by("outcome", outcomes);
 
-    let help = "Queries for the host's resolvers, by outcome: answered, failed, or refused because of a limit.";
+    let help = "Queries for the host's resolvers, by outcome: answered, failed, or refused \
+        because of a limit.";
     let outcomes = [
         ("answered", counters.forward_answered),
         ("failed", counters.forward_failed),

@@ -1,5 +1,5 @@
-//! The child process that runs `regorus`. It is built without clock, randomness and network, so that every node gets the
-//! same answer.
+//! The child process that runs `regorus`. It is built without clock, randomness and network, so
+//! that every node gets the same answer.
 
 use std::io::{Write, stdin, stdout};
 
@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use super::{Batch, CPU_S_MAX, Line, MEMORY_MIB_MAX};
 
-/// Maximum length of an answer as JSON, in bytes: hundreds of ports. The node stores one answer per pair of machines.
+/// Maximum length of an answer as JSON, in bytes: hundreds of ports. The node stores one answer per
+/// pair of machines.
 const ANSWER_LENGTH_MAX: usize = 4096;
 /// Maximum length of an error message, in characters.
 const ERROR_LENGTH_MAX: usize = 300;

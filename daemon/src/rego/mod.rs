@@ -1,7 +1,9 @@
-//! Evaluates the Rego documents of the access policy, in a child process that has limits on time and memory.
+//! Evaluates the Rego documents of the access policy, in a child process that has limits on time
+//! and memory.
 //!
-//! The child is this program again (`hopmeshd eval-rego`). It reads one `Batch` as JSON, and writes one line for each
-//! input. A document **must never** stop the node: if the child dies, the input that it was working on is denied.
+//! The child is this program again (`hopmeshd eval-rego`). It reads one `Batch` as JSON, and writes
+//! one line for each input. A document **must never** stop the node: if the child dies, the input
+//! that it was working on is denied.
 
 #[cfg(feature = "rego")]
 mod engine;
@@ -22,7 +24,8 @@ pub(crate) const IS_SUPPORTED: bool = cfg!(feature = "rego");
 pub(crate) const UNSUPPORTED: &str =
     "this build of Hopmesh cannot evaluate Rego: build it with `--features rego`";
 
-/// Processor time for one input, in seconds. Unlike elapsed time, it does not depend on the machine's load.
+/// Processor time for one input, in seconds. Unlike elapsed time, it does not depend on the
+/// machine's load.
 const CPU_S_MAX: u64 = 1;
 /// Memory of the child in MiB. Ordinary documents need less than 10.
 const MEMORY_MIB_MAX: u64 = 128;
@@ -38,7 +41,8 @@ struct Batch {
     inputs: Vec<Value>,
 }
 
-/// One line of the child's output: the value of `data.hopmesh.allow` or `data.hopmesh.grants`, or an error.
+/// One line of the child's output: the value of `data.hopmesh.allow` or `data.hopmesh.grants`, or
+/// an error.
 type Line = Result<Value, String>;
 
 /// Evaluates the documents for each pair of the request.
@@ -165,7 +169,8 @@ async fn run_child(batch: &Batch) -> std::io::Result<Vec<Line>> {
         .collect())
 }
 
-/// Interprets the value of `allow`: a boolean, or a list of `"tcp/443"` or `{"proto": "tcp", "ports": [443, 443]}`.
+/// Interprets the value of `allow`: a boolean, or a list of `"tcp/443"` or
+/// `{"proto": "tcp", "ports": [443, 443]}`.
 fn ports(value: &Value) -> Result<Ports, String> {
     #[derive(Deserialize)]
     #[serde(untagged, deny_unknown_fields)]
@@ -190,7 +195,8 @@ fn ports(value: &Value) -> Result<Ports, String> {
     }
 }
 
-/// Interprets the value of `grants`: `false`, or a list of `"topic:a/#"` or `{"to": "topic:a/#", "uid": 1000}`.
+/// Interprets the value of `grants`: `false`, or a list of `"topic:a/#"` or
+/// `{"to": "topic:a/#", "uid": 1000}`.
 fn grants(value: &Value) -> Result<Vec<Grant>, String> {
     #[derive(Deserialize)]
     #[serde(untagged, deny_unknown_fields)]

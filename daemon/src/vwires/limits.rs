@@ -22,7 +22,9 @@ pub(crate) const CHANGES_MAX: usize = 2 * ENDS_MAX + 2;
 pub(crate) const POLICY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a waiting Open checks the policy or its guest's address.
 pub(crate) const OPEN_INTERVAL: Duration = Duration::from_millis(50);
-/// How long Close waits for the kernel, so that the caller can reuse the device's name. The name is released first.
+/// How long Close waits for the kernel, so that the caller can reuse the device's name. The name is
+/// released first.
 pub(crate) const CLOSE_WAIT: Duration = Duration::from_millis(50);
-/// How long a stopping node waits for its devices to close in parallel; the exit would close them one by one.
+/// How long a stopping node waits for its devices to close in parallel; the exit would close them
+/// one by one.
 pub(crate) const SHUTDOWN_WAIT: Duration = Duration::from_secs(10);

@@ -1,7 +1,8 @@
-//! Virtual wires: their ends, leases and devices. The Node knows only their addresses, and the workers carry their packets.
+//! Virtual wires: their ends, leases and devices. The Node knows only their addresses, and the
+//! workers carry their packets.
 //!
-//! `review` follows paths, guests and the policy, `view` describes ends, and `store` keeps ends during a restart. No call
-//! visits all ends or waits for the disk.
+//! `review` follows paths, guests and the policy, `view` describes ends, and `store` keeps ends
+//! during a restart. No call visits all ends or waits for the disk.
 
 pub(crate) mod limits;
 mod review;
@@ -250,7 +251,8 @@ impl Vwires {
         Ok(())
     }
 
-    /// Replaces the context and the internet access of an end, and its device if there is a new one.
+    /// Replaces the context and the internet access of an end, and its device if there is a new
+    /// one.
     pub(crate) fn attach(
         &mut self,
         port: u32,

@@ -1,4 +1,5 @@
-//! Applies changes of time, paths, guests and the policy to the ends. It visits all ends only after such a change.
+//! Applies changes of time, paths, guests and the policy to the ends. It visits all ends only after
+//! such a change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -68,7 +69,8 @@ impl Vwires {
         self.known.is_outdated && !self.guests.is_empty()
     }
 
-    /// The addresses of the guests with their internet access, if these may have changed. It must precede [`Self::review`].
+    /// The addresses of the guests with their internet access, if these may have changed. It must
+    /// precede [`Self::review`].
     pub(crate) fn internet_access(&self) -> Option<Vec<(IpAddr, InternetAccess)>> {
         let guests = self.guests.values().filter_map(|port| self.at(*port));
         let addresses = guests.flat_map(|end| {
@@ -79,7 +81,8 @@ impl Vwires {
         self.known.is_outdated.then(|| addresses.collect())
     }
 
-    /// Must be called after the Node's outputs are drained. Closing an end produces further outputs.
+    /// Must be called after the Node's outputs are drained. Closing an end produces further
+    /// outputs.
     pub(crate) fn review(&mut self, node: &mut Node, now: Instant) {
         if std::mem::take(&mut self.known.is_outdated) && !self.known.peers.is_empty() {
             self.review_paths(node);

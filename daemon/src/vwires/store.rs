@@ -1,7 +1,8 @@
 //! Keeps attached ends in systemd's file descriptor store while the daemon restarts.
 //!
-//! Each device is stored under the number of its port. The terms of all ends are in one file in memory, which is stored
-//! too. So nothing reaches the disk, and the state ends together with the devices.
+//! Each device is stored under the number of its port. The terms of all ends are in one file in
+//! memory, which is stored too. So nothing reaches the disk, and the state ends together with the
+//! devices.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ const STATE: &str = "wires";
 pub(super) struct Store(Option<(DescriptorStore, Arc<MemoryFile>)>);
 
 impl Store {
-    /// The ends of the previous process, with their ports. Removes all other descriptors from the store.
+    /// The ends of the previous process, with their ports. Removes all other descriptors from the
+    /// store.
     pub(super) fn restore(&mut self, mut inherited: Inherited) -> Vec<(u32, Terms, VwireDevice)> {
         if !inherited.is_empty() {
             self.start(inherited.remove(STATE).map(MemoryFile::from));

@@ -61,7 +61,8 @@ impl Vwires {
         }
     }
 
-    /// The current ends, a change without an end, and all later changes. The channel closes if its reader is too slow.
+    /// The current ends, a change without an end, and all later changes. The channel closes if its
+    /// reader is too slow.
     pub(crate) fn watch(
         &mut self,
         caller: Owner,

@@ -100,7 +100,8 @@ fn right_searches(paths: usize) -> usize {
     right
 }
 
-/// Four owners claim one name. Three update their entries, and one withdraws. The liars know all old entries.
+/// Four owners claim one name. Three update their entries, and one withdraws. The liars know all
+/// old entries.
 fn populate(network: &mut Network, topic: Topic) -> List {
     let mut expected = List::new();
     for number in 0..4 {

@@ -1,4 +1,5 @@
-//! Simulated nodes. Honest ones store like libtorrent or like the `mainline` crate. Liars share all their knowledge.
+//! Simulated nodes. Honest ones store like libtorrent or like the `mainline` crate. Liars share all
+//! their knowledge.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
@@ -185,7 +186,8 @@ impl Conspiracy {
         }
     }
 
-    /// Refers only to accomplices, under their closest valid IDs or under invented ones next to the target.
+    /// Refers only to accomplices, under their closest valid IDs or under invented ones next to the
+    /// target.
     fn mislead(&mut self, answer: &mut Answer, own: Contact, target: Id, random: &mut ChaCha12Rng) {
         answer.id = closest(&aliases(own.1), target, 1)[0].0;
         answer.nodes = self

@@ -66,7 +66,8 @@ impl Fixture {
             .handle_sides(&self.ours, &self.theirs, self.now);
     }
 
-    /// Waits for the next attempt and completes it with `result`. Returns the waiting time and the strategy.
+    /// Waits for the next attempt and completes it with `result`. Returns the waiting time and the
+    /// strategy.
     fn attempt(&mut self, result: PunchResult) -> (u64, Strategy) {
         let next = self.escalation.next_try().unwrap();
         let waited = next.saturating_duration_since(self.now).as_secs();

@@ -1,11 +1,13 @@
-//! Classifies how a NAT assigns ports, from a series of ports in the order in which their mappings were created.
+//! Classifies how a NAT assigns ports, from a series of ports in the order in which their mappings
+//! were created.
 
 use crate::limits::{BLOCK_MAX, SAMPLES_FEW, SAMPLES_MANY, SEQUENCE_GAP_MAX};
 use std::collections::BTreeSet;
 use wire::Ports;
 
-/// Classifies the ports as sequential, block or random; unknown if there are too few. Fresh sockets, opened in quick
-/// succession, reveal a sequence better than the main socket, whose mappings are further apart in time.
+/// Classifies the ports as sequential, block or random; unknown if there are too few. Fresh
+/// sockets, opened in quick succession, reveal a sequence better than the main socket, whose
+/// mappings are further apart in time.
 pub(super) fn allocation(main: &[u16], samples: &[u16]) -> Ports {
     let distinct = |seen: &[u16]| seen.iter().copied().collect::<BTreeSet<u16>>().len();
     let series = if distinct(samples) >= usize::from(SAMPLES_FEW) {
@@ -26,8 +28,9 @@ pub(super) fn allocation(main: &[u16], samples: &[u16]) -> Ports {
     block(&all.into_iter().collect::<Vec<_>>())
 }
 
-/// The step of a sequence. Most ports must have a close successor, and most must have been observed in order. Answers
-/// may overtake each other, but random ports from a small block have no order at all.
+/// The step of a sequence. Most ports must have a close successor, and most must have been observed
+/// in order. Answers may overtake each other, but random ports from a small block have no order at
+/// all.
 fn step(series: &[u16]) -> Option<i16> {
     let first = *series.first()?;
     let offset = |port: &u16| i32::from(port.wrapping_sub(first).cast_signed());
@@ -51,8 +54,9 @@ fn step(series: &[u16]) -> Option<i16> {
     is_sequence.then_some(if order < 0 { -step } else { step })
 }
 
-/// Estimates the block that these ports come from: `k` ports drawn from `n` span `n·(k−1)/(k+1)` on average. Providers
-/// assign blocks whose size is a power of two and whose start is a multiple of it.
+/// Estimates the block that these ports come from: `k` ports drawn from `n` span `n·(k−1)/(k+1)` on
+/// average. Providers assign blocks whose size is a power of two and whose start is a multiple of
+/// it.
 fn block(sorted: &[u16]) -> Ports {
     let first = sorted[0];
     let last = sorted[sorted.len() - 1];

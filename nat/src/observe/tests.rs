@@ -132,7 +132,8 @@ fn the_address_does_not_flap_between_two_groups_of_observers() {
             address(&format!("198.{number}.9.9:7")),
         )
     };
-    // There are two observers in each of two networks: only the latest observation per network counts.
+    // There are two observers in each of two networks: only the latest observation per network
+    // counts.
     for round in 0..3 {
         [1, 2]
             .map(member)

@@ -1,4 +1,5 @@
-//! Challenges: when the peer sends from another address, both paths are probed to find out whether it has moved.
+//! Challenges: when the peer sends from another address, both paths are probed to find out whether
+//! it has moved.
 
 use super::{Paths, WaitReason};
 use crate::limits::{
@@ -43,8 +44,8 @@ impl Paths {
             return;
         }
 
-        // If both sides use paths of different rank, one side has not found the better path yet, or has lost it. Probes
-        // will show which.
+        // If both sides use paths of different rank, one side has not found the better path yet, or
+        // has lost it. Probes will show which.
         let differs = self
             .primary
             .is_some_and(|primary| primary.remote.rank() != remote.rank());
@@ -134,8 +135,9 @@ impl Paths {
             return None;
         }
         self.challenge = None;
-        // The peer may be avoiding a lossy path. Unless we count this loss, we would return to that path for ever.
-        // An overdue answer is counted already, and one on a very long path may still arrive.
+        // The peer may be avoiding a lossy path. Unless we count this loss, we would return to that
+        // path for ever. An overdue answer is counted already, and one on a very long path may
+        // still arrive.
         if !self.is_overdue()
             && let Some(primary) = &mut self.primary
             && challenge.remote.rank() < primary.remote.rank()

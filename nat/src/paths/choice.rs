@@ -1,12 +1,13 @@
-//! Chooses the paths for packets by measurement. Control messages always use the primary path, and so do packets unless:
+//! Chooses the paths for packets by measurement. Control messages always use the primary path, and
+//! so do packets unless:
 //!
 //! * a circuit is much better. It becomes a detour;
-//! * the path has stalled and another one answers. That one carries the packets until the primary path answers or is
-//!   replaced;
+//! * the path has stalled and another one answers. That one carries the packets until the primary
+//!   path answers or is replaced;
 //! * the owner of either machine combines uplinks (`uplinks`).
 //!
-//! Another direct address is never chosen merely because it is better: it may be on a metered link. Alternatives are probed
-//! in rounds, and only while packets flow.
+//! Another direct address is never chosen merely because it is better: it may be on a metered link.
+//! Alternatives are probed in rounds, and only while packets flow.
 
 use super::primary::Primary;
 use super::quality::Quality;
@@ -65,7 +66,8 @@ struct Stall {
     fallback: Option<(Remote, Instant)>,
 }
 
-/// The rounds in which packets had to wait for their current path, and its highest rate then, in bytes per second.
+/// The rounds in which packets had to wait for their current path, and its highest rate then, in
+/// bytes per second.
 #[derive(Debug, Clone, Copy, Default)]
 struct Saturation {
     rounds: u32,
@@ -97,7 +99,8 @@ pub(super) struct Choice {
 }
 
 impl Choice {
-    /// The state of a path, which is added if it is new. If there are too many, the oldest is forgotten, unless it is chosen.
+    /// The state of a path, which is added if it is new. If there are too many, the oldest is
+    /// forgotten, unless it is chosen.
     pub(super) fn other_or_insert(&mut self, remote: Remote) -> &mut Other {
         let position = self
             .others
@@ -141,8 +144,8 @@ impl Choice {
         self.former_direct = None;
     }
 
-    /// Keeps the measurements of the former primary path, which may return, but forgets its rate. Returns the measurements
-    /// that the new one starts with.
+    /// Keeps the measurements of the former primary path, which may return, but forgets its rate.
+    /// Returns the measurements that the new one starts with.
     pub(super) fn hand_over_quality(
         &mut self,
         former: Primary,
@@ -169,8 +172,8 @@ impl Choice {
             return quality;
         };
 
-        // Another address of the peer is usually on the same link, and only seems better because it was not probed lately.
-        // Uplinks and other kinds of path keep their own measurements.
+        // Another address of the peer is usually on the same link, and only seems better because it
+        // was not probed lately. Uplinks and other kinds of path keep their own measurements.
         let is_independent =
             known.is_some_and(|other| other.is_uplink()) || remote.rank() != direct.remote.rank();
         let is_measured = is_independent && quality.count() >= DETOUR_PROBES_MIN;
@@ -217,7 +220,8 @@ impl Choice {
 }
 
 impl Paths {
-    /// Sets whether to choose paths, which the peer must support, and the sockets of the uplinks to combine.
+    /// Sets whether to choose paths, which the peer must support, and the sockets of the uplinks to
+    /// combine.
     pub fn set_choice(&mut self, is_enabled: bool, uplinks: &[SocketId]) {
         if self.choice.is_enabled && !is_enabled {
             self.choice.clear();
@@ -241,7 +245,8 @@ impl Paths {
         self.choice.chosen.map(|(_, diversion)| diversion)
     }
 
-    /// The other paths that packets of either side may use: circuits, and addresses that have answered.
+    /// The other paths that packets of either side may use: circuits, and addresses that have
+    /// answered.
     pub fn alternatives(&self) -> impl Iterator<Item = Remote> {
         self.choice
             .others
@@ -250,7 +255,8 @@ impl Paths {
             .map(|other| other.remote)
     }
 
-    /// Whether shaping can improve on the path for packets: it has a delay or losses, or is not the primary path.
+    /// Whether shaping can improve on the path for packets: it has a delay or losses, or is not the
+    /// primary path.
     #[must_use]
     pub fn is_slow_or_lossy(&self) -> bool {
         // A busy machine delays some answers, but rarely three in a row.
@@ -287,8 +293,8 @@ impl Paths {
         self.saturated_rate = Some(rate);
     }
 
-    /// The path for packets no longer answers, or the peer says so of its own. Probes it and all alternatives.
-    /// Does nothing on a lossy path, where a few missing answers are normal.
+    /// The path for packets no longer answers, or the peer says so of its own. Probes it and all
+    /// alternatives. Does nothing on a lossy path, where a few missing answers are normal.
     pub fn handle_stall(&mut self, is_from_peer: bool, now: Instant) {
         let Some(current) = self.data_path() else {
             return;
@@ -314,8 +320,8 @@ impl Paths {
         });
 
         let primary = self.primary();
-        // On a relayed path, unsolicited probes to the peer's NAT could spoil a later hole punch. On a detour, the primary
-        // path still works, and another address may be on a metered link.
+        // On a relayed path, unsolicited probes to the peer's NAT could spoil a later hole punch.
+        // On a detour, the primary path still works, and another address may be on a metered link.
         let probes_addresses = primary.is_some_and(|primary| primary.is_direct())
             && self.diversion().is_none_or(|why| why == Diversion::Stall);
         let is_wanted = |remote: &Remote| {
@@ -333,7 +339,8 @@ impl Paths {
             return;
         }
 
-        // The peer's message about the stall may have come from one of them, and opened a challenge.
+        // The peer's message about the stall may have come from one of them, and opened a
+        // challenge.
         self.challenge.take_if(|challenge| {
             challenge.remote.is_direct() && others.contains(&challenge.remote)
         });
@@ -346,8 +353,9 @@ impl Paths {
             .extend([current, current].into_iter().chain(others));
     }
 
-    /// Whether the peer uses this path only because of a stall, in which we have probed it. The packets fall back to it, but
-    /// it must not win a challenge: after a short pause of the primary path, they return.
+    /// Whether the peer uses this path only because of a stall, in which we have probed it. The
+    /// packets fall back to it, but it must not win a challenge: after a short pause of the primary
+    /// path, they return.
     pub(super) fn is_stall_fallback(&self, remote: Remote) -> bool {
         let is_stalled = self.choice.stall.is_some_and(|stall| !stall.is_over)
             || self.diversion() == Some(Diversion::Stall);
@@ -364,7 +372,8 @@ impl Paths {
             .or_else(|| self.choice.quality(remote))
     }
 
-    /// Whether the peer may have chosen this path although the primary one works: a detour, or a combined uplink.
+    /// Whether the peer may have chosen this path although the primary one works: a detour, or a
+    /// combined uplink.
     #[must_use]
     pub fn is_expected(&self, remote: Remote) -> bool {
         let Some(other) = self
@@ -375,7 +384,8 @@ impl Paths {
         else {
             return false;
         };
-        // A peer that uses a circuit without a gain has lost the primary path, which a challenge finds out quickly.
+        // A peer that uses a circuit without a gain has lost the primary path, which a challenge
+        // finds out quickly.
         let is_better = |primary: Primary| {
             primary.quality.is_lossy()
                 || other
@@ -388,7 +398,8 @@ impl Paths {
         (is_detour || other.is_uplink()) && other.is_verified() && self.needs_alternatives()
     }
 
-    /// Shaping can make a short path look good by draining its queue, which must not end the use of combined uplinks.
+    /// Shaping can make a short path look good by draining its queue, which must not end the use of
+    /// combined uplinks.
     pub(super) fn needs_alternatives(&self) -> bool {
         self.is_slow_or_lossy() || self.choice.others.iter().any(Other::is_uplink)
     }
@@ -539,9 +550,11 @@ impl Paths {
             costs.is_some_and(|(primary, detour)| primary <= detour + transfer)
         };
 
-        // A lossy path sometimes has a good minute, so every loss counts before packets return to it.
+        // A lossy path sometimes has a good minute, so every loss counts before packets return to
+        // it.
         let is_still_lossy = matches!(why, Diversion::Loss(_)) && !is_no_worse_ignoring(0);
-        // The cost of a stalled path is from before the stall, so only an answer brings the packets back to it.
+        // The cost of a stalled path is from before the stall, so only an answer brings the packets
+        // back to it.
         let is_primary_no_worse = why != Diversion::Stall
             && !self.is_overdue()
             && !is_still_lossy
@@ -552,7 +565,8 @@ impl Paths {
         }
     }
 
-    /// A direct path has replaced a circuit as the primary one. Keeps the packets on a circuit if that is much better.
+    /// A direct path has replaced a circuit as the primary one. Keeps the packets on a circuit if
+    /// that is much better.
     pub(super) fn keep_detour(&mut self, primary: Remote, now: Instant) {
         self.choice.chosen = self.better_detour(primary, now);
     }

@@ -1,4 +1,5 @@
-//! The liveness, round trip and loss of the primary path, and its deadlines: traffic checks, probes and retries.
+//! The liveness, round trip and loss of the primary path, and its deadlines: traffic checks, probes
+//! and retries.
 
 use super::quality::Quality;
 use super::{Output, Paths, WaitReason};
@@ -78,7 +79,8 @@ impl Primary {
 }
 
 impl Paths {
-    /// When to call [`Paths::poll_output`] next, which may be now, and why; `None` if there is no path.
+    /// When to call [`Paths::poll_output`] next, which may be now, and why; `None` if there is no
+    /// path.
     #[must_use]
     pub fn deadline(&self, now: Instant) -> Option<(Instant, WaitReason)> {
         if self.suspicion || !self.queue.is_empty() || !self.announcements.is_empty() {
@@ -93,7 +95,8 @@ impl Paths {
         Some(self.before_challenge_ends(next, reason))
     }
 
-    /// Probes the primary path now, unless a probe is under way or its traffic causes probes anyway.
+    /// Probes the primary path now, unless a probe is under way or its traffic causes probes
+    /// anyway.
     pub fn probe_primary(&mut self, now: Instant) {
         if let Some(primary) = &mut self.primary
             && matches!(primary.liveness, Liveness::Alive { .. })
@@ -252,8 +255,8 @@ impl Paths {
 
         let is_direct = primary.remote.is_direct();
         let asks_all = unanswered.is_multiple_of(PROBE_ALL_EVERY);
-        // A relayed path is only replaced by another relayed path or a stream. Unsolicited probes to the peer's NAT
-        // could spoil a later hole punch.
+        // A relayed path is only replaced by another relayed path or a stream. Unsolicited probes
+        // to the peer's NAT could spoil a later hole punch.
         let is_asked = |remote: &Remote| match remote {
             Remote::Udp { .. } => is_direct && (asks_all || self.primary() == Some(*remote)),
             Remote::Stream(_) | Remote::Circuit(_) => true,

@@ -6,7 +6,8 @@ use std::time::Duration;
 /// The results of the latest probes of a path.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Quality {
-    /// One bit for each probe, set if it was answered, with the latest in the lowest bit; and their number.
+    /// One bit for each probe, set if it was answered, with the latest in the lowest bit; and their
+    /// number.
     answers: u64,
     count: u32,
     /// The latest round trips, the newest first.
@@ -63,7 +64,8 @@ impl Quality {
         self.round_trips.into_iter().take(count).flatten().min()
     }
 
-    /// The round trip, plus a penalty for the losses beyond [`LOSSES_BY_CHANCE`]; `None` before the first answer.
+    /// The round trip, plus a penalty for the losses beyond [`LOSSES_BY_CHANCE`]; `None` before the
+    /// first answer.
     pub(super) fn cost(&self) -> Option<Duration> {
         self.cost_ignoring(LOSSES_BY_CHANCE)
     }

@@ -58,8 +58,9 @@ impl Fixture {
         self.traffic.sent += 1;
     }
 
-    /// Sends a packet to the peer every 10 ms for `duration`. While `hears`, the peer answers each packet and each
-    /// probe. Returns the first output other than a wait or a regular probe, and the time until then.
+    /// Sends a packet to the peer every 10 ms for `duration`. While `hears`, the peer answers each
+    /// packet and each probe. Returns the first output other than a wait or a regular probe, and
+    /// the time until then.
     fn send_traffic(&mut self, duration: Duration, hears: bool) -> Option<(Duration, Output)> {
         let start = self.now;
         while self.now < start + duration {
@@ -532,7 +533,8 @@ fn a_closed_circuit_cannot_win_a_challenge() {
     f.paths.handle_local_change(f.now);
     f.probe();
     f.paths.handle_datagram(circuit, f.now);
-    // Both paths are probed. Only the challenger answers, and it is closed before the primary path's time is up.
+    // Both paths are probed. Only the challenger answers, and it is closed before the primary
+    // path's time is up.
     for _ in 0..2 {
         let (token, remote) = f.probe();
         if remote == circuit {

@@ -1,7 +1,8 @@
 //! Finds the paths over which packets are spread when the owner of a machine combines its uplinks.
 //!
-//! That machine has a socket on each uplink, and needs one path from each to the peer. It offers these paths to the peer,
-//! which then uses them in the other direction. Both sides probe them in every round.
+//! That machine has a socket on each uplink, and needs one path from each to the peer. It offers
+//! these paths to the peer, which then uses them in the other direction. Both sides probe them in
+//! every round.
 
 use super::choice::Other;
 use super::{Announcement, Paths};
@@ -34,14 +35,16 @@ impl Paths {
         if paths.len() >= 2 { paths } else { vec![] }
     }
 
-    /// The peer offers this path, which leaves through one of its uplinks. It is used once it answers.
+    /// The peer offers this path, which leaves through one of its uplinks. It is used once it
+    /// answers.
     pub fn handle_offer(&mut self, remote: Remote, now: Instant) {
         if self.choice.is_enabled && remote.address().is_some() {
             self.choice.other_or_insert(remote).offered = Some(now);
         }
     }
 
-    /// Probes and offers a path from each uplink, or looks for one. Probes the paths that the peer offers.
+    /// Probes and offers a path from each uplink, or looks for one. Probes the paths that the peer
+    /// offers.
     pub(super) fn probe_uplinks(&mut self, now: Instant) {
         let Some(primary) = self.combinable() else {
             return;
@@ -67,7 +70,8 @@ impl Paths {
                 self.announcements
                     .push_back((Announcement::Combine, remote));
                 self.probe_in_round(remote);
-                // The peer's other address may be on a metered link, so the usual one is tried again.
+                // The peer's other address may be on a metered link, so the usual one is tried
+                // again.
                 let usual = Remote::Udp {
                     socket,
                     address: primary,
@@ -78,7 +82,8 @@ impl Paths {
                 continue;
             }
 
-            // The peer's other addresses may be on metered links, so they are only for an uplink that reaches no other.
+            // The peer's other addresses may be on metered links, so they are only for an uplink
+            // that reaches no other.
             let mut targets = vec![Remote::Udp {
                 socket,
                 address: primary,

@@ -1,4 +1,5 @@
-//! Turns a strategy into the probes and sockets of our side: series of probes with their sockets, destinations and pace.
+//! Turns a strategy into the probes and sockets of our side: series of probes with their sockets,
+//! destinations and pace.
 
 use super::PunchParams;
 use super::side::{Side, targets, targets_beside};
@@ -40,8 +41,8 @@ impl PunchPlan {
             Strategy::LowTtl => {
                 let all = targets(&params.ours, &params.theirs);
                 plan.push_openers(params, &Schedule::Each(all.clone()));
-                // Packets from a port that the peer's NAT does not expect are dropped, and may even disturb the
-                // mappings of some NATs.
+                // Packets from a port that the peer's NAT does not expect are dropped, and may even
+                // disturb the mappings of some NATs.
                 if !is_refused(&params.ours.profile, &params.theirs.profile) {
                     probed = all;
                 }
@@ -90,7 +91,8 @@ impl PunchPlan {
         ));
     }
 
-    /// Both NATs are sequential. Our sockets get ports around the one at which the peer aims, and vice versa.
+    /// Both NATs are sequential. Our sockets get ports around the one at which the peer aims, and
+    /// vice versa.
     fn aim_ahead(&mut self, params: &PunchParams, aim: SocketAddr) {
         self.sockets = SEQUENCE_SOCKETS;
         let (step, last) = params.theirs.sequence();
@@ -109,9 +111,9 @@ impl PunchPlan {
         ));
     }
 
-    /// Our ports are unpredictable: opens many mappings towards the peer. The packets expire before they reach the
-    /// peer's NAT, so they cannot disturb it. A wide attempt allows for more NATs in front of us than we know, so its
-    /// second packets have a full TTL.
+    /// Our ports are unpredictable: opens many mappings towards the peer. The packets expire before
+    /// they reach the peer's NAT, so they cannot disturb it. A wide attempt allows for more NATs in
+    /// front of us than we know, so its second packets have a full TTL.
     fn open_many(&mut self, params: &PunchParams, aim: SocketAddr, ports: u16) {
         self.sockets = BIRTHDAY_SOCKETS;
         let schedule = Schedule::Sockets(params.first_socket, BIRTHDAY_SOCKETS, aim);
@@ -138,8 +140,8 @@ impl PunchPlan {
         self.lasts = self.lasts.max(SPRAY_GAP * u32::from(ports));
     }
 
-    /// Both NATs use port blocks. Each of our sockets tries every port of the peer's block, and gets a new port of our
-    /// own block for each.
+    /// Both NATs use port blocks. Each of our sockets tries every port of the peer's block, and
+    /// gets a new port of our own block for each.
     fn try_blocks(&mut self, params: &PunchParams, aim: SocketAddr, probes: u16) {
         let is_sequential = matches!(params.theirs.profile.ports, Ports::Sequential { .. });
         let theirs = if is_sequential {
@@ -167,8 +169,9 @@ impl PunchPlan {
         self.lasts = self.lasts.max(SPRAY_GAP * u32::from(probes));
     }
 
-    /// Opens our NAT with two packets per entry of the schedule that expire before they reach the peer's NAT. The first
-    /// is sent at once, in case the peer starts early, and the second just before the start.
+    /// Opens our NAT with two packets per entry of the schedule that expire before they reach the
+    /// peer's NAT. The first is sent at once, in case the peer starts early, and the second just
+    /// before the start.
     fn push_openers(&mut self, params: &PunchParams, schedule: &Schedule) {
         let late = params.start.checked_sub(OPENER_LEAD);
         for start in [None, late] {
@@ -240,7 +243,8 @@ pub(crate) fn later(first: SocketId, count: u16) -> SocketId {
 #[derive(Debug)]
 pub(crate) struct ProbeSequence {
     schedule: Schedule,
-    /// Interval between probes. `None` sends the whole schedule at once, and repeats it at growing intervals.
+    /// Interval between probes. `None` sends the whole schedule at once, and repeats it at growing
+    /// intervals.
     gap: Option<Duration>,
     ttl: Option<u8>,
     /// `None` means at the next poll.

@@ -14,15 +14,16 @@ pub struct Side {
     pub profile: NatProfile,
     /// Addresses where it may be reached.
     pub candidates: Vec<Candidate>,
-    /// Its public address with the latest observed port. If missing, the first public candidate is used.
+    /// Its public address with the latest observed port. If missing, the first public candidate is
+    /// used.
     pub public: Option<Candidate>,
     /// The latest port that its NAT assigned, if the ports are sequential.
     pub predicted: Option<u16>,
 }
 
 impl Side {
-    /// The target of strategies that search for ports: the public address, else the first public IPv4 candidate, else
-    /// the first candidate.
+    /// The target of strategies that search for ports: the public address, else the first public
+    /// IPv4 candidate, else the first candidate.
     #[must_use]
     pub fn aim(&self) -> Option<SocketAddr> {
         let public = self.candidates.iter().find(|c| scope(c) == Scope::PublicV4);
@@ -71,8 +72,8 @@ pub(crate) fn has_lan_or_ipv6_path(ours: &Side, theirs: &Side) -> bool {
     same_nat(ours, theirs) || (ours.has_ipv6() && theirs.has_ipv6())
 }
 
-/// The peer's candidates without duplicates, best first; bounded. IPv6 comes first, but behind the same NAT the LAN
-/// precedes it.
+/// The peer's candidates without duplicates, best first; bounded. IPv6 comes first, but behind the
+/// same NAT the LAN precedes it.
 pub(crate) fn targets(ours: &Side, theirs: &Side) -> Vec<SocketAddr> {
     let same = same_nat(ours, theirs);
     let rank = |candidate: &Candidate| match scope(candidate) {
@@ -93,7 +94,8 @@ pub(crate) fn targets(ours: &Side, theirs: &Side) -> Vec<SocketAddr> {
         .collect()
 }
 
-/// The targets that are left to plain probes while another strategy searches the ports of the peer's main address.
+/// The targets that are left to plain probes while another strategy searches the ports of the
+/// peer's main address.
 pub(crate) fn targets_beside(ours: &Side, theirs: &Side) -> Vec<SocketAddr> {
     let aim = theirs.aim().map(|aim| aim.ip());
     targets(ours, theirs)

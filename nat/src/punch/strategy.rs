@@ -1,7 +1,7 @@
 //! Chooses the hole punching strategy from the NAT profiles of both sides.
 //!
-//! Each side calls the same function with the profiles swapped and gets the matching half. The result must therefore
-//! depend only on information that both sides have.
+//! Each side calls the same function with the profiles swapped and gets the matching half. The
+//! result must therefore depend only on information that both sides have.
 
 use super::side::{Side, has_lan_or_ipv6_path};
 use crate::limits::{
@@ -14,7 +14,8 @@ use wire::{Dependence, NatProfile, Ports};
 /// A hole punching strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strategy {
-    /// Both sides probe each other's candidates, and answer probes from unexpected addresses with probes in return.
+    /// Both sides probe each other's candidates, and answer probes from unexpected addresses with
+    /// probes in return.
     Plain,
     /// Both sides first open their own NAT with packets that never reach the other one.
     LowTtl,
@@ -22,7 +23,8 @@ pub enum Strategy {
     Sequential(Role),
     /// Both NATs assign sequential ports: each side aims many sockets at one future port.
     BothSequential,
-    /// One NAT assigns unpredictable ports: that side opens many mappings, and the other tries many ports.
+    /// One NAT assigns unpredictable ports: that side opens many mappings, and the other tries many
+    /// ports.
     Birthday {
         /// Our role.
         role: Role,
@@ -59,7 +61,8 @@ pub enum Reason {
 }
 
 impl Strategy {
-    /// Whether it opens many sockets or sends hundreds of packets. A node runs only one such attempt at a time.
+    /// Whether it opens many sockets or sends hundreds of packets. A node runs only one such
+    /// attempt at a time.
     #[must_use]
     pub fn is_hard(&self) -> bool {
         match self {
@@ -116,11 +119,12 @@ pub(super) fn strategy(ours: &NatProfile, theirs: &NatProfile) -> Strategy {
     }
 }
 
-/// The escalation level of an attempt. Each level makes more pessimistic assumptions about the same profiles.
+/// The escalation level of an attempt. Each level makes more pessimistic assumptions about the same
+/// profiles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EscalationLevel {
-    /// Trust the profiles, and assume the best of unknown properties. Try a common LAN or IPv6 first if both sides have
-    /// it.
+    /// Trust the profiles, and assume the best of unknown properties. Try a common LAN or IPv6
+    /// first if both sides have it.
     Likely,
     /// The same, but assume that unsolicited packets may disturb the mappings of any NAT.
     Opened,
@@ -170,8 +174,8 @@ pub fn strategy_on(level: EscalationLevel, ours: &Side, theirs: &Side) -> Strate
     }
 }
 
-/// Whether the peer's NAT is expected to drop our first packets: our port is unpredictable, and the peer's NAT has not
-/// been seen to accept unknown ports.
+/// Whether the peer's NAT is expected to drop our first packets: our port is unpredictable, and the
+/// peer's NAT has not been seen to accept unknown ports.
 pub(crate) fn is_refused(ours: &NatProfile, theirs: &NatProfile) -> bool {
     let is_open = matches!(
         theirs.filtering,
@@ -260,8 +264,9 @@ fn blocks(ours: &Ports, theirs: &Ports) -> Strategy {
     }
 }
 
-/// Treats the next `n` ports of the sequential side as its block. With `n` probes from each side into `n` and `b`
-/// ports, 63 % of attempts succeed if `n` equals `b`, and 98 % if it is four times `b`.
+/// Treats the next `n` ports of the sequential side as its block. With `n` probes from each side
+/// into `n` and `b` ports, 63 % of attempts succeed if `n` equals `b`, and 98 % if it is four times
+/// `b`.
 fn sequence_and_block(block: &Ports) -> Strategy {
     let size = block_size(block);
     if size > u64::from(block_probes(BLOCK_PRODUCT)) {

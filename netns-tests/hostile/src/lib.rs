@@ -1,7 +1,8 @@
 //! A malicious member, for tests against unmodified nodes.
 //!
-//! [`Hostile::join`] enrols with a real invite and runs the real `overlay::Node` on the caller's socket, without a TUN.
-//! Its sessions are genuine, so every node regards it as a normal member. In addition, it can do what no node would do:
+//! [`Hostile::join`] enrols with a real invite and runs the real `overlay::Node` on the caller's
+//! socket, without a TUN. Its sessions are genuine, so every node regards it as a normal member. In
+//! addition, it can do what no node would do:
 //!
 //! * [`Hostile::publish`] signs any record content and sends it to every node.
 //! * [`Hostile::send`] sends any control message in a session, valid or not.
@@ -37,7 +38,8 @@ pub struct Hostile {
     pub identity: Identity,
     /// Its membership after enrolment: network ID, credentials and secrets.
     pub network: Network,
-    /// The last datagram that it sent during enrolment: the request that the issuer answered with credentials.
+    /// The last datagram that it sent during enrolment: the request that the issuer answered with
+    /// credentials.
     pub request: Vec<u8>,
     node: Node,
     tables: Arc<Tables>,
@@ -82,7 +84,8 @@ impl Hostile {
         hostile
     }
 
-    /// Advertises addresses as its own. The node signs them in its member record, which every node receives.
+    /// Advertises addresses as its own. The node signs them in its member record, which every node
+    /// receives.
     pub fn announce(&mut self, addresses: &[SocketAddr]) {
         let candidates = addresses
             .iter()
@@ -94,8 +97,8 @@ impl Hostile {
         self.poll();
     }
 
-    /// Signs `content` with its own key and the given sequence number, and sends the record to every node with a
-    /// session.
+    /// Signs `content` with its own key and the given sequence number, and sends the record to
+    /// every node with a session.
     ///
     /// # Panics
     /// If the record is too long for a datagram.
@@ -112,7 +115,8 @@ impl Hostile {
         }
     }
 
-    /// Sends a control message to the node with the mesh address `to`. Returns `false` if there is no session.
+    /// Sends a control message to the node with the mesh address `to`. Returns `false` if there is
+    /// no session.
     pub fn send(&mut self, to: IpAddr, message: &Message) -> bool {
         let sealed = self.tables.seal_control(to, &cbor::encode(message));
         sealed.is_some_and(|(remote, bytes)| self.transmit(remote, &bytes))
@@ -260,7 +264,8 @@ fn record_in(input: &SlowInput) -> Option<Record> {
     Record::verify(&bytes).ok()
 }
 
-/// Sends the first message of an enrolment, like a joiner that does not continue, and returns its length in bytes.
+/// Sends the first message of an enrolment, like a joiner that does not continue, and returns its
+/// length in bytes.
 ///
 /// # Panics
 /// If the invite is invalid.
@@ -297,7 +302,8 @@ fn enrol(mut joiner: Joiner, socket: &UdpSocket) -> (Network, Vec<Contact>, Vec<
         match joiner.poll_output(Instant::now()) {
             JoinOutput::Transmit { remote, bytes } | JoinOutput::Ping { remote, bytes } => {
                 let address = remote.address().expect("the remote must be a UDP address");
-                // The invite may contain addresses of both families, and the socket supports only one.
+                // The invite may contain addresses of both families, and the socket supports only
+                // one.
                 let _sent = socket.send_to(&bytes, address);
                 last = bytes;
             }
@@ -370,7 +376,8 @@ pub fn unix_s() -> u64 {
         .as_secs()
 }
 
-/// The private keys of the CA and of the admin's intermediate in PKCS #8, from the stolen state files of a founder.
+/// The private keys of the CA and of the admin's intermediate in PKCS #8, from the stolen state
+/// files of a founder.
 ///
 /// # Panics
 /// If the files are not those of a machine with the root key.

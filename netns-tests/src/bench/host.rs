@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn reads_the_model_of_the_cpu() {
-        let cpuinfo = "processor\t: 0\nmodel\t\t: 106\nmodel name\t: Some CPU @ 2.90GHz\nmodel name\t: other\n";
+        let cpuinfo = "processor\t: 0\nmodel\t\t: 106\nmodel name\t: Some CPU @ 2.90GHz\nmodel \
+            name\t: other\n";
         assert_eq!(model(cpuinfo), "Some CPU @ 2.90GHz");
         assert_eq!(model(""), "an unknown CPU");
     }

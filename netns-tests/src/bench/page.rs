@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn only_text_between_the_marks_is_replaced() {
-        let page = "# Page\n<!-- a: begin -->\nold\n<!-- a: end -->\nrest\n<!-- b: begin -->\n<!-- b: end -->\n";
+        let page = "# Page\n<!-- a: begin -->\nold\n<!-- a: end -->\nrest\n<!-- b: begin \
+            -->\n<!-- b: end -->\n";
         let new = replaced(page, "a", "new\n").unwrap();
         assert_eq!(new, page.replace("old", "new"));
         assert_eq!(replaced(&new, "a", "new").unwrap(), new);

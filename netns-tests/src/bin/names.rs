@@ -1,7 +1,9 @@
-//! `netns-tests/bench names`: measures how long after `publish` each node of a network resolves the name through DNS.
+//! `netns-tests/bench names`: measures how long after `publish` each node of a network resolves the
+//! name through DNS.
 //!
-//! All nodes are on one segment. Each is queried at its own mesh address, from its own namespace, until it answers. The
-//! measurement starts with the command `publish`, so it includes the time of that command.
+//! All nodes are on one segment. Each is queried at its own mesh address, from its own namespace,
+//! until it answers. The measurement starts with the command `publish`, so it includes the time of
+//! that command.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -16,7 +18,8 @@ Usage: bench names [--nodes N] [--services N]
   --nodes N     number of nodes on one segment (20)
   --services N  number of services that the first node publishes, one after the other (30)
 ";
-/// Interval between queries to a node that does not answer yet, which is also the error of the results.
+/// Interval between queries to a node that does not answer yet, which is also the error of the
+/// results.
 const QUERY_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout for all preparations, and for a name that does not propagate.
 const PATIENCE: Duration = Duration::from_secs(120);

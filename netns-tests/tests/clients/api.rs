@@ -1,4 +1,5 @@
-//! The API for other programs: the client in the documentation, and records that several machines share.
+//! The API for other programs: the client in the documentation, and records that several machines
+//! share.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -11,7 +12,8 @@ use serde_json::Value;
 
 /// The page with the client.
 const PAGE: &str = include_str!("../../../docs/reference/api.md");
-/// Generates Python modules in the folder `$2` from our proto files, with the interpreter `$1`, in the checkout `$0`.
+/// Generates Python modules in the folder `$2` from our proto files, with the interpreter `$1`, in
+/// the checkout `$0`.
 const GENERATE: &str = r#"cd "$0" && exec "$1" -m grpc_tools.protoc -I api/proto --python_out="$2" --grpc_python_out="$2" \
     api/proto/hopmesh/v1/*.proto"#;
 /// The lifetime of leases: long enough that a busy machine sees them before they end.
@@ -42,7 +44,8 @@ fn the_python_client_in_the_documentation_works_unchanged() {
         .ok();
     // The client uses the socket of an installed daemon.
     let wrap = with_mount(&format!(
-        "mount -t tmpfs none /run && mkdir /run/hopmesh && ln -s {}/control.sock /run/hopmesh/home.sock",
+        "mount -t tmpfs none /run && mkdir /run/hopmesh && ln -s {}/control.sock \
+         /run/hopmesh/home.sock",
         a.state_dir().display()
     ));
     let said = a
@@ -62,7 +65,8 @@ fn the_python_client_in_the_documentation_works_unchanged() {
     );
 }
 
-/// The owners and values of the records with this name, as `record get` finds them; empty if there are none.
+/// The owners and values of the records with this name, as `record get` finds them; empty if there
+/// are none.
 fn values(machine: &Machine, name: &str) -> Vec<(String, String)> {
     let done = machine.hopmesh(&["record", "get", name]);
     let found: Value = serde_json::from_str(&done.stdout).expect("JSON, whatever the end");
@@ -87,7 +91,8 @@ fn await_values(machine: &Machine, name: &str, expected: &[(&str, &str)]) {
     });
 }
 
-/// Waits until `watch` prints this change of a record, after the first `seen` bytes. Returns the end of its line.
+/// Waits until `watch` prints this change of a record, after the first `seen` bytes. Returns the
+/// end of its line.
 fn wait_for_change(watch: &Process, seen: usize, change: &str, owner: &str, value: &str) -> usize {
     let is_wanted = |line: &str| {
         let told: Value = serde_json::from_str(line).unwrap_or_default();

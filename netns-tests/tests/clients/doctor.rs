@@ -23,8 +23,8 @@ fn pair(lab: &Lab) -> (Machine, Up, Machine, Up) {
     (a, up, b, joined)
 }
 
-/// The output of `doctor` and its exit code. The host's resolver is an address that rejects queries immediately,
-/// because queries to the real one would time out in the lab.
+/// The output of `doctor` and its exit code. The host's resolver is an address that rejects queries
+/// immediately, because queries to the real one would time out in the lab.
 fn examined(machine: &Machine) -> (Value, Done) {
     let resolv_conf = machine.folder().join("resolv.conf");
     fs::write(&resolv_conf, "nameserver 127.0.0.1\n").expect("the test's folder must be writable");
@@ -40,7 +40,8 @@ fn examined(machine: &Machine) -> (Value, Done) {
     (said, done)
 }
 
-/// All failed checks and warnings, except for the clock, which depends on the machine that runs the lab.
+/// All failed checks and warnings, except for the clock, which depends on the machine that runs the
+/// lab.
 fn faults(said: &Value) -> Vec<(String, String)> {
     let checks = said["checks"]
         .as_array()
@@ -142,7 +143,8 @@ fn an_mtu_that_the_daemon_changes_during_the_checks_is_no_fault() {
     // Over IPv6, the measured MTU would equal the initial one.
     let [a, b] = ["a", "b"].map(|name| lab.machine_on(name, Underlay::V4));
     a.up();
-    // `doctor` runs `nft` after it has read the status, and before it looks at the interface. The first run pauses it.
+    // `doctor` runs `nft` after it has read the status, and before it looks at the interface. The
+    // first run pauses it.
     let nft = a.folder().join("nft");
     let script = "#!/bin/sh\n[ -e $MARK ] || { kill -STOP $PPID; touch $MARK; }\nexit 1\n";
     let mark = a.folder().join("paused");

@@ -1,5 +1,6 @@
-//! Checks that every `hopmesh …` command in a message, a help text or a document has only subcommands and options that
-//! exist. The test asks the real programs, including the add-ons, but only ever runs them with `--help`.
+//! Checks that every `hopmesh …` command in a message, a help text or a document has only
+//! subcommands and options that exist. The test asks the real programs, including the add-ons, but
+//! only ever runs them with `--help`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,8 +11,8 @@ use std::process::Command;
 const EXTENSIONS: [&str; 9] = [
     "rs", "md", "toml", "proto", "js", "html", "service", "socket", "8",
 ];
-/// Tests contain wrong commands on purpose, the changelog describes former ones, and the labels of the protocol's keys
-/// look like commands.
+/// Tests contain wrong commands on purpose, the changelog describes former ones, and the labels of
+/// the protocol's keys look like commands.
 const SKIPPED: [&str; 7] = [
     "target",
     "tests",
@@ -179,8 +180,8 @@ impl Programs {
     }
 }
 
-/// Whether an option takes a value, according to a line such as `-c, --count <N>  Number of pings`. `None` if the help
-/// does not define the option.
+/// Whether an option takes a value, according to a line such as `-c, --count <N>  Number of pings`.
+/// `None` if the help does not define the option.
 fn option(help: &str, name: &str) -> Option<bool> {
     let definitions = help
         .lines()

@@ -4,8 +4,9 @@ use netns_tests::{DEADLINE, Lab, Machine, Process, hopmesh, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 
-/// Runs a command in a terminal with 24 lines of 80 columns and copies its output. SIGUSR1 presses q, SIGUSR2 shrinks
-/// the terminal, and SIGTERM is passed to the command. At the end, prints whether the terminal settings were restored.
+/// Runs a command in a terminal with 24 lines of 80 columns and copies its output. SIGUSR1 presses
+/// q, SIGUSR2 shrinks the terminal, and SIGTERM is passed to the command. At the end, prints
+/// whether the terminal settings were restored.
 const TERMINAL: &str = r#"
 import fcntl, os, pty, signal, struct, sys, termios
 gate, opener = os.pipe()

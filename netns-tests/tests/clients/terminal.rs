@@ -1,4 +1,5 @@
-//! The command line in a real terminal of 80 columns, which tmux provides: completions in each shell, and colours.
+//! The command line in a real terminal of 80 columns, which tmux provides: completions in each
+//! shell, and colours.
 
 use std::fs;
 
@@ -57,8 +58,9 @@ impl<'m> Terminal<'m> {
         found.unwrap_or_else(|| panic!("no {text:?} on\n{}", screen()))
     }
 
-    /// Types the arguments of `hopmesh` and a tab, and waits for the line to become `expected`. The text that is typed
-    /// after the tab distinguishes a completion from fish's suggestion, and shows that the shell has finished.
+    /// Types the arguments of `hopmesh` and a tab, and waits for the line to become `expected`. The
+    /// text that is typed after the tab distinguishes a completion from fish's suggestion, and
+    /// shows that the shell has finished.
     fn complete(&self, arguments: &str, expected: &str) -> String {
         self.tmux(&[
             "send-keys",

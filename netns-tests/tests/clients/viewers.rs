@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 
 use netns_tests::{Done, Lab, Machine, refused};
 
-/// As two users, begins 64 pings of `b` within the rate limits, and then sends their requests at once. The argument is
-/// the control socket.
+/// As two users, begins 64 pings of `b` within the rate limits, and then sends their requests at
+/// once. The argument is the control socket.
 const HOARD_PINGS: &str = r#"
 import os, socket, sys, time
 def frame(kind, flags, stream, body):

@@ -1,4 +1,5 @@
-//! The binaries under test start with the frozen state of the oldest supported version, and keep its meaning.
+//! The binaries under test start with the frozen state of the oldest supported version, and keep
+//! its meaning.
 //!
 //! Their clocks show the time at which the state was frozen, so nothing in it ever expires.
 

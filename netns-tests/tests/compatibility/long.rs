@@ -1,4 +1,5 @@
-//! Networks in which the real binaries of the oldest supported version run next to those under test.
+//! Networks in which the real binaries of the oldest supported version run next to those under
+//! test.
 
 mod apt;
 
@@ -254,7 +255,8 @@ fn links_for_browsers_work_between_both_versions() {
     }
 }
 
-/// An impostor can pretend to be old, and can share its public address with the domain's real web server.
+/// An impostor can pretend to be old, and can share its public address with the domain's real web
+/// server.
 #[test]
 fn an_old_gateway_that_is_not_an_admin_gets_no_new_link() {
     let internet = Internet::new();

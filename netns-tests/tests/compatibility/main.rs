@@ -1,5 +1,5 @@
-//! Upgrades from the oldest supported version: its frozen state, and networks in which it runs next to this version.
-//! See tests/compatibility/README.md.
+//! Upgrades from the oldest supported version: its frozen state, and networks in which it runs next
+//! to this version. See tests/compatibility/README.md.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
@@ -43,7 +43,8 @@ fn await_open(from: &Machine, to: IpAddr, port: u16) {
     );
 }
 
-/// Waits until the policy rejects a TCP connection to an IPv4 address. A timeout or a closed port does not count.
+/// Waits until the policy rejects a TCP connection to an IPv4 address. A timeout or a closed port
+/// does not count.
 fn await_denied(from: &Machine, to: IpAddr, port: u16) {
     wait_until(
         &format!("{} is denied port {port} of {to}", from.name()),

@@ -1,5 +1,5 @@
-//! The console in Chromium, with real daemons. Each test builds a network, and then runs the script of its name in this
-//! folder. With `SCREENSHOTS=FOLDER`, the scripts save pictures there.
+//! The console in Chromium, with real daemons. Each test builds a network, and then runs the script
+//! of its name in this folder. With `SCREENSHOTS=FOLDER`, the scripts save pictures there.
 
 use std::fs;
 use std::path::Path;

@@ -1,14 +1,18 @@
 //! Extracts the commands of a Markdown page.
 //!
-//! Every code block is fenced, and begins with one of these lines, unless `<!-- not run: REASON -->` precedes it:
+//! Every code block is fenced, and begins with one of these lines, unless
+//! `<!-- not run: REASON -->` precedes it:
 //!
 //! * `# On MACHINE:` Each following line is a command. Another such line selects another machine.
 //! * `# On MACHINE, in FILE:` The following lines are appended to that file.
 //!
-//! A command must succeed at once, unless it ends with `&`. These words in its comment have a meaning:
+//! A command must succeed at once, unless it ends with `&`. These words in its comment have a
+//! meaning:
 //!
-//! * `shows "TEXT"`: the command is a check, which is repeated until it succeeds and prints this text.
-//! * `paste the invite`, `paste the root key`: its input is the latest one that a command has printed.
+//! * `shows "TEXT"`: the command is a check, which is repeated until it succeeds and prints this
+//!   text.
+//! * `paste the invite`, `paste the root key`: its input is the latest one that a command has
+//!   printed.
 //! * `runs until Ctrl-C`: it prints a link, and is interrupted at the end of the page.
 
 use std::collections::VecDeque;

@@ -8,7 +8,8 @@ use netns_tests::{Process, wait_for};
 use super::page::{self, Step};
 use super::world::World;
 
-/// Timeout for one command or check. The slowest waits until a node gives up on UDP and dials a stream.
+/// Timeout for one command or check. The slowest waits until a node gives up on UDP and dials a
+/// stream.
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A person who follows one page from top to bottom.
@@ -23,7 +24,8 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Runs all commands of a page. `story` interrupts them to act or to check their effect, but cannot skip any.
+    /// Runs all commands of a page. `story` interrupts them to act or to check their effect, but
+    /// cannot skip any.
     pub(super) fn follow(world: &'a World, path: &str, story: impl FnOnce(&mut Self)) {
         let steps =
             page::parse(&page::read(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
@@ -52,7 +54,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Runs the commands up to and including the next one that contains `words`, and returns the output of that one.
+    /// Runs the commands up to and including the next one that contains `words`, and returns the
+    /// output of that one.
     pub(super) fn through(&mut self, words: &str) -> String {
         loop {
             let step = self

@@ -1,4 +1,5 @@
-//! Runs the README and the guides, with the events around their commands, and checks effects that the pages do not show.
+//! Runs the README and the guides, with the events around their commands, and checks effects that
+//! the pages do not show.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -26,8 +27,9 @@ const GUIDES: [(&str, Story); 9] = [
 /// Its commands need a release build, so the group `platforms` tests the release instead.
 const INSTALL: &str = "install.md";
 /// Gives the package in the reader's home a later version.
-const NEW_PACKAGE: &str = "cd /home/ada && dpkg-deb --raw-extract hopmesh_test.deb tree \
-    && sed -i 's/^Version: .*/&+later/' tree/DEBIAN/control && dpkg-deb -Znone --build tree hopmesh_test.deb";
+const NEW_PACKAGE: &str = "cd /home/ada && dpkg-deb --raw-extract hopmesh_test.deb tree && sed -i \
+    's/^Version: .*/&+later/' tree/DEBIAN/control && dpkg-deb -Znone --build tree \
+    hopmesh_test.deb";
 
 #[test]
 fn the_commands_of_the_readme_work() {

@@ -1,4 +1,5 @@
-//! The places and machines that the pages assume. Hopmesh is at most installed: only the pages' commands set it up.
+//! The places and machines that the pages assume. Hopmesh is at most installed: only the pages'
+//! commands set it up.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! Wall clocks that jump: sessions, leases and stored state do not depend on them, and a wrong clock is reported.
+//! Wall clocks that jump: sessions, leases and stored state do not depend on them, and a wrong
+//! clock is reported.
 
 use netns_tests::{DEADLINE, Done, Lab, Machine, OwnClock, Up, peer, stop_ping, wait_until};
 use serde_json::{Value, json};

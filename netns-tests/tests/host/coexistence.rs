@@ -67,8 +67,8 @@ fn programs_that_query_only_the_first_server_resolve_every_name() {
     assert!(said(&a, &etc, &["getent", "ahostsv4", "example.org"]).contains("203.0.113.7"));
 }
 
-/// Many home servers run Pi-hole, which is based on dnsmasq and listens on port 53 of all addresses. It may be the
-/// reason why people use a mesh.
+/// Many home servers run Pi-hole, which is based on dnsmasq and listens on port 53 of all
+/// addresses. It may be the reason why people use a mesh.
 #[test]
 fn the_machines_own_dns_server_gets_port_53_in_any_start_order() {
     // Binds to the wildcard address, as most DNS servers do.
@@ -380,9 +380,11 @@ fn a_node_replies_from_the_address_that_received_the_request() {
     let first = server.underlay4().expect("IPv4");
     let second = Ipv4Addr::new(192, 0, 2, 200);
     server.ip(&format!("addr add {second}/24 dev eth0"));
-    // The firewall accepts traffic for the second address, and drops everything that leaves from the first.
+    // The firewall accepts traffic for the second address, and drops everything that leaves from
+    // the first.
     let rules = format!(
-        "table inet fw {{\nchain out {{\ntype filter hook output priority 0\noifname eth0 ip saddr {first} drop\noifname eth0 meta nfproto ipv6 drop\n}}\n}}\n"
+        "table inet fw {{\nchain out {{\ntype filter hook output priority 0\noifname eth0 ip \
+         saddr {first} drop\noifname eth0 meta nfproto ipv6 drop\n}}\n}}\n"
     );
     let file = server.folder().join("fw.nft");
     std::fs::write(&file, rules).expect("the test's folder must be writable");
@@ -390,7 +392,8 @@ fn a_node_replies_from_the_address_that_received_the_request() {
         .run(&["nft", "-f", file.to_str().expect("the path must be UTF-8")])
         .ok();
     server.configure(&format!(
-        "[listen]\nport = 41820\n[addresses]\nadvertise = ['{second}:41820']\n[stream]\nenabled = false\n"
+        "[listen]\nport = 41820\n[addresses]\nadvertise = ['{second}:41820']\n[stream]\nenabled = \
+         false\n"
     ));
     server.up();
     let joined = far.join(&server.invite(&[]));

@@ -1,5 +1,5 @@
-//! Disks that reject writes: commands whose result must be stored fail with a solution, packets continue to flow, and
-//! nothing is lost.
+//! Disks that reject writes: commands whose result must be stored fail with a solution, packets
+//! continue to flow, and nothing is lost.
 
 use std::fs;
 
@@ -165,8 +165,8 @@ fn problems(machine: &Machine, disk: &OwnDisk) -> String {
     said(machine, disk, &["status"])["problems"].to_string()
 }
 
-/// A server that uses an exit starts after the script `make` has broken the disk of its state and of `/etc`. A
-/// revocation that arrives then survives `restart`.
+/// A server that uses an exit starts after the script `make` has broken the disk of its state and
+/// of `/etc`. A revocation that arrives then survives `restart`.
 fn starts_anyway(make: &str, mend: &str, restart: fn(&Machine, &OwnDisk) -> Up) {
     let lab = Lab::new();
     let a = lab.machine("a");

@@ -1,4 +1,5 @@
-//! A node on a whole emulated computer: power cuts, a suspend, and the kernel's WireGuard. Each test takes minutes.
+//! A node on a whole emulated computer: power cuts, a suspend, and the kernel's WireGuard. Each
+//! test takes minutes.
 
 mod long {
     use std::collections::BTreeSet;
@@ -24,7 +25,8 @@ mod long {
         policy: Option<u32>,
     }
 
-    /// An admin that loses power. Joiners leave at once, so no other node can return what the admin has lost.
+    /// An admin that loses power. Joiners leave at once, so no other node can return what the admin
+    /// has lost.
     struct Trial {
         computer: Emulated,
         joiner: Machine,
@@ -62,7 +64,8 @@ mod long {
             assert!(!files.contains("corrupt"), "{files}");
         }
 
-        /// Runs `change`. Cuts the power when that has ended, or earlier, after `writes` writes to the disk.
+        /// Runs `change`. Cuts the power when that has ended, or earlier, after `writes` writes to
+        /// the disk.
         fn cut<T>(
             &mut self,
             admin: &Running,
@@ -143,7 +146,8 @@ mod long {
             .to_owned()
     }
 
-    /// Joins as a new machine, which then disappears. Returns `None` if the admin lost power before it answered.
+    /// Joins as a new machine, which then disappears. Returns `None` if the admin lost power before
+    /// it answered.
     fn join(joiner: &Machine, admin: &Running, invite: &str, name: &str) -> Option<()> {
         joiner.wipe();
         let mut run = joiner.launch(&[], &["join", invite, "--node-name", name], None);
@@ -181,7 +185,8 @@ mod long {
             );
             assert_eq!(admin.run_node("up").id, founded.id);
             trial.check(&admin);
-            // Every other cut follows the confirmation, which finds a missing sync. The others interrupt the writes.
+            // Every other cut follows the confirmation, which finds a missing sync. The others
+            // interrupt the writes.
             let writes = if round % 2 == 0 {
                 u32::MAX
             } else {

@@ -16,7 +16,8 @@ fn await_solution(machine: &Machine, words: &str) {
     );
 }
 
-/// Waits for the problem with these words, runs its command, and waits until it is gone. Returns the command.
+/// Waits for the problem with these words, runs its command, and waits until it is gone. Returns
+/// the command.
 fn solve(machine: &Machine, words: &str, shell: &dyn Fn(&str) -> String) -> String {
     let problem = machine.await_problem(words);
     let command = problem
@@ -51,7 +52,8 @@ fn connects(from: &Machine, to: &Machine, address: IpAddr, patience: Duration) -
         .is_ok()
 }
 
-/// Founds a network on `server`, whose firewall is closed, and makes it a router. Returns the printed commands.
+/// Founds a network on `server`, whose firewall is closed, and makes it a router. Returns the
+/// printed commands.
 fn open_step_by_step(lab: &Lab, server: &Machine, shell: &dyn Fn(&str) -> String) -> [String; 3] {
     let laptop = lab.machine("laptop");
     let office = lab.office("office", [192, 168, 9]);
@@ -205,8 +207,10 @@ fn a_client_learns_that_its_exit_has_lost_its_route() {
 fn a_client_learns_that_its_router_has_lost_its_link() {
     let lab = Lab::new();
     let (router, _, user, _) = lab.pair();
-    router
-        .ip("link add lan0 type veth peer name switch0\nlink set lan0 up\naddr add 192.168.9.1/24 dev lan0");
+    router.ip(
+        "link add lan0 type veth peer name switch0\nlink set lan0 up\naddr add 192.168.9.1/24 \
+            dev lan0",
+    );
     router.json(&["route", "advertise", OFFICE]);
     router.json(&["route", "approve", router.name(), OFFICE]);
     user.await_problem("cannot forward packets to 192.168.9.0/24, because it has no route");

@@ -1,4 +1,5 @@
-//! Containers and small systems: a setting that the host refuses disables only the feature that needs it.
+//! Containers and small systems: a setting that the host refuses disables only the feature that
+//! needs it.
 
 use std::fs;
 use std::net::IpAddr;
@@ -13,16 +14,17 @@ const OFFICE6: &str = "fd09:0:0:9::/64";
 /// Makes all sysctls read-only, as Docker does.
 const READ_ONLY_SYSCTLS: &str = "mount --bind -o ro /proc/sys /proc/sys";
 
-/// A mount command that replaces `nft` with a program which rejects rules that match `pattern`, like a kernel that
-/// lacks a module.
+/// A mount command that replaces `nft` with a program which rejects rules that match `pattern`,
+/// like a kernel that lacks a module.
 fn nft_rejecting(machine: &Machine, pattern: &str) -> String {
     let real = machine.folder().join("real-nft");
     let picky = machine.folder().join("picky-nft");
     fs::copy("/usr/sbin/nft", &real).expect("nftables must be installed");
     let script = format!(
         "#!/bin/sh\nrules=$(cat)\n\
-        if echo \"$rules\" | grep -qE '{pattern}'; then echo 'Error: Not supported' >&2; exit 1; fi\n\
-        echo \"$rules\" | {} \"$@\"\n",
+         if echo \"$rules\" | grep -qE '{pattern}'; then echo 'Error: Not supported' >&2; exit 1; \
+         fi\n\
+         echo \"$rules\" | {} \"$@\"\n",
         real.display()
     );
     fs::write(&picky, script).expect("the test's folder must be writable");
@@ -31,8 +33,8 @@ fn nft_rejecting(machine: &Machine, pattern: &str) -> String {
     format!("mount --bind {} /usr/sbin/nft", picky.display())
 }
 
-/// Starts a router under these mounts, which serves both prefixes of an office. Returns the addresses of the printer
-/// there, and the printer.
+/// Starts a router under these mounts, which serves both prefixes of an office. Returns the
+/// addresses of the printer there, and the printer.
 fn serve_office(
     lab: &Lab,
     router: &Machine,

@@ -1,5 +1,5 @@
-//! Reloads the configuration of a running node. No packet is lost, an invalid file is rejected, and some keys wait for
-//! the next start.
+//! Reloads the configuration of a running node. No packet is lost, an invalid file is rejected, and
+//! some keys wait for the next start.
 
 use netns_tests::{DEADLINE, Lab, Machine, stop_ping, wait_until};
 use rustix::process::Signal;
@@ -41,7 +41,8 @@ fn a_running_node_reloads_its_configuration_without_interruption() {
     );
     assert_eq!(scraped(&a), None);
     a.configure(&format!(
-        "[listen]\nport = 4242\n[node]\nname = 'other'\n[log]\nlevel = 'debug'\n[metrics]\nlisten = '127.0.0.1:{PORT}'\n\
+        "[listen]\nport = 4242\n[node]\nname = 'other'\n[log]\nlevel = 'debug'\n[metrics]\nlisten \
+         = '127.0.0.1:{PORT}'\n\
          [[service]]\nname = 'web'\nport = 80\n"
     ));
     let told = reload(&a);

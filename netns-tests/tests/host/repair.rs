@@ -55,9 +55,9 @@ fn the_interface_and_the_sysctls_of_a_router_are_restored() {
             == "1\n")
             .then_some(())
     });
-    let look = "cat /sys/class/net/hm-home/mtu; ip -o addr show hm-home scope global; \
-        ip route show table all dev hm-home; \
-        sysctl net.ipv4.conf.eth0.forwarding net.ipv6.conf.all.forwarding net.ipv6.conf.eth0.accept_ra";
+    let look = "cat /sys/class/net/hm-home/mtu; ip -o addr show hm-home scope global; ip route \
+        show table all dev hm-home; sysctl net.ipv4.conf.eth0.forwarding \
+        net.ipv6.conf.all.forwarding net.ipv6.conf.eth0.accept_ra";
     let changes = [
         "ip link set hm-home mtu 1300",
         "ip link set hm-home down",

@@ -146,8 +146,8 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Damaged versions of a file: truncated at several positions, zeroed, with flipped bits, and with additional or random
-/// content.
+/// Damaged versions of a file: truncated at several positions, zeroed, with flipped bits, and with
+/// additional or random content.
 fn damaged(whole: &[u8]) -> Vec<Vec<u8>> {
     let flipped = |at: usize| {
         let mut bytes = whole.to_vec();
@@ -180,7 +180,8 @@ fn restore(path: &Path, bytes: &[u8]) {
         .expect("the test must be able to set the permissions");
 }
 
-/// Damages each state file in turn. The node must either name the damaged file, or start with its old identity.
+/// Damages each state file in turn. The node must either name the damaged file, or start with its
+/// old identity.
 fn survives_damage(node: &Machine, id: &str) {
     for path in files(&node.state_dir()) {
         let whole = fs::read(&path).expect("the file must be readable");

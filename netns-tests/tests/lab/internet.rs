@@ -192,7 +192,8 @@ fn a_wire_loses_the_configured_share() {
         "500",
         &address(&far).to_string(),
     ]);
-    // Each direction loses 30 %, so 245 of 500 replies are expected, within five standard deviations.
+    // Each direction loses 30 %, so 245 of 500 replies are expected, within five standard
+    // deviations.
     let received = netns_tests::Ping::parse(&text.stdout).received;
     assert!((190..=300).contains(&received), "{received}");
     far.on_wire(|wire| wire.behave(LinkConditions::default()));
@@ -229,7 +230,8 @@ fn routers_live_as_long_as_the_machines_behind_them() {
     assert!(reaches(&machine, &public));
 }
 
-/// Sends datagrams to a new socket of `to`, and returns those that arrive, in order, until none are in transit.
+/// Sends datagrams to a new socket of `to`, and returns those that arrive, in order, until none are
+/// in transit.
 fn received(from: &Machine, to: &Machine, sent: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let outbox = from.udp();
     let inbox = to.udp();

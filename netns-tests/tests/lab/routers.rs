@@ -1,4 +1,5 @@
-//! Checks that the routers of the lab behave as their names say, in the terms of RFC 4787. Hopmesh is not involved.
+//! Checks that the routers of the lab behave as their names say, in the terms of RFC 4787. Hopmesh
+//! is not involved.
 
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -206,8 +207,8 @@ fn only_hairpin_nats_route_back_inside() {
         (NatKind::PortRestrictedHairpin, true),
     ];
     for (kind, expected) in kinds {
-        // First two machines in one home, then two machines in separate homes with the same address range behind one
-        // carrier.
+        // First two machines in one home, then two machines in separate homes with the same address
+        // range behind one carrier.
         let router = internet.home(kind);
         let carrier = internet.home(Plan::new(kind).carrier());
         let homes = [

@@ -1,5 +1,5 @@
-//! Five machines that all joined through the first. Each communicates directly with each other machine, and no longer
-//! needs the first.
+//! Five machines that all joined through the first. Each communicates directly with each other
+//! machine, and no longer needs the first.
 
 use std::net::SocketAddr;
 use std::time::Duration;

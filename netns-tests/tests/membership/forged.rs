@@ -55,8 +55,8 @@ fn forge(content: &[u8]) -> String {
     text
 }
 
-/// Creates an invite. Returns its text, its expiry, and the position of the expiry in the content. The role follows the
-/// expiry.
+/// Creates an invite. Returns its text, its expiry, and the position of the expiry in the content.
+/// The role follows the expiry.
 fn made(a: &Machine, expires: &str) -> (String, u64, usize) {
     let told = a.json(&["invite", "--expires", expires]);
     let text = told["invite"]
@@ -136,8 +136,8 @@ fn no_altered_invite_grants_more_than_the_original() {
     let founder = a.up();
     let invite = a.invite(&["--node-name", "b"]);
     let honest = content(&invite);
-    // Start all attempts at once, with separate state directories, because most of them wait for an answer that never
-    // arrives.
+    // Start all attempts at once, with separate state directories, because most of them wait for an
+    // answer that never arrives.
     let runs: Vec<_> = (0..honest.len())
         .step_by(7)
         .map(|at| {
@@ -162,7 +162,8 @@ fn no_altered_invite_grants_more_than_the_original() {
             )),
         }
     }
-    // An altered address or network name still leads to the issuer, which decides about the request.
+    // An altered address or network name still leads to the issuer, which decides about the
+    // request.
     assert!(
         joined.len() <= 1,
         "one invite must admit at most one machine, but admitted {}",

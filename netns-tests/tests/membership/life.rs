@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use netns_tests::{DEADLINE, Lab, Machine, peer, wait_until};
 
-/// Maximum time until a restored machine is connected: the first initiation returns an error with the reason, the
-/// second establishes a session.
+/// Maximum time until a restored machine is connected: the first initiation returns an error with
+/// the reason, the second establishes a session.
 const AT_ONCE: Duration = Duration::from_secs(5);
 
 /// Copies the state of a node that is not running.
@@ -20,7 +20,8 @@ fn a_machine_restored_from_a_backup_reconnects_at_once() {
     let lab = Lab::new();
     let (a, up, b, _) = lab.pair();
     // Other nodes cannot dial it, as behind a NAT, so it must connect by itself.
-    let rules = "table inet closed {\nchain input {\ntype filter hook input priority 0\niifname eth0 ct state new udp dport 1024-65535 drop\n}\n}\n";
+    let rules = "table inet closed {\nchain input {\ntype filter hook input priority 0\niifname \
+        eth0 ct state new udp dport 1024-65535 drop\n}\n}\n";
     let file = b.folder().join("closed.nft");
     std::fs::write(&file, rules).expect("the test's folder must be writable");
     let _ = b

@@ -1,4 +1,5 @@
-//! Malicious members and admins, implemented in `netns-tests/hostile`. Unmodified nodes must withstand them.
+//! Malicious members and admins, implemented in `netns-tests/hostile`. Unmodified nodes must
+//! withstand them.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -12,7 +13,8 @@ use wire::record::{Content, Epoch};
 /// Long enough for a record to reach every node of a small network.
 const SPREAD: Duration = Duration::from_secs(3);
 
-/// An attacker on a machine of the lab, with an invite from `issuer` and sessions with `count` nodes.
+/// An attacker on a machine of the lab, with an invite from `issuer` and sessions with `count`
+/// nodes.
 fn hostile(machine: &Machine, issuer: &Machine, words: &[&str], count: usize) -> Hostile {
     let mut hostile = Hostile::join(&issuer.invite(words), "hostile", socket_on(machine));
     hostile.connect(count);

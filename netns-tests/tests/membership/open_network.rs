@@ -1,4 +1,5 @@
-//! Open networks with the real binary: the commands of `docs/guide/open.md`, and a link whose addresses are dead.
+//! Open networks with the real binary: the commands of `docs/guide/open.md`, and a link whose
+//! addresses are dead.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 

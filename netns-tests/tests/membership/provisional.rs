@@ -65,7 +65,8 @@ mod long {
             .collect();
         let invite = a.invite(&["--uses", "50"]);
         // All machines have the same host name, and so ask for the same name.
-        // They share our CPUs, so those that have joined would starve the issuer while they connect to each other.
+        // They share our CPUs, so those that have joined would starve the issuer while they connect
+        // to each other.
         let join =
             |machine: &Machine| machine.launch(&["nice", "-n", "10"], &["join", &invite], None);
         let joining: Vec<_> = fleet.iter().map(join).collect();

@@ -1,5 +1,5 @@
-//! The network survives the loss of its founder, and machines can replace their keys without losing their name or
-//! address.
+//! The network survives the loss of its founder, and machines can replace their keys without losing
+//! their name or address.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -101,8 +101,8 @@ fn steal(from: &Machine, to: &Machine) {
     }
 }
 
-/// Replaces a machine's keys while another machine pings it. Its name and addresses must stay, and the old node ID must
-/// be revoked.
+/// Replaces a machine's keys while another machine pings it. Its name and addresses must stay, and
+/// the old node ID must be revoked.
 fn rotate(machine: &Machine, before: &Up, invite: Option<&str>, others: [&Machine; 2]) {
     let flows = before
         .addresses()

@@ -6,10 +6,12 @@ use netns_tests::{Internet, Machine, NatKind, OwnDht, PathKind, await_path, peer
 
 /// A path between two members must be found within this time.
 const FOUND: Duration = Duration::from_secs(20);
-/// Timeout until a node has learnt its public address from the DHT, which usually takes a second or two.
+/// Timeout until a node has learnt its public address from the DHT, which usually takes a second or
+/// two.
 const SEEN: Duration = Duration::from_secs(30);
 
-/// Lets a machine behind a NAT of this kind join with the invite, and checks that it gets a direct path to the issuer.
+/// Lets a machine behind a NAT of this kind join with the invite, and checks that it gets a direct
+/// path to the issuer.
 fn join_behind(internet: &Internet, dht: &OwnDht, issuer: &Machine, invite: &str, kind: NatKind) {
     let home = internet.home(kind);
     let joiner = home.machine("b");
@@ -37,8 +39,8 @@ fn a_machine_joins_through_the_dht_when_the_addresses_of_its_invite_are_dead() {
     join_behind(&internet, &dht, &issuer, &invite, NatKind::PortRestricted);
 }
 
-/// The invite contains the issuer's public address. The joiner's first datagrams arrive there too early, and some NATs
-/// then change the port.
+/// The invite contains the issuer's public address. The joiner's first datagrams arrive there too
+/// early, and some NATs then change the port.
 #[test]
 fn a_machine_joins_through_the_dht_after_probing_the_issuers_nat() {
     for (issuers, joiners) in [

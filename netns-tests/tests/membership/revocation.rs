@@ -21,8 +21,8 @@ fn three(lab: &Lab) -> [(Machine, Up); 3] {
     [(a, founder), (b, second), (c, third)]
 }
 
-/// Checks that the daemon of a revoked node reports the revocation: in its status, or in its last message if it has
-/// ended.
+/// Checks that the daemon of a revoked node reports the revocation: in its status, or in its last
+/// message if it has ended.
 fn assert_reports_revocation(b: &Machine) {
     let told = wait_until("b reports that it was revoked", EXCLUSION_TIMEOUT, || {
         if b.runs() {
@@ -72,7 +72,8 @@ fn a_revoked_node_is_excluded_within_seconds_and_cannot_return() {
         );
     }
     assert_reports_revocation(&b);
-    // Wait for twice the permitted time. `ping` does not count packets that its own kernel has rejected.
+    // Wait for twice the permitted time. `ping` does not count packets that its own kernel has
+    // rejected.
     wait_until(
         "the node has been silent for long enough",
         EXCLUSION_TIMEOUT * 3,
@@ -160,8 +161,8 @@ fn all_others_get_a_new_secret_even_after_being_down() {
             || (epoch(other) == Some(2)).then_some(()),
         );
     }
-    // The revoked node was offline and does not know of its revocation. It must be notified, but must not receive the
-    // new secret.
+    // The revoked node was offline and does not know of its revocation. It must be notified, but
+    // must not receive the new secret.
     b.up();
     assert_reports_revocation(&b);
     d.up();

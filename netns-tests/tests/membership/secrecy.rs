@@ -1,5 +1,5 @@
-//! Secrets and permissions: invites stay hidden from other users of a machine, recorded packets stay encrypted, and
-//! users cannot lock out root.
+//! Secrets and permissions: invites stay hidden from other users of a machine, recorded packets
+//! stay encrypted, and users cannot lock out root.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

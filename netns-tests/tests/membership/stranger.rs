@@ -1,5 +1,5 @@
-//! A network takes no addresses, names or ports of a machine without its owner's consent, and learns nothing about the
-//! machine's other networks.
+//! A network takes no addresses, names or ports of a machine without its owner's consent, and
+//! learns nothing about the machine's other networks.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 

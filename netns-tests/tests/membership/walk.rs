@@ -15,7 +15,8 @@ fn two_machines_form_a_network() {
     let a = lab.machine("a");
     let b = lab.machine("b");
     let founder = a.up();
-    // When `up` creates a network, it prints an invite, so that the next command already runs on the other machine.
+    // When `up` creates a network, it prints an invite, so that the next command already runs on
+    // the other machine.
     let invite = founder
         .invite
         .clone()
@@ -196,7 +197,8 @@ fn a_gigabyte_is_transferred_through_the_mesh() {
     let (a, _founder, b, joiner) = lab.pair();
     let told = iperf_tcp(&a, &b, joiner.v4.into(), &["-n", "1G"]);
     let sum = |end: &str| told["end"][end]["bytes"].as_u64().unwrap();
-    // iperf3 counts received bytes until the sender reports that it has finished, when some bytes are still in transit.
+    // iperf3 counts received bytes until the sender reports that it has finished, when some bytes
+    // are still in transit.
     assert!(
         sum("sum_sent") >= 1 << 30 && sum("sum_received") >= 1_000_000_000,
         "{}",
@@ -465,8 +467,8 @@ fn an_idle_node_uses_almost_no_cpu_time() {
         (start.elapsed() > Duration::from_secs(4)).then_some(())
     });
     let used = used() - before;
-    // The nodes need a quarter of this, and other processes cost them some time. A node that never sleeps needs ten
-    // times as much.
+    // The nodes need a quarter of this, and other processes cost them some time. A node that never
+    // sleeps needs ten times as much.
     assert!(used < 0.4, "two idle nodes used {used} s of CPU in 4 s");
 }
 

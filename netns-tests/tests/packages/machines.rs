@@ -1,4 +1,5 @@
-//! Two Debian machines that boot, install the package and purge it, with the real systemd, polkit and systemd-resolved.
+//! Two Debian machines that boot, install the package and purge it, with the real systemd, polkit
+//! and systemd-resolved.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,13 +9,13 @@ use netns_tests::package::{HOST, build, install, only_the_user_is_left, snapshot
 use netns_tests::{Booted, DEADLINE, Lab, wait_until};
 use wire::SplitMix64;
 
-/// Maximum time until a node has its sessions again after its unit has been started, on a busy machine.
-/// `paths::faults` checks the guaranteed time, with little other load.
+/// Maximum time until a node has its sessions again after its unit has been started, on a busy
+/// machine. `paths::faults` checks the guaranteed time, with little other load.
 const BACK: Duration = Duration::from_secs(10);
 /// Number of kills at random moments, unless `HOPMESH_KILLS` is set. Each takes about two seconds.
 const KILLS: usize = 8;
-/// Maximum pause before the next kill in milliseconds. The unit waits one second before a restart, so the kill hits a
-/// node that is waiting, starting or running.
+/// Maximum pause before the next kill in milliseconds. The unit waits one second before a restart,
+/// so the kill hits a node that is waiting, starting or running.
 const LIFE_MAX_MS: usize = 1600;
 
 /// Two packages with the binary under test, the second with a later version number.
@@ -36,8 +37,8 @@ fn packages(folder: &Path) -> [PathBuf; 2] {
     [first, later]
 }
 
-/// Waits until `machine` can fetch the service's page by name, using the host's own resolver. Returns how long that
-/// took.
+/// Waits until `machine` can fetch the service's page by name, using the host's own resolver.
+/// Returns how long that took.
 fn reaches(machine: &Booted, after: &str, patience: Duration) -> Duration {
     let begun = Instant::now();
     let page = [
@@ -154,8 +155,8 @@ fn the_service_runs_an_open_network() {
     );
 }
 
-/// Sets up a typical home server: nginx, dnsmasq on port 53 of every address, and a container bridge that
-/// systemd-networkd configures.
+/// Sets up a typical home server: nginx, dnsmasq on port 53 of every address, and a container
+/// bridge that systemd-networkd configures.
 const HOME_SERVER: &str = "systemctl disable --quiet --now systemd-resolved && rm /etc/resolv.conf
     echo 'nameserver 127.0.0.1' > /etc/resolv.conf
     printf 'no-resolv\\naddress=/printer.lan/192.0.2.9\\n' > /etc/dnsmasq.d/house.conf
@@ -223,7 +224,8 @@ fn other_services_of_a_home_server_keep_working() {
             );
         }
         let failed = server.shell(
-            "systemctl list-units --failed --plain --no-legend dnsmasq nginx systemd-networkd 'hopmesh*'",
+            "systemctl list-units --failed --plain --no-legend dnsmasq nginx systemd-networkd \
+             'hopmesh*'",
         );
         assert_eq!(failed, "", "{when}");
         assert_eq!(status(&server)["problems"], serde_json::json!([]), "{when}");
@@ -236,8 +238,8 @@ fn other_services_of_a_home_server_keep_working() {
     );
 }
 
-/// Checks that a node can also enable forwarding when it runs as a service. The final snapshot shows whether the
-/// package disables it again.
+/// Checks that a node can also enable forwarding when it runs as a service. The final snapshot
+/// shows whether the package disables it again.
 fn a_router_is_one_again_after_a_crash(machine: &Booted) {
     // systemd-nspawn makes /proc/sys read-only if it uses an existing network namespace.
     let _ = machine.shell("mount -o remount,bind,rw /proc/sys");
@@ -257,8 +259,8 @@ fn a_router_is_one_again_after_a_crash(machine: &Booted) {
     wait_until("the service forwards again", DEADLINE, forwards);
 }
 
-/// Checks the kill switch of the service. The service's user enables it, root can open it while the service is stopped,
-/// and purging the package removes it.
+/// Checks the kill switch of the service. The service's user enables it, root can open it while the
+/// service is stopped, and purging the package removes it.
 fn only_the_user_or_the_package_opens_the_kill_switch(ada: &Booted, bob: &mut Booted) {
     let use_exit = |bob: &Booted| bob.shell("hopmesh exit use ada");
     let is_closed = |bob: &Booted| {
@@ -307,11 +309,12 @@ fn only_the_user_or_the_package_opens_the_kill_switch(ada: &Booted, bob: &mut Bo
 
 /// A unit that records the nftables rules while the network starts.
 const WITNESS: &str = "[Unit]\nDefaultDependencies=no\nAfter=network-pre.target\nBefore=network.target\n\
-    [Service]\nType=oneshot\nExecStart=/usr/sbin/nft list ruleset\nStandardOutput=file:/run/witness\n\
+    [Service]\nType=oneshot\nExecStart=/usr/sbin/nft list \
+    ruleset\nStandardOutput=file:/run/witness\n\
     [Install]\nWantedBy=sysinit.target\n";
 
-/// Checks that the kill switch is closed before the network starts. Rebooting does not reset the lab's network
-/// namespace, so the rules are flushed first.
+/// Checks that the kill switch is closed before the network starts. Rebooting does not reset the
+/// lab's network namespace, so the rules are flushed first.
 fn it_is_closed_before_there_is_a_network(bob: &mut Booted) {
     let _ = bob.shell(&format!(
         "printf '{WITNESS}' > /etc/systemd/system/witness.service"
@@ -380,7 +383,8 @@ fn others_may_only_look(machine: &Booted) {
     let _ = machine.shell("userdel eve");
 }
 
-/// Checks that the other machine reaches the service by name again after each event on its publisher.
+/// Checks that the other machine reaches the service by name again after each event on its
+/// publisher.
 fn it_comes_back(ada: &Booted, bob: &mut Booted) {
     let before = id(bob);
     for (event, line) in [
@@ -415,8 +419,8 @@ fn it_comes_back(ada: &Booted, bob: &mut Booted) {
     reaches(ada, "a boot", DEADLINE);
 }
 
-/// Kills the node at random moments. It must return quickly with the same identity, and the host must always resolve
-/// its own names.
+/// Kills the node at random moments. It must return quickly with the same identity, and the host
+/// must always resolve its own names.
 fn it_survives_being_killed(ada: &Booted, bob: &Booted) {
     let kills = std::env::var("HOPMESH_KILLS").ok().map_or(KILLS, |kills| {
         kills.parse().expect("HOPMESH_KILLS must be a number")

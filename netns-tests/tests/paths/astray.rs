@@ -1,5 +1,5 @@
-//! Networks that could lead a node's datagrams back into the mesh: other meshes, tunnels inside this mesh, and local
-//! networks with the same addresses as the mesh.
+//! Networks that could lead a node's datagrams back into the mesh: other meshes, tunnels inside
+//! this mesh, and local networks with the same addresses as the mesh.
 
 use std::time::Duration;
 
@@ -32,7 +32,8 @@ fn stays_by_hop(a: &Machine, b: &Up) {
     await_path(a, "b", Duration::ZERO, PathKind::is_via);
 }
 
-/// As with k3s and Docker Swarm, each end has an address inside the mesh, which it advertises to the other as its own.
+/// As with k3s and Docker Swarm, each end has an address inside the mesh, which it advertises to
+/// the other as its own.
 #[test]
 fn the_mesh_does_not_use_a_vxlan_that_runs_over_it() {
     let internet = Internet::new();
@@ -91,7 +92,8 @@ fn a_local_network_with_mesh_addresses_stays_reachable_and_members_in_it_connect
     hotel.ip("addr add 10.66.0.9/16 dev eth0\naddr add 198.51.100.1/32 dev lo");
     for (machine, host) in [(&laptop, 5), (&phone, 6)] {
         machine.ip(&format!(
-            "addr flush dev eth0 scope global\naddr add 10.66.200.{host}/16 dev eth0\nroute add default via 10.66.0.9 dev eth0"
+            "addr flush dev eth0 scope global\naddr add 10.66.200.{host}/16 dev eth0\nroute add \
+             default via 10.66.0.9 dev eth0"
         ));
     }
     for address in [[10, 66, 0, 9], [198, 51, 100, 1]] {

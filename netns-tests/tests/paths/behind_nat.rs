@@ -1,5 +1,6 @@
-//! Nodes behind routers that share addresses, lose their state, reboot and move. `matrix` tests which pairs of NATs can
-//! connect at all, and the simulator's `scenarios::recovery` how soon traffic continues.
+//! Nodes behind routers that share addresses, lose their state, reboot and move. `matrix` tests
+//! which pairs of NATs can connect at all, and the simulator's `scenarios::recovery` how soon
+//! traffic continues.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
@@ -13,7 +14,8 @@ use netns_tests::{
 const FOUND: Duration = Duration::from_secs(20);
 /// The keepalive interval for mappings that live for five seconds, in seconds.
 const SHORTEST_S: f64 = 4.0;
-/// Timeout for measuring that interval: it is reduced from 25 s, and each idle period takes its time.
+/// Timeout for measuring that interval: it is reduced from 25 s, and each idle period takes its
+/// time.
 const MEASURED: Duration = Duration::from_secs(180);
 
 /// Waits until a machine has adapted its keepalive interval to the short lifetime of its mappings.

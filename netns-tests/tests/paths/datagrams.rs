@@ -1,5 +1,6 @@
-//! Batches of datagrams (UDP_SEGMENT) and TCP superpackets arrive as separate, complete datagrams and segments,
-//! whatever the wire does. The kernels at both ends verify how the nodes split and join them.
+//! Batches of datagrams (UDP_SEGMENT) and TCP superpackets arrive as separate, complete datagrams
+//! and segments, whatever the wire does. The kernels at both ends verify how the nodes split and
+//! join them.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
@@ -26,8 +27,8 @@ fn content(number: u64, length: usize) -> Vec<u8> {
     bytes
 }
 
-/// Sends batches of datagrams with random lengths to each address in turn, and returns the numbers of the datagrams
-/// that arrived.
+/// Sends batches of datagrams with random lengths to each address in turn, and returns the numbers
+/// of the datagrams that arrived.
 fn send_segment_batches(from: &Machine, to: &Machine, addresses: &[IpAddr]) -> BTreeSet<u64> {
     let inboxes: Vec<UdpSocket> = addresses
         .iter()

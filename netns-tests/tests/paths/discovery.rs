@@ -1,4 +1,5 @@
-//! Nodes whose known addresses are all out of date: which methods of discovery let them connect again.
+//! Nodes whose known addresses are all out of date: which methods of discovery let them connect
+//! again.
 
 use std::time::Duration;
 
@@ -29,7 +30,8 @@ fn await_connected(machine: &Machine, to: &str, patience: Duration) {
 /// Gives a machine of a simple lab an address that no other node knows.
 fn readdress(machine: &Machine, host: u32) {
     machine.ip(&format!(
-        "addr flush dev eth0 scope global\naddr add 192.0.2.{host}/24 dev eth0\nroute replace default via 192.0.2.254 dev eth0"
+        "addr flush dev eth0 scope global\naddr add 192.0.2.{host}/24 dev eth0\nroute replace \
+         default via 192.0.2.254 dev eth0"
     ));
 }
 
@@ -125,7 +127,8 @@ fn nodes_with_stale_addresses_find_each_other_through_the_dht() {
     find_each_other_by(Implementation::Ours);
 }
 
-/// libtorrent nodes only return nodes of their own kind, so they must have stored and returned the records.
+/// libtorrent nodes only return nodes of their own kind, so they must have stored and returned the
+/// records.
 #[test]
 fn nodes_with_stale_addresses_find_each_other_through_another_dht_implementation() {
     find_each_other_by(Implementation::Libtorrent);
@@ -142,7 +145,8 @@ fn find_each_other_by(implementation: Implementation) {
     for machine in [&a, &b] {
         let [first, second, ..] = machine.underlay4().expect("all of them have IPv4").octets();
         machine.ip(&format!(
-            "addr flush dev eth0 scope global\naddr add {first}.{second}.0.99/16 dev eth0\nroute replace default via {first}.{second}.0.1 dev eth0"
+            "addr flush dev eth0 scope global\naddr add {first}.{second}.0.99/16 dev eth0\nroute \
+             replace default via {first}.{second}.0.1 dev eth0"
         ));
     }
     a.up();

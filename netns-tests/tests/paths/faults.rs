@@ -17,7 +17,8 @@ fn host(machine: &Machine) -> String {
     });
     // Exclude neighbours and the lifetimes of addresses, which change by themselves.
     show(
-        "ip -o link; ip -o addr | sed 's/valid_lft.*//'; ip rule; ip -6 rule; ip route show table all; ip -6 route show table all",
+        "ip -o link; ip -o addr | sed 's/valid_lft.*//'; ip rule; ip -6 rule; ip route show table \
+         all; ip -6 route show table all",
     )
 }
 
@@ -34,7 +35,8 @@ fn crashed_host(machine: &Machine) -> String {
     other.concat()
 }
 
-/// Starts a node again, and checks that it has kept its identity and can reach the other node quickly.
+/// Starts a node again, and checks that it has kept its identity and can reach the other node
+/// quickly.
 fn comes_back(node: &Machine, before: &Up, other: &Machine, reached: &Up) {
     let again = node.up();
     assert_eq!(
@@ -119,8 +121,8 @@ fn the_founder_roams() {
     a.must_ping(joiner.v6.into());
 }
 
-/// Moves `mover` to another subnet and back while `traffic` is running, and checks that it continues. The simulator's
-/// `scenarios::recovery` checks how soon.
+/// Moves `mover` to another subnet and back while `traffic` is running, and checks that it
+/// continues. The simulator's `scenarios::recovery` checks how soon.
 fn roams(mover: &Machine, other: &Machine, traffic: netns_tests::Process) {
     let flows = |traffic: &netns_tests::Process, more: usize| {
         let replies = |text: &str| text.matches("bytes from").count();
@@ -223,8 +225,8 @@ fn rekeys_under_load_lose_no_packet() {
         "{sum}"
     );
     assert_eq!(sum["lost_packets"], 0, "{sum}");
-    // At eight thousand packets per second, kernel buffers may overflow on a busy machine. But no datagram may arrive
-    // at a node that does not know its session.
+    // At eight thousand packets per second, kernel buffers may overflow on a busy machine. But no
+    // datagram may arrive at a node that does not know its session.
     let _told = iperf_udp(
         &a,
         &b,
@@ -242,8 +244,8 @@ fn rekeys_under_load_lose_no_packet() {
     }
 }
 
-/// Number of bytes in each direction of [`bulk_data_arrives_intact_during_rekeys`]. Set it to 5000000000 before a
-/// release, for ten gigabytes in total.
+/// Number of bytes in each direction of [`bulk_data_arrives_intact_during_rekeys`]. Set it to
+/// 5000000000 before a release, for ten gigabytes in total.
 const BULK_BYTES: &str = "HOPMESH_BULK_BYTES";
 
 #[test]

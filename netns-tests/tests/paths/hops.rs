@@ -87,8 +87,9 @@ fn a_line_of_four_connects_through_hops() {
 
 #[test]
 fn a_failed_hop_is_replaced() {
-    // Kill the relay, unplug it, or cut it off from only one of the two machines. No other node is notified in any of
-    // these cases. The simulator's `scenarios::recovery` checks how soon traffic continues.
+    // Kill the relay, unplug it, or cut it off from only one of the two machines. No other node is
+    // notified in any of these cases. The simulator's `scenarios::recovery` checks how soon traffic
+    // continues.
     let ways: [fn(&Internet, &Machine, &Router); 3] = [
         |_, hop, _| hop.kill(),
         |_, hop, _| hop.unplug(),
@@ -99,7 +100,8 @@ fn a_failed_hop_is_replaced() {
         let anchors = internet.anchors(["x", "y", "z"]);
         let (routers, [a, _b], [_, joined]) = strangers(&internet, &anchors[0]);
         a.await_ping(joined.v4.into(), FOUND);
-        // A circuit that was opened before all links were known can have several hops, and stays while it works.
+        // A circuit that was opened before all links were known can have several hops, and stays
+        // while it works.
         let last_hop = |path: &PathKind| {
             if let PathKind::Via(hops) = path {
                 hops.last().cloned()

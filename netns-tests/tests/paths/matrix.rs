@@ -1,10 +1,12 @@
-//! Tests every kind of NAT against every other: which pairs get a direct path, and by which strategy.
+//! Tests every kind of NAT against every other: which pairs get a direct path, and by which
+//! strategy.
 //!
-//! Each pair runs in a separate lab with three public nodes, and two machines behind separate routers. They join at the
-//! same time, exchange packets, and must find the path that the table predicts. A few pairs always run.
-//! `HOPMESH_MATRIX=full` runs all of them, `HOPMESH_MATRIX_REPEATS` times each, and prints the table of success rates
-//! for `docs/`. `HOPMESH_MATRIX=sym_seq` runs the pairs with one kind. If port guessing fails by chance, the pair is
-//! tried again, except when measuring rates.
+//! Each pair runs in a separate lab with three public nodes, and two machines behind separate
+//! routers. They join at the same time, exchange packets, and must find the path that the table
+//! predicts. A few pairs always run. `HOPMESH_MATRIX=full` runs all of them,
+//! `HOPMESH_MATRIX_REPEATS` times each, and prints the table of success rates for `docs/`.
+//! `HOPMESH_MATRIX=sym_seq` runs the pairs with one kind. If port guessing fails by chance, the
+//! pair is tried again, except when measuring rates.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -108,7 +110,8 @@ impl Letter {
         })
     }
 
-    /// Whether success depends on random ports. About two in a hundred attempts fail, and more on a busy machine.
+    /// Whether success depends on random ports. About two in a hundred attempts fail, and more on a
+    /// busy machine.
     fn depends_on_chance(self) -> bool {
         matches!(self, B | K)
     }
@@ -314,7 +317,8 @@ fn sentence(cell: Cell, outcome: Option<&Outcome>) -> String {
     )
 }
 
-/// The table of success rates as Markdown: number of direct paths, number of runs, and the median time.
+/// The table of success rates as Markdown: number of direct paths, number of runs, and the median
+/// time.
 fn rates(done: &[(Cell, Option<Outcome>)]) -> String {
     let mut of: BTreeMap<[NatKind; 2], Vec<Option<Duration>>> = BTreeMap::new();
     for (cell, outcome) in done {

@@ -1,5 +1,5 @@
-//! Ways for two machines behind NATs to connect without hole punching: a member that relays the enrolment, a mapped
-//! port, and IPv6.
+//! Ways for two machines behind NATs to connect without hole punching: a member that relays the
+//! enrolment, a mapped port, and IPv6.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ fn home(internet: &Internet, plan: impl Into<Plan>) -> Router {
     internet.home(plan.into().wire(LinkConditions::delay_ms(10)))
 }
 
-/// No node can dial the issuer, and datagrams between the two homes are dropped. An anchor relays the enrolment.
+/// No node can dial the issuer, and datagrams between the two homes are dropped. An anchor relays
+/// the enrolment.
 #[test]
 fn a_machine_joins_with_an_invite_from_behind_a_nat() {
     let internet = Internet::new();

@@ -1,4 +1,5 @@
-//! Packet sizes on cables with different MTUs, and behind a router that silently drops packets that are too long.
+//! Packet sizes on cables with different MTUs, and behind a router that silently drops packets that
+//! are too long.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
@@ -77,8 +78,8 @@ fn long_datagrams(from: &Machine, to: &Machine, target: IpAddr) {
     }
 }
 
-/// Checks that the kernel's `ping` may send packets of this length without fragmentation, and learns the MTU if they
-/// are longer.
+/// Checks that the kernel's `ping` may send packets of this length without fragmentation, and
+/// learns the MTU if they are longer.
 fn assert_kernel_learns_mtu(from: &Machine, to: IpAddr, mtu: u64) {
     let headers = if to.is_ipv4() { 28 } else { 48 };
     let ping = |length: u64| {

@@ -1,4 +1,5 @@
-//! Members that only DNS leads to: one with a changing address, and one behind NAT64. dnsmasq and tayga are real.
+//! Members that only DNS leads to: one with a changing address, and one behind NAT64. dnsmasq and
+//! tayga are real.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use netns_tests::{
 /// A node needs some seconds to notice a loss, and then resolves a name every 20 s.
 const BY_NAME: Duration = Duration::from_secs(90);
 /// No other way to find a member.
-const ONLY_DNS: &str = "[listen]\nport = 41820\n[dht]\nenabled = false\n[lan]\nenabled = false\n[port_mapping]\nenabled = false\n";
+const ONLY_DNS: &str = "[listen]\nport = 41820\n[dht]\nenabled = false\n[lan]\nenabled = \
+    false\n[port_mapping]\nenabled = false\n";
 
 /// Starts a name server with one record, given as `name,address…`. It logs all queries.
 fn dnsmasq(machine: &Machine, record: &str) -> Process {
@@ -103,7 +105,8 @@ fn follow_a_moving_exit(nat: NatKind, settings: &str) {
     );
 }
 
-/// Makes `gateway` a NAT64 for 2001:db8:64::/48. The package is only unpacked, because it would start a service.
+/// Makes `gateway` a NAT64 for 2001:db8:64::/48. The package is only unpacked, because it would
+/// start a service.
 fn tayga(gateway: &Machine) -> Process {
     const SETUP: &str = r#"cd "$0"
         dpkg-deb --extract "$1"/tayga_*.deb .
@@ -162,7 +165,8 @@ fn machines_with_only_ipv6_join_and_reach_an_ipv4_member_through_nat64() {
         "the node must see only IPv4: {status}"
     );
 
-    let no_udp = "table inet block { chain across { type filter hook forward priority 0; meta l4proto udp drop; }; }";
+    let no_udp = "table inet block { chain across { type filter hook forward priority 0; meta \
+        l4proto udp drop; }; }";
     let _ = gateway.run(&["nft", no_udp]).ok();
     laptop.ip("addr add 192.0.2.200/24 dev eth0\nroute add default via 192.0.2.254 dev eth0");
     wait_until("the laptop stops using NAT64", DEADLINE, || {

@@ -1,5 +1,5 @@
-//! Machines whose network disappears and returns, or that sleep. Traffic must continue. The simulator's
-//! `scenarios::recovery` checks how soon, and `cargo xtask bench paths` measures it.
+//! Machines whose network disappears and returns, or that sleep. Traffic must continue. The
+//! simulator's `scenarios::recovery` checks how soon, and `cargo xtask bench paths` measures it.
 
 use std::time::Duration;
 
@@ -36,8 +36,8 @@ fn scene() -> Scene {
     }
 }
 
-/// Causes an event on a machine in a home for each peer, once with traffic from the machine and once with traffic to
-/// it.
+/// Causes an event on a machine in a home for each peer, once with traffic from the machine and
+/// once with traffic to it.
 fn survives(happens: fn(&Machine)) {
     let scene = scene();
     let up = scene.a.join(&scene.anchor.invite(&[]));

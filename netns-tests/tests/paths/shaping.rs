@@ -1,4 +1,5 @@
-//! Shaping between real nodes: repair, queues, detours, combined uplinks and speed tests. `bench links` measures the rates.
+//! Shaping between real nodes: repair, queues, detours, combined uplinks and speed tests.
+//! `bench links` measures the rates.
 
 use std::net::IpAddr;
 use std::time::Duration;

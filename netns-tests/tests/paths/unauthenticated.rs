@@ -115,7 +115,8 @@ fn pour(
         let mut burst = 0;
         datagrams
             .inspect(|datagram| {
-                // If the node had closed its port, there would be an ICMP error here, and the test would fail later.
+                // If the node had closed its port, there would be an ICMP error here, and the test
+                // would fail later.
                 let _refused = socket.send_to(datagram, target);
                 // Half of the default receive buffer, so that most datagrams arrive.
                 burst += datagram.len() + 500;
@@ -193,7 +194,8 @@ fn assert_unharmed(node: &Machine, pid: u32, memory_kib: u64) {
     );
 }
 
-/// Variations of a datagram that an eavesdropper can create: complete, extended, truncated, and with flipped bits.
+/// Variations of a datagram that an eavesdropper can create: complete, extended, truncated, and
+/// with flipped bits.
 fn variations(datagram: &[u8], rng: &mut SplitMix64) -> Vec<Vec<u8>> {
     let mut all = vec![datagram.to_vec(), [datagram, &[0]].concat()];
     let size = datagram.len();
@@ -283,8 +285,8 @@ fn replayed_datagrams_are_harmless() {
     replayed_from_its_own_address(&a, &founder, &b, &joiner, captured);
 }
 
-/// While b is offline, an attacker with its address and port replays its old datagrams. b must still be able to
-/// reconnect.
+/// While b is offline, an attacker with its address and port replays its old datagrams. b must
+/// still be able to reconnect.
 fn replayed_from_its_own_address(
     a: &Machine,
     founder: &Up,
@@ -310,8 +312,8 @@ fn replayed_from_its_own_address(
     a.must_ping(joiner.v4.into());
 }
 
-/// The number of handshakes that a machine has completed, in either role, because one of two nodes always starts the
-/// handshake.
+/// The number of handshakes that a machine has completed, in either role, because one of two nodes
+/// always starts the handshake.
 fn sessions_made(machine: &Machine) -> u64 {
     let metrics = machine.json(&["metrics"]);
     let count = |line: &str| -> Option<u64> {

@@ -1,4 +1,5 @@
-//! Networks that allow only the web: TLS on port 443, on its own and behind nginx and Caddy, and an HTTP proxy.
+//! Networks that allow only the web: TLS on port 443, on its own and behind nginx and Caddy, and an
+//! HTTP proxy.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
@@ -11,10 +12,11 @@ use netns_tests::{DEADLINE, Internet, Machine, NatKind, Process, peer, wait_unti
 const CONNECTED: Duration = Duration::from_secs(60);
 /// Drops the data of connections to port 443 unless they begin with a TLS handshake.
 const ONLY_TLS: &str = "table ip inspection { chain input { type filter hook input priority 0; \
-    tcp dport 443 @ih,0,16 0x1603 ct mark set 1; tcp dport 443 ct mark 0 @ih,0,8 != 0x16 drop; }; }";
+    tcp dport 443 @ih,0,16 0x1603 ct mark set 1; tcp dport 443 ct mark 0 @ih,0,8 != 0x16 drop; }; \
+    }";
 /// Drops incoming UDP, and lets outgoing UDP pass.
-const NO_UDP_REPLIES: &str = "table inet one_way { chain input { type filter hook input priority 0; \
-    iifname != lo meta l4proto udp drop; }; }";
+const NO_UDP_REPLIES: &str = "table inet one_way { chain input { type filter hook input priority \
+    0; iifname != lo meta l4proto udp drop; }; }";
 /// Unpacks Caddy from the folder `$0` into the current one, and runs it there.
 const CADDY: &str = r#"dpkg --extract "$0"/caddy_*.deb . && HOME=$PWD exec usr/bin/caddy run"#;
 
@@ -45,8 +47,8 @@ fn serve(machine: &Machine, port: u16, words: &[&str]) -> Process {
 }
 
 fn create_certificate(machine: &Machine) {
-    let openssl = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=mesh.example \
-        -addext subjectAltName=DNS:mesh.example -keyout key.pem -out cert.pem";
+    let openssl = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj \
+        /CN=mesh.example -addext subjectAltName=DNS:mesh.example -keyout key.pem -out cert.pem";
     let words: Vec<&str> = ["env", "--chdir", folder(machine)]
         .into_iter()
         .chain(openssl.split(' '))
@@ -98,7 +100,8 @@ fn nginx_forwards_streams_with_the_snippet_that_status_prints() {
     create_certificate(&server);
     let nginx = |location: &str| {
         let site = format!(
-            "listen 443 ssl http2; ssl_certificate cert.pem; ssl_certificate_key key.pem; {location}"
+            "listen 443 ssl http2; ssl_certificate cert.pem; ssl_certificate_key key.pem; \
+             {location}"
         );
         let settings = "daemon off; master_process off; pid nginx.pid; error_log stderr; events {}";
         write(

@@ -1,5 +1,5 @@
-//! The release's programs for ARM, on a whole emulated computer. Its 64-bit kernel also runs the 32-bit programs, as
-//! that of a Raspberry Pi does.
+//! The release's programs for ARM, on a whole emulated computer. Its 64-bit kernel also runs the
+//! 32-bit programs, as that of a Raspberry Pi does.
 
 use netns_tests::{EMULATED_DEADLINE, Emulated, Lab, wait_until};
 

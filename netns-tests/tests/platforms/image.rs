@@ -1,4 +1,5 @@
-//! The container image with podman: alone, with the Compose file, and as a sidecar with the Kubernetes manifest.
+//! The container image with podman: alone, with the Compose file, and as a sidecar with the
+//! Kubernetes manifest.
 
 use netns_tests::{DEADLINE, Lab, Machine, Podman, wait_until};
 use serde_json::Value;

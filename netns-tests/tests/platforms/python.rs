@@ -10,7 +10,8 @@ use netns_tests::{DEADLINE, Lab, Machine, as_nobody, wait_until};
 const MYPY: &str = "mypy==2.5.0";
 const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// Installs the wheel and other packages in the machine's folder. Returns that folder, and the interpreter.
+/// Installs the wheel and other packages in the machine's folder. Returns that folder, and the
+/// interpreter.
 fn install(machine: &Machine, others: &[&str]) -> (String, String) {
     let folder = machine.folder().display().to_string();
     let python = format!("{folder}/venv/bin/python");

@@ -1,4 +1,5 @@
-//! The files of `cargo xtask dist`: signatures, archives, the bill of materials, and packages with the real apt and rpm.
+//! The files of `cargo xtask dist`: signatures, archives, the bill of materials, and packages with
+//! the real apt and rpm.
 
 use std::path::{Path, PathBuf};
 
@@ -31,7 +32,8 @@ pub(super) fn programs(machine: &Machine, architecture: &str) -> [PathBuf; 2] {
     ["hopmesh", "hopmeshd"].map(|name| machine.folder().join(name))
 }
 
-/// Creates a network with the service `files`, whose page at port 8000 contains `here`. Returns its server.
+/// Creates a network with the service `files`, whose page at port 8000 contains `here`. Returns its
+/// server.
 pub(super) fn found_with_service(founder: &Machine) -> Process {
     std::fs::write(founder.folder().join("index.html"), "here")
         .expect("the test's folder must be writable");
@@ -108,7 +110,8 @@ fn archives_and_packages_contain_the_licences_of_their_libraries() {
             "==== musl",
         ),
         (
-            "dpkg-deb --fsys-tarfile hopmesh_*_amd64.deb | tar -xO --wildcards '*/LICENSE-LIBRARIES.gz' | gunzip",
+            "dpkg-deb --fsys-tarfile hopmesh_*_amd64.deb | tar -xO --wildcards \
+             '*/LICENSE-LIBRARIES.gz' | gunzip",
             " redb-",
         ),
         ("unzip -p *.zip '*/LICENSE-LIBRARIES'", "==== mingw"),
@@ -161,7 +164,8 @@ fn each_architecture_has_the_same_static_programs_in_all_formats() {
                 "{headers}"
             );
             let extract = format!(
-                "dpkg-deb --fsys-tarfile hopmesh_*_{debian}.deb | tar -xO ./usr/bin/$(basename {path})"
+                "dpkg-deb --fsys-tarfile hopmesh_*_{debian}.deb | tar -xO ./usr/bin/$(basename \
+                 {path})"
             );
             in_release(&machine, &format!("{extract} | cmp - {path}"));
             assert!(
@@ -172,7 +176,8 @@ fn each_architecture_has_the_same_static_programs_in_all_formats() {
     }
 }
 
-/// Joins the founder's network as a service of systemd, and fetches the page of [`found_with_service`].
+/// Joins the founder's network as a service of systemd, and fetches the page of
+/// [`found_with_service`].
 fn join_and_fetch(booted: &Booted, founder: &Machine) {
     booted.shell(&format!("hopmesh join {}", founder.invite(&[])));
     booted.shell("systemctl is-active hopmesh@home");

@@ -21,9 +21,10 @@ const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/platforms/wine
 /// `hopmesh` with the rights of an administrator, and without them.
 const ADMINISTRATOR: &[&str] = &[r"C:\Hopmesh\hopmesh.exe", "--json"];
 const USER: &[&str] = &[r"C:\user.exe", r"C:\Hopmesh\hopmesh.exe", "--json"];
-/// Hides ICMP errors from Wine. Windows returns such an error from the next `recv` of a UDP socket. Wine 8 discards it, and
-/// reports a failed connection instead. tokio takes that for a socket that stays readable, and retries without ever
-/// yielding. So a router that refuses a port mapping would freeze the node.
+/// Hides ICMP errors from Wine. Windows returns such an error from the next `recv` of a UDP socket.
+/// Wine 8 discards it, and reports a failed connection instead. tokio takes that for a socket that
+/// stays readable, and retries without ever yielding. So a router that refuses a port mapping would
+/// freeze the node.
 const DROP_ICMP_ERRORS: &str = "table inet wine { chain input { type filter hook input priority 0; \
     icmp type destination-unreachable drop; icmpv6 type destination-unreachable drop; }; }";
 
@@ -258,7 +259,8 @@ impl Wine {
             machine,
             server: None,
         };
-        // The first program installs Wine. On a busy machine, a service needs more than the default of 10 s to start.
+        // The first program installs Wine. On a busy machine, a service needs more than the default
+        // of 10 s to start.
         let set_timeout =
             r"wine reg add 'HKLM\System\CurrentControlSet\Control' /v ServicesPipeTimeout /d 80000";
         let install = format!("{set_timeout} >/dev/null 2>&1 && wineserver --wait");

@@ -1,4 +1,5 @@
-//! The access policy with real traffic: the small company of `docs/guide/policy.md`, live changes, and Rego.
+//! The access policy with real traffic: the small company of `docs/guide/policy.md`, live changes,
+//! and Rego.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
@@ -16,7 +17,8 @@ const PAGE: &str = include_str!("../../../docs/guide/policy.md");
 const TRAFFIC: [&str; 7] = [
     "ping", "tcp/22", "tcp/443", "tcp/631", "tcp/3000", "udp/22", "udp/443",
 ];
-/// `serve ADDRESS…` answers all of [`TRAFFIC`]; `ADDRESS TRAFFIC…` prints the result for each kind of traffic.
+/// `serve ADDRESS…` answers all of [`TRAFFIC`]; `ADDRESS TRAFFIC…` prints the result for each kind
+/// of traffic.
 const PROBE: &str = include_str!("probe.py");
 
 /// The first block of code below a heading of the page.
@@ -90,7 +92,8 @@ fn serve(on: &Machine, addresses: &[IpAddr]) -> Process {
     server
 }
 
-/// Whether each kind of traffic gets an answer. It must otherwise get ICMP "administratively prohibited".
+/// Whether each kind of traffic gets an answer. It must otherwise get ICMP "administratively
+/// prohibited".
 fn probe(from: &Machine, to: IpAddr, traffic: &[&str]) -> Vec<bool> {
     let results = from
         .run(&[&["python3", "-S", "-c", PROBE, &to.to_string()], traffic].concat())
@@ -106,7 +109,8 @@ fn probe(from: &Machine, to: IpAddr, traffic: &[&str]) -> Vec<bool> {
     results.lines().map(is_open).collect()
 }
 
-/// The cells of the table below the small company's policy: source, destination and allowed traffic.
+/// The cells of the table below the small company's policy: source, destination and allowed
+/// traffic.
 fn cells() -> Vec<(&'static str, &'static str, &'static str)> {
     let lines = PAGE
         .lines()
@@ -130,7 +134,8 @@ fn cells() -> Vec<(&'static str, &'static str, &'static str)> {
     cells
 }
 
-/// Makes `gateway` the router of the office and the exit of the users, and waits until they reach both.
+/// Makes `gateway` the router of the office and the exit of the users, and waits until they reach
+/// both.
 fn connect_gateway(gateway: &Machine, users: [&Machine; 4], targets: &[IpAddr]) {
     for prefix in ["192.168.9.0/24", "fd09:0:0:9::/64"] {
         gateway.json(&["route", "advertise", prefix]);
@@ -274,7 +279,8 @@ fn a_service_proxy_decides_for_its_target() {
     }
 }
 
-/// Sends 20 Mbit/s to port 5201 until the connection fails. The iperf3 of Debian 13 would hang after a reset.
+/// Sends 20 Mbit/s to port 5201 until the connection fails. The iperf3 of Debian 13 would hang
+/// after a reset.
 const UPLOAD: &str = "import socket, sys, time
 s = socket.create_connection((sys.argv[1], 5201))
 while True: s.sendall(bytes(500_000)); print('sent'); time.sleep(0.2)";
@@ -434,7 +440,8 @@ fn two_admins_lose_nothing_at_the_same_time_or_in_a_partition() {
     assert_eq!(a.json(&["policy", "log"]), log);
 }
 
-/// The example from the introduction of the Open Policy Agent's documentation, as the crate `regorus` ships it.
+/// The example from the introduction of the Open Policy Agent's documentation, as the crate
+/// `regorus` ships it.
 fn sample_of_opa() -> String {
     // xtask has saved the output of `cargo metadata`. After sudo, root may have no cargo.
     let packages = concat!(
@@ -469,7 +476,8 @@ fn rego_adds_rules_and_denies_when_it_fails() {
     set(&a, "example.rego", &sample_of_opa(), &[&b]);
     let servers = r#"{"servers": [{"id": input.to.name, "protocols": input.to.tags}]}"#;
     let adapter = format!(
-        "package hopmesh\nallow if {{\n given := {servers}\n data.example.allow with input as given\n}}\n"
+        "package hopmesh\nallow if {{\n given := {servers}\n data.example.allow with input as \
+         given\n}}\n"
     );
     set(&a, "teams.rego", &adapter, &[&b]);
     assert_eq!(open(), [true, true]);

@@ -1,5 +1,6 @@
-//! Packets for the mesh are encrypted or not sent at all, regardless of the routes that members advertise, DHCP servers
-//! offer and other programs remove. Neighbours on the local network cannot reach services at a mesh address.
+//! Packets for the mesh are encrypted or not sent at all, regardless of the routes that members
+//! advertise, DHCP servers offer and other programs remove. Neighbours on the local network cannot
+//! reach services at a mesh address.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -168,7 +169,8 @@ fn announcements_of_a_member_do_not_divert_packets_for_a_subnet() {
         Some(state(&member)).filter(|state| state == "active" || state == "rejected")
     });
     assert_eq!(judged, "active");
-    // The node may probe the router's own address in the subnet at any time. These datagrams are encrypted.
+    // The node may probe the router's own address in the subnet at any time. These datagrams are
+    // encrypted.
     let to_subnet = format!("ip net {subnet} and not udp src port 41820");
     let capture = member.capture(&to_subnet);
     let address = printer.underlay4().expect("IPv4").into();

@@ -60,7 +60,8 @@ fn docker(host: &Machine) -> [Machine; 2] {
             "link add veth{number} up master docker0 type veth peer name eth0 netns {namespace}"
         ));
         container.ip(&format!(
-            "link set eth0 up\naddress add 172.17.0.{number}/16 dev eth0\nroute add default via 172.17.0.1"
+            "link set eth0 up\naddress add 172.17.0.{number}/16 dev eth0\nroute add default via \
+             172.17.0.1"
         ));
         container
     })
@@ -274,7 +275,8 @@ fn kube_proxy_does_not_masquerade_the_datagrams_of_the_mesh() {
     await_rule(&host, "astray");
     let receiver = neighbour.enter(|| UdpSocket::bind("0.0.0.0:9").unwrap());
     let to = neighbour.underlay4().unwrap();
-    let marked = "import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.setsockopt(1, socket.SO_MARK, 0x484d)";
+    let marked = "import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.setsockopt(1, \
+        socket.SO_MARK, 0x484d)";
     let _ = host
         .run(&[
             "python3",

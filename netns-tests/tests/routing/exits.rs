@@ -1,5 +1,5 @@
-//! Exit nodes: all traffic leaves through another machine and none bypasses it, regardless of faults of the exit or the
-//! node.
+//! Exit nodes: all traffic leaves through another machine and none bypasses it, regardless of
+//! faults of the exit or the node.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -15,11 +15,12 @@ use serde_json::Value;
 
 /// Timeout for a connection to a site.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Minimum number of DNS queries in the test. Every tenth is accompanied by two connection attempts.
+/// Minimum number of DNS queries in the test. Every tenth is accompanied by two connection
+/// attempts.
 const QUESTIONS: u64 = 10_000;
 
-/// Sends DNS queries for unique names to all servers in turn, and connects to sites, until it is stopped. Prints the
-/// number of queries.
+/// Sends DNS queries for unique names to all servers in turn, and connects to sites, until it is
+/// stopped. Prints the number of queries.
 const FLOOD: &str = r#"
 import collections, itertools, socket, sys, time
 servers, sites = sys.argv[1].split(","), sys.argv[2].split(",")
@@ -71,7 +72,8 @@ impl<'a> Site<'a> {
         Self { machine, listeners }
     }
 
-    /// The source address of a machine as seen at each of our addresses; `None` if it cannot connect.
+    /// The source address of a machine as seen at each of our addresses; `None` if it cannot
+    /// connect.
     fn sees(&self, from: &Machine) -> Vec<Option<IpAddr>> {
         self.machine
             .underlay()
@@ -100,8 +102,8 @@ fn sees(from: &Machine, site: SocketAddr, listener: &TcpListener) -> Option<IpAd
     })
 }
 
-/// The exits `e` and `f`, a user `u` behind a home NAT whose router is its resolver, and a DNS server that only the
-/// exits use.
+/// The exits `e` and `f`, a user `u` behind a home NAT whose router is its resolver, and a DNS
+/// server that only the exits use.
 struct Fixture {
     internet: Internet,
     home: Router,
@@ -129,8 +131,8 @@ fn ground() -> Fixture {
         .expect("the machine must have an IPv4 address");
     let home = internet.home(Plan::new(NatKind::PortRestricted).ipv6(Ipv6::Firewall));
     let user = home.machine("u");
-    // Strict reverse path filtering, as in some distributions: packets must arrive on the interface through which
-    // replies would leave.
+    // Strict reverse path filtering, as in some distributions: packets must arrive on the interface
+    // through which replies would leave.
     let strict = user.run(&[
         "sh",
         "-c",
@@ -199,8 +201,9 @@ fn exit_of(status: &Value) -> (&str, &str) {
     )
 }
 
-/// Captures all traffic of the user's machine that does not belong to the mesh. Excludes encrypted datagrams, NAT
-/// keepalives, beacons with their multicast reports, and DHT traffic, whose bootstrap names resolve to the address in the filter.
+/// Captures all traffic of the user's machine that does not belong to the mesh. Excludes encrypted
+/// datagrams, NAT keepalives, beacons with their multicast reports, and DHT traffic, whose
+/// bootstrap names resolve to the address in the filter.
 fn beside_the_mesh(user: &Machine) -> Capture<'_> {
     let own: Vec<String> = user
         .underlay()
@@ -208,13 +211,15 @@ fn beside_the_mesh(user: &Machine) -> Capture<'_> {
         .map(|own| format!("not dst host {own}"))
         .collect();
     user.capture(&format!(
-        "not arp and not igmp and {} and not dst host 203.0.113.7 and not udp dst port 41820 and not udp dst port 41819 and not udp dst port 41821 and not ip6[6] = 0 \
-        and not (icmp6 and ip6[40] >= 133 and ip6[40] <= 136)",
+        "not arp and not igmp and {} and not dst host 203.0.113.7 and not udp dst port 41820 and \
+         not udp dst port 41819 and not udp dst port 41821 and not ip6[6] = 0 and not (icmp6 and \
+         ip6[40] >= 133 and ip6[40] <= 136)",
         own.join(" and ")
     ))
 }
 
-/// Checks that nothing was captured until now. Afterwards, `open` lets the end marker pass, and other packets with it.
+/// Checks that nothing was captured until now. Afterwards, `open` lets the end marker pass, and
+/// other packets with it.
 fn nothing_in(capture: Capture<'_>, user: &Machine, open: impl FnOnce()) {
     let opened_s = UNIX_EPOCH
         .elapsed()
@@ -260,8 +265,8 @@ fn offered(user: &Machine, exits: &[Machine]) {
     }
 }
 
-/// Another program flushes the firewall and removes routing rules. Each machine must restore ours; meanwhile, the
-/// remaining rules prevent leaks.
+/// Another program flushes the firewall and removes routing rules. Each machine must restore ours;
+/// meanwhile, the remaining rules prevent leaks.
 fn others_throw_rules_away(user: &Machine, exit: &Machine) {
     // Restored tables may be listed in another order.
     let tables = |machine: &Machine| machine.run(&["sh", "-c", "nft list tables | sort"]).ok();
@@ -300,7 +305,8 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     let site = Site::new(&ground.site);
     let direct = site.sees(user);
     assert_eq!(direct[0], Some(ground.home.wan4().into()));
-    // Only nftables stops the node's own requests to the router, so one may leave while the rules are thrown away.
+    // Only nftables stops the node's own requests to the router, so one may leave while the rules
+    // are thrown away.
     user.configure_resolver("[port_mapping]\nenabled = false\n");
     let joined = user.launch(
         &ground.etc.wrap(),
@@ -448,8 +454,8 @@ fn a_guest_uses_its_host_or_the_hosts_exit_for_all_traffic() {
             .code
             .filter(|code| *code == 0)
     });
-    // One phone is a guest of the exit itself, the other a guest of a member that uses the exit. Both are behind NATs
-    // without IPv6.
+    // One phone is a guest of the exit itself, the other a guest of a member that uses the exit.
+    // Both are behind NATs without IPv6.
     for (host, kind) in [
         (first, NatKind::PortRestricted),
         (second, NatKind::SymRandom),
@@ -551,7 +557,8 @@ fn an_exit_shares_its_rate_between_users_and_not_connections() {
     });
     println!("{rates:.1?} Mbit/s");
     let total = rates[0] + rates[1];
-    // A busy machine forwards less. `overlay::node::tests::exit_share` checks that the whole rate is used.
+    // A busy machine forwards less. `overlay::node::tests::exit_share` checks that the whole rate
+    // is used.
     assert!(total < RATE_MBIT * 1.2, "{rates:?} Mbit/s");
     assert!(
         rates[1] > total * 0.3,
@@ -564,8 +571,8 @@ fn an_exit_shares_its_rate_between_users_and_not_connections() {
     );
 }
 
-/// Simulates a reboot, after which the kernel has no kill switch. The node must restore it before anything else.
-/// Discovery traffic, such as the DHT and beacons, does not use the exit.
+/// Simulates a reboot, after which the kernel has no kill switch. The node must restore it before
+/// anything else. Discovery traffic, such as the DHT and beacons, does not use the exit.
 fn after_a_reboot(ground: &Fixture) {
     let user = &ground.user;
     user.kill();

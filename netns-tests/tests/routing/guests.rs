@@ -1,5 +1,5 @@
-//! WireGuard guests: wireguard-go clients behind NATs reach the network through a member. This tests against an
-//! independent implementation of the protocol.
+//! WireGuard guests: wireguard-go clients behind NATs reach the network through a member. This
+//! tests against an independent implementation of the protocol.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -12,11 +12,12 @@ use serde_json::Value;
 
 /// All nodes must know a new guest within this time after its host has announced it.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// A guest must be reachable within this time after a change of address. It sends a keepalive every 25 s, and its next
-/// packet reveals the new address.
+/// A guest must be reachable within this time after a change of address. It sends a keepalive every
+/// 25 s, and its next packet reveals the new address.
 const ROAMING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Number of bytes in each direction. TCP segments of the mesh are longer than the tunnel's MTU, so they must be split.
+/// Number of bytes in each direction. TCP segments of the mesh are longer than the tunnel's MTU, so
+/// they must be split.
 const BULK: usize = 8 << 20;
 
 /// Adds a guest and returns its wg-quick configuration.
@@ -116,7 +117,8 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
             "{name}"
         );
     }
-    // This is the guest's only DNS server, so it must forward queries for other names, but not for names of the mesh.
+    // This is the guest's only DNS server, so it must forward queries for other names, but not for
+    // names of the mesh.
     assert_eq!(look_up(&tablet, "www.example.org", "A"), "203.0.113.7");
     assert_eq!(look_up(&tablet, "nobody.home.internal", "A"), "");
     let told = asked.stdout();
@@ -154,7 +156,8 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
     reaches(&pocket, up.v4.into(), ROAMING_TIMEOUT);
     reaches(&founder, phone.addresses[0], ROAMING_TIMEOUT);
 
-    // The restarted host contacts its guest at the last known address, because the guest does not notice the restart.
+    // The restarted host contacts its guest at the last known address, because the guest does not
+    // notice the restart.
     host.stop();
     host.run_node(&["up"]);
     reaches(&founder, phone.addresses[0], ROAMING_TIMEOUT);
@@ -256,8 +259,8 @@ fn guest_traffic_is_encrypted_on_every_wire() {
 
 /// Rate of the flood in datagrams per second.
 const FLOOD_PER_S: u32 = 20_000;
-/// Number of pings to the host and to a guest that must be answered during the flood. `cargo xtask bench paths flood`
-/// measures the exact loss, and how long a new guest waits.
+/// Number of pings to the host and to a guest that must be answered during the flood.
+/// `cargo xtask bench paths flood` measures the exact loss, and how long a new guest waits.
 const ANSWERS: usize = 100;
 /// The first bytes of WireGuard's cookie reply. A device that gets one retries only after 5 s.
 const COOKIE_REPLY: [u8; 4] = [3, 0, 0, 0];

@@ -6,7 +6,8 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use netns_tests::{DEADLINE, Guest, Internet, Lab, Machine, Underlay, Up, wait_until};
 use rustix::process::Signal;
 
-/// Whether the kernel sends a datagram. It reports an error if there is no route, or if a firewall rule drops it.
+/// Whether the kernel sends a datagram. It reports an error if there is no route, or if a firewall
+/// rule drops it.
 fn sends(machine: &Machine, to: impl Into<SocketAddr>) -> bool {
     let to = to.into();
     let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
@@ -45,7 +46,8 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     let [exit, user, site] =
         ["e", "u", "site"].map(|name| internet.public_on(name, Underlay::Dual, None));
     user.ip(
-        "link add lan0 up type veth peer name lan1\nlink set lan1 up\naddress add 192.168.5.2/24 dev lan0",
+        "link add lan0 up type veth peer name lan1\nlink set lan1 up\naddress add 192.168.5.2/24 \
+         dev lan0",
     );
     let printer = IpAddr::from([192, 168, 5, 9]);
     let leaks = || {
@@ -60,7 +62,8 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     exit.json(&["exit", "offer"]);
     user.join(&exit.invite(&[]));
 
-    // The kernel makes this check for ARP requests. If it fails, the router can no longer reach this machine.
+    // The kernel makes this check for ARP requests. If it fails, the router can no longer reach
+    // this machine.
     user.shell("echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
     let router = user.shell("ip route show default | cut -d ' ' -f 3");
     let arp = format!(
@@ -170,7 +173,8 @@ fn other_vpn(provider: &Machine) -> [String; 2] {
         .expect("the machine must have an IPv4 address");
     let interface = |key: &str, host: u8| {
         format!(
-            "[Interface]\nPrivateKey = {key}\nAddress = 100.99.0.{host}/24\nMTU = 1420\nListenPort = 51820\n"
+            "[Interface]\nPrivateKey = {key}\nAddress = 100.99.0.{host}/24\nMTU = \
+             1420\nListenPort = 51820\n"
         )
     };
     [
@@ -206,7 +210,8 @@ fn a_full_tunnel_of_another_vpn_takes_neither_members_nor_subnets() {
     let [router, laptop, provider] = ["r", "l", "p"].map(|name| internet.public(name));
     let nas = IpAddr::from([192, 168, 9, 10]);
     router.ip(
-        "link add lan0 up type veth peer name lan1\nlink set lan1 up\naddress add 192.168.9.10/24 dev lan0",
+        "link add lan0 up type veth peer name lan1\nlink set lan1 up\naddress add 192.168.9.10/24 \
+         dev lan0",
     );
     let Up { v4: member, .. } = router.up();
     laptop.join(&router.invite(&[]));
@@ -216,8 +221,10 @@ fn a_full_tunnel_of_another_vpn_takes_neither_members_nor_subnets() {
     works();
     let [server, client] = other_vpn(&provider);
     let _server = Guest::up(&provider, &server);
-    provider.shell("echo 1 >/proc/sys/net/ipv4/ip_forward; nft 'add table ip nat; \
-        add chain ip nat out { type nat hook postrouting priority srcnat; }; add rule ip nat out ip saddr 100.99.0.2 masquerade'",
+    provider.shell(
+        "echo 1 >/proc/sys/net/ipv4/ip_forward; nft 'add table ip nat; add chain ip \
+        nat out { type nat hook postrouting priority srcnat; }; add rule ip nat out ip saddr \
+        100.99.0.2 masquerade'",
     );
 
     // Nothing leaks before the node has noticed the new rules.

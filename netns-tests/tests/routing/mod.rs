@@ -1,4 +1,5 @@
-//! Traffic to and from machines outside the mesh: subnets, exits and guests, and traffic that must not leak.
+//! Traffic to and from machines outside the mesh: subnets, exits and guests, and traffic that must
+//! not leak.
 
 mod broadcast;
 mod clear;

@@ -92,8 +92,8 @@ fn an_office_is_reachable_and_every_machine_is_restored() {
     let printer = office.machine("printer");
     let (inside, _) = office.plug(&router);
     let found = [&router, &member].map(Machine::host_snapshot);
-    // The founder accepts no subnet routes. It reaches the office through the router's local network, as far as the
-    // router permits it.
+    // The founder accepts no subnet routes. It reaches the office through the router's local
+    // network, as far as the router permits it.
     founder.configure("[routes]\naccept = []\n");
     let outside = router.underlay4().expect("IPv4");
     founder.ip(&format!("route add {OFFICE} via {outside}"));
@@ -139,7 +139,8 @@ fn an_office_is_reachable_and_every_machine_is_restored() {
         "the page must not cross the wire unencrypted"
     );
 
-    // The office has a smaller MTU than the mesh. The router's kernel reports it, and senders must accept the report.
+    // The office has a smaller MTU than the mesh. The router's kernel reports it, and senders must
+    // accept the report.
     let narrow = |mtu: u16| {
         for (machine, link) in [(&printer, "eth0"), (&router, "eth1")] {
             machine.ip(&format!("link set {link} mtu {mtu}"));
@@ -150,7 +151,8 @@ fn an_office_is_reachable_and_every_machine_is_restored() {
         hashed_transfer(&member, &printer, address, 1_000_000);
     }
     narrow(1500);
-    // The router decrements the TTL, and reports an expired one from an address that members accept.
+    // The router decrements the TTL, and reports an expired one from an address that members
+    // accept.
     let expired = member.run(&[
         "ping",
         "-n",
@@ -185,7 +187,8 @@ fn an_office_is_reachable_and_every_machine_is_restored() {
 /// The content of a page.
 const SECRET: &[u8] = b"printed for nobody else's eyes";
 
-/// Sends a page from a member to the printer through the address `target`, and checks that it arrives.
+/// Sends a page from a member to the printer through the address `target`, and checks that it
+/// arrives.
 fn printed(printer: &Machine, member: &Machine, target: IpAddr, page: &[u8]) {
     let own = addresses(printer)[usize::from(target.is_ipv6())];
     let listener = printer.enter(|| {
@@ -351,8 +354,8 @@ fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
     serve(&founder, &router, &[(OFFICE, &[OFFICE])]);
     await_state(&member, OFFICE, "active");
     member.must_ping(address);
-    // The member connects to a local network with the same addresses. The local network must take precedence
-    // immediately.
+    // The member connects to a local network with the same addresses. The local network must take
+    // precedence immediately.
     member.ip("link add home type bridge\nlink set home up\naddr add 192.168.9.200/24 dev home");
     let refused = await_state(&member, OFFICE, "rejected");
     assert!(
@@ -369,8 +372,9 @@ fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
     await_state(&member, OFFICE, "active");
     member.must_ping(address);
 
-    // An admin approves a subnet that contains the underlay address of a peer. Datagrams to the peer must keep their
-    // old route, and replies must be accepted even with strict reverse path filtering.
+    // An admin approves a subnet that contains the underlay address of a peer. Datagrams to the
+    // peer must keep their old route, and replies must be accepted even with strict reverse path
+    // filtering.
     let strict = member.run(&[
         "sh",
         "-c",
@@ -443,7 +447,8 @@ fn a_download_continues_when_its_router_is_killed() {
     } else {
         (&second, &router, ways[1])
     };
-    // The office sends all replies through the other router, so each router sees only one direction.
+    // The office sends all replies through the other router, so each router sees only one
+    // direction.
     printer.ip(&format!("route add {} via {back}", network_of(&up)));
     let [address, _] = addresses(&printer);
     member.must_ping(address);
@@ -609,7 +614,8 @@ fn two_offices_with_the_same_subnet_are_both_reachable() {
         });
         assert_eq!(received.as_deref(), Some(*known_as));
     }
-    // A machine that was a router before must continue to forward other traffic, even after its node has stopped.
+    // A machine that was a router before must continue to forward other traffic, even after its
+    // node has stopped.
     let (router, printer, ..) = south;
     printer.must_ping(founder.underlay4().expect("IPv4").into());
     router.stop();

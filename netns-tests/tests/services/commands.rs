@@ -1,12 +1,13 @@
-//! Services on the command line: published on one machine, found on all, watched, checked and removed.
+//! Services on the command line: published on one machine, found on all, watched, checked and
+//! removed.
 
 use std::time::{Duration, Instant};
 
 use netns_tests::{DEADLINE, Lab, Machine, Process, Up, wait_until};
 use serde_json::Value;
 
-/// Maximum time from the failure of a service until it disappears from the answers: the guaranteed time, and a reserve
-/// for a busy machine.
+/// Maximum time from the failure of a service until it disappears from the answers: the guaranteed
+/// time, and a reserve for a busy machine.
 const UNHEALTHY: Duration = Duration::from_secs(15 + 15);
 
 /// Creates a network of the machines a, b and c.
@@ -167,8 +168,8 @@ fn a_published_service_is_found_on_all_machines() {
     assert_eq!(services["services"][0]["owner"], "a");
     let delegated = a.json(&["delegate", "c", "mail"]);
     assert_eq!(delegated["services"][0], "mail");
-    // c has just started and must first learn which names are in use. Until then, b could claim the name and would wait
-    // for it.
+    // c has just started and must first learn which names are in use. Until then, b could claim the
+    // name and would wait for it.
     wait_until("c publishes what is delegated to it", DEADLINE, || {
         let done = c.hopmesh(&["publish", "mail", "--port", "25", "--health", "none"]);
         (done.code == Some(0)).then_some(())
@@ -286,7 +287,8 @@ fn services_in_the_configuration_are_published_until_removed() {
     let a = lab.machine("a");
     let b = lab.machine("b");
     a.configure(
-        "[[service]]\nname = 'web'\nport = 8080\nversion = '2'\nlabels = { zone = 'eu' }\nwith = ['b']\n",
+        "[[service]]\nname = 'web'\nport = 8080\nversion = '2'\nlabels = { zone = 'eu' }\nwith = \
+         ['b']\n",
     );
     let up = a.up();
     let problem = &a.status()["problems"][0];

@@ -194,7 +194,8 @@ fn the_other_rules_apply_if_nft_rejects_those_for_musl() {
     let script = format!("#!/bin/sh\nsed s/@askers/@unknown/ | {folder}/nft \"$@\"\n");
     std::fs::write(nas.folder().join("old-nft"), script).unwrap();
     let old_nft = with_mount(&format!(
-        "cp /usr/sbin/nft {folder} && chmod +x {folder}/old-nft && mount --bind {folder}/old-nft /usr/sbin/nft"
+        "cp /usr/sbin/nft {folder} && chmod +x {folder}/old-nft && mount --bind {folder}/old-nft \
+         /usr/sbin/nft"
     ));
     let wrap: Vec<&str> = old_nft
         .iter()

@@ -11,7 +11,8 @@ use netns_tests::{DEADLINE, Lab, Machine, Process, wait_until};
 use serde_json::Value;
 
 const APP: &str = "https://app.home.internal";
-/// Signs a certificate for the name `$3` with the issuer `$2`, and writes it with its chain and key to `$1.pem`.
+/// Signs a certificate for the name `$3` with the issuer `$2`, and writes it with its chain and key
+/// to `$1.pem`.
 const FORGE: &str = r#"cd "$0"
 openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=forged -keyout key -out request
 printf 'subjectAltName=%s\nextendedKeyUsage=serverAuth\n' "$3" >extensions
@@ -193,7 +194,8 @@ fn curl_and_chromium_accept_mesh_names_and_reject_all_others() {
         application(&a, &["4000", &path("own.pem")]),
     ];
 
-    // A thief has the founder's keys. The first certificate shows that only the names make the others fail.
+    // A thief has the founder's keys. The first certificate shows that only the names make the
+    // others fail.
     fs::write(
         path("admin.crt"),
         &chain[chain.rfind("-----BEGIN").unwrap()..],
@@ -247,7 +249,8 @@ fn curl_and_chromium_accept_mesh_names_and_reject_all_others() {
     assert_eq!(desktop.curl(urls[1]).code, Some(60));
 
     // Firefox with a primary password, and no terminal to ask for it.
-    let protect = "echo >old; echo secret >new; certutil -W -f old -@ new -d sql:/srv/ada/.mozilla/firefox/main";
+    let protect = "echo >old; echo secret >new; certutil -W -f old -@ new -d \
+        sql:/srv/ada/.mozilla/firefox/main";
     a.up();
     let _ = desktop.shell(protect).ok();
     let locked = desktop.trust(&[]);

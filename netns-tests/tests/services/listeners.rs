@@ -253,7 +253,8 @@ fn a_configured_service_is_not_proxied_without_consent() {
     let _servers =
         ["127.0.0.1:80", "127.0.0.1:81"].map(|at| a.enter(|| TcpListener::bind(at)).unwrap());
     a.configure(
-        "[[service]]\nname = 'old'\nport = 80\n[[service]]\nname = 'new'\nport = 81\nproxy_loopback = true\n",
+        "[[service]]\nname = 'old'\nport = 80\n[[service]]\nname = 'new'\nport = \
+         81\nproxy_loopback = true\n",
     );
     let own = IpAddr::from(a.up().v4);
     await_health(&a, "old", true);

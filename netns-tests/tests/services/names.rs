@@ -1,4 +1,5 @@
-//! DNS names of machines and services from the real daemon, at its mesh address and its loopback address.
+//! DNS names of machines and services from the real daemon, at its mesh address and its loopback
+//! address.
 
 use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, wait_until};
 

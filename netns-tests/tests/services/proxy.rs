@@ -1,4 +1,5 @@
-//! A printer without Hopmesh gets a name: a node next to it proxies connections from the mesh, and nothing else.
+//! A printer without Hopmesh gets a name: a node next to it proxies connections from the mesh, and
+//! nothing else.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -108,7 +109,8 @@ fn dig(machine: &Machine, server: Ipv4Addr, name: &str, kind: &str) -> Vec<IpAdd
         .collect()
 }
 
-/// Checks that a machine on the local network gets no answer, even if it has a route to the mesh addresses.
+/// Checks that a machine on the local network gets no answer, even if it has a route to the mesh
+/// addresses.
 fn nothing_is_open_to_the_office(office: &Machine, a: &Machine, up: &Up) {
     let v4 = a
         .underlay4()
@@ -200,8 +202,8 @@ fn a_proxied_printer_has_a_name_that_only_members_can_use() {
     assert_eq!(a.status()["proxied_services"][0]["proxied"], 4);
     assert!(a.status()["proxied_services"][1]["unreachable"].as_u64() > Some(0));
 
-    // The published service is restored after a restart, together with the one in the configuration, and also works at
-    // a new mesh address.
+    // The published service is restored after a restart, together with the one in the
+    // configuration, and also works at a new mesh address.
     a.stop();
     a.configure(&format!(
         "[[service]]\nname = 'snmp'\nport = {SNMP}\nprotocol = 'udp'\nto = '{own}:{AGENT}'\n"

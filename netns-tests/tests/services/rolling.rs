@@ -1,4 +1,5 @@
-//! A service on three nginx servers that are restarted in turn, while a client sends requests continuously.
+//! A service on three nginx servers that are restarted in turn, while a client sends requests
+//! continuously.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,13 +10,14 @@ use std::time::Duration;
 use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, Up, wait_until};
 use rustix::process::Signal;
 
-/// Maximum time from a change of health until the client sees it: the guaranteed 15 s, and a reserve for a busy
-/// machine.
+/// Maximum time from a change of health until the client sees it: the guaranteed 15 s, and a
+/// reserve for a busy machine.
 const DETECTED: Duration = Duration::from_secs(15 + 45);
 /// Number of client rounds that must succeed while an instance is stopped.
 const ROUNDS_AWAY: usize = 10;
-/// Prints one line per round: the DNS status from the server `$0`, whether each returned address answers, and whether a
-/// request by name succeeds. Each request uses exactly one address, because curl would try the others after a failure.
+/// Prints one line per round: the DNS status from the server `$0`, whether each returned address
+/// answers, and whether a request by name succeeds. Each request uses exactly one address, because
+/// curl would try the others after a failure.
 const CLIENT: &str = r#"
 ask() { curl --silent --max-time 5 --output /dev/null "$@" http://web.home.internal/ && echo ok || echo failed; }
 while sleep 0.1; do
@@ -80,8 +82,8 @@ fn await_round(client: &Process, what: &str, after: usize, fits: impl Fn(&Round)
     found.unwrap_or_else(|| panic!("not seen by the client: {what}\n{}", client.stdout()))
 }
 
-/// Starts nginx on port 80 of a node's mesh addresses and waits until it listens. It is a single process, which ends
-/// with the test.
+/// Starts nginx on port 80 of a node's mesh addresses and waits until it listens. It is a single
+/// process, which ends with the test.
 fn nginx(machine: &Machine, up: &Up) -> Process {
     let folder = machine.folder().to_str().expect("the path must be UTF-8");
     let temporary: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
@@ -91,9 +93,10 @@ fn nginx(machine: &Machine, up: &Up) -> Process {
     let v6 = up.v6;
     let name = machine.name();
     let conf = format!(
-        "daemon off;\nmaster_process off;\npid {folder}/nginx.pid;\nerror_log stderr notice;\nevents {{}}\n\
-        http {{\naccess_log off;\n{temporary}\
-        server {{ listen {v4}:80; listen [{v6}]:80; location / {{ return 200 \"{name}\\n\"; }} }}\n}}\n"
+        "daemon off;\nmaster_process off;\npid {folder}/nginx.pid;\nerror_log stderr \
+         notice;\nevents {{}}\n\
+         http {{\naccess_log off;\n{temporary}server {{ listen {v4}:80; listen [{v6}]:80; \
+         location / {{ return 200 \"{name}\\n\"; }} }}\n}}\n"
     );
     let path = format!("{folder}/nginx.conf");
     fs::write(&path, conf).expect("the test's folder must be writable");
@@ -210,7 +213,8 @@ fn a_rolling_restart_is_not_noticed_once_it_is_detected() {
     check(&rounds(&client.stdout()), &undetected);
 }
 
-/// Checks that requests failed only at stopped instances, and only until they disappeared from the DNS responses.
+/// Checks that requests failed only at stopped instances, and only until they disappeared from the
+/// DNS responses.
 fn check(rounds: &[Round], undetected: &[(Ipv4Addr, Range<usize>)]) {
     for (number, round) in rounds.iter().enumerate() {
         let said = || format!("round {number}: {round:?}, undetected {undetected:?}");

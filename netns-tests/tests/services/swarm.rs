@@ -1,4 +1,5 @@
-//! `hopmesh services watch --rtt`: the instances of a service with their round-trip times, as a stream.
+//! `hopmesh services watch --rtt`: the instances of a service with their round-trip times, as a
+//! stream.
 
 use netns_tests::{DEADLINE, Lab, Process, wait_until};
 use serde_json::Value;

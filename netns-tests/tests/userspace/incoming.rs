@@ -8,14 +8,16 @@ use netns_tests::{DEADLINE, Lab, Machine, Process, Up, rss_kib, wait_until};
 
 use super::outgoing::OTHER_USER;
 
-/// Port 8080 expects the PROXY protocol, and answers with the caller and the port that it has dialled.
+/// Port 8080 expects the PROXY protocol, and answers with the caller and the port that it has
+/// dialled.
 const NGINX: &str = "daemon off; master_process off; pid nginx.pid; error_log stderr notice; events {}
 http {
     access_log off;
     server { listen 127.0.0.1:8080 proxy_protocol; return 200 '$proxy_protocol_addr $proxy_protocol_server_port'; }
     server { listen [::1]:8081; return 200 'hello $http_hopmesh_caller'; }
 }";
-/// The number of connections that one peer can keep open, and the memory that the node may need for them.
+/// The number of connections that one peer can keep open, and the memory that the node may need for
+/// them.
 const CONNECTIONS: usize = 1000;
 const MEMORY_KIB_MAX: u64 = 100_000_000 / 1024;
 
@@ -75,7 +77,8 @@ pub(super) fn connect(from: &Machine, to: impl Into<SocketAddr>) -> Result<TcpSt
     Ok(stream)
 }
 
-/// Exchanges datagrams between `from` and `server`, which it reaches at `to`. Returns the source that the server sees.
+/// Exchanges datagrams between `from` and `server`, which it reaches at `to`. Returns the source
+/// that the server sees.
 pub(super) fn exchange_datagrams(from: &Machine, to: SocketAddr, server: &UdpSocket) -> SocketAddr {
     let client = from
         .enter(|| UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }))
@@ -169,7 +172,8 @@ fn another_user_cannot_take_over_a_published_port() {
     u.json(&["publish", "app", "--port", "3000"]);
     connect(&a, (joined.v4, 3000)).unwrap();
     drop(server);
-    let script = "import socket, time; s = socket.create_server(('', 3000)); print('ready', flush=True); time.sleep(600)";
+    let script = "import socket, time; s = socket.create_server(('', 3000)); print('ready', \
+        flush=True); time.sleep(600)";
     let thief = u.start(&[&OTHER_USER[..], &["/usr/bin/python3", "-c", script]].concat());
     thief
         .wait_stdout(DEADLINE, |text| text.find("ready"))

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, as_nobody, refused, wait_until};
 
-/// Answers each TCP connection to port 7, after its end, and each datagram with the client's address and its data.
+/// Answers each TCP connection to port 7, after its end, and each datagram with the client's
+/// address and its data.
 const ECHO: &str = r#"
 import socket, threading
 tcp = socket.create_server(("", 7))
@@ -24,7 +25,8 @@ while True:
         connection.sendall(client[0].encode() + b" " + connection.makefile("rb").read())
 "#;
 
-/// Sends "hi" to port 7 of the host `argv[2]`, in the way `argv[1]`, and prints the answer or "refused".
+/// Sends "hi" to port 7 of the host `argv[2]`, in the way `argv[1]`, and prints the answer or
+/// "refused".
 const CLIENT: &str = r#"
 import socket, sys
 way, host = sys.argv[1], sys.argv[2].encode()
@@ -69,7 +71,8 @@ except (AssertionError, OSError):
     print("refused")
 "#;
 
-/// Sends to the forwarded port in the name of that port itself, and of the port `argv[1]`, whose socket stays open.
+/// Sends to the forwarded port in the name of that port itself, and of the port `argv[1]`, whose
+/// socket stays open.
 const FORGER: &str = r#"
 import socket, sys, time
 def forge(port):

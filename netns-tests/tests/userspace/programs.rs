@@ -97,7 +97,8 @@ fn curl_ssh_git_and_psql_work_without_root() {
     // ssh runs a ProxyCommand with the user's shell, which `nobody` lacks.
     let shell = |script: &str| {
         let ssh = format!(
-            "ssh -F none -i {folder}/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o 'ProxyCommand={hopmesh} nc %h %p'"
+            "ssh -F none -i {folder}/key -o StrictHostKeyChecking=no -o \
+             UserKnownHostsFile=/dev/null -o 'ProxyCommand={hopmesh} nc %h %p'"
         );
         let environment = [
             "env",

@@ -1,4 +1,5 @@
-//! A node in userspace carries the traffic of others: as a subnet router, an exit, a relay and the host of a guest.
+//! A node in userspace carries the traffic of others: as a subnet router, an exit, a relay and the
+//! host of a guest.
 
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
@@ -11,7 +12,8 @@ use netns_tests::{
 
 use super::incoming::{connect, exchange_datagrams};
 
-/// Checks that TCP and UDP reach `server` at the address `dialled`, and appear to come from `source`.
+/// Checks that TCP and UDP reach `server` at the address `dialled`, and appear to come from
+/// `source`.
 fn assert_forwards(client: &Machine, dialled: IpAddr, server: &Machine, source: IpAddr) {
     let listener = server.enter(|| TcpListener::bind("[::]:0")).unwrap();
     let port = listener.local_addr().unwrap().port();

@@ -5,8 +5,9 @@
 //! receiver   inbound ─▶ the host's TUN, and nowhere else
 //! ```
 //!
-//! Both ends require that the source is the sending node's own address. So a packet that was forwarded from a subnet, a
-//! guest or another mesh never enters, and a copy that a host forwards never enters again: there can be no loop.
+//! Both ends require that the source is the sending node's own address. So a packet that was
+//! forwarded from a subnet, a guest or another mesh never enters, and a copy that a host forwards
+//! never enters again: there can be no loop.
 
 use super::inbound::Sender;
 use super::outbound::{PeerRoute, seal_pieces};
@@ -23,8 +24,8 @@ use wire::offload::Offload;
 use wire::packet::Packet;
 use wire::packet::protocol::{ICMP, ICMPV6, UDP};
 
-/// UDP ports that never cross: DHCP (RFC 2131) and DHCPv6 (RFC 8415), with which a member could configure the others, and
-/// our own discovery on local networks.
+/// UDP ports that never cross: DHCP (RFC 2131) and DHCPv6 (RFC 8415), with which a member could
+/// configure the others, and our own discovery on local networks.
 const LOCAL_PORTS: [u16; 5] = [67, 68, 546, 547, 41_819];
 /// The type of an echo request in ICMP (RFC 792) and in ICMPv6 (RFC 4443).
 const ECHO_REQUEST: u8 = 8;
@@ -51,8 +52,8 @@ pub(super) fn outbound(tables: &Tables, from: Port, offload: Offload, bytes: &[u
     Outbound::Broadcast
 }
 
-/// Encrypts a packet of [`crate::Output::Broadcast`] for the peer at a position. It is sent whole even if the path is
-/// too narrow, because no ICMP error could make its sender shorten it.
+/// Encrypts a packet of [`crate::Output::Broadcast`] for the peer at a position. It is sent whole
+/// even if the path is too narrow, because no ICMP error could make its sender shorten it.
 ///
 /// # Errors
 /// The reason to count, if the peer has gone since the Node chose it.
@@ -88,8 +89,8 @@ pub fn outbound_copy(
     Ok(())
 }
 
-/// Processes a peer's packet to a group, which has passed the source check. A rejected one gets no answer (RFC 1122
-/// section 3.2.2).
+/// Processes a peer's packet to a group, which has passed the source check. A rejected one gets no
+/// answer (RFC 1122 section 3.2.2).
 #[cold]
 pub(super) fn inbound(
     tables: &Tables,
@@ -111,7 +112,8 @@ pub(super) fn inbound(
         &opened.packet,
         &buffer[opened.range.clone()],
     ) {
-        // The Node counts the seconds of the rate limit, so it must not sleep while the budget is in use.
+        // The Node counts the seconds of the rate limit, so it must not sleep while the budget is
+        // in use.
         Ok(()) => Inbound::Packet(opened, Some((notice, remote))),
         Err(_) if has_notice => Inbound::Slow(notice, remote),
         Err(reason) => Inbound::Drop(reason),
@@ -169,8 +171,8 @@ fn admit(
     Ok(())
 }
 
-/// Only UDP and pings cross. IGMP, MLD, neighbour discovery, router advertisements and routing protocols describe a link
-/// that does not exist.
+/// Only UDP and pings cross. IGMP, MLD, neighbour discovery, router advertisements and routing
+/// protocols describe a link that does not exist.
 fn may_cross(packet: &Packet, bytes: &[u8]) -> bool {
     let payload = bytes
         .get(packet.payload_offset..packet.length)

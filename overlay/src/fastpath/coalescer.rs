@@ -1,13 +1,15 @@
-//! Joins packets of one flow into superpackets, by the kernel's own rules (`tcp_gro_receive`, `inet_gro_receive`). Only
-//! packets that a sender could have produced by segmentation are joined, so no information is lost.
+//! Joins packets of one flow into superpackets, by the kernel's own rules (`tcp_gro_receive`,
+//! `inet_gro_receive`). Only packets that a sender could have produced by segmentation are joined,
+//! so no information is lost.
 //!
 //! ```text
 //! batch ─open─▶ packets in one buffer ─push─▶ runs of consecutive packets
 //!       ─finish─▶ the first packet's headers get the total length ─▶ one gather write: headers, payload, payload, …
 //! ```
 //!
-//! Runs point into the buffer of the received datagrams; payloads are not copied. A packet that cannot be joined is a
-//! run of its own. The order within a flow is kept; packets of different flows may be reordered.
+//! Runs point into the buffer of the received datagrams; payloads are not copied. A packet that
+//! cannot be joined is a run of its own. The order within a flow is kept; packets of different
+//! flows may be reordered.
 
 mod flow;
 
@@ -39,7 +41,8 @@ struct Run {
     /// `None` if the packet is never joined with others.
     transport: Option<Transport>,
     is_checksum_offloaded: bool,
-    /// First and last index in the list of pieces, which hold the payloads of all packets after the first.
+    /// First and last index in the list of pieces, which hold the payloads of all packets after the
+    /// first.
     pieces: (u32, u32),
     count: usize,
     /// Payload bytes in each packet except the last.
@@ -114,7 +117,8 @@ impl Coalescer {
             flow::tcp_flags(&transport, &bytes[range.clone()])
         });
 
-        // Packets that are not TCP or UDP are never joined. A packet without payload only ends the run of its own flow.
+        // Packets that are not TCP or UDP are never joined. A packet without payload only ends the
+        // run of its own flow.
         if let Some(transport) = transport
             .as_ref()
             .filter(|transport| self.joins(transport.kind))
@@ -167,8 +171,8 @@ impl Coalescer {
             .map(|at| from + at)
     }
 
-    /// Whether a packet that continues a run may be joined to it: there must be room, and both checksums must be
-    /// correct or left out.
+    /// Whether a packet that continues a run may be joined to it: there must be room, and both
+    /// checksums must be correct or left out.
     fn may_join(&self, at: usize, opened: &Opened, bytes: &[u8]) -> bool {
         let run = &self.runs[at];
         let (Some(theirs), Some(ours)) = (run.transport, opened.transport) else {
@@ -238,7 +242,8 @@ impl Coalescer {
 }
 
 impl Run {
-    /// Whether a packet has the same port and link header. It is not inlined, to keep the host's packets fast.
+    /// Whether a packet has the same port and link header. It is not inlined, to keep the host's
+    /// packets fast.
     #[inline(never)]
     fn shares_link(&self, opened: &Opened, bytes: &[u8]) -> bool {
         let header = |length: u8, end: usize| &bytes[end - usize::from(length)..end];

@@ -1,4 +1,5 @@
-//! Decides how a packet that may exceed the path MTU is sent: whole, segmented, fragmented, or not at all.
+//! Decides how a packet that may exceed the path MTU is sent: whole, segmented, fragmented, or not
+//! at all.
 //!
 //! | packet longer than the path MTU | MTU not yet measured | MTU measured |
 //! |---|---|---|
@@ -7,9 +8,9 @@
 //! | IPv4 without "don't fragment" | sent whole | IPv4 fragments |
 //! | anything else | sent whole | rejected |
 //!
-//! TCP is a byte stream, so other segment boundaries do no harm. If a packet is sent whole although its datagram is too
-//! long, the host or a router fragments the datagram where it can. On a narrow path, the packet is split into two
-//! datagrams instead ([`needs_two_datagrams`]).
+//! TCP is a byte stream, so other segment boundaries do no harm. If a packet is sent whole although
+//! its datagram is too long, the host or a router fragments the datagram where it can. On a narrow
+//! path, the packet is split into two datagrams instead ([`needs_two_datagrams`]).
 
 use super::Outbound;
 use super::fragment::Fragments;
@@ -105,7 +106,8 @@ fn fit_long(
     if mtu.is_measured {
         let fragments =
             Fragments::of(&parsed, packet, mtu.whole.into()).ok_or(Outbound::TooBig(mtu.length))?;
-        // The receiver reassembles the packet before it verifies the checksum, which covers all of it.
+        // The receiver reassembles the packet before it verifies the checksum, which covers all of
+        // it.
         complete(offload, packet);
         return Ok(Form::Fragments(fragments));
     }
@@ -130,8 +132,8 @@ pub(super) fn split_segment(
     Segmenter::of_one(parsed, transport, longest.into())
 }
 
-/// Whether this TCP segment can be split without changing its meaning. If its checksum is wrong, the receiver must
-/// still notice that.
+/// Whether this TCP segment can be split without changing its meaning. If its checksum is wrong,
+/// the receiver must still notice that.
 fn may_be_split(offload: Offload, parsed: &Packet, transport: &Transport, packet: &[u8]) -> bool {
     let flags = || packet[transport.start + 13];
     let is_right = || match offload.checksum {

@@ -24,9 +24,9 @@ pub(super) struct Fragments {
 }
 
 impl Fragments {
-    /// `None` if the packet is not IPv4, forbids fragmentation, or has options, since some options must be copied to
-    /// every fragment and others must not. No fragment is longer than `longest`, which is at least the minimum MTU of
-    /// IPv6.
+    /// `None` if the packet is not IPv4, forbids fragmentation, or has options, since some options
+    /// must be copied to every fragment and others must not. No fragment is longer than `longest`,
+    /// which is at least the minimum MTU of IPv6.
     pub(super) fn of(packet: &Packet, bytes: &[u8], longest: usize) -> Option<Self> {
         let place = u16::from_be_bytes([*bytes.get(6)?, *bytes.get(7)?]);
         // A packet that would end beyond the maximum length is invalid.

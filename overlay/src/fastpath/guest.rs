@@ -10,8 +10,8 @@ use wire::offload::Offload;
 use wire::packet::Packet;
 use wire::transport::Transport;
 
-/// Longest packet in a guest's tunnel, in bytes. This is the minimum MTU of IPv6 (RFC 8200 section 5), so it works on
-/// any mobile network.
+/// Longest packet in a guest's tunnel, in bytes. This is the minimum MTU of IPv6 (RFC 8200 section
+/// 5), so it works on any mobile network.
 pub const GUEST_MTU: u16 = 1280;
 
 const MTU: Mtu = Mtu {

@@ -1,4 +1,5 @@
-//! Header fields that segmentation and coalescing rewrite, and the TCP flags that matter to both (RFC 9293, RFC 3168).
+//! Header fields that segmentation and coalescing rewrite, and the TCP flags that matter to both
+//! (RFC 9293, RFC 3168).
 
 use wire::checksum::Sum;
 use wire::packet::{IPV6_HEADER_LENGTH, Packet};

@@ -139,8 +139,8 @@ fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) ->
         return Inbound::Drop(DropReason::NoCircuit);
     };
     let is_within = forward.budget.take(inner.len());
-    // The first datagram that finds the budget exhausted triggers a refill and is forwarded, because budgets
-    // are not refilled while idle.
+    // The first datagram that finds the budget exhausted triggers a refill and is forwarded,
+    // because budgets are not refilled while idle.
     let notice =
         (!is_within && forward.budget.should_notify()).then_some(SlowInput::HopBudgetExhausted);
     if !is_within && notice.is_none() {
@@ -154,7 +154,8 @@ fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) ->
     Inbound::Forward(remote, notice)
 }
 
-/// Accepts a joiner's datagram if it was made with an invite that we know, and its budget is not exhausted.
+/// Accepts a joiner's datagram if it was made with an invite that we know, and its budget is not
+/// exhausted.
 fn admit_enrolment(
     tables: &Tables,
     enrolment: &Enrolment<'_>,
@@ -239,7 +240,8 @@ fn inbound_half(
     Inbound::Fragment(Some((opened, bytes)), notice)
 }
 
-/// Checks and counts a packet from a member. In a SYN, lowers the MSS for the direction back to the peer.
+/// Checks and counts a packet from a member. In a SYN, lowers the MSS for the direction back to the
+/// peer.
 #[inline(always)]
 pub(super) fn admit(
     tables: &Tables,
@@ -298,7 +300,8 @@ pub(super) fn admit(
         && !share.sent.take(range.len())
         && notice.is_none()
     {
-        // The first packet that finds its sender's exit budget exhausted triggers a refill and is accepted.
+        // The first packet that finds its sender's exit budget exhausted triggers a refill and is
+        // accepted.
         if !share.sent.should_notify() {
             return Inbound::Drop(DropReason::ExitBudget);
         }
@@ -323,8 +326,8 @@ pub(super) fn admit(
     )
 }
 
-/// Passes the first rejected packets of a peer to the Node, which answers them, and drops the others. A notice must reach
-/// the Node in any case.
+/// Passes the first rejected packets of a peer to the Node, which answers them, and drops the
+/// others. A notice must reach the Node in any case.
 #[cold]
 fn reject(
     Sender { session, peer }: Sender<'_>,
@@ -399,8 +402,8 @@ pub(super) fn reason_of(error: SessionError) -> DropReason {
     }
 }
 
-/// The source check: the inner source must belong to the sender, and the inner destination must be behind one of our
-/// ports, which is returned.
+/// The source check: the inner source must belong to the sender, and the inner destination must be
+/// behind one of our ports, which is returned.
 fn check(tables: &Tables, sender: usize, bytes: &[u8]) -> Result<(Packet, Port), DropReason> {
     let packet = Packet::parse(bytes).map_err(|_| DropReason::MalformedPacket)?;
     if !tables.routes.permits(packet.source, sender) {

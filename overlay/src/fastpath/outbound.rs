@@ -41,11 +41,12 @@ impl<'a> PeerRoute<'a> {
     }
 }
 
-/// Encrypts a packet, or all segments of a superpacket, into `batches`, and sends batches that are full. `packet` itself
-/// changes only where a checksum must be computed or the MSS of a SYN is lowered.
+/// Encrypts a packet, or all segments of a superpacket, into `batches`, and sends batches that are
+/// full. `packet` itself changes only where a checksum must be computed or the MSS of a SYN is
+/// lowered.
 ///
-/// A packet's source must be behind the port through which it entered: `from`. An exit's own guests have no exit budget:
-/// neither their upload nor their download counts.
+/// A packet's source must be behind the port through which it entered: `from`. An exit's own guests
+/// have no exit budget: neither their upload nor their download counts.
 pub fn outbound(
     tables: &Tables,
     from: Port,
@@ -76,7 +77,8 @@ pub fn outbound(
 
     let (form, success) = match fit(offload, parsed, packet, way.mtu.into()) {
         Ok(form) => (form, Outbound::Sealed),
-        // If we dropped a retransmission, Linux could wait for a doubled timeout despite the ICMP error.
+        // If we dropped a retransmission, Linux could wait for a doubled timeout despite the ICMP
+        // error.
         Err(Outbound::TooBig(mtu))
             if let Some(split) = split_segment(offload, parsed, packet, way.mtu.whole()) =>
         {
@@ -156,9 +158,10 @@ fn admit(tables: &Tables, from: Port, packet: &[u8]) -> Result<Packet, DropReaso
     }
 }
 
-/// Charges a packet from the internet to the exit budget of its receiver. `None` if the packet may be sent. When the
-/// budget is exhausted, the first packet goes to the Node, which refills the budget and returns the packet, so that a
-/// download can resume after a pause; the others are dropped.
+/// Charges a packet from the internet to the exit budget of its receiver. `None` if the packet may
+/// be sent. When the budget is exhausted, the first packet goes to the Node, which refills the
+/// budget and returns the packet, so that a download can resume after a pause; the others are
+/// dropped.
 #[inline(never)]
 fn take_share(
     tables: &Tables,
@@ -178,7 +181,8 @@ fn take_share(
     })
 }
 
-/// Finds the peer that owns the packet's destination, and the path to it. Notes the flow if the peer's replies are filtered.
+/// Finds the peer that owns the packet's destination, and the path to it. Notes the flow if the
+/// peer's replies are filtered.
 #[inline(always)]
 fn way<'a>(
     tables: &'a Tables,
@@ -223,8 +227,8 @@ fn deliver(tables: &Tables, from: Port, to: Port, parsed: &Packet, packet: &[u8]
     Outbound::Deliver(to)
 }
 
-/// Encrypts `count` packets, or keeps them for the shaper. For each of them, `length` returns the length and `write` writes the content. Returns the
-/// number of packets.
+/// Encrypts `count` packets, or keeps them for the shaper. For each of them, `length` returns the
+/// length and `write` writes the content. Returns the number of packets.
 pub(super) fn seal_pieces(
     way: &PeerRoute<'_>,
     kind: PlaintextKind,
@@ -300,8 +304,8 @@ fn queue(
     }));
 }
 
-/// Encrypts a packet as two halves, under a counter and the next one. Only whole packets can leave out their checksum,
-/// so it is computed here.
+/// Encrypts a packet as two halves, under a counter and the next one. Only whole packets can leave
+/// out their checksum, so it is computed here.
 #[cold]
 fn seal_halves(
     way: &PeerRoute<'_>,
@@ -342,7 +346,8 @@ fn seal_halves(
     Ok(())
 }
 
-/// Encrypts one datagram into the batch for its destination. `write` writes the plaintext, which is `length` bytes long.
+/// Encrypts one datagram into the batch for its destination. `write` writes the plaintext, which is
+/// `length` bytes long.
 #[inline]
 fn seal_slot(
     way: &PeerRoute<'_>,
@@ -363,8 +368,8 @@ fn seal_slot(
         .map_err(|_| Outbound::Drop(DropReason::NoSession))
 }
 
-/// Leaves out a TCP or UDP checksum that has not been computed yet, and computes any other. `None` if the checksum lies
-/// outside the packet.
+/// Leaves out a TCP or UDP checksum that has not been computed yet, and computes any other. `None`
+/// if the checksum lies outside the packet.
 pub(super) fn leave_checksum_out(
     offload: Offload,
     parsed: &Packet,
@@ -380,8 +385,8 @@ pub(super) fn leave_checksum_out(
     complete_partial(partial, packet).map(|()| PlaintextKind::Data)
 }
 
-/// Computes the missing checksum of a whole packet, for a TUN without checksum offload. Does nothing if the checksum
-/// lies outside the packet.
+/// Computes the missing checksum of a whole packet, for a TUN without checksum offload. Does
+/// nothing if the checksum lies outside the packet.
 pub fn complete(offload: Offload, packet: &mut [u8]) {
     let _outside = offload
         .checksum
@@ -397,8 +402,8 @@ fn complete_partial(partial: PartialChecksum, packet: &mut [u8]) -> Option<()> {
     Some(())
 }
 
-/// Passes the packets in a buffer from the TUN to `each`, segmented and with checksums, for callers that store them.
-/// Passes none if the buffer is malformed.
+/// Passes the packets in a buffer from the TUN to `each`, segmented and with checksums, for callers
+/// that store them. Passes none if the buffer is malformed.
 pub fn whole_packets(offload: Offload, packet: &mut [u8], mut each: impl FnMut(&[u8])) {
     let Ok(parsed) = Packet::parse(packet) else {
         return;

@@ -1,16 +1,19 @@
-//! Batches of datagrams with the same length and destination, stored one after the other, which the kernel sends with
-//! one system call.
+//! Batches of datagrams with the same length and destination, stored one after the other, which the
+//! kernel sends with one system call.
 //!
-//! A worker flushes its batches before it sleeps, so that a single packet is not delayed. The order of datagrams to one
-//! destination is kept: a datagram that does not fit into its batch causes the batch to be sent first.
+//! A worker flushes its batches before it sleeps, so that a single packet is not delayed. The order
+//! of datagrams to one destination is kept: a datagram that does not fit into its batch causes the
+//! batch to be sent first.
 
 use super::Queued;
 use nat::Remote;
 use wire::datagram::{LABEL_LENGTH, write_label};
 
-/// Batches that are filled at the same time, so that packets to this many peers may alternate without one system call each.
+/// Batches that are filled at the same time, so that packets to this many peers may alternate
+/// without one system call each.
 const SEGMENT_BATCHES_MAX: usize = 8;
-/// Maximum size of a batch in bytes: the longest payload of a UDP datagram over IPv6, which Linux enforces for `UDP_SEGMENT`.
+/// Maximum size of a batch in bytes: the longest payload of a UDP datagram over IPv6, which Linux
+/// enforces for `UDP_SEGMENT`.
 const SEGMENT_BATCH_LENGTH_MAX: usize = 65_535 - 48;
 /// Room for the longest packet that a TUN can deliver.
 const ROOM: usize = 65_535 + LABEL_LENGTH + wire::datagram::OVERHEAD;
@@ -136,7 +139,8 @@ impl SegmentBatches {
         }
     }
 
-    /// Returns room for a datagram of `length` bytes, and writes the label before it. `None` if it exceeds the maximum length.
+    /// Returns room for a datagram of `length` bytes, and writes the label before it. `None` if it
+    /// exceeds the maximum length.
     pub(crate) fn slot(
         &mut self,
         to: Destination,
@@ -175,7 +179,8 @@ impl SegmentBatches {
         }
     }
 
-    /// Position of the batch for a destination. If there is none, takes an empty one, or sends and reuses the oldest.
+    /// Position of the batch for a destination. If there is none, takes an empty one, or sends and
+    /// reuses the oldest.
     fn position(&mut self, to: Destination, send: &mut impl FnMut(&SegmentBatch)) -> usize {
         let of_destination =
             |segment_batch: &SegmentBatch| segment_batch.to == to && !segment_batch.is_empty();
@@ -243,7 +248,8 @@ mod tests {
         }
     }
 
-    /// Adds datagrams, each given as port and length. Returns the batches that were sent, each as its port and lengths.
+    /// Adds datagrams, each given as port and length. Returns the batches that were sent, each as
+    /// its port and lengths.
     fn sent(datagrams: &[(u16, usize)]) -> Vec<(u16, Vec<usize>)> {
         let mut batches = SegmentBatches::new();
         let mut sent = vec![];

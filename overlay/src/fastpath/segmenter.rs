@@ -1,7 +1,9 @@
-//! Splits superpackets into packets, like the kernel's own segmentation (`tcp_gso_segment`, `udp_gso_segment`).
+//! Splits superpackets into packets, like the kernel's own segmentation (`tcp_gso_segment`,
+//! `udp_gso_segment`).
 //!
-//! Each packet gets a copy of the headers. Lengths, IPv4 identification and TCP sequence numbers are adjusted; CWR is
-//! only set in the first packet, FIN and PSH only in the last. TCP and UDP checksums are left out.
+//! Each packet gets a copy of the headers. Lengths, IPv4 identification and TCP sequence numbers
+//! are adjusted; CWR is only set in the first packet, FIN and PSH only in the last. TCP and UDP
+//! checksums are left out.
 
 use super::header::{CWR, FIN, PSH, put, set_length};
 use std::ops::Range;
@@ -19,8 +21,8 @@ pub struct Segmenter {
 }
 
 impl Segmenter {
-    /// `None` if the superpacket is not of the kind that `offload` states, or has no payload. `packet` must be parsed
-    /// from `bytes`.
+    /// `None` if the superpacket is not of the kind that `offload` states, or has no payload.
+    /// `packet` must be parsed from `bytes`.
     #[must_use]
     pub fn of(offload: Offload, packet: Packet, bytes: &[u8]) -> Option<Self> {
         let segments = offload.segments?;
@@ -35,7 +37,8 @@ impl Segmenter {
         })
     }
 
-    /// Splits a single TCP segment into packets no longer than `longest`. `None` if there is no room for payload.
+    /// Splits a single TCP segment into packets no longer than `longest`. `None` if there is no
+    /// room for payload.
     pub(super) fn of_one(packet: Packet, transport: Transport, longest: usize) -> Option<Self> {
         Self {
             packet,
@@ -45,7 +48,8 @@ impl Segmenter {
         .within(longest)
     }
 
-    /// Splits TCP into packets no longer than `longest`. `None` for UDP, whose datagram boundaries matter.
+    /// Splits TCP into packets no longer than `longest`. `None` for UDP, whose datagram boundaries
+    /// matter.
     pub(super) fn within(self, longest: usize) -> Option<Self> {
         let room = longest
             .checked_sub(self.transport.headers)
@@ -80,8 +84,8 @@ impl Segmenter {
         self.transport.headers + self.payload(number).len()
     }
 
-    /// Writes one packet, except for its TCP or UDP checksum. `into` must have its length, and `superpacket` must be
-    /// the one that this was created from.
+    /// Writes one packet, except for its TCP or UDP checksum. `into` must have its length, and
+    /// `superpacket` must be the one that this was created from.
     pub fn write(&self, number: usize, superpacket: &[u8], into: &mut [u8]) {
         let (headers, payload) = into.split_at_mut(self.transport.headers);
         headers.copy_from_slice(&superpacket[..headers.len()]);

@@ -5,7 +5,8 @@
 //! inbound    datagram → decrypt → copy ([`Arrival`]) → Shaper: report, restore the order → source check → policy → …
 //! ```
 //!
-//! Unlike the rest of the fast path, a [`Shaper`] has state, needs the time, and allocates for each packet.
+//! Unlike the rest of the fast path, a [`Shaper`] has state, needs the time, and allocates for each
+//! packet.
 
 use super::inbound::{Sender, admit, notice, reason_of};
 use super::segment_batch::{Destination, SegmentBatch, SegmentBatches};
@@ -94,7 +95,8 @@ pub(super) fn inbound(
             Content::Report(Report::parse(payload).ok_or(DropReason::MalformedPacket)?)
         }
         ShapedContent::Empty => Content::Nothing,
-        // All transmissions of a packet compete for one place in the replay window, so it is delivered only once.
+        // All transmissions of a packet compete for one place in the replay window, so it is
+        // delivered only once.
         ShapedContent::Packet | ShapedContent::ChecksumOffloaded
             if original != sealed.counter && !session.accept(original) =>
         {
@@ -152,8 +154,9 @@ struct Shaped {
 }
 
 impl Shaped {
-    /// The memory that this peer may use: at most as much as is left for others, so that no peer can take it all
-    /// (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998).
+    /// The memory that this peer may use: at most as much as is left for others, so that no peer
+    /// can take it all (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory
+    /// packet switches", 1998).
     fn memory_max(&self, total: &AtomicUsize) -> usize {
         let others = total.load(Relaxed).saturating_sub(self.memory);
         PEER_BYTES_MAX.min(TOTAL_BYTES_MAX.saturating_sub(others) / 2)
@@ -168,7 +171,8 @@ impl Shaped {
     }
 }
 
-/// Shapes the traffic of some peers. It has state only for those that had shaped traffic in the last seconds.
+/// Shapes the traffic of some peers. It has state only for those that had shaped traffic in the
+/// last seconds.
 ///
 /// After a batch of inputs, call [`Shaper::run`], and again at [`Shaper::deadline`].
 pub struct Shaper {
@@ -181,7 +185,8 @@ pub struct Shaper {
 }
 
 impl Shaper {
-    /// Creates `count` shapers that share one limit of memory. See [`shaper::Sender::new`] for `epoch`.
+    /// Creates `count` shapers that share one limit of memory. See [`shaper::Sender::new`] for
+    /// `epoch`.
     pub fn several(count: usize, drops: &Arc<Drops>, epoch: Instant) -> impl Iterator<Item = Self> {
         let new = move |memory| Self {
             epoch,
@@ -285,8 +290,9 @@ impl Shaper {
         Some(peer)
     }
 
-    /// Encrypts everything that is due into `batches`, and sends batches that are full. Adds to `deliveries`.
-    /// `has_backlog` tells whether datagrams still wait on this machine for the TCP stream with a number.
+    /// Encrypts everything that is due into `batches`, and sends batches that are full. Adds to
+    /// `deliveries`. `has_backlog` tells whether datagrams still wait on this machine for the TCP
+    /// stream with a number.
     pub fn run(
         &mut self,
         tables: &Tables,
@@ -371,7 +377,8 @@ struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// Checks the packets that are ready against the current tables, and sends the requested reports.
+    /// Checks the packets that are ready against the current tables, and sends the requested
+    /// reports.
     fn receive(
         &mut self,
         peer: &mut Shaped,
@@ -417,7 +424,8 @@ impl Turn<'_> {
         }
 
         while let Some((path, report)) = peer.receiver.poll_report(now) {
-            // A report belongs to the session whose counters it lists. It goes only to an address that has been verified.
+            // A report belongs to the session whose counters it lists. It goes only to an address
+            // that has been verified.
             if let Some(session) = self.tables.session(peer.receiver.session())
                 && let Some(to) = self
                     .row

@@ -1,7 +1,8 @@
-//! The fast path of virtual wires. The session and the wire's address decide where a frame goes; its content never does.
+//! The fast path of virtual wires. The session and the wire's address decide where a frame goes;
+//! its content never does.
 //!
-//! An IP wire fits packets to the path like the mesh. An Ethernet wire also carries longer frames, in two halves, because
-//! the machines of a bridged LAN do not know its MTU.
+//! An IP wire fits packets to the path like the mesh. An Ethernet wire also carries longer frames,
+//! in two halves, because the machines of a bridged LAN do not know its MTU.
 
 use super::fit::{Form, MALFORMED, PacketLimits, fit};
 use super::inbound::{notice, open};
@@ -27,8 +28,8 @@ use wire::transport::Transport;
 const HALVED_MAX: usize = 2 * WHOLE_LENGTH_MIN;
 const OFFLINE: Outbound = Outbound::Drop(DropReason::PeerOffline);
 
-/// Like [`super::outbound()`], for a packet or frame from the device of a wire. Nothing is staged: the caller leaves frames
-/// in the device until [`crate::VwirePath::is_ready`].
+/// Like [`super::outbound()`], for a packet or frame from the device of a wire. Nothing is staged:
+/// the caller leaves frames in the device until [`crate::VwirePath::is_ready`].
 pub fn outbound_vwire(
     tables: &Tables,
     from: &VwireEnd,

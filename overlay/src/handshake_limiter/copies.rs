@@ -1,8 +1,9 @@
-//! Counts the copies of each handshake message in the current second, by its MAC, and remembers processed initiations.
+//! Counts the copies of each handshake message in the current second, by its MAC, and remembers
+//! processed initiations.
 //!
-//! The table has a fixed size, and workers share it without a lock. Because of that, two workers may each admit one
-//! copy too many. If a message is evicted from the table, its count starts again, and the Node has to process one more
-//! copy.
+//! The table has a fixed size, and workers share it without a lock. Because of that, two workers
+//! may each admit one copy too many. If a message is evicted from the table, its count starts
+//! again, and the Node has to process one more copy.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use wire::mac::MAC_LENGTH;
@@ -11,7 +12,8 @@ use crate::limits::COPIES_REMEMBERED;
 
 /// Slots in which one message may be stored.
 const WAYS: usize = 8;
-/// The lowest 8 bits of an entry are a count, the next 16 the number of its second, and the others are from the MAC.
+/// The lowest 8 bits of an entry are a count, the next 16 the number of its second, and the others
+/// are from the MAC.
 const COUNT: u64 = 0xff;
 const SECOND_SHIFT: u32 = 8;
 const TAG: u64 = !0 << 24;

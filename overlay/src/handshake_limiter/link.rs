@@ -1,7 +1,8 @@
 //! Limits enrolments with the public link, whose MAC anyone can compute.
 //!
-//! A few per second pass as they are. Beyond that, the worker replies with a challenge, and stores nothing. A solution
-//! proves the sender's address and some work, and gives access to a larger budget, of which each prefix has a share.
+//! A few per second pass as they are. Beyond that, the worker replies with a challenge, and stores
+//! nothing. A solution proves the sender's address and some work, and gives access to a larger
+//! budget, of which each prefix has a share.
 
 use super::{HandshakeLimiter, Verdict, address_of};
 use crate::drops::DropReason;
@@ -19,7 +20,8 @@ use wire::mac::{self, Cookie};
 use wire::open::{FIRST_BODY_LENGTH, LINK_ID, is_solution};
 
 impl HandshakeLimiter {
-    /// Applies the limits to a datagram with the public link. `keys` are those of all invites that this node accepts.
+    /// Applies the limits to a datagram with the public link. `keys` are those of all invites that
+    /// this node accepts.
     pub(crate) fn admit_link(
         &self,
         message: &Enrolment<'_>,
@@ -45,7 +47,8 @@ impl HandshakeLimiter {
 
         match (message.stage, message.body.len()) {
             (1, FIRST_BODY_LENGTH) | (3, FIRST_BODY_LENGTH..) => {}
-            // A reply to our own renewal. Its source is unproved, so it must not use the budget of a prefix.
+            // A reply to our own renewal. Its source is unproved, so it must not use the budget of
+            // a prefix.
             (2 | 4, _) => {
                 let hash = mac::mac(
                     &self.secrets[0],

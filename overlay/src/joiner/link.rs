@@ -1,7 +1,8 @@
 //! The parts of an enrolment that differ with a public link.
 //!
-//! Anyone can answer in place of an admin, so the joiner continues only with a responder that shows an admin's
-//! credential for its Noise key. Every admin has its own places, so a refusal is final only if no other admin answers.
+//! Anyone can answer in place of an admin, so the joiner continues only with a responder that shows
+//! an admin's credential for its Noise key. Every admin has its own places, so a refusal is final
+//! only if no other admin answers.
 
 use super::{Joiner, Stage};
 use crate::limits::{
@@ -49,8 +50,8 @@ pub(super) struct Link {
     refusal: Option<(EnrolmentRefusal, Instant)>,
 }
 
-/// The admin to which an entry node relays a conversation: the one whose id begins with the upper 16 bits, or
-/// else the one whose index the lower 16 bits select.
+/// The admin to which an entry node relays a conversation: the one whose id begins with the upper
+/// 16 bits, or else the one whose index the lower 16 bits select.
 pub(crate) fn admin_for(conversation: u32, admins: &[NodeId]) -> Option<NodeId> {
     let named = admins
         .iter()
@@ -102,7 +103,8 @@ impl Joiner {
     }
 
     pub(super) fn try_other_admins(&mut self, refusal: EnrolmentRefusal, now: Instant) {
-        // A false entry node can relay our messages as its own, from a prefix whose places it has used up.
+        // A false entry node can relay our messages as its own, from a prefix whose places it has
+        // used up.
         let is_unnamed = |it: &Remote| {
             it.candidate()
                 .is_some_and(|it| !self.invite.addresses.contains(&it))
@@ -155,7 +157,8 @@ impl Link {
         wanted.map_or(random, number_of) << u16::BITS | u32::from((last as u16).wrapping_add(1))
     }
 
-    /// Whether all entry nodes have had their turn twice without a useful reply. The chosen admin may have just failed.
+    /// Whether all entry nodes have had their turn twice without a useful reply. The chosen admin
+    /// may have just failed.
     pub(super) fn is_stuck(&self, stage: &Stage) -> bool {
         matches!(stage, Stage::AwaitSecond { .. }) && self.rounds > 2 * self.rounds_for_all()
     }
@@ -189,7 +192,8 @@ impl Link {
         solution.map(|(_, nonce)| *nonce).unwrap_or_default()
     }
 
-    /// The admin that has sent a second message with this payload and Noise key, if we want to continue with it.
+    /// The admin that has sent a second message with this payload and Noise key, if we want to
+    /// continue with it.
     pub(super) fn accept_admin(
         &self,
         payload: &[u8],

@@ -1,8 +1,9 @@
 //! The parts of an enrolment that differ if a member other than the issuer responds.
 //!
-//! Only the issuer proves the invite's secret. Any other responder may be hostile, so the joiner accepts only what an admin
-//! has signed, and *doubts* a remote that refuses it, falls silent or sends false data. It then starts again, and lets that
-//! remote wait for one more retry each time, so that an honest one answers first.
+//! Only the issuer proves the invite's secret. Any other responder may be hostile, so the joiner
+//! accepts only what an admin has signed, and *doubts* a remote that refuses it, falls silent or
+//! sends false data. It then starts again, and lets that remote wait for one more retry each time,
+//! so that an honest one answers first.
 
 use super::{JoinOutput, Joiner, Stage};
 use crate::identity::Identity;
@@ -25,7 +26,8 @@ pub(super) struct OtherMembers {
     pub(super) responder: Option<NodeId>,
     /// First messages that we have sent in this attempt.
     pub(super) rounds: usize,
-    /// The remotes that we doubt, once for each reason. The time of an enrolment limits their number.
+    /// The remotes that we doubt, once for each reason. The time of an enrolment limits their
+    /// number.
     doubts: Vec<Remote>,
     /// Whether no responder has answered for [`RANKED_PATIENCE`].
     is_stuck: bool,
@@ -50,8 +52,8 @@ impl OtherMembers {
         self.doubts.push(remote);
     }
 
-    /// Whether to ignore a second message from this remote for now. A hostile member can answer from any number of
-    /// addresses that the invite does not name, so these share their doubts.
+    /// Whether to ignore a second message from this remote for now. A hostile member can answer
+    /// from any number of addresses that the invite does not name, so these share their doubts.
     pub(super) fn must_wait(&self, remote: Remote, invite: &Invite) -> bool {
         let is_unnamed = |it: &Remote| {
             it.candidate()
@@ -156,7 +158,8 @@ impl Joiner {
             .push_back(JoinOutput::Done(Box::new(network), contacts));
     }
 
-    /// Whether the responder is the admin that has signed our credential, so that we can trust the rest of its answer.
+    /// Whether the responder is the admin that has signed our credential, so that we can trust the
+    /// rest of its answer.
     fn is_signed_by(&self, chain: &Chain, responder: NoisePublicKey) -> bool {
         !chain.is_provisional()
             && chain
@@ -260,7 +263,8 @@ impl Joiner {
         self.members.refusal = Some((refusal, since));
     }
 
-    /// Doubts a remote and starts again. The pause lets other members receive the record of the last use.
+    /// Doubts a remote and starts again. The pause lets other members receive the record of the
+    /// last use.
     pub(super) fn ask_others(&mut self, doubted: Remote, now: Instant) {
         self.members.doubt(doubted);
         self.begin_again();

@@ -1,12 +1,16 @@
-//! The joiner's rendezvous record in the DHT, which tells the issuer where the joiner is, and the issuer's reply.
+//! The joiner's rendezvous record in the DHT, which tells the issuer where the joiner is, and the
+//! issuer's reply.
 //!
-//! DHT nodes report the reflexive address of the joiner's socket, so a machine without peers can learn it. The joiner
-//! publishes that address in the slot for the issuer. From the slot for the joiner, it only accepts replies to its own
-//! records: by then, the issuer has opened its own NAT for this joiner.
+//! DHT nodes report the reflexive address of the joiner's socket, so a machine without peers can
+//! learn it. The joiner publishes that address in the slot for the issuer. From the slot for the
+//! joiner, it only accepts replies to its own records: by then, the issuer has opened its own NAT
+//! for this joiner.
 //!
-//! If the issuer does not reply, the joiner also tries the two slots of a member that stands in for it.
+//! If the issuer does not reply, the joiner also tries the two slots of a member that stands in for
+//! it.
 //!
-//! Anyone could overwrite the slots of a public link. Its joiners and admins announce their addresses instead (BEP 5).
+//! Anyone could overwrite the slots of a public link. Its joiners and admins announce their
+//! addresses instead (BEP 5).
 
 use crate::identity::Identity;
 use crate::limits::{
@@ -25,15 +29,15 @@ use wire::address_record::{
 use wire::rendezvous::{Slot, day, days};
 use wire::{Candidate, Invite, NodeId, open};
 
-/// A joiner waits this long for its reflexive address before it publishes a record without one. If the first DHT node
-/// does not reply, another one does by then.
+/// A joiner waits this long for its reflexive address before it publishes a record without one. If
+/// the first DHT node does not reply, another one does by then.
 const REFLEXIVE_ADDRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Information about the joiner's machine.
 #[derive(Debug, Clone)]
 pub struct RendezvousParams {
-    /// The socket on which to meet the issuer. It must not have been used before: a NAT in front of the issuer may
-    /// block a sender whose datagrams arrived too early.
+    /// The socket on which to meet the issuer. It must not have been used before: a NAT in front of
+    /// the issuer may block a sender whose datagrams arrived too early.
     pub socket: SocketId,
     /// The machine's own addresses of that socket.
     pub local: Vec<Candidate>,
@@ -161,7 +165,8 @@ impl Rendezvous {
         }
     }
 
-    /// Our addresses: first the reflexive ones, starting with the one that most DHT nodes report, then the machine's own.
+    /// Our addresses: first the reflexive ones, starting with the one that most DHT nodes report,
+    /// then the machine's own.
     fn candidates(&self) -> Vec<Candidate> {
         let reports =
             |candidate: &Candidate| self.seen.values().filter(|seen| *seen == candidate).count();
@@ -276,7 +281,8 @@ impl Rendezvous {
         (!self.state.contacts.is_empty()).then_some(self.next_ping)
     }
 
-    /// When to publish our record: as soon as we know our addresses, again soon after they change, and at a regular interval.
+    /// When to publish our record: as soon as we know our addresses, again soon after they change,
+    /// and at a regular interval.
     fn rendezvous_due(&self, exchange: &Exchange) -> Option<Instant> {
         let candidates = self.candidates();
         if !self.state.is_entered || candidates.is_empty() {

@@ -8,8 +8,8 @@ use wire::limiter::PrefixLimits;
 pub const BEACON_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval of LAN beacons while no peer is missing: another node may still be looking for us.
 pub const BEACON_INTERVAL_IDLE: Duration = Duration::from_secs(300);
-/// Address records that are processed per second. Each costs one signature to verify and one to create, 0.1 ms
-/// together, so the total equals one per cent of a core.
+/// Address records that are processed per second. Each costs one signature to verify and one to
+/// create, 0.1 ms together, so the total equals one per cent of a core.
 pub const ADDRESS_RECORD_LIMITS: PrefixLimits = PrefixLimits {
     block: BlockSize::HOST,
     per_block: 10,
@@ -26,8 +26,8 @@ pub const ADDRESS_RECORD_URGENT_RETRY: Duration = Duration::from_secs(2);
 pub const ADDRESS_RECORD_URGENT_TIME: Duration = Duration::from_secs(30);
 /// An address record without new addresses triggers these initiations at most this often.
 pub const ADDRESS_RECORD_URGENT_PAUSE: Duration = Duration::from_secs(60);
-/// If the latest address record of a node is dated further in the future than this, in seconds, it does not block older
-/// ones: the node's clock was wrong.
+/// If the latest address record of a node is dated further in the future than this, in seconds, it
+/// does not block older ones: the node's clock was wrong.
 pub const CLOCK_SKEW_S: u64 = 3600;
 /// Pauses between attempts to find a node. The last one repeats.
 pub const SEARCH_PAUSES: [Duration; 5] = [
@@ -47,12 +47,14 @@ pub const ASKED_MAX: usize = 64;
 pub const ASK_AGAIN: Duration = Duration::from_secs(4);
 /// Queries reuse the same datagram for this long, and replies to it are accepted as long.
 pub const ASK_ROUND_TIME: Duration = Duration::from_secs(30);
-/// Minimum time between two publications of our address record in the DHT: its nodes limit how much an address stores.
+/// Minimum time between two publications of our address record in the DHT: its nodes limit how much
+/// an address stores.
 pub const DHT_PUT_PAUSE: Duration = Duration::from_secs(60);
-/// Interval at which an unchanged address record is published again: DHT nodes delete it after two hours, and come and go.
+/// Interval at which an unchanged address record is published again: DHT nodes delete it after two
+/// hours, and come and go.
 pub const DHT_REPUBLISH_INTERVAL: Duration = Duration::from_secs(1800);
-/// An anchor also publishes its address record under the previous secrets, one after the other, at this interval, for
-/// members that were offline. All 16 are renewed before DHT nodes delete them.
+/// An anchor also publishes its address record under the previous secrets, one after the other, at
+/// this interval, for members that were offline. All 16 are renewed before DHT nodes delete them.
 pub const DHT_EARLIER_PUT_PAUSE: Duration = Duration::from_secs(400);
 /// Simultaneous DHT lookups.
 pub const DHT_LOOKUPS_MAX: usize = 4;
@@ -60,13 +62,14 @@ pub const DHT_LOOKUPS_MAX: usize = 4;
 pub const DHT_LOOKUP_TIME: Duration = Duration::from_secs(30);
 /// DHT nodes that are asked for our reflexive address: enough for a majority of two out of three.
 pub const DHT_PINGED_MAX: usize = 3;
-/// Interval of these queries. They also keep a NAT's mapping open, which lasts only 30 s on the worst devices.
+/// Interval of these queries. They also keep a NAT's mapping open, which lasts only 30 s on the
+/// worst devices.
 pub const DHT_PING_INTERVAL: Duration = Duration::from_secs(25);
-/// Invites for which an admin looks for rendezvous records: the most recent ones are in use, and each lookup takes some
-/// 50 datagrams.
+/// Invites for which an admin looks for rendezvous records: the most recent ones are in use, and
+/// each lookup takes some 50 datagrams.
 pub const RENDEZVOUS_POINTS_MAX: usize = 4;
-/// Rendezvous records are looked up more often for this long after an invite was created or its admin started: the user
-/// may be setting up the new machine.
+/// Rendezvous records are looked up more often for this long after an invite was created or its
+/// admin started: the user may be setting up the new machine.
 pub const NEW_INVITE_TIME: Duration = Duration::from_secs(600);
 /// The interval during that time and while a joiner is present: as long as a lookup takes.
 pub const NEW_INVITE_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -76,21 +79,26 @@ pub const OLD_INVITE_POLL_INTERVAL: Duration = Duration::from_secs(60);
 pub const RENDEZVOUS_PUT_PAUSE: Duration = Duration::from_secs(5);
 /// Addresses of a joiner to which openers are sent: enough for two NATs and both address families.
 pub const OPENER_ADDRESSES_MAX: usize = 4;
-/// Interval between openers: NATs keep an unanswered mapping for 20 s or more, and an opener may be lost.
+/// Interval between openers: NATs keep an unanswered mapping for 20 s or more, and an opener may be
+/// lost.
 pub const OPENER_INTERVAL: Duration = Duration::from_secs(2);
-/// Openers continue for this long after a joiner's latest record, which it renews every [`JOINER_REPUBLISH_INTERVAL`].
-/// By then, the joiner has read our reply or never will.
+/// Openers continue for this long after a joiner's latest record, which it renews every
+/// [`JOINER_REPUBLISH_INTERVAL`]. By then, the joiner has read our reply or never will.
 pub const OPENERS_TIME: Duration = Duration::from_secs(30);
-/// TTLs of the first openers, in order: high enough to pass our own NATs, and too low to reach the joiner's, which may
-/// block a sender after an unexpected packet. If these do not help, later openers have a normal TTL.
+/// TTLs of the first openers, in order: high enough to pass our own NATs, and too low to reach the
+/// joiner's, which may block a sender after an unexpected packet. If these do not help, later
+/// openers have a normal TTL.
 pub const OPENER_TTLS: [u8; 6] = [2, 4, 2, 4, 2, 4];
-/// Openers for all joiners with one invite: enough for ten joiners that wait in vain. A holder of the invite cannot cause more.
+/// Openers for all joiners with one invite: enough for ten joiners that wait in vain. A holder of
+/// the invite cannot cause more.
 pub const OPENERS_PER_INVITE_MAX: u32 = 4000;
 /// A joiner starts to use the DHT after this long without a reply: three attempts at each address.
 pub const JOINER_DHT_AFTER: Duration = Duration::from_secs(2);
-/// Interval at which a joiner looks for the issuer's reply in the DHT: both NATs stay open for only a few seconds.
+/// Interval at which a joiner looks for the issuer's reply in the DHT: both NATs stay open for only
+/// a few seconds.
 pub const JOINER_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval at which a joiner renews its rendezvous record, so that the issuer keeps sending openers.
+/// Interval at which a joiner renews its rendezvous record, so that the issuer keeps sending
+/// openers.
 pub const JOINER_REPUBLISH_INTERVAL: Duration = Duration::from_secs(20);
 /// A joiner accepts replies to this many of its latest rendezvous records.
 pub const RENDEZVOUS_RECORDS_MAX: usize = 3;

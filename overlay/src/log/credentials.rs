@@ -1,8 +1,9 @@
-//! The events that credentials cause: admissions, and changes of names, addresses, tags, routes and roles.
+//! The events that credentials cause: admissions, and changes of names, addresses, tags, routes and
+//! roles.
 //!
-//! An entry contains the claims before and after a change. Each entry of a node must therefore continue the previous
-//! one, and the node's real credential must equal the last. Any difference is a change that has no entry. A renewal
-//! changes none of these claims, so it needs none.
+//! An entry contains the claims before and after a change. Each entry of a node must therefore
+//! continue the previous one, and the node's real credential must equal the last. Any difference is
+//! a change that has no entry. A renewal changes none of these claims, so it needs none.
 
 use super::{EventSource, LogEvent, LogSources, Verb};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +28,8 @@ pub(crate) struct Credential {
     pub(crate) signer: Option<NodeId>,
     /// The date of the record in which the signer published it, in seconds since 1970.
     pub(crate) published_s: Option<u64>,
-    /// Whether its signer is no longer an admin, and so may have signed it afterwards, or whether it is provisional.
+    /// Whether its signer is no longer an admin, and so may have signed it afterwards, or whether
+    /// it is provisional.
     pub(crate) is_void: bool,
     /// Whether the node is or was an admin.
     pub(crate) was_admin: bool,
@@ -61,7 +63,8 @@ pub(crate) fn credential_change(
     })
 }
 
-/// The claims that the log shows. Blocks for guests are not among them, because admins allocate those automatically.
+/// The claims that the log shows. Blocks for guests are not among them, because admins allocate
+/// those automatically.
 fn details_of(claims: &Claims) -> Details {
     let flag = |is_set: bool, text: &str| {
         if is_set {
@@ -170,8 +173,8 @@ impl LogSources {
         events
     }
 
-    /// When each admin first revoked or demoted another one, in seconds since 1970. It has then signed that admin's
-    /// credentials again, so its signature no longer shows who made a change.
+    /// When each admin first revoked or demoted another one, in seconds since 1970. It has then
+    /// signed that admin's credentials again, so its signature no longer shows who made a change.
     fn first_take_overs(&self, entries: &[(NodeId, LogEntry)]) -> BTreeMap<NodeId, u64> {
         let was_admin = |node: NodeId| self.credentials.get(&node).is_some_and(|it| it.was_admin);
         let ends_admin = |change: &Change| match change {
@@ -194,7 +197,8 @@ impl LogSources {
         first
     }
 
-    /// The first admin. No credential is dated before that of its signer, and the founder starts with the lowest address.
+    /// The first admin. No credential is dated before that of its signer, and the founder starts
+    /// with the lowest address.
     fn founder(&self) -> Option<NodeId> {
         let admins = self
             .credentials
@@ -319,8 +323,8 @@ fn evidence(
     replaced.chain([real]).collect()
 }
 
-/// The serial and all claims of the credential that an entry has replaced. The serial is below the entry's own, so that
-/// no entry explains itself.
+/// The serial and all claims of the credential that an entry has replaced. The serial is below the
+/// entry's own, so that no entry explains itself.
 fn claims_before(change: &CredentialChange) -> Option<(u64, Details)> {
     let (serial, changed) = change.previous.as_ref()?;
     let mut claims = change.claims.clone();

@@ -32,7 +32,8 @@ impl LogSources {
             let sealed = self.sealed.get(&admin).copied();
             let missing = count_missing(&log, sealed.unwrap_or(0));
             let backdated = count_backdated(&log);
-            // An admin that repeats a number can displace entries without leaving a hole in the numbers.
+            // An admin that repeats a number can displace entries without leaving a hole in the
+            // numbers.
             if log.len() >= OWNER_LOG_ENTRIES_MAX {
                 add(GapReason::Displaced, missing);
             } else if missing > 0 {
@@ -62,7 +63,8 @@ impl LogSources {
     }
 }
 
-/// Number of entries that must exist but are not in `log`. `sealed` is the highest number that a seal names.
+/// Number of entries that must exist but are not in `log`. `sealed` is the highest number that a
+/// seal names.
 fn count_missing(log: &[&LogEntry], sealed: u64) -> u64 {
     let ids: BTreeSet<EntryId> = log.iter().map(|entry| entry.id()).collect();
     let numbers: BTreeSet<u64> = ids.iter().map(|id| id.number).collect();
@@ -75,9 +77,9 @@ fn count_missing(log: &[&LogEntry], sealed: u64) -> u64 {
     (last - numbers.len() as u64).saturating_add(substituted as u64)
 }
 
-/// Number of entries that are dated before one with a lower number. Such an entry would not be among the latest events.
-/// The entries of an admin that was restored from a backup may repeat numbers, so only the earliest date of each number
-/// counts. `log` is sorted oldest first.
+/// Number of entries that are dated before one with a lower number. Such an entry would not be
+/// among the latest events. The entries of an admin that was restored from a backup may repeat
+/// numbers, so only the earliest date of each number counts. `log` is sorted oldest first.
 fn count_backdated(log: &[&LogEntry]) -> u64 {
     let mut reached_s = 0;
     let mut count = 0;

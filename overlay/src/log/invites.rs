@@ -1,5 +1,6 @@
-//! The events of invites. Admins write entries for their own actions. Members' actions are taken from the records of
-//! the invite, and last as long as those; the admin that confirms or refuses a machine adds a lasting entry.
+//! The events of invites. Admins write entries for their own actions. Members' actions are taken
+//! from the records of the invite, and last as long as those; the admin that confirms or refuses a
+//! machine adds a lasting entry.
 
 use super::{EventSource, Statement, Verb};
 use crate::members::{InvalidUse, KnownInvite, Members, Objection};
@@ -12,7 +13,8 @@ const SHORT_ID_LENGTH: usize = 8;
 /// The name of the detail that identifies an invite.
 pub(crate) const INVITE: &str = "invite";
 
-/// The action that makes an invite. Tags and services are left to the entry of the admission, which has room for them.
+/// The action that makes an invite. Tags and services are left to the entry of the admission, which
+/// has room for them.
 pub(crate) fn invited(terms: &Terms) -> Action {
     let mut action = Verb::Invited.of(&short(&terms.id));
     let details = [
@@ -46,7 +48,8 @@ pub(crate) fn cancelled(invite: &InviteId) -> Action {
     Verb::CancelledInvite.of(&short(invite))
 }
 
-/// An admin's decision about a machine that has used an invite: a confirmation, or a refusal with this reason.
+/// An admin's decision about a machine that has used an invite: a confirmation, or a refusal with
+/// this reason.
 pub(crate) fn decided(
     invite: &InviteId,
     node: NodeId,
@@ -62,7 +65,8 @@ pub(crate) fn decided(
     })
 }
 
-/// The actions that the records of an invite show. `date_s` returns the date of a record, in seconds since 1970.
+/// The actions that the records of an invite show. `date_s` returns the date of a record, in
+/// seconds since 1970.
 pub(crate) fn statements(invite: &KnownInvite, date_s: impl Fn(&Key) -> u64) -> Vec<Statement> {
     let terms = invite.terms();
     let mut statements = vec![];
@@ -123,7 +127,8 @@ fn admitted_provisionally(invite: &KnownInvite, claims: &Claims) -> Action {
     }
 }
 
-/// The one event for all machines of an ephemeral invite; `None` for other invites, and for unused ones.
+/// The one event for all machines of an ephemeral invite; `None` for other invites, and for unused
+/// ones.
 pub(crate) fn counted(invite: &KnownInvite) -> Option<Action> {
     let count = invite.use_count();
     let action = || {
@@ -134,7 +139,8 @@ pub(crate) fn counted(invite: &KnownInvite) -> Option<Action> {
     (invite.terms().is_ephemeral && count > 0).then(action)
 }
 
-/// For the entry of an admission: the node's invite, and the member that had admitted it provisionally.
+/// For the entry of an admission: the node's invite, and the member that had admitted it
+/// provisionally.
 pub(crate) fn origin(node: &NodeId, members: &Members) -> Details {
     let Some(invite) = members
         .invites()

@@ -1,4 +1,5 @@
-//! The events in the history of the policy: rules, tags of guests, DNS entries, and the settings of the network.
+//! The events in the history of the policy: rules, tags of guests, DNS entries, and the settings of
+//! the network.
 //!
 //! Versions are signed, numbered and kept, so they need no entries.
 
@@ -14,9 +15,11 @@ use wire::record::Action;
 
 /// Number of characters of a version's id, as in `hopmesh policy log`.
 const SHORT_ID_LENGTH: usize = 10;
-/// A version that changes more files is shown as one event. Otherwise, a single version could fill the log.
+/// A version that changes more files is shown as one event. Otherwise, a single version could fill
+/// the log.
 const FILE_EVENTS_MAX: usize = 8;
-/// Characters of a DNS entry that an event shows: a few addresses, but not a whole key in a TXT record.
+/// Characters of a DNS entry that an event shows: a few addresses, but not a whole key in a TXT
+/// record.
 const DNS_VALUES_LENGTH_MAX: usize = 200;
 
 impl LogSources {

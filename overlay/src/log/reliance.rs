@@ -1,4 +1,5 @@
-//! The entry with which an admin notes that it has signed a credential on the word of another admin.
+//! The entry with which an admin notes that it has signed a credential on the word of another
+//! admin.
 
 use super::Verb;
 use wire::record::{Action, Change};
@@ -14,7 +15,8 @@ pub(crate) struct Reliance {
     pub(crate) node: NodeId,
     /// The admin whose word we have taken.
     pub(crate) admin: NodeId,
-    /// When it was signed, in seconds since 1970: the later of the network time and the signer's own clock.
+    /// When it was signed, in seconds since 1970: the later of the network time and the signer's
+    /// own clock.
     pub(crate) at_s: u64,
 }
 

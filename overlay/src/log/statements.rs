@@ -1,7 +1,8 @@
-//! The events of records other than credentials and policies: revocations, epochs, removed guests and invites.
+//! The events of records other than credentials and policies: revocations, epochs, removed guests
+//! and invites.
 //!
-//! Such records are deleted or replaced at some time, so admins also write entries. While a record exists, it proves
-//! that its entry must exist too.
+//! Such records are deleted or replaced at some time, so admins also write entries. While a record
+//! exists, it proves that its entry must exist too.
 
 use super::{EventSource, LogEvent, LogSources, Verb};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,8 +39,8 @@ impl Statement {
 }
 
 impl LogSources {
-    /// The events of the statements that are not among `logged`. Any admin's entry counts, because the root key's holder
-    /// repeats the records of an admin that it removes.
+    /// The events of the statements that are not among `logged`. Any admin's entry counts, because
+    /// the root key's holder repeats the records of an admin that it removes.
     pub(super) fn statement_events(&self, logged: &[LogEvent]) -> Vec<LogEvent> {
         let mut reported = BTreeMap::<_, Vec<_>>::new();
         for LogEvent { action, .. } in logged {

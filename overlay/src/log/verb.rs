@@ -4,8 +4,8 @@ use super::reliance::{ADMIN_ID, LATEST_TIME};
 use wire::NodeId;
 use wire::record::{Action, Details};
 
-/// Defines [`Verb`]. Each row has the name of a type in entries and in the API, which must never change, and its
-/// sentence. In a sentence, `{}` stands for the subject, and `{name}` for a detail.
+/// Defines [`Verb`]. Each row has the name of a type in entries and in the API, which must never
+/// change, and its sentence. In a sentence, `{}` stands for the subject, and `{name}` for a detail.
 macro_rules! verbs {
     ($($verb:ident $name:literal $sentence:literal,)*) => {
         /// The type of an event.
@@ -116,8 +116,8 @@ impl Verb {
     }
 }
 
-/// An action in words. Details that its sentence does not mention follow in parentheses. An action of a later version
-/// is shown with its name.
+/// An action in words. Details that its sentence does not mention follow in parentheses. An action
+/// of a later version is shown with its name.
 pub(super) fn sentence(action: &Action) -> String {
     let unknown = || format!("{} {{}}", action.name.replace(['-', '{', '}'], " "));
     let known = VERBS.iter().find(|(name, _)| *name == action.name);

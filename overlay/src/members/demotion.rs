@@ -1,9 +1,12 @@
-//! Demoted admins. The root key's signature on an admin's credential never expires, so a demotion declares that
-//! credential *void*, and with it everything that was signed with it, whatever the date.
+//! Demoted admins. The root key's signature on an admin's credential never expires, so a demotion
+//! declares that credential *void*, and with it everything that was signed with it, whatever the
+//! date.
 //!
-//! A later promotion gives the node a credential with a higher serial. That does not revive its void signatures.
+//! A later promotion gives the node a credential with a higher serial. That does not revive its
+//! void signatures.
 //!
-//! To check a signer, use [`Members::is_admin`] for an id, and [`Members::is_void`] for a record with a chain.
+//! To check a signer, use [`Members::is_admin`] for an id, and [`Members::is_void`] for a record
+//! with a chain.
 
 use super::Members;
 use registry::Registry;
@@ -41,7 +44,8 @@ impl Members {
             .is_some_and(|void_max| serial <= void_max)
     }
 
-    /// Whether only a demoted admin vouches for the node of a chain. Such an admin can invent any number of nodes.
+    /// Whether only a demoted admin vouches for the node of a chain. Such an admin can invent any
+    /// number of nodes.
     pub(crate) fn is_invented(&self, chain: &Chain) -> bool {
         self.is_void(self.best(chain))
     }
@@ -69,7 +73,8 @@ impl Members {
         )
     }
 
-    /// Adds a revocation that was signed with a void credential. It only affects [`Members::revocation_count`].
+    /// Adds a revocation that was signed with a void credential. It only affects
+    /// [`Members::revocation_count`].
     pub(crate) fn note_void_revocation(&mut self, node: NodeId, by: NodeId, serial: u64) {
         let known = self
             .revocations
@@ -81,8 +86,9 @@ impl Members {
         *known = serial.max(*known);
     }
 
-    /// Stops tracking the void revocations of demoted admins whose quota is full. Their new records displace old ones,
-    /// so the number of revoked nodes could fall below that of the latest epoch. They count as a whole quota instead.
+    /// Stops tracking the void revocations of demoted admins whose quota is full. Their new records
+    /// displace old ones, so the number of revoked nodes could fall below that of the latest epoch.
+    /// They count as a whole quota instead.
     pub(crate) fn review_void_revocations(&mut self, registry: &Registry) {
         let is_full =
             |admin| registry.of_owner(Kind::Revocation, admin).count() >= OWNER_VERDICTS_MAX;

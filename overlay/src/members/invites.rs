@@ -1,8 +1,9 @@
-//! The invites of all admins, and their uses. Every node computes the same result from the same records.
+//! The invites of all admins, and their uses. Every node computes the same result from the same
+//! records.
 //!
-//! If a partition lets too many machines in, the first ones stay: those that an admin has admitted or confirmed, then the
-//! provisional ones, each by date and then by id. A machine that has left or was revoked keeps its rank, so it gives no
-//! use back.
+//! If a partition lets too many machines in, the first ones stay: those that an admin has admitted
+//! or confirmed, then the provisional ones, each by date and then by id. A machine that has left or
+//! was revoked keeps its rank, so it gives no use back.
 
 use super::Members;
 use crate::limits::INVITE_LIFE_MAX;
@@ -249,7 +250,8 @@ impl Members {
         self.needs_review = true;
     }
 
-    /// Removes the facts that are outdated or no longer accepted, or whose records a quota has displaced. Returns their keys.
+    /// Removes the facts that are outdated or no longer accepted, or whose records a quota has
+    /// displaced. Returns their keys.
     pub(crate) fn prune_invites(
         &mut self,
         is_held: impl Fn(&Key) -> bool,
@@ -282,7 +284,8 @@ impl Members {
     }
 }
 
-/// Whether a member with this credential may answer joiners: an invited, confirmed and permanent one.
+/// Whether a member with this credential may answer joiners: an invited, confirmed and permanent
+/// one.
 pub(crate) fn may_admit(chain: &Chain) -> bool {
     !chain.is_provisional() && !chain.claims().roles.has_lease()
 }
@@ -292,7 +295,8 @@ pub(crate) fn is_outdated_invite(content: &Content, unix_s: u64) -> bool {
     matches!(content, Content::Invite { fact: InviteFact::Made(made), .. } if !is_remembered(made.terms.terms(), unix_s))
 }
 
-/// Whether nodes hold an invite at this time. One that would outlast every valid invite was made with a wrong clock.
+/// Whether nodes hold an invite at this time. One that would outlast every valid invite was made
+/// with a wrong clock.
 pub(crate) fn is_remembered(terms: &Terms, unix_s: u64) -> bool {
     let latest_s = unix_s.saturating_add(INVITE_LIFE_MAX.as_secs() + CLOCK_SKEW_S);
     terms.expires_s <= latest_s && unix_s < terms.expires_s.saturating_add(MEMORY_S)

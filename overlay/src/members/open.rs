@@ -1,4 +1,5 @@
-//! The members of an open network. A node knows a public member only while it has the member's record or a session.
+//! The members of an open network. A node knows a public member only while it has the member's
+//! record or a session.
 
 use super::{Members, found};
 use crate::identity::Identity;
@@ -8,7 +9,8 @@ use ipnet::Ipv4Net;
 use wire::record::Content;
 use wire::{Admission, Chain, Claims, Name, NodeId};
 
-/// Like [`found`], for a network that anyone can join. Its Node signs the first policy when it starts.
+/// Like [`found`], for a network that anyone can join. Its Node signs the first policy when it
+/// starts.
 #[must_use]
 pub fn found_open(
     network_name: Name,
@@ -28,7 +30,8 @@ pub fn found_open(
 }
 
 impl Members {
-    /// Whether the network was created as an open one. That remains so while it is closed to new members.
+    /// Whether the network was created as an open one. That remains so while it is closed to new
+    /// members.
     pub(crate) fn is_open(&self) -> bool {
         self.own().claims().roles.admission != Admission::Private
     }
@@ -83,8 +86,9 @@ impl Members {
         }
     }
 
-    /// Whether a record contains a public member's credential that does not permit it. Such a member cannot even
-    /// revoke itself, because revocations are permanent; nor can an ephemeral member.
+    /// Whether a record contains a public member's credential that does not permit it. Such a
+    /// member cannot even revoke itself, because revocations are permanent; nor can an ephemeral
+    /// member.
     pub(crate) fn exceeds_lease(content: &Content, unix_s: u64) -> bool {
         if let Content::Member { chain, .. } = content {
             let claims = chain.claims();
@@ -95,8 +99,9 @@ impl Members {
     }
 }
 
-/// Whether these are the claims of a public member whose lease has ended. The credential of an invited member is valid
-/// until it is revoked, so that neither an absent admin nor a wrong clock locks a machine out.
+/// Whether these are the claims of a public member whose lease has ended. The credential of an
+/// invited member is valid until it is revoked, so that neither an absent admin nor a wrong clock
+/// locks a machine out.
 pub(crate) fn has_lease_ended(claims: &Claims, unix_s: u64) -> bool {
     claims.roles.is_public() && has_ended(claims.expires_s, unix_s)
 }

@@ -1,7 +1,8 @@
 //! Which provisional chains make their nodes members.
 //!
-//! The holder of an invite can sign any number of them, and a hostile member may help it. Every node therefore checks
-//! them against the records, and *suspends* a node while it has an [`Objection`].
+//! The holder of an invite can sign any number of them, and a hostile member may help it. Every
+//! node therefore checks them against the records, and *suspends* a node while it has an
+//! [`Objection`].
 
 use super::Members;
 use super::invites::InvalidUse;
@@ -10,7 +11,8 @@ use wire::invite::Terms;
 use wire::record::Content;
 use wire::{Chain, Claims, NodeId};
 
-/// The file of the access policy that switches provisional admission off. It is signed, replicated and merged with it.
+/// The file of the access policy that switches provisional admission off. It is signed, replicated
+/// and merged with it.
 pub(crate) const PROVISIONAL_OFF: &str = "no provisional admission";
 
 /// Why a provisional chain does not make its node a member.
@@ -29,7 +31,8 @@ pub(crate) enum Objection {
 }
 
 impl Members {
-    /// Why a node with this chain is not a member; `None` if it is, or if the chain is not provisional.
+    /// Why a node with this chain is not a member; `None` if it is, or if the chain is not
+    /// provisional.
     pub(crate) fn objection(&self, chain: &Chain) -> Option<Objection> {
         let terms = chain.terms()?;
         let claims = chain.claims();
@@ -50,7 +53,8 @@ impl Members {
         }
     }
 
-    /// Whether a provisional name or address belongs to a confirmed member or another invite, or has rules in the policy.
+    /// Whether a provisional name or address belongs to a confirmed member or another invite, or
+    /// has rules in the policy.
     fn is_displaced(&self, claims: &Claims, terms: &Terms) -> bool {
         let Claims { node, name, .. } = claims;
         let address = claims.ipv4.addr();
@@ -73,12 +77,14 @@ impl Members {
             || (self.is_open() && pools(self.range()).any(|pool| pool.contains(&address)))
     }
 
-    /// Whether we suspend the node of this chain. This node never suspends itself: it may only lack the records.
+    /// Whether we suspend the node of this chain. This node never suspends itself: it may only lack
+    /// the records.
     pub(super) fn suspends(&self, chain: &Chain) -> bool {
         chain.claims().node != self.own().claims().node && self.objection(chain).is_some()
     }
 
-    /// Whether this is a member record that nodes do not hold, because no limit applies to the number of its kind.
+    /// Whether this is a member record that nodes do not hold, because no limit applies to the
+    /// number of its kind.
     pub(crate) fn lacks_admission(&self, content: &Content) -> bool {
         matches!(content, Content::Member { chain, .. } if self.is_unbounded(self.best(chain)))
     }
@@ -111,7 +117,8 @@ impl Members {
         gone
     }
 
-    /// Checks all provisional chains again. Returns whether any node was suspended or is a member again.
+    /// Checks all provisional chains again. Returns whether any node was suspended or is a member
+    /// again.
     pub(crate) fn review_provisional(&mut self) -> bool {
         let suspended = self.provisional().filter(|chain| self.suspends(chain));
         let suspended = suspended.map(|chain| chain.claims().node).collect();

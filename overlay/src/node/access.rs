@@ -5,12 +5,12 @@
 //! handle_inventory, handle_rego ──────────────────┴─▶ filter_for(peer)
 //! ```
 //!
-//! `commands` and `dns` change the policy, `reports` tells admins which one each machine applies, and `inbound` keeps the
-//! owner's own filter.
+//! `commands` and `dns` change the policy, `reports` tells admins which one each machine applies,
+//! and `inbound` keeps the owner's own filter.
 //!
-//! A missing policy **must never** open the node. The number of the latest version is stored with the membership, and a
-//! joiner gets it with its credential. While the records contain only older versions, the node keeps the rules that it
-//! has, or denies everything if it has none.
+//! A missing policy **must never** open the node. The number of the latest version is stored with
+//! the membership, and a joiner gets it with its credential. While the records contain only older
+//! versions, the node keeps the rules that it has, or denies everything if it has none.
 
 mod commands;
 mod dns;
@@ -89,7 +89,8 @@ pub(super) struct Access {
     file_problems: Vec<Problem>,
     /// `None` until it is needed: most networks have no policy.
     enforcement: Option<Enforcement>,
-    /// Whether there has been a reserved name or a private replica since the start. Both need a table even without a policy.
+    /// Whether there has been a reserved name or a private replica since the start. Both need a
+    /// table even without a policy.
     needs_table: bool,
     rego: RegoCache,
     /// Whether the inventory may have changed.
@@ -136,7 +137,8 @@ impl Access {
         &self.policy
     }
 
-    /// The table of the latest snapshot. `None` if the network has no policy, and nothing else needs one.
+    /// The table of the latest snapshot. `None` if the network has no policy, and nothing else
+    /// needs one.
     pub(super) fn table(&self) -> Option<&Arc<Table>> {
         self.enforcement
             .as_ref()
@@ -148,8 +150,8 @@ impl Access {
         self.needs_table = true;
     }
 
-    /// The number of the latest version, which must survive a restart. The numbers of a revoked admin do not count: no
-    /// other admin may ever reach them.
+    /// The number of the latest version, which must survive a restart. The numbers of a revoked
+    /// admin do not count: no other admin may ever reach them.
     pub(super) fn required(&self) -> Option<u64> {
         if self.handover_ends.is_some() {
             self.required.min(self.fallback)
@@ -172,8 +174,8 @@ impl Access {
         self.records_due = Some(now);
     }
 
-    /// Notes that the records of a revoked admin are gone. The admin that revoked it publishes the versions that it
-    /// knew again; any others no longer count.
+    /// Notes that the records of a revoked admin are gone. The admin that revoked it publishes the
+    /// versions that it knew again; any others no longer count.
     pub(super) fn handle_revoked_records(&mut self, now: Instant) {
         self.outdate_records(now);
         self.handover_ends = Some(now + POLICY_HANDOVER);
@@ -221,8 +223,8 @@ impl Access {
 
         let (files, conflicts) = history.merged(&history.heads());
         let latest = history.latest_number();
-        // The rules of a revoked admin may give way to earlier rules, but never to the absence of rules: then they stay
-        // until an admin signs another version.
+        // The rules of a revoked admin may give way to earlier rules, but never to the absence of
+        // rules: then they stay until an admin signs another version.
         let had_rules = self
             .policy
             .files
@@ -276,7 +278,8 @@ impl Access {
         self.is_inventory_old = true;
     }
 
-    /// Ages flows if that is due. Returns whether the peers' budgets for rejections must be refilled.
+    /// Ages flows if that is due. Returns whether the peers' budgets for rejections must be
+    /// refilled.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> bool {
         let must_age = self.enforcement.is_some() && now >= self.next_aging;
         if must_age && let Some(enforcement) = &self.enforcement {
@@ -332,7 +335,8 @@ impl Access {
         self.is_inventory_old = true;
     }
 
-    /// The filter for the packets of a peer, or between our own ports. `None` if everything is allowed.
+    /// The filter for the packets of a peer, or between our own ports. `None` if everything is
+    /// allowed.
     pub(super) fn filter_for(&self, node: &NodeId) -> Option<Arc<Filter>> {
         let is_needed = |it: &&Enforcement| {
             !self.policy.document.allows_all() || it.placement.has_private_replica
@@ -341,8 +345,8 @@ impl Access {
         (!enforcement.unrestricted.contains(node)).then(|| enforcement.filter.clone())
     }
 
-    /// Notes a rejected packet, and returns whether its sender gets an answer. It gets none while the rejection may be
-    /// temporary, so that it retransmits instead of giving up.
+    /// Notes a rejected packet, and returns whether its sender gets an answer. It gets none while
+    /// the rejection may be temporary, so that it retransmits instead of giving up.
     pub(super) fn handle_rejection(
         &mut self,
         sender: &NodeId,

@@ -40,7 +40,8 @@ impl Node {
     /// Leaves the network by publishing our own revocation. All peers refuse us afterwards.
     ///
     /// # Errors
-    /// [`CommandError::LastRoot`] if we hold the root key and there are other members, unless `force` is set.
+    /// [`CommandError::LastRoot`] if we hold the root key and there are other members, unless
+    /// `force` is set.
     pub fn leave(&mut self, force: bool, now: Instant) -> Result<(), CommandError> {
         self.with_membership(
             |membership, context| membership.leave(force, context, now),
@@ -57,11 +58,12 @@ impl Node {
         }
     }
 
-    /// This machine's membership under its new keys, signed with the root key that it holds. The node that starts with
-    /// it revokes this one.
+    /// This machine's membership under its new keys, signed with the root key that it holds. The
+    /// node that starts with it revokes this one.
     ///
     /// # Errors
-    /// [`CommandError`]. Without the root key, an admin has to agree by creating an invite that replaces this node.
+    /// [`CommandError`]. Without the root key, an admin has to agree by creating an invite that
+    /// replaces this node.
     pub fn successor(&mut self, next: &Identity, now: Instant) -> Result<Network, CommandError> {
         self.with_membership(
             |membership, context| membership.successor(next, context),
@@ -80,8 +82,9 @@ impl Node {
         self.membership.select(selector, &self.naming)
     }
 
-    /// Renames a node, or this one if `selector` is `None`. If this requires another admin, the new name takes effect
-    /// within [`crate::limits::RENAME_TIMEOUT`] or not at all: see [`Node::name`].
+    /// Renames a node, or this one if `selector` is `None`. If this requires another admin, the new
+    /// name takes effect within [`crate::limits::RENAME_TIMEOUT`] or not at all: see
+    /// [`Node::name`].
     ///
     /// # Errors
     /// [`CommandError`]; nothing has changed then.
@@ -123,7 +126,8 @@ impl Node {
         self.amend(claims, now)
     }
 
-    /// Replaces the service names that are delegated to a node. No other node can own a delegated name.
+    /// Replaces the service names that are delegated to a node. No other node can own a delegated
+    /// name.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -139,7 +143,8 @@ impl Node {
         self.amend(Claims { services, ..claims }, now)
     }
 
-    /// Approves a node as a router for a prefix. The route becomes active when the node also advertises it.
+    /// Approves a node as a router for a prefix. The route becomes active when the node also
+    /// advertises it.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -223,7 +228,8 @@ impl Node {
 
 /// The network.
 impl Node {
-    /// Copies of the root key for printing: one complete key, or one share for each of three holders.
+    /// Copies of the root key for printing: one complete key, or one share for each of three
+    /// holders.
     ///
     /// # Errors
     /// [`CommandError::NotRoot`].
@@ -242,10 +248,11 @@ impl Node {
         Ok(keys)
     }
 
-    /// Restores the root key from its copies. This node then becomes an admin and can do everything that requires the
-    /// root key.
+    /// Restores the root key from its copies. This node then becomes an admin and can do everything
+    /// that requires the root key.
     ///
-    /// The clock does not matter: a network whose credentials have all expired can be recovered too.
+    /// The clock does not matter: a network whose credentials have all expired can be recovered
+    /// too.
     ///
     /// # Errors
     /// [`CommandError`]; nothing has changed in that case.

@@ -1,7 +1,7 @@
 //! Broadcast and multicast: the network's setting, and the choice of the peers that get a copy.
 //!
-//! The sender makes every copy itself, and each travels in the session with its receiver, directly or over a circuit.
-//! `fastpath::broadcast` decides which packets may cross.
+//! The sender makes every copy itself, and each travels in the session with its receiver, directly
+//! or over a circuit. `fastpath::broadcast` decides which packets may cross.
 
 use super::{CommandError, Node, Output};
 use crate::drops::DropReason;
@@ -82,7 +82,8 @@ impl BroadcastCommands<'_> {
         self.node.naming.outdate_routes();
     }
 
-    /// Handles a packet for which the fast path has returned [`crate::fastpath::Outbound::Broadcast`].
+    /// Handles a packet for which the fast path has returned
+    /// [`crate::fastpath::Outbound::Broadcast`].
     pub fn handle_broadcast(&mut self, bytes: Vec<u8>, now: Instant) {
         let Ok(packet) = Packet::parse(&bytes) else {
             return;
@@ -138,8 +139,8 @@ impl BroadcastCommands<'_> {
         }
     }
 
-    /// Sends the staged packets to the receivers that have a session. An expired packet needs no deadline: it is
-    /// dropped before it could be sent.
+    /// Sends the staged packets to the receivers that have a session. An expired packet needs no
+    /// deadline: it is dropped before it could be sent.
     pub(super) fn send_broadcasts(&mut self, now: Instant) {
         if self.node.broadcasts.staged.is_empty() {
             return;
@@ -213,8 +214,8 @@ impl BroadcastQueries<'_> {
         self.node.routes_in_use().broadcast_peers.len() > BROADCAST_DIALLED_MAX
     }
 
-    /// Whether a peer is known to be too old. Without a session, its report counts first: an upgrade replaces that, but
-    /// not our memory of the last handshake.
+    /// Whether a peer is known to be too old. Without a session, its report counts first: an
+    /// upgrade replaces that, but not our memory of the last handshake.
     fn predates_broadcast(self, peer: &Peer) -> bool {
         let reported = || Revision::new(self.node.access().held_report(peer.node)?.revision);
         let in_handshake = peer.revisions.map(|revisions| revisions.highest());
@@ -224,7 +225,8 @@ impl BroadcastQueries<'_> {
 
     /// Whether a peer may see a packet. If so, the filters may accept its replies from now on.
     ///
-    /// Unlike for unicast, the sender asks the policy too: no program has chosen this receiver, which may ignore the rules.
+    /// Unlike for unicast, the sender asks the policy too: no program has chosen this receiver,
+    /// which may ignore the rules.
     fn release_copy(self, mut copy: Packet, bytes: &[u8], peer: &Peer) -> bool {
         let routes = self.node.routes_in_use();
         let Some(addresses) = routes.broadcast_peers.get(&peer.position) else {

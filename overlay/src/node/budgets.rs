@@ -1,8 +1,9 @@
-//! Budgets: a rate shared by several nodes. It is divided again several times a second, so that heavy users never slow
-//! down light ones. Hops use budgets for the datagrams that they relay, exits for the packets that they forward.
+//! Budgets: a rate shared by several nodes. It is divided again several times a second, so that
+//! heavy users never slow down light ones. Hops use budgets for the datagrams that they relay,
+//! exits for the packets that they forward.
 //!
-//! This module only decides how many bytes each budget gets; workers take bytes from it (`forwarding::Budget`). It
-//! **must never** be involved in a single packet.
+//! This module only decides how many bytes each budget gets; workers take bytes from it
+//! (`forwarding::Budget`). It **must never** be involved in a single packet.
 
 use crate::forwarding::Budget;
 use crate::limits::{BUDGET_IDLE_INTERVALS, BUDGET_INTERVAL};
@@ -53,7 +54,8 @@ impl Budgets {
         i64::try_from(rate / (1000 / BUDGET_INTERVAL.as_millis() as u64)).unwrap_or(i64::MAX)
     }
 
-    /// Returns a node's budget; a new one starts full. The next refill assumes that the node may need the full rate.
+    /// Returns a node's budget; a new one starts full. The next refill assumes that the node may
+    /// need the full rate.
     pub(super) fn of(&mut self, node: NodeId) -> Arc<Budget> {
         let total = self.total();
         let share = self.shares.entry(node).or_insert_with(|| {
@@ -69,8 +71,8 @@ impl Budgets {
         share.budget.clone()
     }
 
-    /// Adds a node's budget. Until the next refill it gets an equal part of the rate, in addition to the other nodes'
-    /// parts.
+    /// Adds a node's budget. Until the next refill it gets an equal part of the rate, in addition
+    /// to the other nodes' parts.
     pub(super) fn enter(&mut self, node: NodeId, budget: &Arc<Budget>) {
         let given = self.total() / (self.shares.len() as i64 + 1);
         self.shares.entry(node).or_insert_with(|| {
@@ -110,8 +112,9 @@ impl Budgets {
             .for_each(|share| share.quiet_intervals = 0);
     }
 
-    /// Gives each node its bytes for the next interval, with [`Budget::refill`] or [`Budget::top_up`]. Nodes that need
-    /// little get what they need; the others share the rest equally.
+    /// Gives each node its bytes for the next interval, with [`Budget::refill`] or
+    /// [`Budget::top_up`]. Nodes that need little get what they need; the others share the rest
+    /// equally.
     pub(super) fn refill(&mut self, give: impl Fn(&Budget, i64)) {
         let want = |(node, share): (&NodeId, &mut NodeBudget)| {
             let left = share.budget.left();
@@ -171,8 +174,8 @@ mod tests {
 
     const TOTAL: i64 = 9000;
 
-    /// Simulates some intervals with these demands, in bytes per interval. Returns the budgets and the bytes
-    /// that each node received.
+    /// Simulates some intervals with these demands, in bytes per interval. Returns the budgets and
+    /// the bytes that each node received.
     fn taken(wants: &[i64]) -> (Budgets, Vec<i64>) {
         let mut budgets = Budgets::new(Some(TOTAL as u64 * 20));
         let mine: Vec<_> = (0..wants.len())

@@ -4,8 +4,8 @@
 //! root key ──derives──▶ CA ──signs──▶ an intermediate for each admin ──signs──▶ a certificate for each name
 //! ```
 //!
-//! `requesting` asks for what is missing or old, `issuing` answers, `store` verifies and keeps the answers, and `status`
-//! explains what is missing. Only public keys are ever sent.
+//! `requesting` asks for what is missing or old, `issuing` answers, `store` verifies and keeps the
+//! answers, and `status` explains what is missing. Only public keys are ever sent.
 
 mod commands;
 mod issuing;
@@ -259,7 +259,8 @@ impl Context<'_> {
                 .any(|service| service.name == *name)
     }
 
-    /// The connected invited members that understand requests for certificates. Each may have the CA.
+    /// The connected invited members that understand requests for certificates. Each may have the
+    /// CA.
     fn capable_peers(&self) -> Vec<NodeId> {
         let is_capable = |peer: &&Peer| {
             peer.revision() >= Some(Revision::SIXTH) && !self.members.is_public(&peer.node)

@@ -1,13 +1,15 @@
-//! The Node's clocks: monotonic time for all timers, and the wall clock for dates in leases, invites and DHT keys.
+//! The Node's clocks: monotonic time for all timers, and the wall clock for dates in leases,
+//! invites and DHT keys.
 //!
-//! The wall clock decides only what has expired. It **must never** decide whether a policy or a revocation applies, or
-//! whether an invited member gets a session.
+//! The wall clock decides only what has expired. It **must never** decide whether a policy or a
+//! revocation applies, or whether an invited member gets a session.
 //!
-//! A lease is dated by one node and checked by another, so nodes need the same time more than the right one. Each
-//! handshake contains the sender's system clock, and a node whose own clock is outvoted uses that of its peers: the
-//! *network time*. The system clock itself is never set.
+//! A lease is dated by one node and checked by another, so nodes need the same time more than the
+//! right one. Each handshake contains the sender's system clock, and a node whose own clock is
+//! outvoted uses that of its peers: the *network time*. The system clock itself is never set.
 //!
-//! In names, `system_s` is the system clock, and `network_s` the network time. `unix_s` is a date from any clock.
+//! In names, `system_s` is the system clock, and `network_s` the network time. `unix_s` is a date
+//! from any clock.
 
 use super::Node;
 use crate::limits::{CLOCK_ERROR_S_MAX, CLOCK_READING_LIFE, CLOCK_STEP_S, CLOCK_VOTERS_MAX};
@@ -69,7 +71,8 @@ impl Clock {
         self.system_s(now).saturating_add_signed(self.correction_s)
     }
 
-    /// The network time when the system clock was last read, for dates that may be some seconds late.
+    /// The network time when the system clock was last read, for dates that may be some seconds
+    /// late.
     pub(super) fn last_set_s(&self) -> u64 {
         self.network_s(self.system.at)
     }
@@ -98,7 +101,8 @@ impl Node {
 }
 
 impl ClockCommands<'_> {
-    /// Notes the system clock, in seconds since 1970. Sessions and timers use monotonic time, so it does not affect them.
+    /// Notes the system clock, in seconds since 1970. Sessions and timers use monotonic time, so it
+    /// does not affect them.
     pub fn handle_wall_clock(&mut self, system_s: u64, now: Instant) {
         let is_step = system_s.abs_diff(self.node.clock.system_s(now)) > CLOCK_STEP_S;
         self.node.clock.system = ClockReading {
@@ -106,8 +110,8 @@ impl ClockCommands<'_> {
             at: now,
         };
         if is_step {
-            // The clock was set, or the machine has slept. Our readings of other clocks are then as outdated as their
-            // readings of ours.
+            // The clock was set, or the machine has slept. Our readings of other clocks are then as
+            // outdated as their readings of ours.
             self.node.clock.correction_s = 0;
             self.node.transport.peers.compare_clocks_again(now);
             self.node.naming.renew_services(now);
@@ -146,8 +150,8 @@ impl ClockQueries<'_> {
             .checked_signed_diff(self.node.clock.system_s(now))
     }
 
-    /// Our own vote, and those of the peers with a recent handshake. Anyone can become a public member, so those count
-    /// only for another public member that has no invited peer.
+    /// Our own vote, and those of the peers with a recent handshake. Anyone can become a public
+    /// member, so those count only for another public member that has no invited peer.
     fn votes(self, now: Instant) -> Vec<Vote> {
         let members = self.node.members();
         let vote = |claims: &Claims, ahead_s: i64| {
@@ -187,8 +191,8 @@ impl ClockQueries<'_> {
     }
 }
 
-/// The offset of the clock that most nodes agree with; zero if ours is among them. In a tie, a plausible clock wins, and
-/// then that of the senior node, so that two nodes choose the same one.
+/// The offset of the clock that most nodes agree with; zero if ours is among them. In a tie, a
+/// plausible clock wins, and then that of the senior node, so that two nodes choose the same one.
 fn correction_s(mut votes: Vec<Vote>) -> i64 {
     votes.sort_by_key(|vote| vote.precedence);
     votes.truncate(CLOCK_VOTERS_MAX);

@@ -27,7 +27,8 @@ pub enum CommandError {
     RootKeyElsewhere(Name),
     /// A demotion would have no effect.
     #[error(
-        "{0} holds the network's root key, with which it could make itself an admin again, so it stays one"
+        "{0} holds the network's root key, with which it could make itself an admin again, so it \
+         stays one"
     )]
     HoldsRootKey(Name),
     /// A provisional member cannot be promoted.
@@ -77,7 +78,8 @@ pub enum CommandError {
     Address(#[from] AddressError),
     /// IPv6 mesh addresses are derived from node ids.
     #[error(
-        "{0} cannot be assigned, because IPv6 addresses are derived from node IDs: choose an IPv4 address in {1}"
+        "{0} cannot be assigned, because IPv6 addresses are derived from node IDs: choose an IPv4 \
+         address in {1}"
     )]
     Ipv6(IpAddr, Ipv4Net),
     /// The validity of an invite is out of bounds.
@@ -85,12 +87,14 @@ pub enum CommandError {
     Expiry,
     /// More service names than a credential can hold.
     #[error(
-        "at most {SERVICES_MAX} service names can be reserved for a machine, with at most {DELEGATED_LENGTH_MAX} characters in total"
+        "at most {SERVICES_MAX} service names can be reserved for a machine, with at most \
+         {DELEGATED_LENGTH_MAX} characters in total"
     )]
     TooManyServices,
     /// The prefix cannot be routed.
     #[error(
-        "{0} cannot be routed: use a subnet without host bits and with a prefix length of at least 8 (IPv6: 16), such as 192.168.1.0/24"
+        "{0} cannot be routed: use a subnet without host bits and with a prefix length of at \
+         least 8 (IPv6: 16), such as 192.168.1.0/24"
     )]
     Prefix(IpNet),
     /// The prefix overlaps with the mesh's own addresses.
@@ -107,7 +111,8 @@ pub enum CommandError {
     NoExit(Name),
     /// Too many open invites.
     #[error(
-        "this machine has made {INVITES_MAX} invites recently: use one of them, or invite on another admin; one `--reusable` invite adds many machines"
+        "this machine has made {INVITES_MAX} invites recently: use one of them, or invite on \
+         another admin; one `--reusable` invite adds many machines"
     )]
     TooManyInvites,
     /// The number of uses is out of bounds.
@@ -115,7 +120,8 @@ pub enum CommandError {
     Uses,
     /// An invite for several machines has terms that suit only one.
     #[error(
-        "an invite with a name, an address, the role admin or a machine to replace is for one machine"
+        "an invite with a name, an address, the role admin or a machine to replace is for one \
+         machine"
     )]
     SingleUse,
     /// No invite has this id.
@@ -145,7 +151,8 @@ pub enum CommandError {
     Oneself(Name),
     /// Without the root key on this node, the network could no longer make or revoke admins.
     #[error(
-        "this machine holds the network's root key, without which admins can no longer be created or revoked"
+        "this machine holds the network's root key, without which admins can no longer be created \
+         or revoked"
     )]
     LastRoot,
     /// Too many overlay pings are under way.
@@ -159,7 +166,8 @@ pub enum CommandError {
     PolicyMissing,
     /// No higher version number is valid yet.
     #[error(
-        "another admin has used the highest version number of the policy that is valid now: try again in a few seconds"
+        "another admin has used the highest version number of the policy that is valid now: try \
+         again in a few seconds"
     )]
     PolicyAhead,
     /// A member may not take a name to which rules grant access.
@@ -181,7 +189,8 @@ pub enum CommandError {
     NotOpen,
     /// Public members cannot do or get this.
     #[error(
-        "{0} joined with the public link, which gives access to services only: for more, it must leave and join with an invite"
+        "{0} joined with the public link, which gives access to services only: for more, it must \
+         leave and join with an invite"
     )]
     Public(Name),
     /// A change of the DNS entries is invalid.
@@ -220,7 +229,8 @@ pub struct InviteRequest {
     pub services: Vec<Name>,
     /// The joiner's tags.
     pub tags: Vec<Name>,
-    /// A node that the joiner replaces. It takes over that node's name, addresses, role and everything else.
+    /// A node that the joiner replaces. It takes over that node's name, addresses, role and
+    /// everything else.
     pub replaces: Option<String>,
     /// Whether the joiner disappears some minutes after it was last seen.
     pub is_ephemeral: bool,
@@ -247,13 +257,14 @@ impl From<&Claims> for Selected {
 }
 
 impl Node {
-    /// Call this before the last changes that precede [`Node::close`]. Their records are then sent in full,
-    /// because neighbours can no longer request them.
+    /// Call this before the last changes that precede [`Node::close`]. Their records are then sent
+    /// in full, because neighbours can no longer request them.
     pub fn begin_close(&mut self, now: Instant) {
         self.with_directory(|directory, _| directory.broadcast_to_all(), now);
     }
 
-    /// Prepares for a shutdown: withdraws our service instances, writes the state and sends `Close` to every peer.
+    /// Prepares for a shutdown: withdraws our service instances, writes the state and sends `Close`
+    /// to every peer.
     pub fn close(&mut self, now: Instant) {
         self.begin_close(now);
         self.with_naming(|naming, context| naming.withdraw_instances(context), now);

@@ -1,4 +1,5 @@
-//! The directory: all records that this node holds, how they spread, and how missing ones are found.
+//! The directory: all records that this node holds, how they spread, and how missing ones are
+//! found.
 //!
 //! ```text
 //! sessions, messages of peers, records to publish, lookups ─▶ handle_*
@@ -9,13 +10,16 @@
 //! * `ephemeral` turns the records of ephemeral members into leases.
 //! * `gossip` forwards new records to the neighbours that `neighbours` chooses.
 //! * `sync` compares records with peers and finds those that got lost.
-//! * `sharding` decides which shard this node holds, and `lookup` queries the nodes of other shards.
+//! * `sharding` decides which shard this node holds, and `lookup` queries the nodes of other
+//!   shards.
 //! * `app_records` publishes records of other programs, and `log` the entries of the event log.
 //! * `commands` contains the public functions.
-//! * `peers` stores the state of each peer, and keeps unlisted members of an open network at the edge of the gossip.
+//! * `peers` stores the state of each peer, and keeps unlisted members of an open network at the
+//!   edge of the gossip.
 //!
-//! The directory reads the content of a record only to decide how to store and forward it. The other components apply
-//! it. It must not call them: [`Context`] contains everything that it reads from them.
+//! The directory reads the content of a record only to decide how to store and forward it. The
+//! other components apply it. It must not call them: [`Context`] contains everything that it reads
+//! from them.
 
 mod app_records;
 mod commands;
@@ -90,7 +94,8 @@ pub(super) enum DirectoryOutput {
     Send { to: NodeId, message: Message },
     /// Apply the content of a new record that is not a lease.
     Changed(Box<Content>),
-    /// Apply a lease that has become the latest for its key. It may have to be written even if it changes no names.
+    /// Apply a lease that has become the latest for its key. It may have to be written even if it
+    /// changes no names.
     LeaseChanged {
         record: Record,
         content: Box<Content>,
@@ -102,7 +107,8 @@ pub(super) enum DirectoryOutput {
     Outdated(Key),
     /// Write a state file, at this time at the latest.
     Write { file: StateFile, at: Instant },
-    /// Write our permanent application records at once, if they have changed or are not on disk yet.
+    /// Write our permanent application records at once, if they have changed or are not on disk
+    /// yet.
     WriteAppRecords { is_changed: bool },
     /// Establish a session with a node that we want to query.
     NeedSession(NodeId),
@@ -118,7 +124,8 @@ pub(super) enum DirectoryOutput {
     Agreed,
     /// A lookup of a service name has ended.
     LookedUp(Name),
-    /// The result of [`Directory::find`]. It is not answered if no replica of the name's shard has answered.
+    /// The result of [`Directory::find`]. It is not answered if no replica of the name's shard has
+    /// answered.
     Found { name: Name, is_answered: bool },
     /// A new snapshot of the application records that we hold.
     AppRecords(Arc<AppRecords>),
@@ -152,8 +159,8 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// An empty directory of a node whose highest protocol revision is `revision`. Up to `full_replication_max` sharded
-    /// records, the node holds all of them.
+    /// An empty directory of a node whose highest protocol revision is `revision`. Up to
+    /// `full_replication_max` sharded records, the node holds all of them.
     pub(super) fn new(
         identity: &Identity,
         revision: Revision,

@@ -7,8 +7,8 @@
 //! it returns ─▶ a member again; an admin replaces a name or address that another machine has got
 //! ```
 //!
-//! A node cannot tell a machine that returns from one that it has not heard of yet, unless it remembers all of them. So
-//! the credential itself stays valid until it is revoked.
+//! A node cannot tell a machine that returns from one that it has not heard of yet, unless it
+//! remembers all of them. So the credential itself stays valid until it is revoked.
 
 use super::{Event, Node, Output};
 use crate::limits::HANDSHAKE_LIFE;
@@ -29,7 +29,8 @@ impl Node {
         self.remove_ended_ephemerals(now);
     }
 
-    /// Lets our membership end within seconds, if it is ephemeral. A node that only restarts renews it in time.
+    /// Lets our membership end within seconds, if it is ephemeral. A node that only restarts renews
+    /// it in time.
     pub(super) fn end_own_lease(&mut self, now: Instant) {
         self.directory.handle_close();
         if self.claims().roles.is_ephemeral {
@@ -81,7 +82,8 @@ impl Node {
         );
     }
 
-    /// Applies the credentials that admins have reissued for an ephemeral member before it went away.
+    /// Applies the credentials that admins have reissued for an ephemeral member before it went
+    /// away.
     pub(super) fn recall_reissues(&mut self, node: NodeId) {
         let network = self.members().id();
         for content in self

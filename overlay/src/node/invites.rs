@@ -42,8 +42,8 @@ pub enum InviteState {
 }
 
 impl Node {
-    /// Creates an invite. The state file is queued as [`crate::Output::Persist`]; show the invite only after that write has
-    /// succeeded. Other nodes learn of it at that time.
+    /// Creates an invite. The state file is queued as [`crate::Output::Persist`]; show the invite
+    /// only after that write has succeeded. Other nodes learn of it at that time.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -68,14 +68,15 @@ impl Node {
         self.tables.outdate();
     }
 
-    /// The invites of all admins, in the order of their expiry, until [`wire::invite::MEMORY_S`] after that.
+    /// The invites of all admins, in the order of their expiry, until [`wire::invite::MEMORY_S`]
+    /// after that.
     #[must_use]
     pub fn invites(&self, now: Instant) -> Vec<InviteView> {
         self.membership.invite_views(self.network_s(now))
     }
 
-    /// Cancels the invite whose id begins with `prefix`, and returns it as it was before. Machines that an admin has
-    /// admitted or confirmed stay; provisional ones are revoked.
+    /// Cancels the invite whose id begins with `prefix`, and returns it as it was before. Machines
+    /// that an admin has admitted or confirmed stay; provisional ones are revoked.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.

@@ -1,7 +1,9 @@
-//! Writes this admin's entries of the event log, and collects the records from which [`crate::log`] builds it.
+//! Writes this admin's entries of the event log, and collects the records from which [`crate::log`]
+//! builds it.
 //!
-//! Every credential and revocation that this node publishes passes through [`Node::publish_and_log`], and the policy has
-//! its own signed history. Only other actions need a call of [`Node::log_action`].
+//! Every credential and revocation that this node publishes passes through
+//! [`Node::publish_and_log`], and the policy has its own signed history. Only other actions need a
+//! call of [`Node::log_action`].
 
 use super::{CommandError, Node};
 use crate::limits::{EPHEMERAL_COUNT_DELAY_S, REQUESTED_ENTRIES_MAX};
@@ -12,7 +14,8 @@ use wire::record::{Action, Change, Content, Key};
 use wire::{Chain, Claims, Kind, Name, NodeId, Record};
 
 impl Node {
-    /// A snapshot of the records that make up the event log. Reading it takes longer, and needs no Node.
+    /// A snapshot of the records that make up the event log. Reading it takes longer, and needs no
+    /// Node.
     ///
     /// # Errors
     /// [`CommandError::Public`], because public members do not receive the log.
@@ -86,7 +89,8 @@ impl Node {
             .chain(&chain.claims().node)
             .filter(|chain| !chain.is_provisional());
         let before = signed.map(|chain| chain.claims().clone());
-        // Ephemeral members would soon fill the log with their admissions, and with the conflicts that admins settle.
+        // Ephemeral members would soon fill the log with their admissions, and with the conflicts
+        // that admins settle.
         let is_routine = chain.claims().roles.is_ephemeral
             && before.as_ref().is_none_or(|before| {
                 self.members().has_lost(before) && has_same_access(before, chain.claims())
@@ -140,7 +144,8 @@ impl Node {
         }
     }
 
-    /// Adds the first certificate for a name that we issue to a permanent member. Renewals are no events.
+    /// Adds the first certificate for a name that we issue to a permanent member. Renewals are no
+    /// events.
     pub(super) fn log_certificate(&mut self, node: NodeId, name: &Name, now: Instant) {
         let action = Verb::Certified
             .of_node(node, self.name_of(&node).as_str())
@@ -160,8 +165,8 @@ impl Node {
         }
     }
 
-    /// Whether our log has room for another change that a member requests for its credential. Without this limit, a
-    /// member could flush our log.
+    /// Whether our log has room for another change that a member requests for its credential.
+    /// Without this limit, a member could flush our log.
     pub(super) fn may_log_request_of(&self, node: NodeId) -> bool {
         let changes = self.directory.own_entries_about(node);
         changes
@@ -182,7 +187,8 @@ impl Node {
         );
     }
 
-    /// Does an admin's regular upkeep. The root key seals the logs that it could not seal when their admins ended.
+    /// Does an admin's regular upkeep. The root key seals the logs that it could not seal when
+    /// their admins ended.
     pub(super) fn review_log(&mut self, now: Instant) {
         self.log_ephemeral_counts(now);
         if self.members().network.root.is_none() {
@@ -195,8 +201,9 @@ impl Node {
         }
     }
 
-    /// Whether the root key has changed the seal of a demoted admin since the demotion. If the log is open, another
-    /// holder of that key has promoted the admin again, and the new credential has not arrived yet.
+    /// Whether the root key has changed the seal of a demoted admin since the demotion. If the log
+    /// is open, another holder of that key has promoted the admin again, and the new credential has
+    /// not arrived yet.
     fn is_promotion_pending(&self, admin: NodeId) -> bool {
         let date_s = |kind| {
             let key = Key {
@@ -213,7 +220,8 @@ impl Node {
             && date_s(Kind::LogSeal) > date_s(Kind::Demotion)
     }
 
-    /// Adds the number of machines of each ephemeral invite that has expired, before nodes forget the invite.
+    /// Adds the number of machines of each ephemeral invite that has expired, before nodes forget
+    /// the invite.
     fn log_ephemeral_counts(&mut self, now: Instant) {
         let ended_s = self.network_s(now).saturating_sub(EPHEMERAL_COUNT_DELAY_S);
         let members = self.membership.members();
@@ -258,7 +266,8 @@ impl Node {
         }
     }
 
-    /// A seal deletes the entries that we lack on all nodes, so it waits while other machines may hold some.
+    /// A seal deletes the entries that we lack on all nodes, so it waits while other machines may
+    /// hold some.
     fn may_seal(&self, admin: NodeId) -> bool {
         let members = self.members();
         members.network.replaces == Some(admin)

@@ -5,18 +5,25 @@
 //! poll_output ─▶ records to publish, messages to send, files to write, events
 //! ```
 //!
-//! * `status` determines which nodes are members, and whether this one still is. `selection` finds them by name.
-//! * `invites` and `signing` carry out an admin's commands, and `credential_renewal` an admin's duties.
-//! * `invite_records` replicates invites. `responders` chooses the node that answers a joiner, and `enrolment_relay` leads there.
-//! * `issuer` runs the enrolment. An admin decides in `redemption`, any other member in `provisional`; `confirmation` reviews that.
+//! * `status` determines which nodes are members, and whether this one still is. `selection` finds
+//!   them by name.
+//! * `invites` and `signing` carry out an admin's commands, and `credential_renewal` an admin's
+//!   duties.
+//! * `invite_records` replicates invites. `responders` chooses the node that answers a joiner, and
+//!   `enrolment_relay` leads there.
+//! * `issuer` runs the enrolment. An admin decides in `redemption`, any other member in
+//!   `provisional`; `confirmation` reviews that.
 //! * `reliance` undoes what an admin has signed on the word of a former admin.
-//! * In an open network, `admission` admits machines with the link, `link_relay` helps them, and `lease` keeps them members.
+//! * In an open network, `admission` admits machines with the link, `link_relay` helps them, and
+//!   `lease` keeps them members.
 //! * `epoch` replaces the network secret after a revocation.
-//! * `keys` replaces a node's keys and recovers a lost root key, and `renaming` replaces a node's name.
+//! * `keys` replaces a node's keys and recovers a lost root key, and `renaming` replaces a node's
+//!   name.
 //! * `roles` promotes members and demotes admins.
 //! * `counters` limits the numbers that admins share.
 //!
-//! Membership must not call the other components: [`Context`] contains everything that it reads from them.
+//! Membership must not call the other components: [`Context`] contains everything that it reads
+//! from them.
 
 mod admission;
 mod confirmation;
@@ -96,7 +103,8 @@ pub(super) enum MembershipOutput {
     Transmit { remote: Remote, bytes: Vec<u8> },
     /// Establish a session with an admin that we want to ask.
     NeedSession(NodeId),
-    /// Sign a record with the next sequence and publish it. `with_root` uses the root key, if we have it.
+    /// Sign a record with the next sequence and publish it. `with_root` uses the root key, if we
+    /// have it.
     Publish {
         content: Box<Content>,
         key: Key,
@@ -115,8 +123,9 @@ pub(super) enum MembershipOutput {
     WriteBy(StateFile, Instant),
     /// This public member has a new lease.
     LeaseRenewed,
-    /// Write the network's file or that of the invites now. Pass the ticket to [`Membership::handle_ticket`] and the
-    /// result to [`Membership::handle_written`], because something waits for them.
+    /// Write the network's file or that of the invites now. Pass the ticket to
+    /// [`Membership::handle_ticket`] and the result to [`Membership::handle_written`], because
+    /// something waits for them.
     WriteFirst {
         file: StateFile,
         bytes: Zeroizing<Vec<u8>>,
@@ -127,7 +136,8 @@ pub(super) enum MembershipOutput {
     Forget(Vec<Key>),
     /// Provisional members were suspended, or no longer are.
     SuspensionsChanged,
-    /// A machine was admitted: it may become a peer. `candidate` is its address, unless a member relayed its enrolment.
+    /// A machine was admitted: it may become a peer. `candidate` is its address, unless a member
+    /// relayed its enrolment.
     Admitted {
         node: NodeId,
         noise_key: NoisePublicKey,
@@ -246,8 +256,8 @@ impl Membership {
         self.invites.iter().find(|issued| issued.id == *id)
     }
 
-    /// The MAC keys of all invites whose joiners may send us enrolments: our own, the replicated ones, and those
-    /// that we relay for.
+    /// The MAC keys of all invites whose joiners may send us enrolments: our own, the replicated
+    /// ones, and those that we relay for.
     pub(super) fn invite_keys(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
         let own = self
             .invites
@@ -261,8 +271,8 @@ impl Membership {
         own.chain(known).chain(self.relayed_invites()).chain(link)
     }
 
-    /// Notes the number of the policy's latest version, and the node names in its rules. Returns whether the network's
-    /// state file has changed.
+    /// Notes the number of the policy's latest version, and the node names in its rules. Returns
+    /// whether the network's state file has changed.
     pub(crate) fn handle_policy(&mut self, number: Option<u64>, names: BTreeSet<Name>) -> bool {
         self.members.policy_names = names;
         self.members.needs_review = true;
@@ -334,8 +344,9 @@ impl Membership {
         }
     }
 
-    /// Handles the result of a write. Enrolments and epochs that wait for it continue, or are rolled back. `is_latest`
-    /// tells whether the network's state file has not been written again since.
+    /// Handles the result of a write. Enrolments and epochs that wait for it continue, or are
+    /// rolled back. `is_latest` tells whether the network's state file has not been written again
+    /// since.
     pub(super) fn handle_written(
         &mut self,
         ticket: u64,

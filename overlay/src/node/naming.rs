@@ -1,4 +1,5 @@
-//! Naming: who owns which name, the services and guests behind the names, and the routes to subnets and exits.
+//! Naming: who owns which name, the services and guests behind the names, and the routes to subnets
+//! and exits.
 //!
 //! ```text
 //! handle_record, handle_ends, …, publish, add_guest, …  ─▶ Naming ─▶ poll_output      what the Node must do
@@ -6,15 +7,18 @@
 //! ```
 //!
 //! * `names` decides who owns a name, and `attesting` keeps that decision for good.
-//! * `services` and `publishing` publish the services of this node, `guests` hosts its WireGuard guests.
+//! * `services` and `publishing` publish the services of this node, `guests` hosts its WireGuard
+//!   guests.
 //! * `removed_guests` keeps out the guests that an admin has removed.
 //! * `zone` turns all names into a DNS zone.
-//! * `routes` chooses the router of each subnet and the exit, `exit_budgets` divides the rate of this exit.
+//! * `routes` chooses the router of each subnet and the exit, `exit_budgets` divides the rate of
+//!   this exit.
 //! * `reservations` derives the names that not every member may claim.
 //! * `commands`, `guest_removal` and `whois` contain the public functions.
 //! * `steps` does the work that has a deadline.
 //!
-//! Naming **must never** change the state of another component: [`Context`] contains everything that it reads.
+//! Naming **must never** change the state of another component: [`Context`] contains everything
+//! that it reads.
 
 mod attesting;
 mod commands;
@@ -179,7 +183,8 @@ pub(super) struct Naming {
     guests: Guests,
     /// The guests of this node.
     hosting: Hosting,
-    /// The guests that admins have removed, by their host's IPv6 mesh address and their key, with their IPv4 addresses.
+    /// The guests that admins have removed, by their host's IPv6 mesh address and their key, with
+    /// their IPv4 addresses.
     removed_guests: BTreeMap<(Ipv6Addr, GuestKey), Option<Ipv4Addr>>,
     zone: ZoneState,
     reserved: reservations::Inputs,
@@ -242,7 +247,8 @@ impl Naming {
         self.zone.is_old |= self.services.handle_silent_hosts(hosts);
     }
 
-    /// Handles a lease that has become the latest for its key. Returns whether names or guests have changed.
+    /// Handles a lease that has become the latest for its key. Returns whether names or guests have
+    /// changed.
     pub(super) fn handle_record(
         &mut self,
         record: &Record,
@@ -287,8 +293,8 @@ impl Naming {
         self.services_changed(context, now);
     }
 
-    /// Handles a lease of ours that a peer sent back, from before our state was lost or rolled back. Publishes the
-    /// current state again.
+    /// Handles a lease of ours that a peer sent back, from before our state was lost or rolled
+    /// back. Publishes the current state again.
     pub(super) fn handle_own_lease(&mut self, key: &Key, context: Context<'_>, now: Instant) {
         if key.kind == Kind::Attestation {
             self.handle_own_attestation(key, context, now);

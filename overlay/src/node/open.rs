@@ -1,4 +1,5 @@
-//! Open networks: the public functions, and the upkeep that concerns several components. See [`crate::open`].
+//! Open networks: the public functions, and the upkeep that concerns several components. See
+//! [`crate::open`].
 
 use super::{CommandError, Node};
 use crate::limits::{POOLS_MAX, SWEEP_INTERVAL, UNLISTED_PEERS_MAX};
@@ -73,7 +74,8 @@ impl Node {
         })
     }
 
-    /// Opens or closes an open network, or limits its public members. `None` leaves a setting as it is.
+    /// Opens or closes an open network, or limits its public members. `None` leaves a setting as it
+    /// is.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -136,7 +138,8 @@ impl Node {
         self.access_mut().set_policy(&files, parents, now).map(drop)
     }
 
-    /// Signs the first policy of a new open network, or renews a lease that has run out while we were off.
+    /// Signs the first policy of a new open network, or renews a lease that has run out while we
+    /// were off.
     pub(super) fn start_open_network(&mut self, now: Instant) {
         let members = self.members();
         if members.is_open()
@@ -144,7 +147,8 @@ impl Node {
             && members.network.policy_number.is_none()
         {
             let policy = first_policy(self.identity.node());
-            // Without a policy, the node denies everything, admits no machine, and reports that in its status.
+            // Without a policy, the node denies everything, admits no machine, and reports that in
+            // its status.
             let _ = self.access_mut().set_policy(&policy, vec![], now);
         }
         self.review_lease(now);
@@ -164,8 +168,8 @@ impl Node {
         }
     }
 
-    /// Gives each new admin a pool, if we hold the root key. The leases of a revoked or demoted admin are void, so
-    /// its pool is free.
+    /// Gives each new admin a pool, if we hold the root key. The leases of a revoked or demoted
+    /// admin are void, so its pool is free.
     pub(super) fn assign_pools(&mut self, now: Instant) {
         let members = self.members();
         if !members.is_open()
@@ -211,8 +215,8 @@ impl Node {
         }
     }
 
-    /// Publishes the records that the previous lease may have forbidden, and presents the new credential to
-    /// our peers.
+    /// Publishes the records that the previous lease may have forbidden, and presents the new
+    /// credential to our peers.
     pub(super) fn handle_new_lease(&mut self, now: Instant) {
         self.naming.renew_services(now);
         // Only handshakes carry an unlisted member's credential to its peers.
@@ -232,7 +236,8 @@ impl Node {
         }
     }
 
-    /// Drops the records of public members whose lease has ended. All nodes do that without a message.
+    /// Drops the records of public members whose lease has ended. All nodes do that without a
+    /// message.
     fn end_listings(&mut self, now: Instant) {
         for node in self.membership.end_leases(self.network_s(now)) {
             self.directory.forget_listing(node);
@@ -250,8 +255,8 @@ impl Node {
         let network_s = self.network_s(now);
         let before = std::mem::take(&mut self.sweep.absent);
         let mut gone = vec![];
-        // A contact whose credential we do not know yet may be our only way into the network. But if stored contacts
-        // leave no room for a newcomer, we would stay alone forever.
+        // A contact whose credential we do not know yet may be our only way into the network. But
+        // if stored contacts leave no room for a newcomer, we would stay alone forever.
         let keeps_contacts =
             peers.is_alone() && self.directory.unlisted_count() < UNLISTED_PEERS_MAX;
         for peer in peers.values().filter(|peer| !members.is_listed(&peer.node)) {

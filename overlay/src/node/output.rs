@@ -15,7 +15,8 @@ use wire::icmp::Unreachable;
 use wire::{Name, NodeId};
 use zeroize::Zeroizing;
 
-/// One action. Actions must be carried out in order; [`Output::Wait`] comes only when the queue is empty.
+/// One action. Actions must be carried out in order; [`Output::Wait`] comes only when the queue is
+/// empty.
 pub enum Output {
     /// Send a datagram.
     Transmit {
@@ -26,8 +27,8 @@ pub enum Output {
         /// IP time to live, if it has to be short.
         ttl: Option<u8>,
     },
-    /// Send an unfragmented UDP datagram, to measure the path MTU. If the host knows that it is too long, call
-    /// [`crate::PeeringCommands::handle_refused`].
+    /// Send an unfragmented UDP datagram, to measure the path MTU. If the host knows that it is too
+    /// long, call [`crate::PeeringCommands::handle_refused`].
     TransmitWhole {
         /// Destination.
         remote: Remote,
@@ -40,7 +41,8 @@ pub enum Output {
     },
     /// Set the MTU of the interface, in bytes.
     InterfaceMtu(u16),
-    /// Open a TCP stream to this address, then call [`crate::PeeringCommands::handle_stream_opened`].
+    /// Open a TCP stream to this address, then call
+    /// [`crate::PeeringCommands::handle_stream_opened`].
     Dial(StreamAddress),
     /// Close a stream that another node opened.
     CloseStream(u32),
@@ -80,8 +82,8 @@ pub enum Output {
         /// The reason.
         reason: Unreachable,
     },
-    /// Write a state file, then report the result through [`super::Node::handle_persisted`]. Actions that depend on the
-    /// write wait for that.
+    /// Write a state file, then report the result through [`super::Node::handle_persisted`].
+    /// Actions that depend on the write wait for that.
     Persist {
         /// The file.
         file: StateFile,
@@ -103,7 +105,8 @@ pub enum Output {
     Guests(HostedGuests),
     /// The host's routes for subnets have changed.
     Routes(super::HostRoutes),
-    /// The zone has changed. An earlier [`Output::Publish`] has the routes and filters for its names.
+    /// The zone has changed. An earlier [`Output::Publish`] has the routes and filters for its
+    /// names.
     Zone(Arc<Zone>),
     /// The application records that we hold, after a possible change.
     AppRecords(Arc<AppRecords>),
@@ -111,8 +114,8 @@ pub enum Output {
     Found {
         /// The name.
         name: Name,
-        /// A zone that contains the service, or is empty if it does not exist; `None` if no replica of its
-        /// shard has answered.
+        /// A zone that contains the service, or is empty if it does not exist; `None` if no replica
+        /// of its shard has answered.
         zone: Option<Arc<Zone>>,
     },
     /// A state change, for the log.

@@ -6,21 +6,24 @@
 //! Transport::poll_output ─▶ datagrams to send, connected and lost peers, actions for the host
 //! ```
 //!
-//! Each component has private state, and its signatures name the other components that it borrows. They share only the
-//! `transport`: the table of peers, the table of circuits and the queue of outputs. `router` passes the results of one
-//! component to the next, in the order of `steps`.
+//! Each component has private state, and its signatures name the other components that it borrows.
+//! They share only the `transport`: the table of peers, the table of circuits and the queue of
+//! outputs. `router` passes the results of one component to the next, in the order of `steps`.
 //!
-//! * Sessions: `handshake`, `session`, `indices` and `secrecy`. `staging` holds packets until there is one.
-//! * Paths: `circuit` leads over other nodes, `punching` replaces circuits with direct paths, and `stream` uses TCP where
-//!   UDP is blocked. `path_mtu` measures their MTU, `keepalive` how long our NAT keeps mappings, and `ping` answers the
-//!   user. `shaping` decides which packets the workers shape.
+//! * Sessions: `handshake`, `session`, `indices` and `secrecy`. `staging` holds packets until there
+//!   is one.
+//! * Paths: `circuit` leads over other nodes, `punching` replaces circuits with direct paths, and
+//!   `stream` uses TCP where UDP is blocked. `path_mtu` measures their MTU, `keepalive` how long
+//!   our NAT keeps mappings, and `ping` answers the user. `shaping` decides which packets the
+//!   workers shape.
 //! * This node's own addresses: `reachability`.
-//! * Choice of peers: `connections` and `discovery`; `roster` adds them. `link_state` advertises our links, and `endpoints`
-//!   our DNS names and URLs. `older_peers` avoids nodes that cannot read our credential.
+//! * Choice of peers: `connections` and `discovery`; `roster` adds them. `link_state` advertises
+//!   our links, and `endpoints` our DNS names and URLs. `older_peers` avoids nodes that cannot read
+//!   our credential.
 //! * The public functions: `commands` and `vwires`.
 //!
-//! Peering must not call the Node's other components: [`Context`] contains everything that it reads from them, and
-//! [`PeeringOutput`] lists its effects.
+//! Peering must not call the Node's other components: [`Context`] contains everything that it reads
+//! from them, and [`PeeringOutput`] lists its effects.
 
 mod circuit;
 mod commands;
@@ -137,8 +140,8 @@ pub(super) struct Peering {
     steps: Vec<Step>,
 }
 
-/// The Node's state that a component of peering may read, and the two things that it may change: the transport and the
-/// random generator. It contains no component of peering.
+/// The Node's state that a component of peering may read, and the two things that it may change:
+/// the transport and the random generator. It contains no component of peering.
 pub(crate) struct Context<'a> {
     /// The id of this node.
     pub(super) own: NodeId,
@@ -167,7 +170,8 @@ impl<'a> Context<'a> {
         &self.members.network.secrets
     }
 
-    /// Whether a datagram to this address would travel through the mesh that it is supposed to carry.
+    /// Whether a datagram to this address would travel through the mesh that it is supposed to
+    /// carry.
     fn is_inside(&self, address: SocketAddr) -> bool {
         self.naming.is_inside(address, self.members)
     }
@@ -191,7 +195,8 @@ pub(crate) enum PeeringOutput {
     RoutesChanged,
     /// Give the workers new tables before the next action.
     PublishTables,
-    /// Let a worker try this packet again. It had outdated tables, or the peer's exit budget was used up.
+    /// Let a worker try this packet again. It had outdated tables, or the peer's exit budget was
+    /// used up.
     Retry { node: NodeId, packet: Vec<u8> },
     /// A node has become a peer.
     Added(NodeId),

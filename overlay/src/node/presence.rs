@@ -1,8 +1,9 @@
 //! Which machines are online, and when the others were last seen. `sightings` collects the facts.
 //!
-//! In a small network, a node is online if we have a session with it. In a larger one, most sessions exist only on
-//! demand, so a node is also online if links lead from us to it, and no member has reported it or the nodes between as
-//! gone. A guest is online if its host is, and says so.
+//! In a small network, a node is online if we have a session with it. In a larger one, most
+//! sessions exist only on demand, so a node is also online if links lead from us to it, and no
+//! member has reported it or the nodes between as gone. A guest is online if its host is, and says
+//! so.
 
 mod machines;
 mod sightings;
@@ -45,7 +46,8 @@ pub struct Presence {
 }
 
 impl PresenceCommands<'_> {
-    /// The content of [`state::StateFile::LastSeen`]. Forgets the machines that are no longer in the network.
+    /// The content of [`state::StateFile::LastSeen`]. Forgets the machines that are no longer in
+    /// the network.
     pub(super) fn encode_last_seen(&mut self, now: Instant) -> Zeroizing<Vec<u8>> {
         let seen =
             |(address, presence): (Ipv6Addr, Presence)| Some((address, presence.last_seen_s?));

@@ -1,5 +1,5 @@
-//! The public functions that promote, demote and revoke a node, and the effects of an admin's end on the other
-//! components.
+//! The public functions that promote, demote and revoke a node, and the effects of an admin's end
+//! on the other components.
 
 use super::membership::{Context, Membership};
 use super::{CommandError, Node, Selected};
@@ -107,8 +107,8 @@ impl Node {
         Ok(change)
     }
 
-    /// Names the machines for which a demoted admin is still an admin. They keep its credential from the root key,
-    /// which outranks all later ones. Empty for other nodes.
+    /// Names the machines for which a demoted admin is still an admin. They keep its credential
+    /// from the root key, which outranks all later ones. Empty for other nodes.
     #[must_use]
     pub fn demotion_warnings(&self, node: &NodeId) -> Vec<String> {
         let older = if self.members().is_demoted(node) {
@@ -121,12 +121,14 @@ impl Node {
         }
         let name = self.name_of(node);
         vec![format!(
-            "an older Hopmesh on {} still treats {name} as an admin, and ignores changes to it: upgrade it",
+            "an older Hopmesh on {} still treats {name} as an admin, and ignores changes to it: \
+             upgrade it",
             list(&older)
         )]
     }
 
-    /// Runs `end`, which revokes or demotes an admin, and adds the effects on the admin's decisions to `change`.
+    /// Runs `end`, which revokes or demotes an admin, and adds the effects on the admin's decisions
+    /// to `change`.
     fn end_admin(
         &mut self,
         change: &mut RoleChange,
@@ -165,17 +167,21 @@ impl Node {
         }
         if !lost.is_empty() {
             change.warnings.push(format!(
-                "this machine cannot sign the credentials of {} again, so they return to earlier ones or are no longer members: check them with `hopmesh machines`",
+                "this machine cannot sign the credentials of {} again, so they return to earlier \
+                 ones or are no longer members: check them with `hopmesh machines`",
                 list(&lost)
             ));
         }
         if dropped > 0 {
             change.warnings.push(format!(
-                "there is no room to keep {dropped} of the revocations by {name}, so these machines can return: watch `hopmesh machines`, and revoke them again"
+                "there is no room to keep {dropped} of the revocations by {name}, so these \
+                 machines can return: watch `hopmesh machines`, and revoke them again"
             ));
         }
         change.warnings.push(format!(
-            "browsers that trust this network's CA accept certificates from {name} for up to two more years: if {name} is in the wrong hands, run `hopmesh trust --remove` on their machines"
+            "browsers that trust this network's CA accept certificates from {name} for up to two \
+             more years: if {name} is in the wrong hands, run `hopmesh trust --remove` on their \
+             machines"
         ));
         Ok(())
     }
@@ -241,7 +247,8 @@ impl Node {
         }
     }
 
-    /// How many of an admin's revocations, or removals of guests, we copy at most. Half of our free quota stays for our own.
+    /// How many of an admin's revocations, or removals of guests, we copy at most. Half of our free
+    /// quota stays for our own.
     fn room_for_take_over(&self, kind: Kind) -> usize {
         let used = self
             .directory
@@ -253,8 +260,8 @@ impl Node {
 
     /// Applies a demotion. `chain` is the node's credential as a member.
     ///
-    /// Void policies, attestations, credentials and revocations stay in the registry without any effect. Older nodes
-    /// keep them, and would otherwise send them again and again.
+    /// Void policies, attestations, credentials and revocations stay in the registry without any
+    /// effect. Older nodes keep them, and would otherwise send them again and again.
     pub(super) fn apply_demotion(&mut self, serial: u64, chain: Chain, now: Instant) {
         let node = chain.claims().node;
         self.with_membership(
@@ -276,7 +283,8 @@ impl Node {
         self.forget_invented_nodes(node);
         self.handle_epoch_records(now);
         self.apply_guest_removals(now);
-        // Reinstate the nodes that only this admin had revoked, and drop those that only it had admitted.
+        // Reinstate the nodes that only this admin had revoked, and drop those that only it had
+        // admitted.
         self.refresh_peers(now);
         self.evict_revoked(now);
     }

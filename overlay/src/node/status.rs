@@ -38,7 +38,8 @@ pub struct View {
     pub is_root_key_only_here: bool,
     /// Number of the current epoch.
     pub epoch: u32,
-    /// Commitment to the network secret of that epoch. Nodes with equal commitments have the same secret.
+    /// Commitment to the network secret of that epoch. Nodes with equal commitments have the same
+    /// secret.
     pub commitment: Commitment,
     /// Whether we were revoked.
     pub is_revoked: bool,
@@ -57,8 +58,8 @@ pub struct View {
 pub struct HeldView {
     /// Number of all records.
     pub records: usize,
-    /// Number of service records and claims in our shard, including expired ones that we remember. They count towards
-    /// `full_replication_max`.
+    /// Number of service records and claims in our shard, including expired ones that we remember.
+    /// They count towards `full_replication_max`.
     pub sharded: usize,
     /// The maximum for `sharded`. The node switches to a smaller shard above it.
     pub full_replication_max: usize,
@@ -109,8 +110,8 @@ pub struct PeerView {
     pub revision: Option<Revision>,
     /// The protocol revisions that it supports; `None` until we know.
     pub revisions: Option<Revisions>,
-    /// Whether the session keys include an ML-KEM secret, so that recorded packets stay secret; `None` without a
-    /// session.
+    /// Whether the session keys include an ML-KEM secret, so that recorded packets stay secret;
+    /// `None` without a session.
     pub is_post_quantum: Option<bool>,
     /// Whether it is a provisional member.
     pub is_provisional: bool,

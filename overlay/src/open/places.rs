@@ -4,8 +4,8 @@
 //! admit ─▶ leased ── the lease ends ──▶ ended: no longer counts ── no node accepts the credential ──▶ address is free
 //! ```
 //!
-//! Addresses are handed out in a circle. An address whose lease was lost in a crash is therefore the last to be used
-//! again, and its member gets it back with the next renewal.
+//! Addresses are handed out in a circle. An address whose lease was lost in a crash is therefore
+//! the last to be used again, and its member gets it back with the next renewal.
 
 use super::{AdminAllocation, Prefix};
 use crate::limits::{
@@ -69,7 +69,8 @@ struct MemberPlace {
 enum PlaceState {
     #[n(0)]
     Leased,
-    /// The place counts only against its prefix, so that new keys do not bring a revoked machine back for free.
+    /// The place counts only against its prefix, so that new keys do not bring a revoked machine
+    /// back for free.
     #[n(1)]
     Revoked,
     #[n(2)]

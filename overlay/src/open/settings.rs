@@ -1,5 +1,5 @@
-//! The settings of an open network. They are files of the access policy, so they are signed, replicated, merged and
-//! logged with it.
+//! The settings of an open network. They are files of the access policy, so they are signed,
+//! replicated, merged and logged with it.
 
 use crate::limits::{LISTED_MAX, POOL_BITS, POOLS_MAX, PUBLIC_MEMBERS_DEFAULT};
 use ipnet::Ipv4Net;
@@ -30,7 +30,8 @@ pub struct Settings {
     pub pools: Vec<NodeId>,
 }
 
-/// The part of an open network that one admin hands out. Admins therefore need no agreement about single members.
+/// The part of an open network that one admin hands out. Admins therefore need no agreement about
+/// single members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AdminAllocation {
     /// Whether new machines may join.
@@ -73,7 +74,8 @@ impl Settings {
         );
     }
 
-    /// An admin's share of a network with this range; `None` if it has no pool. Admins that are gone get no places.
+    /// An admin's share of a network with this range; `None` if it has no pool. Admins that are
+    /// gone get no places.
     #[must_use]
     pub fn share(
         &self,

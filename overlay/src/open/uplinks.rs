@@ -1,7 +1,7 @@
 //! Chooses the listed members from which an unlisted one receives records.
 //!
-//! Each member ranks them by a hash with its own secret (rendezvous hashing). The load is then even, a new uplink takes
-//! over only its share, and an attacker cannot choose its victims.
+//! Each member ranks them by a hash with its own secret (rendezvous hashing). The load is then
+//! even, a new uplink takes over only its share, and an attacker cannot choose its victims.
 
 use crate::limits::UPLINKS_TARGET;
 use std::collections::BTreeMap;

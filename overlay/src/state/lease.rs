@@ -1,8 +1,9 @@
 //! The state of leases.
 //!
-//! Instances of services are not stored: they change often, and their publishers send them again. Claims to names and
-//! their attestations are stored, so that names keep their owners when all nodes restart at once. For every lease, the
-//! sequence is stored, so that a node does not accept an outdated record after its restart.
+//! Instances of services are not stored: they change often, and their publishers send them again.
+//! Claims to names and their attestations are stored, so that names keep their owners when all
+//! nodes restart at once. For every lease, the sequence is stored, so that a node does not accept
+//! an outdated record after its restart.
 
 use super::{StateError, encode};
 use crate::open::StoredPlaces;
@@ -19,7 +20,8 @@ use zeroize::Zeroizing;
 pub struct Leases {
     /// Time of writing, in seconds since 1970.
     pub written_s: u64,
-    /// Claims to names, their attestations, guests and permanent application records, each with its age at that time.
+    /// Claims to names, their attestations, guests and permanent application records, each with its
+    /// age at that time.
     pub claims: Vec<(Record, Duration)>,
     /// The last known sequences of all leases.
     pub sequences: Vec<Sequence>,

@@ -1,7 +1,7 @@
 //! The bytes of a certificate (RFC 5280). They are part of the protocol, and **must never** change.
 //!
-//! A library for certificates chooses the order and the defaults of fields, and may choose others in its next version.
-//! So this module names every field. DER then allows only one encoding.
+//! A library for certificates chooses the order and the defaults of fields, and may choose others
+//! in its next version. So this module names every field. DER then allows only one encoding.
 
 use super::{DAY_S, Level, issuer_key};
 use p256::ecdsa::Signature;
@@ -96,7 +96,8 @@ impl Form<'_> {
         }))
     }
 
-    /// Firefox rejects two certificates with the same issuer and serial number, so it covers all that can differ.
+    /// Firefox rejects two certificates with the same issuer and serial number, so it covers all
+    /// that can differ.
     fn serial_number(&self) -> Vec<u8> {
         let first = self.first_day.to_be_bytes();
         let end = self.level.end_day(self.first_day).to_be_bytes();

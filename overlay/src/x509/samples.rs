@@ -1,5 +1,6 @@
-//! Compares the certificates with `samples.pem`. **Never change or regenerate that file**: installed CAs and older
-//! nodes depend on these bytes. To read it, run `openssl storeutl -noout -text samples.pem`.
+//! Compares the certificates with `samples.pem`. **Never change or regenerate that file**:
+//! installed CAs and older nodes depend on these bytes. To read it, run
+//! `openssl storeutl -noout -text samples.pem`.
 
 use super::{Key, Level, derive_authority, sign, verify};
 use wire::Name;

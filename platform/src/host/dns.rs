@@ -1,4 +1,5 @@
-//! The settings that the host's resolver needs to send us queries: zones, server addresses and interface.
+//! The settings that the host's resolver needs to send us queries: zones, server addresses and
+//! interface.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -15,7 +16,8 @@ const OCTET: u8 = 8;
 /// Bits per label of `ip6.arpa`.
 const NIBBLE: u8 = 4;
 
-/// The first label of [`ResolverPlan::search`], by which networks on one machine recognise each other's search domains.
+/// The first label of [`ResolverPlan::search`], by which networks on one machine recognise each
+/// other's search domains.
 pub const SHORT_NAMES_LABEL: &str = "short-names";
 
 /// The settings to apply to the host's resolver.
@@ -25,9 +27,9 @@ pub struct ResolverPlan {
     pub interface: String,
     /// Index of the interface.
     pub index: u32,
-    /// The addresses at which our DNS server listens on port 53, the preferred one first. `resolvconf` needs a mesh
-    /// address among them, because it drops all other servers if one is a loopback address. A bare resolv.conf works
-    /// best with a loopback address.
+    /// The addresses at which our DNS server listens on port 53, the preferred one first.
+    /// `resolvconf` needs a mesh address among them, because it drops all other servers if one is a
+    /// loopback address. A bare resolv.conf works best with a loopback address.
     pub servers: Vec<IpAddr>,
     /// The zones that we resolve.
     pub zones: Vec<Zone>,
@@ -45,7 +47,8 @@ pub struct ResolverSettings {
     pub servers: Vec<SocketAddr>,
     /// The servers behind systemd-resolved or NetworkManager's dnsmasq, if they use one of these.
     pub behind_stub: Option<Vec<SocketAddr>>,
-    /// The domains that they append to short names, in order, in lower case and without a final dot.
+    /// The domains that they append to short names, in order, in lower case and without a final
+    /// dot.
     pub search: Vec<String>,
 }
 
@@ -60,7 +63,8 @@ pub struct ContainerDns {
     pub uses_exit: bool,
 }
 
-/// A DNS address whose port may belong to another program. Queries sent to it must be redirected to our port.
+/// A DNS address whose port may belong to another program. Queries sent to it must be redirected to
+/// our port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortRedirect {
     /// The address that programs send queries to.
@@ -83,8 +87,8 @@ impl TryFrom<String> for Zone {
 }
 
 impl Zone {
-    /// The zone with this name, in lower case. Returns `None` for the root, and for a name that ends in a dot or
-    /// is not a valid host name, apart from underscores.
+    /// The zone with this name, in lower case. Returns `None` for the root, and for a name that
+    /// ends in a dot or is not a valid host name, apart from underscores.
     #[must_use]
     pub fn new(name: &str) -> Option<Self> {
         let is_plain = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
@@ -98,8 +102,8 @@ impl Zone {
             .then(|| Self(name.to_ascii_lowercase()))
     }
 
-    /// The reverse zones of `prefix`: one if its length is a whole number of labels, otherwise as many as cover it
-    /// exactly, at most 128.
+    /// The reverse zones of `prefix`: one if its length is a whole number of labels, otherwise as
+    /// many as cover it exactly, at most 128.
     #[must_use]
     pub fn reverse(prefix: IpNet) -> Vec<Self> {
         let label = if prefix.addr().is_ipv4() {

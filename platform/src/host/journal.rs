@@ -1,13 +1,13 @@
-//! Storage for the record of changes to the machine. A host writes each change down before it makes it, so that the
-//! next run can undo it after a kill -9.
+//! Storage for the record of changes to the machine. A host writes each change down before it makes
+//! it, so that the next run can undo it after a kill -9.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
 use minicbor::{Decode, Encode};
 
-/// A locked directory of small files that are replaced atomically. A name has 1 to 32 lower-case letters, digits and
-/// hyphens.
+/// A locked directory of small files that are replaced atomically. A name has 1 to 32 lower-case
+/// letters, digits and hyphens.
 pub trait Journal: Send + Sync {
     /// The last content that was written under `name`, if any.
     ///
@@ -54,8 +54,9 @@ pub enum JournalError {
     Storage(Box<dyn Error + Send + Sync>),
 }
 
-/// The file of a journal that records one kind of changes, as CBOR. An empty file stands for none. It is not deleted:
-/// deletion overwrites it first, and a kill in between would leave a damaged file.
+/// The file of a journal that records one kind of changes, as CBOR. An empty file stands for none.
+/// It is not deleted: deletion overwrites it first, and a kill in between would leave a damaged
+/// file.
 pub(crate) struct JournalFile {
     pub(crate) name: &'static str,
     /// Completes "the record of earlier changes" in the error about a damaged file.
@@ -65,8 +66,8 @@ pub(crate) struct JournalFile {
 }
 
 impl JournalFile {
-    /// The changes that an earlier run has not undone. Moves a damaged file aside, so that it does not block the next
-    /// start.
+    /// The changes that an earlier run has not undone. Moves a damaged file aside, so that it does
+    /// not block the next start.
     pub(crate) fn read<T: for<'a> Decode<'a, ()>>(
         &self,
         journal: &dyn Journal,
@@ -85,7 +86,8 @@ impl JournalFile {
         if changes.is_none() {
             let aside = journal.set_aside(name)?.display().to_string();
             anyhow::bail!(
-                "the record of earlier changes {subject} is damaged and was moved to {aside}: {remedy}"
+                "the record of earlier changes {subject} is damaged and was moved to {aside}: \
+                 {remedy}"
             );
         }
         Ok(changes)

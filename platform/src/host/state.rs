@@ -10,7 +10,8 @@ use wire::service::Protocol;
 use super::{ContainerDns, PortRedirect, ResolverPlan};
 use crate::underlay::Bridge;
 
-/// Everything that a node wants from its machine. A starting node fills in one part after the other.
+/// Everything that a node wants from its machine. A starting node fills in one part after the
+/// other.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostState {
     /// The kill switch. `None` does not open one that is closed.
@@ -41,12 +42,13 @@ pub struct KillSwitch {
 pub struct Interface {
     /// Its name.
     pub name: String,
-    /// Whether the node is a public member, whose addresses yield to those of other nodes on the machine.
+    /// Whether the node is a public member, whose addresses yield to those of other nodes on the
+    /// machine.
     pub is_public_member: bool,
     /// The MTU in bytes.
     pub mtu: u32,
-    /// The addresses, each with the prefix length of its network. With `None`, the interface is only labelled as a
-    /// mesh's, and stays down.
+    /// The addresses, each with the prefix length of its network. With `None`, the interface is
+    /// only labelled as a mesh's, and stays down.
     pub addresses: Option<Vec<IpNet>>,
 }
 
@@ -59,14 +61,16 @@ pub struct Routing {
     pub table_number: u32,
     /// The routes. The kill switch lets [`Table::beside`] pass its own routes too.
     pub table: Table,
-    /// Prefixes whose packets may leave only through the mesh interface, except those in [`Table::beside`].
+    /// Prefixes whose packets may leave only through the mesh interface, except those in
+    /// [`Table::beside`].
     pub confined: Vec<IpNet>,
-    /// Confined prefixes whose hosts may also connect from outside the mesh. Replies to them take the same way back.
+    /// Confined prefixes whose hosts may also connect from outside the mesh. Replies to them take
+    /// the same way back.
     pub nearby: Vec<IpNet>,
     /// The subnets to forward packets to.
     pub served: Vec<AdvertisedRoute>,
-    /// The node's UDP port, if peers may have addresses in prefixes that are routed into the mesh. Their datagrams must
-    /// pass a reverse-path filter.
+    /// The node's UDP port, if peers may have addresses in prefixes that are routed into the mesh.
+    /// Their datagrams must pass a reverse-path filter.
     pub underlay_port: Option<u16>,
     /// DNS addresses whose port may belong to another program.
     pub port_redirects: Vec<PortRedirect>,
@@ -80,7 +84,8 @@ pub struct Routing {
     pub container_dns: Option<ContainerDns>,
 }
 
-/// A published port that must stay free for its server. Packets sent to it must be redirected to our proxy.
+/// A published port that must stay free for its server. Packets sent to it must be redirected to
+/// our proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServiceRedirect {
     /// TCP or UDP.
@@ -94,7 +99,8 @@ pub struct ServiceRedirect {
 /// The content of our routing table. The longest prefix decides.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Table {
-    /// Prefixes of the mesh. They are routed to our interface, and have a fallback in the main table.
+    /// Prefixes of the mesh. They are routed to our interface, and have a fallback in the main
+    /// table.
     pub mesh: Vec<IpNet>,
     /// Other prefixes that are routed to our interface.
     pub through: Vec<IpNet>,
@@ -102,8 +108,9 @@ pub struct Table {
     pub blocked: Vec<IpNet>,
     /// Prefixes for which the machine's other tables decide.
     pub beside: Vec<IpNet>,
-    /// Prefixes of containers, each with the index of the bridge to which it is routed. The kill switch has these routes
-    /// too. Unlike `beside`, they also take DNS queries past it, and can never lead to another interface.
+    /// Prefixes of containers, each with the index of the bridge to which it is routed. The kill
+    /// switch has these routes too. Unlike `beside`, they also take DNS queries past it, and can
+    /// never lead to another interface.
     pub containers: Vec<(u32, IpNet)>,
 }
 
@@ -114,8 +121,8 @@ pub fn everything() -> [IpNet; 2] {
         .map(|any: IpAddr| IpNet::new_assert(any, 0))
 }
 
-/// The number of a network's routing table: "HM" and two bytes of the network's id, which keeps several networks on
-/// one machine apart.
+/// The number of a network's routing table: "HM" and two bytes of the network's id, which keeps
+/// several networks on one machine apart.
 #[must_use]
 pub fn table_number(network: &NetworkId) -> u32 {
     u32::from_be_bytes([b'H', b'M', network.0[0], network.0[1]])

@@ -1,7 +1,8 @@
 //! Users and groups of this machine, read from `/etc/passwd` and `/etc/group`.
 //!
-//! NSS sources such as LDAP are not queried: that would require the C library, and a daemon that controls the network
-//! must not wait for a directory server. Their users are authorized by their primary group, or as root.
+//! NSS sources such as LDAP are not queried: that would require the C library, and a daemon that
+//! controls the network must not wait for a directory server. Their users are authorized by their
+//! primary group, or as root.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! Notifications about changes to the machine's network, its firewall or a file. A burst of changes becomes one
-//! notification.
+//! Notifications about changes to the machine's network, its firewall or a file. A burst of changes
+//! becomes one notification.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -18,21 +18,24 @@ use tokio::time::Instant;
 use super::netlink;
 use crate::underlay::NetworkChanges;
 
-/// `RTMGRP_*` in linux/rtnetlink.h: links, then addresses, routes and rules of IPv4, then addresses and routes of
-/// IPv6. Each value is one bit, at the group's number minus one. The last three have no such names:
-/// `RTNLGRP_IPV6_RULE` (19), and the forwarding settings `RTNLGRP_IPV4_NETCONF` (24) and `RTNLGRP_IPV6_NETCONF` (25).
+/// `RTMGRP_*` in linux/rtnetlink.h: links, then addresses, routes and rules of IPv4, then addresses
+/// and routes of IPv6. Each value is one bit, at the group's number minus one. The last three have
+/// no such names: `RTNLGRP_IPV6_RULE` (19), and the forwarding settings `RTNLGRP_IPV4_NETCONF` (24)
+/// and `RTNLGRP_IPV6_NETCONF` (25).
 const ROUTING_GROUPS: u32 = 0x1 | 0x10 | 0x40 | 0x80 | 0x100 | 0x400 | 1 << 18 | 1 << 23 | 1 << 24;
 /// `NFNLGRP_NFTABLES` of linux/netfilter/nfnetlink.h, 7, as a bit.
 const NFTABLES_GROUP: u32 = 1 << 6;
 /// Buffer size for one message. A longer one is truncated and still counts.
 const NOTICE_LENGTH_MAX: usize = 4096;
-/// Waiting time after the first message. A pulled cable or a roaming laptop causes a dozen messages at once, and many
-/// programs write a file in several steps.
+/// Waiting time after the first message. A pulled cable or a roaming laptop causes a dozen messages
+/// at once, and many programs write a file in several steps.
 const SETTLE: Duration = Duration::from_millis(100);
-/// Maximum number of messages to read before the caller is notified, so that a flood of them cannot delay it forever.
+/// Maximum number of messages to read before the caller is notified, so that a flood of them cannot
+/// delay it forever.
 const NOTICES_MAX: usize = 4096;
 
-/// Receives notifications in a tokio runtime. They do not say what has changed, so the caller has to read the current state.
+/// Receives notifications in a tokio runtime. They do not say what has changed, so the caller has
+/// to read the current state.
 #[derive(Debug)]
 pub(super) struct Changes {
     source: AsyncFd<OwnedFd>,
@@ -51,13 +54,15 @@ impl Changes {
         Self::of_netlink(None, ROUTING_GROUPS).map_err(netlink::unavailable)
     }
 
-    /// Notifies about the nftables rules of any program. Fails if the kernel has no nftables, or if we lack permission.
+    /// Notifies about the nftables rules of any program. Fails if the kernel has no nftables, or if
+    /// we lack permission.
     pub(super) fn of_firewall() -> io::Result<Self> {
         Self::of_netlink(Some(NETFILTER), NFTABLES_GROUP)
     }
 
-    /// Notifies when a file in the directory of `path` is written, replaced or removed. Only the directory must exist.
-    /// Also notifies about the files in `folders`. One that appears later is watched from the next notification on.
+    /// Notifies when a file in the directory of `path` is written, replaced or removed. Only the
+    /// directory must exist. Also notifies about the files in `folders`. One that appears later is
+    /// watched from the next notification on.
     pub(super) fn of_files(path: &Path, folders: &'static [&'static str]) -> io::Result<Self> {
         let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
         let events = WatchFlags::CLOSE_WRITE
@@ -98,9 +103,10 @@ impl Changes {
         })
     }
 
-    /// Watches the file itself too. If it is a mount point, as in containers, writing to it causes no event in its
-    /// directory. Neither does replacing the target of a link. That always changes the old file's number of links, whereas
-    /// its deletion is not reported while a container has mounted it.
+    /// Watches the file itself too. If it is a mount point, as in containers, writing to it causes
+    /// no event in its directory. Neither does replacing the target of a link. That always changes
+    /// the old file's number of links, whereas its deletion is not reported while a container has
+    /// mounted it.
     fn watch_file(&self) {
         if let Some(path) = &self.file {
             // If the file does not exist, the watch on the directory reports its creation.
@@ -116,12 +122,13 @@ impl Changes {
         }
     }
 
-    /// Waits for a message and a moment longer, and then reads all pending ones. Returns whether one of them is relevant.
+    /// Waits for a message and a moment longer, and then reads all pending ones. Returns whether
+    /// one of them is relevant.
     async fn next_batch(&mut self) -> io::Result<bool> {
         let mut readable = self.source.readable().await?;
 
-        // Keep the deadline if the caller cancels the wait. Otherwise, a caller with frequent other events would
-        // start again each time.
+        // Keep the deadline if the caller cancels the wait. Otherwise, a caller with frequent other
+        // events would start again each time.
         let settled = *self.settled.get_or_insert_with(|| Instant::now() + SETTLE);
         tokio::time::sleep_until(settled).await;
         self.settled = None;
@@ -161,8 +168,8 @@ impl NetworkChanges for Changes {
     reason = "tokio asks that the descriptor stays open while it is registered"
 )]
 pub(super) fn register(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
-    // SAFETY: the `AsyncFd` owns the descriptor from here on, and an `OwnedFd` refers to the same open file until it is
-    // dropped.
+    // SAFETY: the `AsyncFd` owns the descriptor from here on, and an `OwnedFd` refers to the same
+    // open file until it is dropped.
     Ok(unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) }?)
 }
 

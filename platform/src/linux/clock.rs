@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// How long the machine has been suspended since it booted. [`now`](crate::clock::now) does not include this time.
+/// How long the machine has been suspended since it booted. [`now`](crate::clock::now) does not
+/// include this time.
 #[must_use]
 pub fn suspended() -> Duration {
     // Read the smaller one first, so that the difference is never negative.

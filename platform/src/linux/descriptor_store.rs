@@ -1,4 +1,5 @@
-//! systemd's file descriptor store, which keeps descriptors while a service restarts (sd_notify(3), sd_listen_fds(3)).
+//! systemd's file descriptor store, which keeps descriptors while a service restarts (sd_notify(3),
+//! sd_listen_fds(3)).
 
 mod memory_file;
 
@@ -30,7 +31,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 pub type Inherited = BTreeMap<String, OwnedFd>;
 type Message = (String, Option<Arc<dyn AsFd + Send + Sync>>);
 
-/// Takes the inherited descriptors; later calls return none. Call it before starting a child, which would inherit them.
+/// Takes the inherited descriptors; later calls return none. Call it before starting a child, which
+/// would inherit them.
 #[expect(unsafe_code, reason = "inherited descriptors are only numbers")]
 pub fn inherit() -> Inherited {
     static IS_TAKEN: AtomicBool = AtomicBool::new(false);
@@ -40,7 +42,8 @@ pub fn inherit() -> Inherited {
         return Inherited::new();
     }
     let own = |(name, number): (&str, RawFd)| {
-        // SAFETY: the service manager has opened these descriptors for this process, and only this one call takes them.
+        // SAFETY: the service manager has opened these descriptors for this process, and only this
+        // one call takes them.
         let descriptor = unsafe { OwnedFd::from_raw_fd(number) };
         let _is_valid = fcntl_setfd(&descriptor, FdFlags::CLOEXEC);
         (name.to_owned(), descriptor)

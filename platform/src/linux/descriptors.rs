@@ -1,7 +1,7 @@
 //! Passes file descriptors beside the bytes of a unix stream (SCM_RIGHTS, unix(7)).
 //!
-//! Each descriptor travels with one byte of the next write, as in Go's grpcfd. So it arrives before any message that was
-//! written after it, whatever protocol runs on the stream.
+//! Each descriptor travels with one byte of the next write, as in Go's grpcfd. So it arrives before
+//! any message that was written after it, whatever protocol runs on the stream.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice, IoSliceMut};
@@ -27,7 +27,8 @@ pub struct DescriptorStream {
     received_max: usize,
 }
 
-/// The descriptors of one stream. Each direction numbers them from 0. They are closed with the stream.
+/// The descriptors of one stream. Each direction numbers them from 0. They are closed with the
+/// stream.
 #[derive(Debug, Clone, Default)]
 pub struct Descriptors(Arc<Mutex<Queues>>);
 

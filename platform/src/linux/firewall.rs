@@ -1,11 +1,12 @@
-//! Finds the traffic of a node that this machine's firewall drops, and the routes that the machine cannot forward.
+//! Finds the traffic of a node that this machine's firewall drops, and the routes that the machine
+//! cannot forward.
 //!
 //! ```text
 //! nft, iptables-save ──▶ `ruleset` ──▶ `walk`, with typical packets of the node ──▶ `remedy` ──▶ `findings`
 //! ```
 //!
-//! ufw, firewalld and Docker are recognised by their chains. **Must never** change a rule: the firewall belongs to the
-//! machine's owner.
+//! ufw, firewalld and Docker are recognised by their chains. **Must never** change a rule: the
+//! firewall belongs to the machine's owner.
 
 mod findings;
 mod iptables;
@@ -122,7 +123,8 @@ impl Inspection<'_> {
 
         let mut found = vec![];
         for &family in &families {
-            // The node works without IPv6 if it has IPv4, and without streams unless its owner has chosen their port.
+            // The node works without IPv6 if it has IPv4, and without streams unless its owner has
+            // chosen their port.
             let urgency = |urgency| {
                 if family == families[0] {
                     urgency
@@ -203,7 +205,8 @@ impl Inspection<'_> {
         found
     }
 
-    /// Connections from members to a subnet. It suffices that they can leave through one of its `interfaces`.
+    /// Connections from members to a subnet. It suffices that they can leave through one of its
+    /// `interfaces`.
     fn forwarding(
         &self,
         range: IpNet,
@@ -291,7 +294,8 @@ impl Inspection<'_> {
     fn obstacles(&self, traffic: Traffic, packet: &Packet<'_>, urgency: Urgency) -> Vec<Obstacle> {
         let mut found = vec![];
         for denial in walk::denials(self.ruleset, packet) {
-            // A rule that names the mesh interface shows that the owner wants no connections from members.
+            // A rule that names the mesh interface shows that the owner wants no connections from
+            // members.
             let is_wanted =
                 denial.is_specific && matches!(urgency, Urgency::IfServer | Urgency::IfExpected);
             found.push(Obstacle {

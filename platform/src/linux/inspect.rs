@@ -1,5 +1,5 @@
-//! Information about the machine for `doctor` and `bug-report`: processes, sockets, interfaces, disk and clock. Never
-//! changes anything.
+//! Information about the machine for `doctor` and `bug-report`: processes, sockets, interfaces,
+//! disk and clock. Never changes anything.
 
 use std::mem::MaybeUninit;
 use std::os::unix::net::UnixStream;
@@ -18,7 +18,8 @@ const OPEN_FILES_MAX: usize = 4096;
 /// Maximum number of processes, and of sockets of one protocol, to check.
 const LISTED_MAX: usize = 65_536;
 
-/// The process that listens on a unix socket, and its user id. `None` if there is none, or if we lack permission.
+/// The process that listens on a unix socket, and its user id. `None` if there is none, or if we
+/// lack permission.
 #[must_use]
 pub fn listener(socket: &Path) -> Option<(u32, u32)> {
     let credentials = socket_peercred(UnixStream::connect(socket).ok()?).ok()?;
@@ -56,7 +57,8 @@ fn sockets_of(table: &str, port: u16) -> Vec<u64> {
         .collect()
 }
 
-/// The processes that have one of these sockets open, with their names, as far as we have permission to see them.
+/// The processes that have one of these sockets open, with their names, as far as we have
+/// permission to see them.
 #[must_use]
 pub fn holders(inodes: &[u64]) -> Vec<(u32, String)> {
     let wanted: Vec<PathBuf> = inodes
@@ -87,7 +89,8 @@ pub fn holders(inodes: &[u64]) -> Vec<(u32, String)> {
     holders
 }
 
-/// The MTU of an interface in bytes, or `None` if there is no such interface. Must not be called in a tokio runtime.
+/// The MTU of an interface in bytes, or `None` if there is no such interface. Must not be called in
+/// a tokio runtime.
 #[must_use]
 pub fn interface_mtu(interface: &str) -> Option<u32> {
     // Do not use /sys, which may show a different network namespace.
@@ -100,7 +103,8 @@ pub fn interface_mtu(interface: &str) -> Option<u32> {
 #[expect(unsafe_code, reason = "no crate of ours has this system call")]
 pub fn is_clock_synchronised() -> Option<bool> {
     let mut state = MaybeUninit::<libc::timex>::zeroed();
-    // SAFETY: all zeros is a valid `timex`. Without a mode, the kernel only writes to it, and only during the call.
+    // SAFETY: all zeros is a valid `timex`. Without a mode, the kernel only writes to it, and only
+    // during the call.
     let (result, state) = unsafe { (libc::adjtimex(state.as_mut_ptr()), state.assume_init()) };
     (result >= 0).then_some(result != libc::TIME_ERROR && state.status & libc::STA_UNSYNC == 0)
 }

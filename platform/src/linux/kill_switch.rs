@@ -1,7 +1,8 @@
 //! The kill switch, in two layers: an nftables table, and a routing table that rejects everything.
 //!
-//! The kill switch still holds if a firewall flushes the first layer, or a network manager the second, while no node is
-//! running to restore it. Both layers stay when the node ends for any reason. Only [`open`] and a reboot remove them.
+//! The kill switch still holds if a firewall flushes the first layer, or a network manager the
+//! second, while no node is running to restore it. Both layers stay when the node ends for any
+//! reason. Only [`open`] and a reboot remove them.
 
 use std::io;
 
@@ -20,7 +21,8 @@ const LAN_V6: [&str; 2] = ["fe80::/10", "ff02::/16"];
 const ADDRESS_CONFIGURATION: [&str; 3] = [
     "udp sport 68 udp dport 67 accept",
     "udp sport 546 udp dport 547 accept",
-    "icmpv6 type { nd-router-solicit, nd-neighbor-solicit, nd-neighbor-advert, mld-listener-report, mld-listener-done, mld2-listener-report } accept",
+    "icmpv6 type { nd-router-solicit, nd-neighbor-solicit, nd-neighbor-advert, \
+     mld-listener-report, mld-listener-done, mld2-listener-report } accept",
 ];
 
 /// Replaces the nftables rules. [`hold_routes`] adds the second layer.
@@ -36,14 +38,14 @@ pub(super) async fn hold_rules(plan: &KillSwitch, baseline: &mut Baseline) -> Re
         .map_err(rules_error)
 }
 
-/// Sets the routes, which reject everything except what bypasses the table of the `mesh`. Returns whether any was
-/// missing.
+/// Sets the routes, which reject everything except what bypasses the table of the `mesh`. Returns
+/// whether any was missing.
 pub(super) async fn hold_routes(name: &str, mesh: &Table, netlink: &Netlink) -> io::Result<bool> {
     netlink.block(routing_table(name), MARK, mesh).await
 }
 
-/// Restores both layers after a reboot, even if one of them fails. Keeps the exceptions of a kill switch that is still
-/// in place.
+/// Restores both layers after a reboot, even if one of them fails. Keeps the exceptions of a kill
+/// switch that is still in place.
 pub(super) async fn close_again(plan: &KillSwitch) -> Result<()> {
     if nftables::list(&plan.name)
         .await
@@ -62,8 +64,9 @@ pub(super) async fn close_again(plan: &KillSwitch) -> Result<()> {
     rules
 }
 
-/// Removes both layers, even if one of them fails. Unless this process `has_set_rules`, a machine without nftables has
-/// none to remove. Its owner could not even install nftables behind a closed kill switch.
+/// Removes both layers, even if one of them fails. Unless this process `has_set_rules`, a machine
+/// without nftables has none to remove. Its owner could not even install nftables behind a closed
+/// kill switch.
 pub(super) async fn open(name: &str, has_set_rules: bool) -> Result<()> {
     let mut rules = nftables::apply(&nftables::removal(name))
         .await
@@ -78,8 +81,8 @@ pub(super) async fn open(name: &str, has_set_rules: bool) -> Result<()> {
     rules.and(routes.map_err(routes_error))
 }
 
-/// The number of the routing table: "HK" and a hash of the name, because nothing else may be readable. Later versions
-/// must find the same table.
+/// The number of the routing table: "HK" and a hash of the name, because nothing else may be
+/// readable. Later versions must find the same table.
 fn routing_table(name: &str) -> u32 {
     let hash = name.bytes().fold(0_u16, |hash, byte| {
         hash.wrapping_mul(31).wrapping_add(byte.into())
@@ -88,9 +91,10 @@ fn routing_table(name: &str) -> u32 {
     u32::from_be_bytes([b'H', b'K', high, low])
 }
 
-/// Two chains that accept packets to this machine and its containers, into the mesh and, if allowed, to local networks.
-/// This machine may also send the datagrams that carry the mesh, and configure its addresses. It may also forward packets
-/// from the mesh, and across a bridge. All other packets are dropped.
+/// Two chains that accept packets to this machine and its containers, into the mesh and, if
+/// allowed, to local networks. This machine may also send the datagrams that carry the mesh, and
+/// configure its addresses. It may also forward packets from the mesh, and across a bridge. All
+/// other packets are dropped.
 fn ruleset(plan: &KillSwitch) -> String {
     let mesh = plan
         .interface
@@ -145,7 +149,8 @@ fn lan_rules(lan: &[IpNet]) -> [String; 3] {
 
 fn rules_error(reason: String) -> Error {
     anyhow!(
-        "cannot set the rules that block traffic outside the exit: {reason}; they need nftables (`apt install nftables`)"
+        "cannot set the rules that block traffic outside the exit: {reason}; they need nftables \
+         (`apt install nftables`)"
     )
 }
 

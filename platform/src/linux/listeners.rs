@@ -12,7 +12,8 @@ use wire::service::Protocol;
 use crate::listeners::{IncomingConnection, ServerSocket};
 use crate::mark::MARK;
 
-/// `SOCK_DIAG_BY_FAMILY` in linux/sock_diag.h: the type of a request, and of each socket in the response.
+/// `SOCK_DIAG_BY_FAMILY` in linux/sock_diag.h: the type of a request, and of each socket in the
+/// response.
 const BY_FAMILY: u16 = 20;
 /// `TCP_ESTABLISHED` in linux/tcp_states.h.
 const STATE_ESTABLISHED: u32 = 1;
@@ -26,7 +27,8 @@ const REQUEST_LENGTH: u32 = 72;
 const DATAGRAM_LENGTH_MAX: usize = 32 * 1024;
 /// `INET_DIAG_MARK` in linux/inet_diag.h: the attribute with the mark of a socket.
 const MARK_ATTRIBUTE: u16 = 15;
-/// `INET_DIAG_SKV6ONLY`: the attribute that says whether an IPv6 socket leaves its port free in IPv4.
+/// `INET_DIAG_SKV6ONLY`: the attribute that says whether an IPv6 socket leaves its port free in
+/// IPv4.
 const V6_ONLY_ATTRIBUTE: u16 = 11;
 /// An SSH server keeps its sessions when it stops listening.
 const SSH_PORT: u16 = 22;
@@ -42,11 +44,12 @@ const INTERFACE: usize = 56;
 const UID: usize = 80;
 const INODE: usize = 84;
 const ATTRIBUTES: usize = 88;
-/// The offset of the socket's addresses in a request. They are laid out as in a message, from `LOCAL_PORT` on.
+/// The offset of the socket's addresses in a request. They are laid out as in a message, from
+/// `LOCAL_PORT` on.
 const REQUEST_ID: usize = 24;
 
-/// The sockets that wait for clients. A socket that listens on all addresses of one interface is left out, because that
-/// may be any interface.
+/// The sockets that wait for clients. A socket that listens on all addresses of one interface is
+/// left out, because that may be any interface.
 ///
 /// # Errors
 /// If the kernel does not provide the list.
@@ -84,22 +87,24 @@ pub fn incoming() -> io::Result<Vec<IncomingConnection>> {
 /// The user whose socket at `client` has connected, or sent a datagram, to `server`.
 ///
 /// # Errors
-/// `NotFound` if the socket is closed, on another machine, or shares its port with another user's; or if the kernel does
-/// not answer.
+/// `NotFound` if the socket is closed, on another machine, or shares its port with another user's;
+/// or if the kernel does not answer.
 pub fn owner(protocol: Protocol, client: SocketAddr, server: SocketAddr) -> io::Result<u32> {
     let client = SocketAddr::new(client.ip().to_canonical(), client.port());
     let server = SocketAddr::new(server.ip().to_canonical(), server.port());
     let owner = match protocol {
         Protocol::Tcp => tcp_owner(client, server)?,
-        // A datagram from another machine may have the port of a local socket that is bound to all addresses.
+        // A datagram from another machine may have the port of a local socket that is bound to all
+        // addresses.
         Protocol::Udp if !client.ip().is_loopback() => None,
         Protocol::Udp => udp_owner(client, server)?,
     };
     owner.ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
-/// With `IP_PKTINFO`, any socket can send from any loopback address. So all sockets with the client's port must belong to
-/// one user, and one of them must be able to send such a datagram without that option.
+/// With `IP_PKTINFO`, any socket can send from any loopback address. So all sockets with the
+/// client's port must belong to one user, and one of them must be able to send such a datagram
+/// without that option.
 fn udp_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
     let sockets = dump_states(libc::IPPROTO_UDP, u32::MAX, |message| {
         let local =
@@ -186,7 +191,8 @@ fn dump_states<T>(
     Ok(found)
 }
 
-/// Never blocks: the kernel creates each part of a dump during the call that reads the previous one.
+/// Never blocks: the kernel creates each part of a dump during the call that reads the previous
+/// one.
 fn open() -> io::Result<Socket> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     Ok(socket_with(

@@ -1,4 +1,5 @@
-//! Writes nftables rules, and applies them with the program `nft`. Errors are sentences for the user.
+//! Writes nftables rules, and applies them with the program `nft`. Errors are sentences for the
+//! user.
 
 use crate::subprocess;
 use crate::underlay::Bridge;
@@ -13,7 +14,8 @@ pub(super) async fn check(rules: &str) -> Result<(), String> {
     subprocess::feed("nft", &["-f", "-", "--check"], rules).await
 }
 
-/// The rules of an `inet` table, without counters and the elements of named sets. `None` if `nft` cannot list it.
+/// The rules of an `inet` table, without counters and the elements of named sets. `None` if `nft`
+/// cannot list it.
 pub(super) async fn list(table: &str) -> Option<String> {
     subprocess::exchange(
         "nft",
@@ -24,13 +26,14 @@ pub(super) async fn list(table: &str) -> Option<String> {
     .ok()
 }
 
-/// How `nft` has listed one of our tables while it was intact. `nft` rewords rules, so their text cannot be compared
-/// with a listing. Start a new baseline whenever the rules change.
+/// How `nft` has listed one of our tables while it was intact. `nft` rewords rules, so their text
+/// cannot be compared with a listing. Start a new baseline whenever the rules change.
 #[derive(Debug, Default)]
 pub(super) struct Baseline(Option<String>);
 
 impl Baseline {
-    /// Applies `rules` again if another program has removed or changed their table. Returns whether it has.
+    /// Applies `rules` again if another program has removed or changed their table. Returns whether
+    /// it has.
     pub(super) async fn hold(&mut self, table: &str, rules: &str) -> Result<bool, String> {
         if list(table)
             .await
@@ -82,7 +85,8 @@ pub(super) fn chain(name: &str, kind: &str, rules: impl IntoIterator<Item = Stri
     format!("\tchain {name} {{\n\t\ttype {kind}; policy accept;\n{rules}\t}}\n")
 }
 
-/// The set of the interfaces that lead only to containers. `None` if there are none, because a set cannot be empty.
+/// The set of the interfaces that lead only to containers. `None` if there are none, because a set
+/// cannot be empty.
 pub(super) fn container_interfaces(bridges: &[Bridge]) -> Option<String> {
     let with_containers = bridges
         .iter()
@@ -93,8 +97,8 @@ pub(super) fn container_interfaces(bridges: &[Bridge]) -> Option<String> {
     (!names.is_empty()).then(|| format!("{{ {} }}", names.join(", ")))
 }
 
-/// Rules that accept packets which stay on a bridge. Once a container engine has loaded `br_netfilter`, these pass the
-/// forward hook on every bridge, although nothing routes them.
+/// Rules that accept packets which stay on a bridge. Once a container engine has loaded
+/// `br_netfilter`, these pass the forward hook on every bridge, although nothing routes them.
 pub(super) fn accept_bridged(bridges: &[Bridge]) -> impl Iterator<Item = String> {
     bridges
         .iter()

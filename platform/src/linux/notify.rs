@@ -31,7 +31,8 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// Connects to the service manager that has started this process and wants notifications, if there is one.
+    /// Connects to the service manager that has started this process and wants notifications, if
+    /// there is one.
     #[must_use]
     pub fn from_environment() -> Self {
         let socket = env::var_os(SOCKET).filter(|socket| !socket.is_empty());

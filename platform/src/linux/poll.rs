@@ -1,8 +1,8 @@
 //! Waiting with epoll, eventfd and timerfd.
 //!
-//! [`Udp`] maintains the set of its sockets, because another thread opens and closes spare ones. A [`Poll`] adds the
-//! device and the wake to that set. Each round takes one system call, whose cost depends on the number of ready
-//! descriptors.
+//! [`Udp`] maintains the set of its sockets, because another thread opens and closes spare ones. A
+//! [`Poll`] adds the device and the wake to that set. Each round takes one system call, whose cost
+//! depends on the number of ready descriptors.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -24,13 +24,14 @@ use crate::clock;
 use crate::poll::{Readiness, Ready, Token};
 use crate::udp::{Family, Lane, SPARES_MAX, Udp};
 
-/// Space for the device, vwires, the wake, the main and test sockets in both families, and [`SPARES_MAX`] spares, so that one
-/// wait can report them all.
+/// Space for the device, vwires, the wake, the main and test sockets in both families, and
+/// [`SPARES_MAX`] spares, so that one wait can report them all.
 const EVENTS_MAX: usize = SPARES_MAX + 7;
 /// A [`Timer`] is late by this time, so that deadlines that are close together share a wake-up.
 const TIMER_SLACK: Duration = Duration::from_micros(500);
 
-/// Ends another thread's wait. If that thread is awake, its next wait ends at once. Several wakes count as one.
+/// Ends another thread's wait. If that thread is awake, its next wait ends at once. Several wakes
+/// count as one.
 #[derive(Debug)]
 pub struct Wake {
     event: OwnedFd,
@@ -65,8 +66,8 @@ impl Wake {
     }
 }
 
-/// The descriptors on which one thread sleeps. Each [`Udp`] or [`Lane`] can have only one `Poll` at a time, because
-/// two would consume each other's wakes.
+/// The descriptors on which one thread sleeps. Each [`Udp`] or [`Lane`] can have only one `Poll` at
+/// a time, because two would consume each other's wakes.
 pub struct Poll<'a> {
     device: Option<Readiness<'a>>,
     epoll: &'a SocketSet,
@@ -123,7 +124,8 @@ impl<'a> Poll<'a> {
         self.epoll.add(devices, Token::Vwires)
     }
 
-    /// Sleeps until something is readable or `timeout` has passed. Without a timeout, this may take forever.
+    /// Sleeps until something is readable or `timeout` has passed. Without a timeout, this may take
+    /// forever.
     ///
     /// # Errors
     /// Any error of the kernel. A signal is not an error: it ends the wait with nothing ready.
@@ -165,8 +167,9 @@ impl Drop for Poll<'_> {
     }
 }
 
-/// A timer of the current tokio runtime that wakes its thread once (timerfd_create(2)). Tokio's timer wakes it at each
-/// level of its wheel, so twice in a sleep of one second. Wake-ups are most of an idle node's CPU time.
+/// A timer of the current tokio runtime that wakes its thread once (timerfd_create(2)). Tokio's
+/// timer wakes it at each level of its wheel, so twice in a sleep of one second. Wake-ups are most
+/// of an idle node's CPU time.
 #[derive(Debug)]
 pub struct Timer(AsyncFd<OwnedFd>);
 
@@ -183,7 +186,8 @@ impl Timer {
     /// Waits until `deadline`. Cancel-safe.
     pub async fn sleep_until(&mut self, deadline: Instant) {
         let wait = deadline.saturating_duration_since(clock::now());
-        // Even a deadline in the past must let the other tasks of the runtime run, which tokio's timer ensures.
+        // Even a deadline in the past must let the other tasks of the runtime run, which tokio's
+        // timer ensures.
         if wait.is_zero() || self.sleep(wait + TIMER_SLACK).await.is_err() {
             tokio::time::sleep_until(deadline.into()).await;
         }
@@ -236,12 +240,12 @@ impl Token {
     }
 }
 
-/// A set of descriptors that reports which of them are readable. The cost depends on the number of ready descriptors,
-/// not on the size of the set.
+/// A set of descriptors that reports which of them are readable. The cost depends on the number of
+/// ready descriptors, not on the size of the set.
 ///
-/// The set is level-triggered: it reports a descriptor again until all its data has been read. Any thread can add and
-/// remove descriptors, even while another thread sleeps on the set. The set never owns its descriptors, and a report
-/// only means that a read is worth a try.
+/// The set is level-triggered: it reports a descriptor again until all its data has been read. Any
+/// thread can add and remove descriptors, even while another thread sleeps on the set. The set
+/// never owns its descriptors, and a report only means that a read is worth a try.
 #[derive(Debug)]
 pub(crate) struct SocketSet(OwnedFd);
 
@@ -251,8 +255,8 @@ impl SocketSet {
         Ok(Self(epoll::create(CreateFlags::CLOEXEC)?))
     }
 
-    /// Adds `source`, and wakes a thread that sleeps on the set if it is readable. Fails if `source` is in the set
-    /// already, or if the kernel has no memory for it.
+    /// Adds `source`, and wakes a thread that sleeps on the set if it is readable. Fails if
+    /// `source` is in the set already, or if the kernel has no memory for it.
     pub(crate) fn add(&self, source: impl AsFd, token: Token) -> io::Result<()> {
         Ok(epoll::add(
             &self.0,
@@ -269,7 +273,8 @@ impl SocketSet {
 
     /// Waits in the current tokio runtime until a descriptor is ready. Cancel-safe.
     pub(crate) async fn readable(&self) -> io::Result<()> {
-        // Tokio reports only changes, so register a copy each time: that also reports data that is already waiting.
+        // Tokio reports only changes, so register a copy each time: that also reports data that is
+        // already waiting.
         register(self.0.try_clone()?)?.readable().await.map(drop)
     }
 }

@@ -44,8 +44,8 @@ fn distribution(os_release: &str) -> String {
     value("VERSION_ID").map_or_else(|| name.to_owned(), |version| format!("{name} {version}"))
 }
 
-/// Keeps the keys in memory out of core files, and prevents other processes of the same user from attaching to this
-/// one. Must be called before the first key is created or read.
+/// Keeps the keys in memory out of core files, and prevents other processes of the same user from
+/// attaching to this one. Must be called before the first key is created or read.
 ///
 /// # Errors
 /// Any error of the kernel.
@@ -70,10 +70,11 @@ pub fn limit_memory(bytes: u64) -> io::Result<()> {
     limit(Resource::Data, bytes)
 }
 
-/// Gives the calling thread the lowest real-time priority, or the normal one (sched(7)). Its children do not inherit it.
+/// Gives the calling thread the lowest real-time priority, or the normal one (sched(7)). Its
+/// children do not inherit it.
 ///
-/// Nothing changes if the administrator has chosen another policy. Returns false if the kernel refuses, for example
-/// because the thread has neither `CAP_SYS_NICE` nor an `RLIMIT_RTPRIO`.
+/// Nothing changes if the administrator has chosen another policy. Returns false if the kernel
+/// refuses, for example because the thread has neither `CAP_SYS_NICE` nor an `RLIMIT_RTPRIO`.
 #[expect(
     unsafe_code,
     reason = "neither rustix nor nix wraps these calls, and musl's wrappers always fail"
@@ -91,14 +92,16 @@ pub fn set_realtime(is_realtime: bool) -> bool {
     }
 }
 
-/// A command that runs this program. It still works after an upgrade has replaced the program's file.
+/// A command that runs this program. It still works after an upgrade has replaced the program's
+/// file.
 #[must_use]
 pub fn this_program() -> tokio::process::Command {
     tokio::process::Command::new("/proc/self/exe")
 }
 
-/// Runs `program` for a part of this process's work, without a time limit, and collects its standard output. It shares
-/// standard input and standard error with this process, and gets SIGTERM if this process ends first.
+/// Runs `program` for a part of this process's work, without a time limit, and collects its
+/// standard output. It shares standard input and standard error with this process, and gets SIGTERM
+/// if this process ends first.
 ///
 /// # Errors
 /// If the program cannot be run.
@@ -114,7 +117,8 @@ pub fn delegate(program: &Path, arguments: &[OsString]) -> io::Result<Output> {
         .env_remove(AFTER_SERVICE)
         .stdin(Stdio::inherit())
         .stderr(Stdio::inherit());
-    // SAFETY: the closure makes one system call. It neither allocates nor locks, so it may run between fork and exec.
+    // SAFETY: the closure makes one system call. It neither allocates nor locks, so it may run
+    // between fork and exec.
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::TERM))?)) };
     command.output()
 }

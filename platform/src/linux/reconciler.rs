@@ -1,4 +1,5 @@
-//! The [`Host`] of Linux. Every change of the machine's addresses, routes, firewall and resolver starts here.
+//! The [`Host`] of Linux. Every change of the machine's addresses, routes, firewall and resolver
+//! starts here.
 
 mod dns;
 mod link;
@@ -30,8 +31,8 @@ use upkeep::{Part, Upkeep};
 /// The host's resolver configuration, whichever program manages it.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// Why a machine that refuses marks cannot use an exit.
-const NO_MARKS: &str = "this machine refuses to mark packets (SO_MARK), which exits and peers inside routed subnets \
-    need: run the node in a sandbox that permits it";
+const NO_MARKS: &str = "this machine refuses to mark packets (SO_MARK), which exits and peers \
+    inside routed subnets need: run the node in a sandbox that permits it";
 
 /// The host that manages this machine. Changes nothing until it is given a state.
 #[must_use]
@@ -58,8 +59,8 @@ struct Reconciler {
     failures: BTreeMap<Part, Problem>,
     /// The problems that the log already has.
     logged: Vec<Problem>,
-    /// Notices that another program may have changed our settings. `None` before there is a link, or if the machine
-    /// cannot report them.
+    /// Notices that another program may have changed our settings. `None` before there is a link,
+    /// or if the machine cannot report them.
     network_changes: Option<Changes>,
     firewall_changes: Option<Changes>,
     resolver_changes: Option<Changes>,
@@ -266,8 +267,8 @@ impl Reconciler {
         }
     }
 
-    /// Sets the routes of a closed kill switch, with the same exceptions as the table of the mesh. Returns whether any
-    /// was missing.
+    /// Sets the routes of a closed kill switch, with the same exceptions as the table of the mesh.
+    /// Returns whether any was missing.
     async fn hold_kill_switch_routes(&self) -> Result<bool> {
         let HostState {
             kill_switch: Some(plan),
@@ -320,7 +321,8 @@ impl Reconciler {
                 Ok(false)
             }
             (Part::Forwarding, Some(routing)) => {
-                // The plan depends on the reverse-path filter, which `sysctl --system` may have turned on.
+                // The plan depends on the reverse-path filter, which `sysctl --system` may have
+                // turned on.
                 link.apply_forwarding(routing, self.dns.contested_plan(), journal)
                     .await;
                 Ok(link.forwarding.hold_switches())

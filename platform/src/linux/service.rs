@@ -46,8 +46,8 @@ pub fn disable(network: &str) -> Result<()> {
     manager().disable(network)
 }
 
-/// Installs what [`start`] needs below `root`, for the command at `binary` and the daemon beside it. Returns the paths
-/// of the installed files. Starts nothing.
+/// Installs what [`start`] needs below `root`, for the command at `binary` and the daemon beside
+/// it. Returns the paths of the installed files. Starts nothing.
 ///
 /// # Errors
 /// A sentence with a solution.
@@ -72,8 +72,8 @@ pub fn log() -> impl Write {
     io::stderr()
 }
 
-/// Answers one request of a node that may not change the resolver itself, on standard input and output. Returns `None`
-/// unless the service manager has started this process for that.
+/// Answers one request of a node that may not change the resolver itself, on standard input and
+/// output. Returns `None` unless the service manager has started this process for that.
 pub async fn serve_resolver(open: OpenJournal<'_>) -> Option<io::Result<()>> {
     let states = systemd::state_directory()?;
     Some(

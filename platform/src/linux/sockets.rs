@@ -13,8 +13,8 @@ use crate::underlay::Interface;
 /// Whether the host may redirect a published port to a proxy, which then leaves that port free.
 pub const HAS_REDIRECTS: bool = true;
 
-/// Requests buffers beyond the administrator's limit if the process has the privilege. Any size that the kernel
-/// grants is sufficient.
+/// Requests buffers beyond the administrator's limit if the process has the privilege. Any size
+/// that the kernel grants is sufficient.
 pub(crate) fn set_buffers(socket: &impl AsFd, size: usize) {
     if set_socket_recv_buffer_size_force(socket, size).is_err() {
         let _ = SockRef::from(socket).set_recv_buffer_size(size);
@@ -24,7 +24,8 @@ pub(crate) fn set_buffers(socket: &impl AsFd, size: usize) {
     }
 }
 
-/// Requests a receive buffer of `size` bytes. Without the privilege, the kernel's default has to suffice.
+/// Requests a receive buffer of `size` bytes. Without the privilege, the kernel's default has to
+/// suffice.
 pub(crate) fn set_receive_buffer(socket: &impl AsFd, size: usize) {
     let _refused = set_socket_recv_buffer_size_force(socket, size);
 }
@@ -45,20 +46,23 @@ pub(crate) fn reuse_address(socket: &Socket) -> io::Result<()> {
     socket.set_reuse_address(true)
 }
 
-/// The interfaces on which a server needs a socket to serve only the `mesh` interface and this machine.
+/// The interfaces on which a server needs a socket to serve only the `mesh` interface and this
+/// machine.
 #[must_use]
 pub fn interfaces(mesh: &str) -> Vec<Option<String>> {
     vec![Some(mesh.to_owned()), Some("lo".to_owned())]
 }
 
-/// Whether a server at the address `local` may serve `client`. Always true, because the kernel has checked the interface.
+/// Whether a server at the address `local` may serve `client`. Always true, because the kernel has
+/// checked the interface.
 #[must_use]
 pub fn admits(_local: IpAddr, _client: IpAddr) -> bool {
     true
 }
 
-/// Restricts a socket to an interface, and lets it bind an address that the machine may not have yet. Call this before
-/// binding: two sockets at the same address do not conflict if their interfaces differ.
+/// Restricts a socket to an interface, and lets it bind an address that the machine may not have
+/// yet. Call this before binding: two sockets at the same address do not conflict if their
+/// interfaces differ.
 pub(crate) fn prepare_server(
     socket: &Socket,
     address: SocketAddr,
@@ -82,7 +86,8 @@ pub fn limit_send_queue(stream: &TcpStream, bytes: u32) -> io::Result<()> {
     SockRef::from(stream).set_tcp_notsent_lowat(bytes)
 }
 
-/// Sends multicast through this interface only. Binding to a device needs no privilege since Linux 5.7.
+/// Sends multicast through this interface only. Binding to a device needs no privilege since Linux
+/// 5.7.
 pub(crate) fn select_multicast_interface(
     socket: &Socket,
     interface: &Interface,

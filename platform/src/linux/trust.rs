@@ -1,6 +1,7 @@
 //! Adds a certificate authority (CA) to the trust stores of this machine, and removes it again.
 //!
-//! Most programs use the distribution's store. Chromium and Firefox have their own, for each user; see `nss`.
+//! Most programs use the distribution's store. Chromium and Firefox have their own, for each user;
+//! see `nss`.
 //!
 //! Must never: change an entry that Hopmesh has not made.
 
@@ -15,7 +16,8 @@ use std::time::Duration;
 pub use crate::outcome::Change;
 use crate::{durable, process, subprocess};
 
-/// Maximum running time of a tool. Rebuilding Debian's store takes several seconds on a small computer.
+/// Maximum running time of a tool. Rebuilding Debian's store takes several seconds on a small
+/// computer.
 const TOOL_TIME_MAX: Duration = Duration::from_secs(120);
 /// Our files in the distribution's store are called `hopmesh-NETWORK.crt`.
 const FILE_PREFIX: &str = "hopmesh-";
@@ -140,7 +142,8 @@ impl SystemStore {
         }
         durable::write(&file, pem.as_bytes(), durable::PUBLIC).map_err(|error| explain(&error))?;
         run(self.add).inspect_err(|_| {
-            // Otherwise the next update of the store would install the CA, although this command has failed.
+            // Otherwise the next update of the store would install the CA, although this command
+            // has failed.
             if earlier.is_none() {
                 let _reported_by_the_tool = fs::remove_file(&file);
             }

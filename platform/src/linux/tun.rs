@@ -1,11 +1,13 @@
 //! The TUN device, through which packets enter and leave the machine's network stack.
 //!
-//! It is synchronous and non-blocking; a worker polls it. Addresses, routes, MTU and link state are set through
-//! netlink. The device is not persistent: it disappears when its last descriptor closes, even after kill -9.
+//! It is synchronous and non-blocking; a worker polls it. Addresses, routes, MTU and link state are
+//! set through netlink. The device is not persistent: it disappears when its last descriptor
+//! closes, even after kill -9.
 //!
-//! With offload (IFF_VNET_HDR, which every supported Linux has), one read returns a superpacket of up to 64 KiB that
-//! the kernel has not segmented, and one write accepts such a superpacket. An [`Offload`] describes its segments. If
-//! the kernel refuses offload, packets are read and written one by one, and [`Device::offloads`] says so.
+//! With offload (IFF_VNET_HDR, which every supported Linux has), one read returns a superpacket of
+//! up to 64 KiB that the kernel has not segmented, and one write accepts such a superpacket. An
+//! [`Offload`] describes its segments. If the kernel refuses offload, packets are read and written
+//! one by one, and [`Device::offloads`] says so.
 
 use std::ffi::c_int;
 use std::fmt;
@@ -29,7 +31,8 @@ use crate::tun::{NAME_LENGTH_MAX, Queues};
 
 /// The device file through which TUN interfaces are created.
 pub(super) const DEVICE: &str = "/dev/net/tun";
-/// From Linux's `if_tun.h`: the call that creates a device, and the flags `IFF_TUN` and `IFF_NO_PI`.
+/// From Linux's `if_tun.h`: the call that creates a device, and the flags `IFF_TUN` and
+/// `IFF_NO_PI`.
 const TUNSETIFF: Opcode = opcode::write::<c_int>(b'T', 202);
 const PLAIN_TUN: u16 = 0x0001 | 0x1000;
 
@@ -41,14 +44,16 @@ pub struct Tun {
 }
 
 impl Tun {
-    /// Creates the interface `name` in the network namespace of the calling thread. It is down and has no addresses.
+    /// Creates the interface `name` in the network namespace of the calling thread. It is down and
+    /// has no addresses.
     ///
     /// # Errors
     /// A sentence with a solution. An existing interface with this name is not changed.
     pub fn create(name: &str, queues: Queues) -> anyhow::Result<Self> {
         ensure!(
             is_name(name),
-            "{name:?} is not a valid interface name: use 1 to {NAME_LENGTH_MAX} characters without spaces, `/`, `:` or `%`"
+            "{name:?} is not a valid interface name: use 1 to {NAME_LENGTH_MAX} characters \
+             without spaces, `/`, `:` or `%`"
         );
         Self::open(name, queues).map_err(|error| refusal(&error, name))
     }
@@ -59,8 +64,8 @@ impl Tun {
             return Err(Errno::NOENT.into());
         }
 
-        // Otherwise, the kernel would give us an existing persistent TUN with this name, whichever program has
-        // created it. Any socket will do: it only identifies the network namespace.
+        // Otherwise, the kernel would give us an existing persistent TUN with this name, whichever
+        // program has created it. Any socket will do: it only identifies the network namespace.
         match name_to_index(UnixDatagram::unbound()?, name) {
             Err(Errno::NODEV) => {}
             found => return Err(found.err().unwrap_or(Errno::EXIST).into()),
@@ -138,7 +143,8 @@ impl Device for Tun {
         super::vwire::read(self.device.as_fd(), buffer)
     }
 
-    /// Fails with `InvalidInput` if this is not an IP packet, and with EIO while the interface is down.
+    /// Fails with `InvalidInput` if this is not an IP packet, and with EIO while the interface is
+    /// down.
     fn send<'a>(
         &self,
         offload: Offload,
@@ -158,8 +164,8 @@ impl fmt::Debug for Tun {
     }
 }
 
-/// Whether the kernel accepts the name (`dev_valid_name`). Excludes patterns with `%d`, which the kernel would fill
-/// in.
+/// Whether the kernel accepts the name (`dev_valid_name`). Excludes patterns with `%d`, which the
+/// kernel would fill in.
 #[must_use]
 pub(super) fn is_name(name: &str) -> bool {
     (1..=NAME_LENGTH_MAX).contains(&name.len())
@@ -168,8 +174,8 @@ pub(super) fn is_name(name: &str) -> bool {
         && !name.contains(|c: char| c.is_whitespace() || c.is_control() || "/:%".contains(c))
 }
 
-/// Creates a device with one queue and no offload. tun-rs cannot do that on a kernel that refuses `TUNSETOFFLOAD`, as
-/// sandboxes do, because it uses that call to turn offload off.
+/// Creates a device with one queue and no offload. tun-rs cannot do that on a kernel that refuses
+/// `TUNSETOFFLOAD`, as sandboxes do, because it uses that call to turn offload off.
 #[expect(
     unsafe_code,
     reason = "no library creates a device without further calls"
@@ -179,9 +185,11 @@ fn open_plain(name: &str) -> io::Result<SyncDevice> {
     let mut request = [0u8; IFREQ_LENGTH];
     request[..name.len()].copy_from_slice(name.as_bytes());
     request[IFNAMSIZ..][..2].copy_from_slice(&PLAIN_TUN.to_ne_bytes());
-    // SAFETY: the descriptor belongs to the TUN driver, which reads and writes one `struct ifreq` for this opcode.
+    // SAFETY: the descriptor belongs to the TUN driver, which reads and writes one `struct ifreq`
+    // for this opcode.
     unsafe { ioctl(&file, Updater::<TUNSETIFF, _>::new(&mut request)) }?;
-    // SAFETY: we own the descriptor, and its device has neither packet information nor a header for offload.
+    // SAFETY: we own the descriptor, and its device has neither packet information nor a header for
+    // offload.
     unsafe { SyncDevice::from_fd(file.into_raw_fd()) }
 }
 
@@ -189,14 +197,17 @@ fn refusal(error: &io::Error, name: &str) -> anyhow::Error {
     match Errno::from_io_error(error) {
         Some(Errno::PERM | Errno::ACCESS) => {
             anyhow!(
-                "creating a network interface needs root or CAP_NET_ADMIN: run hopmesh with sudo, or add --userspace"
+                "creating a network interface needs root or CAP_NET_ADMIN: run hopmesh with sudo, \
+                 or add --userspace"
             )
         }
         Some(Errno::BUSY | Errno::EXIST) => anyhow!(
-            "an interface named {name} already exists: set another `interface.name` in the configuration, or remove it with `ip link del {name}`"
+            "an interface named {name} already exists: set another `interface.name` in the \
+             configuration, or remove it with `ip link del {name}`"
         ),
         Some(Errno::NODEV | Errno::NXIO | Errno::NOENT) => anyhow!(
-            "{DEVICE} is missing: load it with `modprobe tun`, or add it to the container (`--device {DEVICE}`); --userspace needs no device"
+            "{DEVICE} is missing: load it with `modprobe tun`, or add it to the container \
+             (`--device {DEVICE}`); --userspace needs no device"
         ),
         _ => anyhow!("cannot create a TUN interface: {error}; --userspace needs none"),
     }

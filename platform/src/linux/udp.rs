@@ -1,4 +1,5 @@
-//! One UDP socket of one address family, with batches, segmentation (UDP_SEGMENT) and coalescing (UDP_GRO).
+//! One UDP socket of one address family, with batches, segmentation (UDP_SEGMENT) and coalescing
+//! (UDP_GRO).
 
 pub(crate) mod fragmenting;
 
@@ -23,7 +24,8 @@ pub(crate) struct FamilySocket {
     pub(crate) local: SocketAddr,
     /// The index of the interface that the socket is restricted to.
     pub(crate) interface: Option<u32>,
-    /// Replaced as a whole to try segmentation again, because quinn-udp disables it permanently after a refusal.
+    /// Replaced as a whole to try segmentation again, because quinn-udp disables it permanently
+    /// after a refusal.
     state: ArcSwap<UdpSocketState>,
     /// Whether the kernel supports segmentation.
     has_segmentation: bool,
@@ -35,7 +37,8 @@ impl FamilySocket {
     /// Takes over a socket that is bound to `local`.
     pub(crate) fn new(socket: Socket, local: SocketAddr) -> io::Result<Self> {
         let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
-        // quinn-udp forbids fragmentation, which would lose datagrams that are too long for a path of unknown MTU.
+        // quinn-udp forbids fragmentation, which would lose datagrams that are too long for a path
+        // of unknown MTU.
         set_fragmenting(&socket, local, Fragmenting::WhereKnown)?;
         let has_segmentation = state.max_gso_segments() > 1;
         Ok(Self {
@@ -48,14 +51,16 @@ impl FamilySocket {
         })
     }
 
-    /// Restricts the socket to the interface with this index. That needs no privilege since Linux 5.7.
+    /// Restricts the socket to the interface with this index. That needs no privilege since Linux
+    /// 5.7.
     pub(crate) fn pin(&mut self, index: u32) -> io::Result<()> {
         self.interface = Some(index);
         // Linux has one option for both families.
         self.socket.bind_device_by_index_v4(NonZeroU32::new(index))
     }
 
-    /// Sends one datagram, or several of `segment_size` bytes. The kernel must accept `remote` as a destination.
+    /// Sends one datagram, or several of `segment_size` bytes. The kernel must accept `remote` as a
+    /// destination.
     pub(crate) fn send(
         &self,
         remote: SocketAddr,
@@ -74,7 +79,8 @@ impl FamilySocket {
             .try_send(UdpSockRef::from(&self.socket), &transmit)
     }
 
-    /// Sends datagrams of `segment_size` bytes one by one, with this treatment if they are too long.
+    /// Sends datagrams of `segment_size` bytes one by one, with this treatment if they are too
+    /// long.
     pub(crate) fn send_as(
         &self,
         fragmenting: Fragmenting,
@@ -89,8 +95,9 @@ impl FamilySocket {
         })
     }
 
-    /// Sends one datagram, which the router that is `ttl` hops away drops. The TTL is passed with the datagram, because
-    /// the socket option would affect other threads that are sending at the same time.
+    /// Sends one datagram, which the router that is `ttl` hops away drops. The TTL is passed with
+    /// the datagram, because the socket option would affect other threads that are sending at the
+    /// same time.
     pub(crate) fn send_with_ttl(
         &self,
         remote: SocketAddr,
@@ -131,8 +138,8 @@ impl FamilySocket {
         self.state.load().max_gso_segments()
     }
 
-    /// Tries segmentation again if it was refused. An interface whose MTU has shrunk refuses long segments with the
-    /// same error as one that does not support segmentation.
+    /// Tries segmentation again if it was refused. An interface whose MTU has shrunk refuses long
+    /// segments with the same error as one that does not support segmentation.
     pub(crate) fn retry_segmentation(&self) {
         if !self.has_segmentation || self.segments_max() > 1 {
             return;

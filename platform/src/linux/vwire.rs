@@ -21,9 +21,11 @@ const IFF_TAP: u16 = 0x0002;
 const IFF_VNET_HDR: u16 = 0x4000;
 pub(super) const IFNAMSIZ: usize = 16;
 pub(super) const IFREQ_LENGTH: usize = 40;
-/// Threads that close devices. The kernel sleeps for some 20 ms in each close, and these waits overlap.
+/// Threads that close devices. The kernel sleeps for some 20 ms in each close, and these waits
+/// overlap.
 const CLOSERS_MAX: usize = 32;
-/// Devices that a worker reads before its other inputs get their turn. The kernel reports ready ones in rotation.
+/// Devices that a worker reads before its other inputs get their turn. The kernel reports ready
+/// ones in rotation.
 const READY_MAX: usize = 16;
 
 /// Checks that this system has virtual wires, as Linux does.
@@ -59,7 +61,8 @@ impl VwireDevice {
         }
 
         let mut request = [0u8; IFREQ_LENGTH];
-        // SAFETY: the descriptor belongs to the TUN driver, which writes one `struct ifreq` for this opcode.
+        // SAFETY: the descriptor belongs to the TUN driver, which writes one `struct ifreq` for
+        // this opcode.
         unsafe { ioctl(&descriptor, Updater::<TUNGETIFF, _>::new(&mut request)) }?;
         let flags = u16::from_ne_bytes([request[IFNAMSIZ], request[IFNAMSIZ + 1]]);
         if flags & IFF_VNET_HDR == 0 {
@@ -205,9 +208,11 @@ impl DeviceSet {
         Ok(Self(epoll::create(CreateFlags::CLOEXEC)?))
     }
 
-    /// Reports a device as `token` when it is deleted and, unless it `is_paused`, while it has packets.
+    /// Reports a device as `token` when it is deleted and, unless it `is_paused`, while it has
+    /// packets.
     pub fn add(&self, device: &VwireDevice, token: u32, is_paused: bool) -> io::Result<()> {
-        // A device never has priority data, but its deletion only wakes threads that poll for some kind of input.
+        // A device never has priority data, but its deletion only wakes threads that poll for some
+        // kind of input.
         let flags = if is_paused {
             EventFlags::PRI
         } else {

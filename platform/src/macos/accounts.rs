@@ -1,4 +1,5 @@
-//! Users and groups of this machine. macOS keeps them in its directory service, and not in `/etc/passwd`.
+//! Users and groups of this machine. macOS keeps them in its directory service, and not in
+//! `/etc/passwd`.
 
 use std::ffi::CString;
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 use nix::libc::{CLOCK_MONOTONIC_RAW, CLOCK_THREAD_CPUTIME_ID, CLOCK_UPTIME_RAW, clockid_t};
 use nix::time::ClockId;
 
-/// How long the machine has slept since it booted. [`now`](crate::clock::now) does not include this time.
+/// How long the machine has slept since it booted. [`now`](crate::clock::now) does not include this
+/// time.
 #[must_use]
 pub fn suspended() -> Duration {
     // Unlike on Linux, the monotonic clock continues during sleep (clock_gettime(3)).

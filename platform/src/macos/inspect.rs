@@ -9,7 +9,8 @@ use nix::sys::socket::sockopt::{LocalPeerCred, LocalPeerPid};
 use crate::subprocess;
 pub use crate::unix::file::free_space;
 
-/// The process that listens on a unix socket, and its user id. `None` if there is none, or if we lack permission.
+/// The process that listens on a unix socket, and its user id. `None` if there is none, or if we
+/// lack permission.
 #[must_use]
 pub fn listener(socket: &Path) -> Option<(u32, u32)> {
     let stream = UnixStream::connect(socket).ok()?;

@@ -1,7 +1,8 @@
-//! Runs nodes as launch daemons (launchd.plist(5), launchctl(1)). The job `hopmesh.NETWORK` is one node in one network.
+//! Runs nodes as launch daemons (launchd.plist(5), launchctl(1)). The job `hopmesh.NETWORK` is one
+//! node in one network.
 //!
-//! **Must never** let launchd run a program that other users than root can replace. Programs on a Mac usually lie in
-//! such places, so the jobs run a copy.
+//! **Must never** let launchd run a program that other users than root can replace. Programs on a
+//! Mac usually lie in such places, so the jobs run a copy.
 
 #[cfg(test)]
 mod tests;
@@ -65,7 +66,8 @@ impl Launchd {
         Ok(copy)
     }
 
-    /// Installs and starts the job, and waits until `is_ready`. After a failure, a new job is removed again.
+    /// Installs and starts the job, and waits until `is_ready`. After a failure, a new job is
+    /// removed again.
     pub(super) fn start(&self, network: &str, is_ready: impl Fn() -> bool) -> Result<()> {
         let was_enabled = self.is_enabled(network);
         let outcome = self.launch(network).and_then(|()| {
@@ -92,7 +94,8 @@ impl Launchd {
         if !plist.exists() {
             durable::install(&plist, &job(network)).map_err(|error| unusable(&plist, &error))?;
         }
-        // The log names machines, so only root may read it. A full disk must not keep the node from starting.
+        // The log names machines, so only root may read it. A full disk must not keep the node from
+        // starting.
         let _created_by_launchd = file::create_private(&self.root.join(&log_of(network)[1..]));
         let target = target(network);
         if self.describe(network).is_some() {
@@ -200,7 +203,8 @@ fn target(network: &str) -> String {
 
 /// The property list of a job. A network's name is a DNS label, so it needs no escaping.
 ///
-/// The node starts again after a failure, but not after `hopmesh down`. Without `ProcessType`, macOS would throttle it.
+/// The node starts again after a failure, but not after `hopmesh down`. Without `ProcessType`,
+/// macOS would throttle it.
 fn job(network: &str) -> String {
     let label = label(network);
     let log = log_of(network);

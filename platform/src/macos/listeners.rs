@@ -29,8 +29,8 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
 /// The user whose socket at `client` has connected, or sent a datagram, to `server`.
 ///
 /// # Errors
-/// `NotFound` if the socket is closed, on another machine, or shares its port with another user's; or if the kernel does
-/// not provide the list.
+/// `NotFound` if the socket is closed, on another machine, or shares its port with another user's;
+/// or if the kernel does not provide the list.
 pub fn owner(protocol: Protocol, client: SocketAddr, server: SocketAddr) -> io::Result<u32> {
     socket_table::owner(&rows(protocol)?, protocol, client, server)
         .ok_or_else(|| io::ErrorKind::NotFound.into())
@@ -57,7 +57,8 @@ fn read(name: &CStr, buffer: &mut [u8]) -> io::Result<usize> {
     } else {
         buffer.as_mut_ptr().cast()
     };
-    // SAFETY: the name ends with a zero, and the call writes at most `length` bytes from `start` on.
+    // SAFETY: the name ends with a zero, and the call writes at most `length` bytes from `start`
+    // on.
     let result = unsafe { sysctlbyname(name.as_ptr(), start, &raw mut length, ptr::null_mut(), 0) };
     if result == 0 {
         Ok(length)

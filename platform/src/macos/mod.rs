@@ -1,4 +1,5 @@
-//! The platform on macOS, beside `unix/` and `portable/`. It links no Apple framework, so Linux can build it.
+//! The platform on macOS, beside `unix/` and `portable/`. It links no Apple framework, so Linux can
+//! build it.
 //!
 //! The first three modules make no system calls of their own, so their tests also run on Linux.
 

@@ -15,7 +15,8 @@ pub use crate::unix::process::*;
 
 /// Packages install programs here that should not be on the PATH.
 pub const LIBEXEC: &str = "/usr/local/libexec/hopmesh";
-/// Interval between two checks of the memory. A process can fill some tens of megabytes in this time.
+/// Interval between two checks of the memory. A process can fill some tens of megabytes in this
+/// time.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The operating system and its release, short enough for a table: `macOS 15.1`.
@@ -25,7 +26,8 @@ pub fn system_name() -> String {
     format!("macOS {version}").trim().to_owned()
 }
 
-/// Keeps the keys in memory out of core files. macOS itself asks for an administrator before a debugger attaches.
+/// Keeps the keys in memory out of core files. macOS itself asks for an administrator before a
+/// debugger attaches.
 ///
 /// # Errors
 /// Any error of the kernel.
@@ -33,8 +35,8 @@ pub fn protect_memory() -> io::Result<()> {
     limit(Resource::Core, 0)
 }
 
-/// Ends this process without a core file when it uses more than `bytes`. macOS does not enforce `RLIMIT_DATA`, so a
-/// thread watches.
+/// Ends this process without a core file when it uses more than `bytes`. macOS does not enforce
+/// `RLIMIT_DATA`, so a thread watches.
 ///
 /// # Errors
 /// The system's.
@@ -55,7 +57,8 @@ pub fn limit_memory(bytes: u64) -> io::Result<()> {
         .map(drop)
 }
 
-/// Gives the calling thread the highest quality of service, or the normal one. Returns false if the kernel refuses.
+/// Gives the calling thread the highest quality of service, or the normal one. Returns false if the
+/// kernel refuses.
 #[expect(unsafe_code, reason = "neither rustix nor nix wraps this call")]
 #[must_use]
 pub fn set_realtime(is_realtime: bool) -> bool {
@@ -74,8 +77,9 @@ pub fn this_program() -> tokio::process::Command {
     tokio::process::Command::new(env::current_exe().unwrap_or_default())
 }
 
-/// Runs `program` for a part of this process's work, without a time limit, and collects its standard output. It shares
-/// standard input, standard error and the terminal's signals with this process.
+/// Runs `program` for a part of this process's work, without a time limit, and collects its
+/// standard output. It shares standard input, standard error and the terminal's signals with this
+/// process.
 ///
 /// # Errors
 /// If the program cannot be run.

@@ -12,7 +12,8 @@ pub use crate::host::ResolverSettings as Settings;
 use crate::host::{Journal, ResolverPlan};
 use crate::portable::resolver::Resolver;
 
-/// Reads the settings of the primary network service, which macOS copies to resolv.conf. Our files never appear there.
+/// Reads the settings of the primary network service, which macOS copies to resolv.conf. Our files
+/// never appear there.
 #[must_use]
 pub fn settings() -> Settings {
     let text = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();

@@ -1,8 +1,9 @@
-//! Files in `/etc/resolver`, each of which sends the queries for one zone to our DNS server (resolver(5)). macOS notices
-//! changes of that directory by itself.
+//! Files in `/etc/resolver`, each of which sends the queries for one zone to our DNS server
+//! (resolver(5)). macOS notices changes of that directory by itself.
 //!
-//! A file names its zone in a `domain` line, so its name is free: `hopmesh.home.internal.0`. Our files therefore never
-//! take the place of another network's, or of a file that a person has named after the zone.
+//! A file names its zone in a `domain` line, so its name is free: `hopmesh.home.internal.0`. Our
+//! files therefore never take the place of another network's, or of a file that a person has named
+//! after the zone.
 //!
 //! **Must never** change or remove a file that does not start with our mark.
 
@@ -58,8 +59,8 @@ impl ResolverFiles {
         }
         ensure!(
             !plan.is_everything,
-            "macOS sends us only the queries for single domains, and not those for all other names: name the domains \
-            with `hopmesh dns`, or use the proxy of --userspace"
+            "macOS sends us only the queries for single domains, and not those for all other \
+             names: name the domains with `hopmesh dns`, or use the proxy of --userspace"
         );
         Ok(())
     }
@@ -273,7 +274,8 @@ mod tests {
 
     #[test]
     fn parses_the_servers_and_the_search_list() {
-        let text = "#\n# macOS Notice\nsearch Lan. corp.example\nnameserver fe80::1%en0\nnameserver\nnameserver 192.168.1.1\n";
+        let text = "#\n# macOS Notice\nsearch Lan. corp.example\nnameserver \
+            fe80::1%en0\nnameserver\nnameserver 192.168.1.1\n";
         let settings = parse_settings(text, |name| (name == "en0").then_some(4));
         assert_eq!(
             settings.servers,

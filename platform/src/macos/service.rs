@@ -32,7 +32,8 @@ pub fn is_active(network: &str) -> bool {
     launchd().is_active(network)
 }
 
-/// Runs the node of `network` now, after each boot and after a failure. Returns when its control socket exists.
+/// Runs the node of `network` now, after each boot and after a failure. Returns when its control
+/// socket exists.
 ///
 /// # Errors
 /// A sentence with a solution. A node that did not start at boot before does not afterwards either.
@@ -50,7 +51,8 @@ pub fn disable(network: &str) -> Result<()> {
     launchd().remove(network).map(drop)
 }
 
-/// Copies the daemon beside `binary` to the place from which launchd runs it, and returns that path. Starts nothing.
+/// Copies the daemon beside `binary` to the place from which launchd runs it, and returns that
+/// path. Starts nothing.
 ///
 /// # Errors
 /// A sentence with a solution.
@@ -64,7 +66,8 @@ pub fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
     ])
 }
 
-/// Stops the nodes of all networks, and removes their services. Returns the removed files. Keeps their state.
+/// Stops the nodes of all networks, and removes their services. Returns the removed files. Keeps
+/// their state.
 ///
 /// # Errors
 /// A sentence with a solution. Services that were not reached are kept.

@@ -1,7 +1,8 @@
 //! Parses the kernel's table of sockets, which netstat also reads.
 //!
-//! The table is a header, followed by several records for each socket. Each starts with its length and its kind, and is
-//! padded to 8 bytes. The offsets are those of `xinpcb_n` and `xsocket_n` in XNU, whose later versions only append fields.
+//! The table is a header, followed by several records for each socket. Each starts with its length
+//! and its kind, and is padded to 8 bytes. The offsets are those of `xinpcb_n` and `xsocket_n` in
+//! XNU, whose later versions only append fields.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -71,7 +72,8 @@ pub(super) fn owner(
         [client, server].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
     let is_client = |row: &&Row| match protocol {
         Protocol::Tcp => row.local == client && row.remote == server,
-        // A datagram from another machine may have the port of a local socket that is bound to all addresses.
+        // A datagram from another machine may have the port of a local socket that is bound to all
+        // addresses.
         Protocol::Udp if !client.ip().is_loopback() => false,
         Protocol::Udp => {
             row.local == client

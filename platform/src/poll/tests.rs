@@ -153,7 +153,8 @@ fn reports_exactly_the_ready_sockets_among_256_spares() {
         let expected: Vec<_> = wanted.iter().map(|&id| (id, Family::V4)).collect();
         let mut named = vec![];
         let since = clock::now();
-        // Loopback may deliver after `send` has returned. Then the sockets are reported one after the other.
+        // Loopback may deliver after `send` has returned. Then the sockets are reported one after
+        // the other.
         while named.len() < expected.len() {
             named = poll.wait(Some(PATIENCE)).unwrap().sockets.to_vec();
             named.sort_by_key(|(id, _)| *id);

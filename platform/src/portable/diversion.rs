@@ -7,8 +7,9 @@
 //! | a mark on the node's datagrams | they name their interface ([`uplink`]) |
 //! | servers bound to the mesh interface | they check the client's address ([`admits`]) |
 //!
-//! The usual alternative to marks is a host route for each peer. That would let any member take an address out of a
-//! subnet route, by advertising it as its own endpoint. Programs would then send to it unencrypted.
+//! The usual alternative to marks is a host route for each peer. That would let any member take an
+//! address out of a subnet route, by advertising it as its own endpoint. Programs would then send
+//! to it unencrypted.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,8 @@ use ipnet::IpNet;
 use super::snapshot::Route;
 use crate::host::Table;
 
-/// The diversions of this process, by the index of their interface. Like routes, they apply to all of its sockets.
+/// The diversions of this process, by the index of their interface. Like routes, they apply to all
+/// of its sockets.
 static ALL: LazyLock<ArcSwap<BTreeMap<u32, Arc<Diversion>>>> = LazyLock::new(ArcSwap::default);
 
 /// The destination of the packets for a prefix. For equal prefixes, the first one counts.
@@ -72,11 +74,12 @@ impl Diversion {
 
     /// The routes that the interface needs.
     ///
-    /// A prefix is always split in halves. They win against another route for the same prefix, and leave room for the
-    /// system to add one when the machine moves into such a network.
+    /// A prefix is always split in halves. They win against another route for the same prefix, and
+    /// leave room for the system to add one when the machine moves into such a network.
     pub(super) fn routes(&self) -> BTreeSet<IpNet> {
-        // A DHCP server must not divert a part of our prefixes with a longer route of its own. Routes without a gateway
-        // may be those of another tunnel, which would outbid us in turn. `leaks` names the routes that still win.
+        // A DHCP server must not divert a part of our prefixes with a longer route of its own.
+        // Routes without a gateway may be those of another tunnel, which would outbid us in turn.
+        // `leaks` names the routes that still win.
         let rivals = self
             .others
             .iter()
@@ -97,7 +100,8 @@ impl Diversion {
         routes
     }
 
-    /// The routes of other interfaces that take packets from the mesh, although the interface has the routes `own`.
+    /// The routes of other interfaces that take packets from the mesh, although the interface has
+    /// the routes `own`.
     pub(super) fn leaks(&self, own: &BTreeSet<IpNet>) -> BTreeSet<IpNet> {
         let others = self.others.iter().map(|route| route.prefix);
         others
@@ -138,7 +142,8 @@ impl Diversion {
         self.target(destination) != Target::Beside
     }
 
-    /// Applies this to the sockets and the device of this process. Call it before adding the routes.
+    /// Applies this to the sockets and the device of this process. Call it before adding the
+    /// routes.
     pub(super) fn publish(self, index: u32) {
         let diversion = Arc::new(self);
         ALL.rcu(|all| {
@@ -158,7 +163,8 @@ pub(super) fn withdraw(index: u32) {
     });
 }
 
-/// The interface that leads to `remote` without the mesh, if the system would route it into the mesh.
+/// The interface that leads to `remote` without the mesh, if the system would route it into the
+/// mesh.
 ///
 /// # Errors
 /// `NetworkUnreachable` if only the mesh leads there.

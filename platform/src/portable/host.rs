@@ -1,6 +1,8 @@
-//! The [`Host`] of Windows and macOS: addresses, routes and the resolver. It has no kill switch, and forwards nothing.
+//! The [`Host`] of Windows and macOS: addresses, routes and the resolver. It has no kill switch,
+//! and forwards nothing.
 //!
-//! Addresses and routes belong to the interface and disappear with it, so only the resolver needs the journal.
+//! Addresses and routes belong to the interface and disappear with it, so only the resolver needs
+//! the journal.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -23,16 +25,17 @@ use crate::host::{
 };
 use crate::underlay::{NetworkChanges, is_choosable};
 
-/// Interval of the checks that no change of an address or a route causes: of the MTU, the resolver, and failed settings.
+/// Interval of the checks that no change of an address or a route causes: of the MTU, the resolver,
+/// and failed settings.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A TUN device never looks for its gateway, so the dummy address of RFC 7600 will do.
 const DUMMY_GATEWAY: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
 
-const NO_KILL_SWITCH: &str = "Hopmesh has no kill switch for this system, so the machine cannot use an exit: run the \
-    node with --userspace, whose proxy can use one";
-const NO_FORWARDING: &str = "Hopmesh cannot make this system forward packets, as a subnet router or an exit must: run \
-    the node with --userspace, which forwards TCP and UDP";
+const NO_KILL_SWITCH: &str = "Hopmesh has no kill switch for this system, so the machine cannot \
+    use an exit: run the node with --userspace, whose proxy can use one";
+const NO_FORWARDING: &str = "Hopmesh cannot make this system forward packets, as a subnet router \
+    or an exit must: run the node with --userspace, which forwards TCP and UDP";
 
 /// The host that manages this machine. Changes nothing until it is given a state.
 #[must_use]
@@ -59,7 +62,8 @@ struct Portable {
     link_problem: Option<Problem>,
     leak_problem: Option<Problem>,
     dns_problem: Option<Problem>,
-    /// The machine's changes, and the time of the next check. `None` before the interface has addresses.
+    /// The machine's changes, and the time of the next check. `None` before the interface has
+    /// addresses.
     watch: Option<(Changes, Instant)>,
 }
 
@@ -241,7 +245,8 @@ impl Portable {
         self.set_routes(link.index, &wanted, &present)
     }
 
-    /// Adds routes before it removes others, so that no packet leaves unencrypted in between. Tries all of them.
+    /// Adds routes before it removes others, so that no packet leaves unencrypted in between. Tries
+    /// all of them.
     fn set_routes(
         &mut self,
         index: u32,

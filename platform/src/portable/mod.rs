@@ -1,8 +1,8 @@
-//! The network side of Windows and macOS, written with cross-platform crates. The cargo feature `portable` selects it on
-//! Linux too, so that the namespace tests can run it.
+//! The network side of Windows and macOS, written with cross-platform crates. The cargo feature
+//! `portable` selects it on Linux too, so that the namespace tests can run it.
 //!
-//! Unlike Linux, these systems give us one routing table, no marks and no firewall. `diversion.rs` makes up for most of
-//! that. The kill switch, forwarding and virtual wires are refused.
+//! Unlike Linux, these systems give us one routing table, no marks and no firewall. `diversion.rs`
+//! makes up for most of that. The kill switch, forwarding and virtual wires are refused.
 
 mod diversion;
 #[cfg(not(target_os = "linux"))]

@@ -1,6 +1,7 @@
 //! Waiting with poll(2), which Windows calls WSAPoll. It is level-triggered, as the workers expect.
 //!
-//! Its cost grows with the number of sockets. There are seven of them, and some hundreds only during a hole punch.
+//! Its cost grows with the number of sockets. There are seven of them, and some hundreds only
+//! during a hole punch.
 
 use std::io;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -17,16 +18,19 @@ use super::vwire::DeviceSet;
 use crate::poll::{Readiness, Ready, Token};
 use crate::udp::{Family, Lane, SPARES_MAX, Udp};
 
-/// Space for two wakes, the device, the main and test sockets in both families, the spares, and the sockets of single
-/// addresses.
+/// Space for two wakes, the device, the main and test sockets in both families, the spares, and the
+/// sockets of single addresses.
 const SOURCES_MAX: usize = SPARES_MAX + 32;
-/// Interval at which a task checks the sockets. Only a joining node does that, because it has no worker yet.
+/// Interval at which a task checks the sockets. Only a joining node does that, because it has no
+/// worker yet.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Ends another thread's wait. If that thread is awake, its next wait ends at once. Several wakes count as one.
+/// Ends another thread's wait. If that thread is awake, its next wait ends at once. Several wakes
+/// count as one.
 #[derive(Debug)]
 pub struct Wake {
-    /// Windows can poll only sockets. This one is connected to itself, so it accepts no other sender.
+    /// Windows can poll only sockets. This one is connected to itself, so it accepts no other
+    /// sender.
     socket: UdpSocket,
 }
 
@@ -60,8 +64,8 @@ impl Wake {
     }
 }
 
-/// The sources on which one thread sleeps. Each [`Udp`] or [`Lane`] can have only one `Poll` at a time, because two
-/// would consume each other's wakes.
+/// The sources on which one thread sleeps. Each [`Udp`] or [`Lane`] can have only one `Poll` at a
+/// time, because two would consume each other's wakes.
 pub struct Poll<'a> {
     device: Option<Readiness<'a>>,
     set: &'a SocketSet,
@@ -95,7 +99,8 @@ impl<'a> Poll<'a> {
         Ok(())
     }
 
-    /// Sleeps until something is readable or `timeout` has passed. Without a timeout, this may take forever.
+    /// Sleeps until something is readable or `timeout` has passed. Without a timeout, this may take
+    /// forever.
     ///
     /// # Errors
     /// Any system error. A signal is not an error: it ends the wait with nothing ready.
@@ -138,7 +143,8 @@ impl Timer {
     }
 }
 
-/// A set of sockets. Any thread can add and remove them, even while another thread sleeps on the set.
+/// A set of sockets. Any thread can add and remove them, even while another thread sleeps on the
+/// set.
 #[derive(Debug)]
 pub(crate) struct SocketSet {
     sockets: ArcSwap<Vec<(Arc<UdpSocket>, Token)>>,
@@ -182,8 +188,8 @@ impl SocketSet {
         }
     }
 
-    /// Waits for the sockets and for `others`, and calls `report` for each ready one. A change of the set restarts the
-    /// timeout.
+    /// Waits for the sockets and for `others`, and calls `report` for each ready one. A change of
+    /// the set restarts the timeout.
     fn wait<'a>(
         &self,
         others: impl Iterator<Item = (BorrowedFd<'a>, Token)> + Clone,

@@ -1,4 +1,5 @@
-//! The part of the [`crate::host::Host`] that each system writes itself: its `resolver::open()` returns a [`Resolver`].
+//! The part of the [`crate::host::Host`] that each system writes itself: its `resolver::open()`
+//! returns a [`Resolver`].
 
 use anyhow::Result;
 use async_trait::async_trait;
@@ -16,7 +17,8 @@ pub(crate) trait Resolver: Send + Sync {
     /// Undoes the changes of this run, or of a killed one. Returns whether there were any.
     async fn restore(&mut self, journal: &dyn Journal) -> Result<bool>;
 
-    /// Whether another program has changed the settings since `plan` was applied. It is called every few seconds.
+    /// Whether another program has changed the settings since `plan` was applied. It is called
+    /// every few seconds.
     fn is_lost(&self, plan: &ResolverPlan) -> bool;
 
     /// Completes "names are resolved by" in `status`.

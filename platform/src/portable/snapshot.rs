@@ -14,7 +14,8 @@ use tokio::sync::watch;
 use crate::mark::addresses_to_internet;
 use crate::underlay::NetworkChanges;
 
-/// Interval between two readings. It delays roaming, but a reading takes some milliseconds on Windows.
+/// Interval between two readings. It delays roaming, but a reading takes some milliseconds on
+/// Windows.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The interfaces that are up, except for loopback.
@@ -83,7 +84,8 @@ impl Snapshot {
                 .take_if(|_| of_interface(route.index).any(|address| address.is_tunnel));
         }
 
-        // Each system ranks interfaces in its own way. The source of packets to the internet reveals the winner.
+        // Each system ranks interfaces in its own way. The source of packets to the internet
+        // reveals the winner.
         let is_preferred =
             |index| of_interface(index).any(|address| outward.contains(&address.own.addr()));
         routes.sort_by_key(|route| Reverse((route.prefix.prefix_len(), is_preferred(route.index))));
@@ -136,7 +138,8 @@ fn route(found: &route_manager::Route) -> Option<Route> {
 pub(super) struct Changes(watch::Receiver<()>);
 
 impl Changes {
-    /// Must be called in a tokio runtime. The first reading counts as a change, because the caller's may be older.
+    /// Must be called in a tokio runtime. The first reading counts as a change, because the
+    /// caller's may be older.
     pub(super) fn start() -> Self {
         let (sender, receiver) = watch::channel(());
         tokio::spawn(async move {

@@ -1,4 +1,5 @@
-//! The socket options that differ between systems. `linux/sockets.rs` has the same public functions.
+//! The socket options that differ between systems. `linux/sockets.rs` has the same public
+//! functions.
 //!
 //! The few that no cross-platform crate offers are in `sockets/`, or are those of Linux.
 
@@ -24,8 +25,8 @@ use windows as native;
 pub(super) use native::{ignore_resets, send_through, set_fragmenting};
 pub(crate) use native::{reuse_address, share_port};
 
-/// The host cannot redirect ports, so a proxy listens on the published port itself. Windows and macOS still let a server
-/// bind that port at all addresses.
+/// The host cannot redirect ports, so a proxy listens on the published port itself. Windows and
+/// macOS still let a server bind that port at all addresses.
 pub const HAS_REDIRECTS: bool = false;
 /// The index that stands for no particular interface.
 pub(super) const ANY_INTERFACE: u32 = 0;
@@ -63,20 +64,23 @@ fn request(mut size: usize, set: impl Fn(usize) -> io::Result<()>) {
     }
 }
 
-/// The interfaces on which a server needs a socket: one socket serves them all, and [`admits`] selects the clients.
+/// The interfaces on which a server needs a socket: one socket serves them all, and [`admits`]
+/// selects the clients.
 #[must_use]
 pub fn interfaces(_mesh: &str) -> Vec<Option<String>> {
     vec![None]
 }
 
-/// Whether a server at the address `local` may serve `client`. At a mesh address, only this machine and addresses that
-/// are routed into that mesh may connect, so a neighbour on the LAN never gets an answer.
+/// Whether a server at the address `local` may serve `client`. At a mesh address, only this machine
+/// and addresses that are routed into that mesh may connect, so a neighbour on the LAN never gets
+/// an answer.
 #[must_use]
 pub fn admits(local: IpAddr, client: IpAddr) -> bool {
     diversion::admits(local, client)
 }
 
-/// Prepares a socket for an address that the machine has. Fails for an `interface`, which it could not enforce.
+/// Prepares a socket for an address that the machine has. Fails for an `interface`, which it could
+/// not enforce.
 pub(crate) fn prepare_server(
     socket: &Socket,
     _: SocketAddr,

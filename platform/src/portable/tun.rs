@@ -29,7 +29,8 @@ pub struct Tun {
 }
 
 impl Tun {
-    /// Creates the interface `name`, without addresses. macOS chooses the name itself, unless it starts with `utun`.
+    /// Creates the interface `name`, without addresses. macOS chooses the name itself, unless it
+    /// starts with `utun`.
     ///
     /// # Errors
     /// A sentence with a solution.
@@ -99,7 +100,8 @@ fn refusal(error: io::Error, name: &str) -> anyhow::Error {
         )
     } else if matches!(kind, ErrorKind::AlreadyExists | ErrorKind::ResourceBusy) {
         anyhow!(
-            "an interface named {name} already exists: set another `interface.name` in the configuration"
+            "an interface named {name} already exists: set another `interface.name` in the \
+             configuration"
         )
     } else if kind == ErrorKind::NotFound && cfg!(windows) {
         // Wintun is missing, and the error says where to get it.
@@ -139,7 +141,8 @@ impl Device for Tun {
             _ => { self.link.device.recv(buffer) }
         }?;
         match addresses(&buffer[..length]) {
-            // macOS sends packets for the interface's own IPv4 address through it, instead of through loopback.
+            // macOS sends packets for the interface's own IPv4 address through it, instead of
+            // through loopback.
             Some((source, destination)) if source == destination => {
                 drop(self.write(&buffer[..length]))
             }

@@ -17,8 +17,9 @@ pub(crate) struct FamilySocket {
     pub(crate) local: SocketAddr,
     /// The index of the interface that the socket is restricted to.
     pub(crate) interface: Option<u32>,
-    /// Held while sending. The TTL and the interface of a datagram are options of the whole socket, and would make a
-    /// datagram of another thread get lost. There is only one worker, so it rarely waits.
+    /// Held while sending. The TTL and the interface of a datagram are options of the whole socket,
+    /// and would make a datagram of another thread get lost. There is only one worker, so it rarely
+    /// waits.
     sending: Mutex<()>,
 }
 

@@ -1,4 +1,5 @@
-//! Batches of datagrams: the buffers for received ones, and the division of those to send into system calls.
+//! Batches of datagrams: the buffers for received ones, and the division of those to send into
+//! system calls.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,23 +10,25 @@ use rustix::io::Errno;
 
 use super::canonical;
 
-/// Buffer size for one segment batch, in bytes. Both the largest datagram and the longest segment batch have 16 bits of length.
+/// Buffer size for one segment batch, in bytes. Both the largest datagram and the longest segment
+/// batch have 16 bits of length.
 pub(crate) const RECEIVE_SIZE: usize = 65_536;
-/// Maximum number of segment batches in a batch. Small datagrams from many remotes share one system call, and bulk data still
-/// fits into the CPU's caches.
+/// Maximum number of segment batches in a batch. Small datagrams from many remotes share one system
+/// call, and bulk data still fits into the CPU's caches.
 pub const SEGMENT_BATCHES_MAX: usize = 16;
 /// Size of the IPv6 and UDP headers in bytes, which count towards the 16 bits of length.
 const HEADERS_SIZE: usize = 48;
 
 /// Buffers for one batch of received datagrams. Each thread allocates them once and reuses them.
 pub struct ReceiveBuffers {
-    /// [`SEGMENT_BATCHES_MAX`] consecutive buffers. The kernel allocates their pages only when data arrives.
+    /// [`SEGMENT_BATCHES_MAX`] consecutive buffers. The kernel allocates their pages only when data
+    /// arrives.
     pub(crate) bytes: Box<[u8]>,
     pub(crate) meta: [RecvMeta; SEGMENT_BATCHES_MAX],
 }
 
-/// A segment batch: consecutive datagrams from one remote, which the kernel has coalesced. All have the same length, but the
-/// last may be shorter.
+/// A segment batch: consecutive datagrams from one remote, which the kernel has coalesced. All have
+/// the same length, but the last may be shorter.
 #[derive(Debug, Clone)]
 pub struct ReceivedSegments {
     /// The sender. Never an IPv4-mapped IPv6 address, or one that NAT64 has synthesised.
@@ -98,8 +101,9 @@ pub enum SendMode {
     InFragments,
 }
 
-/// Calls `send` with as many segments at a time as `segments_max` permits. If an interface refuses segmentation,
-/// quinn-udp reduces that number to 1 permanently, and the refused bytes are sent again one by one.
+/// Calls `send` with as many segments at a time as `segments_max` permits. If an interface refuses
+/// segmentation, quinn-udp reduces that number to 1 permanently, and the refused bytes are sent
+/// again one by one.
 pub(super) fn send_in_batches(
     mut bytes: &[u8],
     segment_size: usize,
@@ -109,7 +113,8 @@ pub(super) fn send_in_batches(
     let mut sent = SendMode::Whole;
     while !bytes.is_empty() {
         let segments = segments_max().max(1);
-        // One system call can send at most the length of one datagram, whatever the number of segments.
+        // One system call can send at most the length of one datagram, whatever the number of
+        // segments.
         let fitting = (RECEIVE_SIZE - 1 - HEADERS_SIZE) / segment_size;
         let segments_now = segments.min(fitting.max(1));
         let (batch, rest) =
@@ -117,7 +122,8 @@ pub(super) fn send_in_batches(
         match send(batch) {
             Ok(()) => bytes = rest,
             Err(_) if segments > 1 && segments_max() == 1 => {}
-            // The segments are too long for the path. Send them one by one, so that the kernel can fragment them.
+            // The segments are too long for the path. Send them one by one, so that the kernel can
+            // fragment them.
             Err(error) if batch.len() > segment_size && is_too_long(&error) => {
                 batch.chunks(segment_size).try_for_each(&mut send)?;
                 (bytes, sent) = (rest, SendMode::InFragments);

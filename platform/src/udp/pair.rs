@@ -98,7 +98,8 @@ impl Pair {
     }
 }
 
-/// Binds a socket to `local`, with buffers of `buffer_size` bytes or as large as the kernel permits.
+/// Binds a socket to `local`, with buffers of `buffer_size` bytes or as large as the kernel
+/// permits.
 pub(super) fn bind_socket(
     local: SocketAddr,
     use_of_port: PortUse,

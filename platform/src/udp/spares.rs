@@ -1,6 +1,7 @@
 //! Spare sockets. Punching through a hard NAT opens hundreds of them and keeps at most one.
 //!
-//! Opening or closing a socket replaces the whole table, so senders and receivers read it without a lock.
+//! Opening or closing a socket replaces the whole table, so senders and receivers read it without a
+//! lock.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,8 +16,8 @@ use super::{BindError, Family, SOCKET_BUFFER_SIZE};
 use crate::network::udp::FamilySocket;
 use crate::poll::{SocketSet, Token};
 
-/// Maximum number of spare sockets: the 256 of a birthday attack on a NAT's ports, and some that are in use. This is
-/// less than a third of the default `ulimit -n` of 1024.
+/// Maximum number of spare sockets: the 256 of a birthday attack on a NAT's ports, and some that
+/// are in use. This is less than a third of the default `ulimit -n` of 1024.
 pub const SPARES_MAX: usize = 300;
 /// The lowest id of a spare socket. Lower ones belong to the main and the test pair.
 pub const SPARE_FIRST: SocketId = SocketId(2);
@@ -26,8 +27,8 @@ const ADDRESS_FIRST: SocketId = SocketId(0xff00);
 /// Maximum number of these sockets. Servers are reached at only a few addresses.
 const ADDRESSES_MAX: usize = 16;
 
-/// Buffer size of a spare socket in bytes, for some dozens of probes. With the main socket's size, hundreds of them
-/// would take a gigabyte.
+/// Buffer size of a spare socket in bytes, for some dozens of probes. With the main socket's size,
+/// hundreds of them would take a gigabyte.
 const BUFFER_SIZE: usize = 64 << 10;
 
 type Table = BTreeMap<SocketId, Arc<FamilySocket>>;
@@ -188,7 +189,8 @@ impl Spares {
             .unwrap_or_else(PoisonError::into_inner);
         let mut table = Table::clone(&self.table.load());
         if let Some(half) = table.remove(&id) {
-            // Remove it explicitly: if another thread is reading from the socket, its descriptor closes only later.
+            // Remove it explicitly: if another thread is reading from the socket, its descriptor
+            // closes only later.
             set.remove(&half.socket);
             self.table.store(Arc::new(table));
         }

@@ -1,4 +1,5 @@
-//! UDP over loopback: all lengths, both families, segment batches, and input that must not break the sockets.
+//! UDP over loopback: all lengths, both families, segment batches, and input that must not break
+//! the sockets.
 
 use std::cell::Cell;
 use std::io::IoSliceMut;
@@ -85,7 +86,8 @@ fn a_port_in_use_is_named_in_either_family() {
 fn datagrams_of_extreme_lengths_survive() {
     let a = Udp::bind(0).unwrap();
     let b = Udp::bind(0).unwrap();
-    // An ordinary socket, which fragments. Ours would reject datagrams that are longer than the MTU of loopback.
+    // An ordinary socket, which fragments. Ours would reject datagrams that are longer than the MTU
+    // of loopback.
     let unauthorized = [
         (
             Family::V4,
@@ -581,7 +583,8 @@ fn a_ttl_does_not_affect_datagrams_of_another_thread() {
     });
 }
 
-/// The datagrams that arrived at a lane of `udp`, or at the first one if `None`, with their source ports.
+/// The datagrams that arrived at a lane of `udp`, or at the first one if `None`, with their source
+/// ports.
 fn came(udp: &Udp, lane: Option<&Lane>) -> Vec<(u16, u8)> {
     let mut buffers = ReceiveBuffers::new();
     let mut came = vec![];

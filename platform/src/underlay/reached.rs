@@ -8,7 +8,8 @@ use super::Reached;
 
 /// The start of the default name of a mesh interface. Earlier versions set no alias.
 pub(crate) const NAME_START: &str = "hm-";
-/// Minimum prefix length of a network, for IPv4 and IPv6. Other VPNs use shorter prefixes to capture all traffic.
+/// Minimum prefix length of a network, for IPv4 and IPv6. Other VPNs use shorter prefixes to
+/// capture all traffic.
 const NETWORK_LENGTH_MIN: [u8; 2] = [8, 16];
 
 /// How the addresses and routes of an interface count for a node.
@@ -85,7 +86,8 @@ impl Reached {
     }
 }
 
-/// Whether a prefix can belong to a network: it is not a default route, loopback, link-local or multicast.
+/// Whether a prefix can belong to a network: it is not a default route, loopback, link-local or
+/// multicast.
 pub(crate) fn is_choosable(prefix: &IpNet) -> bool {
     if prefix.prefix_len() == 0 {
         return false;

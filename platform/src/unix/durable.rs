@@ -1,10 +1,12 @@
-//! Changes to files that survive a power failure. This is the only module that renames a file; `tests/architecture`
-//! checks that.
+//! Changes to files that survive a power failure. This is the only module that renames a file;
+//! `tests/architecture` checks that.
 //!
-//! A file is replaced in four steps: write a temporary file, sync it, rename it, and sync the directory. Without the
-//! second step, the file may be empty after a power failure. Without the last one, it may have its old content.
+//! A file is replaced in four steps: write a temporary file, sync it, rename it, and sync the
+//! directory. Without the second step, the file may be empty after a power failure. Without the
+//! last one, it may have its old content.
 //!
-//! Must never: write to an existing file, or follow a link in its place. Root may write to another user's directory.
+//! Must never: write to an existing file, or follow a link in its place. Root may write to another
+//! user's directory.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -20,7 +22,8 @@ use crate::entropy;
 pub const PRIVATE: u32 = 0o600;
 /// The mode of a file that all users may read.
 pub const PUBLIC: u32 = 0o644;
-/// A temporary file is called `.NAME.tmp-NUMBER`. Programs that read whole directories, like dnsmasq, skip such names.
+/// A temporary file is called `.NAME.tmp-NUMBER`. Programs that read whole directories, like
+/// dnsmasq, skip such names.
 pub const TEMPORARY: &str = ".tmp-";
 /// Another writer can mistake a temporary file for a leftover in the moment before it is locked.
 const ATTEMPTS_MAX: usize = 8;
@@ -28,20 +31,23 @@ const ATTEMPTS_MAX: usize = 8;
 /// Creates or replaces a file, with the permission bits `mode` whatever the umask is.
 ///
 /// # Errors
-/// The system's. After an error, a crash or a power failure, the file has either its old or its new content.
+/// The system's. After an error, a crash or a power failure, the file has either its old or its new
+/// content.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let replacement = Replacement::begin(path, mode)?;
     replacement.file().write_all(content)?;
     replacement.commit().map(drop)
 }
 
-/// Writes a file of the system's configuration, which all users may read, and creates its directory if necessary.
+/// Writes a file of the system's configuration, which all users may read, and creates its directory
+/// if necessary.
 pub(crate) fn install(path: &Path, text: &str) -> io::Result<()> {
     create_directory(directory_of(path), 0o755)?;
     write(path, text.as_bytes(), PUBLIC)
 }
 
-/// The next content of a file, for callers that need more than [`write()`]. Dropping it leaves the file as it was.
+/// The next content of a file, for callers that need more than [`write()`]. Dropping it leaves the
+/// file as it was.
 #[derive(Debug)]
 pub struct Replacement {
     temporary: Temporary,
@@ -93,7 +99,8 @@ impl Replacement {
         &self.file
     }
 
-    /// Replaces the file, and returns it open for writing. It has an exclusive `flock` until it is closed.
+    /// Replaces the file, and returns it open for writing. It has an exclusive `flock` until it is
+    /// closed.
     ///
     /// # Errors
     /// Like [`write()`].
@@ -114,7 +121,8 @@ impl Drop for Temporary {
     }
 }
 
-/// Removes the temporary files of `path` whose writers were killed, as far as that is possible. Every write does this.
+/// Removes the temporary files of `path` whose writers were killed, as far as that is possible.
+/// Every write does this.
 pub fn remove_leftovers(path: &Path) {
     let prefix = temporary_prefix(path);
     let entries = fs::read_dir(directory_of(path))
@@ -154,7 +162,8 @@ pub fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     sync_directory(directory_of(to))
 }
 
-/// Creates a directory and its missing parents, with the permission bits `mode` minus the umask. Accepts an existing one.
+/// Creates a directory and its missing parents, with the permission bits `mode` minus the umask.
+/// Accepts an existing one.
 ///
 /// # Errors
 /// The system's; [`ErrorKind::AlreadyExists`] if the path is a file.
@@ -173,7 +182,8 @@ pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
 /// The system's.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     match File::open(directory).and_then(|directory| directory.sync_all()) {
-        // Some network file systems cannot sync a directory, and neither can a user who may write but not list it.
+        // Some network file systems cannot sync a directory, and neither can a user who may write
+        // but not list it.
         Err(error)
             if matches!(
                 error.kind(),

@@ -10,7 +10,8 @@ use rustix::io::Errno;
 
 use super::durable::{PRIVATE, Replacement};
 
-/// The user ID of the file's owner. This and the next functions take the path too, because Windows needs it.
+/// The user ID of the file's owner. This and the next functions take the path too, because Windows
+/// needs it.
 #[must_use]
 pub fn owner(_path: &Path, file: &Metadata) -> u32 {
     file.uid()
@@ -34,7 +35,8 @@ pub fn is_writable_by_all(_path: &Path, file: &Metadata) -> bool {
     file.mode() & 0o002 != 0
 }
 
-/// A text for file names that changes whenever the file is modified or replaced. It is part of the state's format.
+/// A text for file names that changes whenever the file is modified or replaced. It is part of the
+/// state's format.
 #[must_use]
 pub fn version(file: &Metadata) -> String {
     format!("{}-{}.{}", file.ino(), file.mtime(), file.mtime_nsec())
@@ -46,8 +48,8 @@ pub fn is_on_read_only_disk(path: &Path) -> bool {
     access(path, Access::WRITE_OK) == Err(Errno::ROFS)
 }
 
-/// Begins to replace a file with a secret. A new file is private. An existing one keeps its owner, its group and the
-/// group's right to read, unless any user could have created it.
+/// Begins to replace a file with a secret. A new file is private. An existing one keeps its owner,
+/// its group and the group's right to read, unless any user could have created it.
 ///
 /// # Errors
 /// The system's.

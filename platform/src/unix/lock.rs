@@ -1,7 +1,7 @@
 //! The lock of a state directory as an advisory lock.
 //!
-//! A daemon locks the lock file exclusively, and the directory in shared mode. If a full or read-only disk has no lock
-//! file, it locks the directory exclusively instead.
+//! A daemon locks the lock file exclusively, and the directory in shared mode. If a full or
+//! read-only disk has no lock file, it locks the directory exclusively instead.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
@@ -16,8 +16,8 @@ use rustix::process::{Pid, test_kill_process};
 use crate::clock;
 use crate::lock::{LOCK_FILE, LockError, read_pid, write_pid};
 
-/// How long a lock may outlive its daemon. A child that the daemon was just starting shares its lock, sockets and
-/// interface until it executes its own program.
+/// How long a lock may outlive its daemon. A child that the daemon was just starting shares its
+/// lock, sockets and interface until it executes its own program.
 const ORPHAN_WAIT: Duration = Duration::from_secs(3);
 /// Interval between attempts during that time.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -30,8 +30,8 @@ pub struct StateLock {
 }
 
 impl StateLock {
-    /// Acquires the lock of `directory` and writes this process's id into the lock file if it can. Waits only if the
-    /// daemon that took the lock has ended.
+    /// Acquires the lock of `directory` and writes this process's id into the lock file if it can.
+    /// Waits only if the daemon that took the lock has ended.
     ///
     /// # Errors
     /// [`LockError`].
@@ -72,8 +72,8 @@ impl StateLock {
                 continue;
             }
 
-            // A node that leaves its network removes the lock file while it holds the lock. A lock on a file that is
-            // no longer in the directory protects nothing, so try again.
+            // A node that leaves its network removes the lock file while it holds the lock. A lock
+            // on a file that is no longer in the directory protects nothing, so try again.
             if !is_directory && !is_same_file(&file, &path) {
                 continue;
             }
@@ -97,7 +97,8 @@ impl Drop for StateLock {
     }
 }
 
-/// Opens or creates the lock file. Returns `None` if there is none, and the disk does not accept one.
+/// Opens or creates the lock file. Returns `None` if there is none, and the disk does not accept
+/// one.
 fn open(path: &Path) -> io::Result<Option<File>> {
     match OpenOptions::new()
         .read(true)

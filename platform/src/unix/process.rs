@@ -29,9 +29,10 @@ pub fn effective_uid() -> u32 {
     geteuid().as_raw()
 }
 
-/// Hides a secret in this process's arguments and environment, which its children would inherit: executes the program
-/// again in the same process without `variable`, with `-` instead of the secret, and with the secret on standard input.
-/// Returns if there is nothing to hide. The secret must be shorter than 4096 bytes, to fit into a pipe.
+/// Hides a secret in this process's arguments and environment, which its children would inherit:
+/// executes the program again in the same process without `variable`, with `-` instead of the
+/// secret, and with the secret on standard input. Returns if there is nothing to hide. The secret
+/// must be shorter than 4096 bytes, to fit into a pipe.
 ///
 /// # Errors
 /// Any system error that prevents the program from being executed again.
@@ -80,8 +81,8 @@ pub fn raise_descriptor_limit() {
     }
 }
 
-/// Ends this process after it has used `seconds` of further CPU time. The kernel counts whole seconds, so the time that
-/// is already used is rounded up.
+/// Ends this process after it has used `seconds` of further CPU time. The kernel counts whole
+/// seconds, so the time that is already used is rounded up.
 ///
 /// # Errors
 /// The system's, with the name of the limit.
@@ -106,8 +107,8 @@ pub fn is_executable(path: &Path) -> bool {
         .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
-/// Replaces this process with `program`, which keeps its ID, environment and inherited descriptors. Returns only if the
-/// program cannot be run.
+/// Replaces this process with `program`, which keeps its ID, environment and inherited descriptors.
+/// Returns only if the program cannot be run.
 #[must_use]
 pub fn replace_process(program: &Path, arguments: &[OsString]) -> io::Error {
     Command::new(program).args(arguments).exec()

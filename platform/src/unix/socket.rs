@@ -1,5 +1,5 @@
-//! A daemon's unix socket as a file. It has its final mode from the start, replaces the socket of a dead daemon, and is
-//! removed when the daemon stops.
+//! A daemon's unix socket as a file. It has its final mode from the start, replaces the socket of a
+//! dead daemon, and is removed when the daemon stops.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -16,18 +16,21 @@ use tokio::time::{Instant, sleep};
 
 use crate::descriptors::DescriptorStream;
 
-/// All users may connect, which requires write permission on the socket. The server decides what they may do.
+/// All users may connect, which requires write permission on the socket. The server decides what
+/// they may do.
 const SOCKET_MODE: u32 = 0o666;
 /// All users may enter the directory.
 const DIRECTORY_MODE: u32 = 0o755;
 /// Connections that wait to be accepted. During a flood, root's connection waits behind as many.
 const BACKLOG: i32 = 512;
-/// How long a client competes for a place in a full queue of connections: as long as it waits for a response.
+/// How long a client competes for a place in a full queue of connections: as long as it waits for a
+/// response.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between its attempts.
 const CONNECT_PAUSE: Duration = Duration::from_millis(1);
 
-/// The listening control socket. Dropping it removes the file, unless another socket has replaced it.
+/// The listening control socket. Dropping it removes the file, unless another socket has replaced
+/// it.
 #[derive(Debug)]
 pub struct Socket {
     /// Accepts the connections.
@@ -38,11 +41,12 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Creates the socket at `path`, and its directory if that does not exist. Replaces a socket on which no process
-    /// listens. Must be called within a tokio runtime.
+    /// Creates the socket at `path`, and its directory if that does not exist. Replaces a socket on
+    /// which no process listens. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// If a daemon listens there, if the path exists but is not a socket, or the system's. The text names the path.
+    /// If a daemon listens there, if the path exists but is not a socket, or the system's. The text
+    /// names the path.
     pub fn bind(path: &Path) -> io::Result<Self> {
         let shown = path.display();
         let os = |error: io::Error| {
@@ -74,7 +78,8 @@ impl Socket {
         if let Some(directory) = path.parent() {
             create_directory(directory)?;
         }
-        // Bind to a temporary path and rename it, so that the socket never exists with another mode at its final path.
+        // Bind to a temporary path and rename it, so that the socket never exists with another mode
+        // at its final path.
         let fresh = beside(path);
         if let Err(error) = fs::remove_file(&fresh)
             && error.kind() != NotFound
@@ -146,7 +151,8 @@ impl Connection {
         })
     }
 
-    /// The bytes of the connection. The stream keeps at most `descriptors_max` received descriptors.
+    /// The bytes of the connection. The stream keeps at most `descriptors_max` received
+    /// descriptors.
     #[must_use]
     pub fn into_stream(self, descriptors_max: usize) -> DescriptorStream {
         DescriptorStream::new(self.0, descriptors_max)

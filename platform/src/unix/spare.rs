@@ -1,5 +1,6 @@
-//! The spare directory of a state directory. It is below `/run`, and holds the files that a full or read-only disk has
-//! rejected. It survives a restart of the node, but not a reboot. A user who may not write there gets one in `/tmp`.
+//! The spare directory of a state directory. It is below `/run`, and holds the files that a full or
+//! read-only disk has rejected. It survives a restart of the node, but not a reboot. A user who may
+//! not write there gets one in `/tmp`.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -41,7 +42,8 @@ pub fn create(state_dir: &Path) -> io::Result<PathBuf> {
     find(state_dir).ok_or_else(|| io::ErrorKind::AlreadyExists.into())
 }
 
-/// Containers may share `/run` and use the same path for different directories, so the path alone is not enough.
+/// Containers may share `/run` and use the same path for different directories, so the path alone
+/// is not enough.
 fn paths_of(state_dir: &Path, state: &Metadata) -> io::Result<[PathBuf; 2]> {
     let key = format!(
         "{} {} {} {}",

@@ -17,7 +17,8 @@ pub fn has_input_within(time: Duration) -> bool {
         .is_ok_and(|time| poll(&mut waiting, Some(&time)).is_ok_and(|ready| ready > 0))
 }
 
-/// Opens a file in the user's editor, and waits for it. As in git, `VISUAL` and `EDITOR` may contain arguments.
+/// Opens a file in the user's editor, and waits for it. As in git, `VISUAL` and `EDITOR` may
+/// contain arguments.
 ///
 /// # Errors
 /// If the shell cannot be run.
@@ -33,7 +34,8 @@ pub fn edit(path: &Path) -> io::Result<ExitStatus> {
         .status()
 }
 
-/// A future that completes at SIGINT or SIGTERM, which no longer end the process. Must be called within a tokio runtime.
+/// A future that completes at SIGINT or SIGTERM, which no longer end the process. Must be called
+/// within a tokio runtime.
 ///
 /// # Errors
 /// If a signal handler cannot be installed.

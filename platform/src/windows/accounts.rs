@@ -1,7 +1,8 @@
 //! Users, according to their access tokens.
 //!
-//! The rest of Hopmesh knows a user by a number. On Windows, 0 stands for the system and for administrators with
-//! elevated rights. Any other user has the last part of their security identifier (SID).
+//! The rest of Hopmesh knows a user by a number. On Windows, 0 stands for the system and for
+//! administrators with elevated rights. Any other user has the last part of their security
+//! identifier (SID).
 
 #![expect(unsafe_code, reason = "the standard library knows no tokens")]
 
@@ -45,7 +46,8 @@ pub(super) static OWN: LazyLock<User> = LazyLock::new(|| {
         .expect("a process may always read its own token")
 });
 
-/// Wine stores no owners: it reports its user as the owner of every file. Only administrators can create this key.
+/// Wine stores no owners: it reports its user as the owner of every file. Only administrators can
+/// create this key.
 static IS_WINE: LazyLock<bool> = LazyLock::new(|| LOCAL_MACHINE.open(r"SOFTWARE\Wine").is_ok());
 
 /// The user of a token.
@@ -55,7 +57,8 @@ pub(super) struct User {
     pub(super) sid: String,
     /// Whether the token has the rights of an administrator.
     pub(super) is_administrator: bool,
-    /// Whether User Account Control has elevated the token, so that the user's other programs lack these rights.
+    /// Whether User Account Control has elevated the token, so that the user's other programs lack
+    /// these rights.
     is_elevated: bool,
 }
 
@@ -103,7 +106,8 @@ impl User {
         let user = information(token, TokenUser)?;
         let groups = information(token, TokenGroups)?;
         let elevation = information(token, TokenElevationType)?;
-        // SAFETY: each buffer has the structure of its class, whose pointers point into the same buffer.
+        // SAFETY: each buffer has the structure of its class, whose pointers point into the same
+        // buffer.
         unsafe {
             let groups = groups.as_ptr().cast::<TOKEN_GROUPS>();
             let groups = slice::from_raw_parts(
@@ -131,7 +135,8 @@ impl User {
         }
     }
 
-    /// The number of an owner or of an entry in an access list, as this user sees it. No other user gets our number.
+    /// The number of an owner or of an entry in an access list, as this user sees it. No other user
+    /// gets our number.
     pub(super) fn id_of(&self, sid: &str) -> u32 {
         if ADMINISTRATORS.contains(&sid) {
             return 0;

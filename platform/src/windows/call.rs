@@ -16,7 +16,8 @@ pub(super) struct Local(pub(super) *mut c_void);
 
 impl Drop for Local {
     fn drop(&mut self) {
-        // SAFETY: the pointer is null, or comes from a call that names `LocalFree` as the way to free it.
+        // SAFETY: the pointer is null, or comes from a call that names `LocalFree` as the way to
+        // free it.
         unsafe { LocalFree(self.0) };
     }
 }

@@ -12,7 +12,8 @@ use windows_sys::Win32::System::WindowsProgramming::QueryUnbiasedInterruptTime;
 /// The length of a tick in nanoseconds.
 pub(super) const TICK_NS: u64 = 100;
 
-/// How long the machine has been suspended since it booted. On Windows, [`now`](crate::clock::now) may include this time.
+/// How long the machine has been suspended since it booted. On Windows, [`now`](crate::clock::now)
+/// may include this time.
 #[must_use]
 pub fn suspended() -> Duration {
     let mut running = 0;

@@ -1,8 +1,8 @@
-//! Changes to files that survive a power failure. A file is replaced in the same four steps as on Unix: write a
-//! temporary file, sync it, rename it, and sync the directory.
+//! Changes to files that survive a power failure. A file is replaced in the same four steps as on
+//! Unix: write a temporary file, sync it, rename it, and sync the directory.
 //!
-//! A mode without bits for other users selects a private access list. With any other mode, a file inherits the access
-//! list of its directory.
+//! A mode without bits for other users selects a private access list. With any other mode, a file
+//! inherits the access list of its directory.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -25,7 +25,8 @@ pub const PRIVATE: u32 = 0o600;
 pub const PUBLIC: u32 = 0o644;
 /// A temporary file is called `.NAME.tmp-NUMBER`.
 pub const TEMPORARY: &str = ".tmp-";
-/// How long a rename waits for programs that have the file open. Virus scanners open every new file for a moment.
+/// How long a rename waits for programs that have the file open. Virus scanners open every new file
+/// for a moment.
 const RENAME_WAIT: Duration = Duration::from_secs(1);
 /// Interval between attempts during that time.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -33,24 +34,28 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Creates or replaces a file.
 ///
 /// # Errors
-/// The system's. After an error, a crash or a power failure, the file has either its old or its new content.
+/// The system's. After an error, a crash or a power failure, the file has either its old or its new
+/// content.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let replacement = Replacement::begin(path, mode)?;
     replacement.file().write_all(content)?;
     replacement.commit()
 }
 
-/// The next content of a file, for callers that need more than [`write()`]. Dropping it leaves the file as it was.
+/// The next content of a file, for callers that need more than [`write()`]. Dropping it leaves the
+/// file as it was.
 #[derive(Debug)]
 pub struct Replacement {
-    /// Cannot be removed while it is open, which distinguishes it from a leftover. So it must be dropped first.
+    /// Cannot be removed while it is open, which distinguishes it from a leftover. So it must be
+    /// dropped first.
     file: File,
     temporary: Temporary,
     path: PathBuf,
 }
 
 impl Replacement {
-    /// Creates an empty temporary file beside `path`, and removes those of writers that were killed.
+    /// Creates an empty temporary file beside `path`, and removes those of writers that were
+    /// killed.
     ///
     /// # Errors
     /// The system's.

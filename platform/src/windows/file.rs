@@ -1,4 +1,5 @@
-//! Owners, permissions and disk space of files. Permissions are access lists, which callers see as the bits of a mode.
+//! Owners, permissions and disk space of files. Permissions are access lists, which callers see as
+//! the bits of a mode.
 
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
@@ -25,7 +26,8 @@ pub(super) const OTHERS: u32 = 0o077;
 pub fn owner(path: &Path, _file: &Metadata) -> u32 {
     match Security::of_path(path) {
         Ok(security) => OWN.id_of(&security.owner),
-        // An owner may always read the security, and ordinary users may not read that of a service's state.
+        // An owner may always read the security, and ordinary users may not read that of a
+        // service's state.
         Err(error) if error.kind() == ErrorKind::PermissionDenied && !OWN.is_administrator => 0,
         Err(_) => STRANGER,
     }
@@ -55,7 +57,8 @@ pub fn is_writable_by_all(path: &Path, _file: &Metadata) -> bool {
     !Security::of_path(path).is_ok_and(|security| security.others & WRITE == 0)
 }
 
-/// A text for file names that changes whenever the file is modified or replaced. It is part of the state's format.
+/// A text for file names that changes whenever the file is modified or replaced. It is part of the
+/// state's format.
 #[must_use]
 pub fn version(file: &Metadata) -> String {
     format!("{}-{}", file.file_size(), file.last_write_time())
@@ -83,7 +86,8 @@ pub fn make_directory_private(path: &Path) -> io::Result<()> {
     Descriptor::private()?.apply(path)
 }
 
-/// Creates a private file, and opens it for writing. It cannot be removed or renamed while it is open.
+/// Creates a private file, and opens it for writing. It cannot be removed or renamed while it is
+/// open.
 ///
 /// # Errors
 /// If it exists, or any other system error.
@@ -117,7 +121,8 @@ pub fn create_private_directory(path: &Path) -> io::Result<()> {
     Descriptor::private()?.create_directory(path)
 }
 
-/// Always fails: the service has no user of its own, so no other user's file is ever the state of a node.
+/// Always fails: the service has no user of its own, so no other user's file is ever the state of a
+/// node.
 ///
 /// # Errors
 /// [`ErrorKind::PermissionDenied`].
@@ -128,7 +133,8 @@ pub fn give_to_root(_path: &Path) -> io::Result<()> {
     ))
 }
 
-/// Opens a file for overwriting in place, or creates it with the access list of its directory. Does not follow a link.
+/// Opens a file for overwriting in place, or creates it with the access list of its directory. Does
+/// not follow a link.
 ///
 /// # Errors
 /// The system's.

@@ -1,7 +1,7 @@
 //! The folders of the machine's nodes, in `%ProgramData%\hopmesh`.
 //!
-//! Any user can create a folder in `%ProgramData%`, and could put a configuration or a link there before Hopmesh is
-//! installed. So the daemon checks the folder before it reads anything in it.
+//! Any user can create a folder in `%ProgramData%`, and could put a configuration or a link there
+//! before Hopmesh is installed. So the daemon checks the folder before it reads anything in it.
 
 use std::path::{Path, PathBuf};
 use std::{env, io};
@@ -11,7 +11,8 @@ use windows_registry::LOCAL_MACHINE;
 use super::accounts::OWN;
 use super::security::{Descriptor, WRITE, reserved};
 
-/// The registry key that names `%ProgramData%`. The variable may differ between a command and the service.
+/// The registry key that names `%ProgramData%`. The variable may differ between a command and the
+/// service.
 const SHELL_FOLDERS: &str = r"SOFTWARE\Microsoft\Windows\CurrentVersion\Explorer\Shell Folders";
 
 /// None, because programs have no users of their own here.
@@ -30,8 +31,8 @@ pub(crate) fn state_root() -> PathBuf {
     root().join("state")
 }
 
-/// Contains one configuration file per network. Only an administrator's daemon can make the machine's folder safe, so
-/// other users have their own.
+/// Contains one configuration file per network. Only an administrator's daemon can make the
+/// machine's folder safe, so other users have their own.
 pub(crate) fn config_root() -> PathBuf {
     match env::var_os("LOCALAPPDATA") {
         Some(own) if !OWN.is_administrator => Path::new(&own).join("hopmesh"),
@@ -54,7 +55,8 @@ pub(super) fn log(network: &str) -> PathBuf {
     root().join("logs").join(format!("{network}.log"))
 }
 
-/// Creates the folders so that only administrators can change them, or checks that this is so. Returns their paths.
+/// Creates the folders so that only administrators can change them, or checks that this is so.
+/// Returns their paths.
 pub(crate) fn secure() -> io::Result<[PathBuf; 3]> {
     let logs = root().join("logs");
     secure_one(&root(), &Descriptor::public()?)?;

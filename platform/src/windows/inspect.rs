@@ -15,8 +15,8 @@ use super::accounts::User;
 use super::call::{check, wide};
 use super::{resolver, socket};
 
-/// The process that serves a control socket, and the number of its user. `None` if there is none, or if we lack
-/// permission. Must not be called in a tokio runtime.
+/// The process that serves a control socket, and the number of its user. `None` if there is none,
+/// or if we lack permission. Must not be called in a tokio runtime.
 #[must_use]
 pub fn listener(socket: &Path) -> Option<(u32, u32)> {
     let runtime = Builder::new_current_thread().enable_all().build().ok()?;

@@ -43,12 +43,14 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
 /// The user whose socket at `client` has connected, or sent a datagram, to `server`.
 ///
 /// # Errors
-/// `NotFound` if the socket is closed, on another machine, or shares its port with another process; or the system's.
+/// `NotFound` if the socket is closed, on another machine, or shares its port with another process;
+/// or the system's.
 pub fn owner(protocol: Protocol, client: SocketAddr, server: SocketAddr) -> io::Result<u32> {
     let [client, server] = [client, server].map(canonical);
     let is_client = |row: &Row| match row.remote {
         Some(remote) => row.local == client && remote == server,
-        // A datagram from another machine may have the port of a local socket that is bound to all addresses.
+        // A datagram from another machine may have the port of a local socket that is bound to all
+        // addresses.
         None if !client.ip().is_loopback() => false,
         None => {
             row.local == client
@@ -122,7 +124,8 @@ fn table(protocol: Protocol, family: u16) -> io::Result<Vec<Row>> {
 
 /// Parses a count, and as many of `MIB_TCPROW_OWNER_PID` or its three relatives.
 fn rows(protocol: Protocol, family: u16, table: &[u32]) -> Vec<Row> {
-    // In words: the length of a row, and the offsets of its local and its remote end. The process is the last word.
+    // In words: the length of a row, and the offsets of its local and its remote end. The process
+    // is the last word.
     let (length, local, remote) = match (protocol, family) {
         (Protocol::Tcp, AF_INET) => (6, 1, Some(3)),
         (Protocol::Tcp, _) => (14, 0, Some(6)),

@@ -1,4 +1,5 @@
-//! The lock of a state directory as an open file, which other processes may read and remove, but not write.
+//! The lock of a state directory as an open file, which other processes may read and remove, but
+//! not write.
 
 use std::fs::File;
 use std::os::windows::fs::OpenOptionsExt;

@@ -1,7 +1,8 @@
-//! Split DNS by the Name Resolution Policy Table (NRPT), whose rules are registry keys ([MS-GPNRPT] section 2.2.2).
+//! Split DNS by the Name Resolution Policy Table (NRPT), whose rules are registry keys ([MS-GPNRPT]
+//! section 2.2.2).
 //!
-//! Rules outlive the process, so they are journalled first. Their keys are volatile, and end with a reboot in any case.
-//! **Must never** remove another program's rule.
+//! Rules outlive the process, so they are journalled first. Their keys are volatile, and end with a
+//! reboot in any case. **Must never** remove another program's rule.
 
 use std::io;
 

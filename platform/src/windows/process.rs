@@ -69,8 +69,9 @@ pub fn effective_uid() -> u32 {
     OWN.id()
 }
 
-/// Removes `variable` from the environment, which children would inherit, and puts the secret on standard input. It may
-/// stay in the arguments, which other users cannot see. It must be shorter than 4096 bytes, to fit into a pipe.
+/// Removes `variable` from the environment, which children would inherit, and puts the secret on
+/// standard input. It may stay in the arguments, which other users cannot see. It must be shorter
+/// than 4096 bytes, to fit into a pipe.
 ///
 /// # Errors
 /// The system's.
@@ -87,7 +88,8 @@ pub fn hide_secret(secret: Option<&str>, variable: &str) -> io::Result<()> {
     check(unsafe { SetStdHandle(STD_INPUT_HANDLE, input.into_raw_handle()) })
 }
 
-/// Keeps the keys in memory out of the crash reports of Windows. Must be called before the first key is created or read.
+/// Keeps the keys in memory out of the crash reports of Windows. Must be called before the first
+/// key is created or read.
 ///
 /// # Errors
 /// None on Windows.
@@ -128,7 +130,8 @@ pub fn limit_further_cpu(seconds: u64) -> io::Result<()> {
     job::limit_cpu((ticks(user) + seconds * 1_000_000_000 / TICK_NS).cast_signed())
 }
 
-/// Gives the calling thread a high priority, or the normal one. Returns false if the system refuses.
+/// Gives the calling thread a high priority, or the normal one. Returns false if the system
+/// refuses.
 #[must_use]
 pub fn set_realtime(is_realtime: bool) -> bool {
     let priority = if is_realtime {
@@ -155,8 +158,8 @@ pub fn is_executable(path: &Path) -> bool {
             .is_some_and(|extension| extension.eq_ignore_ascii_case("exe"))
 }
 
-/// Runs `program`, and exits with its status: Windows cannot replace a process. The program gets Ctrl-C, and ends if this
-/// process is killed. Returns only if the program cannot be run.
+/// Runs `program`, and exits with its status: Windows cannot replace a process. The program gets
+/// Ctrl-C, and ends if this process is killed. Returns only if the program cannot be run.
 #[must_use]
 pub fn replace_process(program: &Path, arguments: &[OsString]) -> io::Error {
     let run = || {
@@ -171,8 +174,9 @@ pub fn replace_process(program: &Path, arguments: &[OsString]) -> io::Error {
     }
 }
 
-/// Runs `program` for a part of this process's work, without a time limit, and collects its standard output. It shares
-/// standard input and standard error with this process, and ends if this process ends first.
+/// Runs `program` for a part of this process's work, without a time limit, and collects its
+/// standard output. It shares standard input and standard error with this process, and ends if this
+/// process ends first.
 ///
 /// # Errors
 /// If the program cannot be run.

@@ -21,14 +21,16 @@ use super::call::{check_code, text};
 pub(crate) use super::nrpt::open;
 pub use crate::host::ResolverSettings as Settings;
 
-/// The registry key with the machine's name, its search domains, and the settings of each interface.
+/// The registry key with the machine's name, its search domains, and the settings of each
+/// interface.
 pub(super) const TCPIP: &str = r"SYSTEM\CurrentControlSet\Services\Tcpip\Parameters";
 /// The port of DNS. Windows knows no other.
 const PORT: u16 = 53;
 /// An interface without IPv6 name servers lists placeholders that begin like this.
 const PLACEHOLDER: [u16; 4] = [0xfec0, 0, 0, 0xffff];
 
-/// Reads this machine's current settings. The servers of the interface with the best metric come first.
+/// Reads this machine's current settings. The servers of the interface with the best metric come
+/// first.
 #[must_use]
 pub fn settings() -> Settings {
     let mut adapters = adapters().unwrap_or_default();
@@ -86,7 +88,8 @@ pub(super) fn adapters() -> io::Result<Vec<Adapter>> {
             code => check_code(code)?,
         }
 
-        // SAFETY: all pointers of the result point into the buffer, except for the null at the end of a list.
+        // SAFETY: all pointers of the result point into the buffer, except for the null at the end
+        // of a list.
         unsafe {
             let all = iter::successors(first.as_ref(), |adapter| adapter.Next.as_ref());
             let read = |adapter: &IP_ADAPTER_ADDRESSES_LH| {

@@ -20,7 +20,8 @@ use super::call::{check, wide};
 /// The name of the store.
 pub(crate) const STORE: &str = "Root";
 
-/// Trusts a CA only for TLS servers. Without that limit, its admins could also sign programs in any name.
+/// Trusts a CA only for TLS servers. Without that limit, its admins could also sign programs in any
+/// name.
 pub(crate) fn add(_file: &Path, der: &[u8]) -> io::Result<()> {
     let certificate = Certificate::parse(der)?;
     let store = Store::open()?;

@@ -35,10 +35,12 @@ pub(super) const REPLACE: u32 = DELETE | FILE_DELETE_CHILD | WRITE_DAC | WRITE_O
 /// The same, and the rights to change a file or to add entries to a directory.
 pub(super) const WRITE: u32 = REPLACE | FILE_WRITE_DATA | FILE_APPEND_DATA | GENERIC_WRITE;
 
-/// Full control for the system and the administrators, which the entries of a directory inherit. `P` keeps out the
-/// rights of the parent. The notation is the Security Descriptor Definition Language.
+/// Full control for the system and the administrators, which the entries of a directory inherit.
+/// `P` keeps out the rights of the parent. The notation is the Security Descriptor Definition
+/// Language.
 const ADMINISTRATORS_ONLY: &str = "D:P(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)";
-/// The types of entries that allow access: always, and under a condition. Both begin with a mask and a SID.
+/// The types of entries that allow access: always, and under a condition. Both begin with a mask
+/// and a SID.
 const ALLOWING: [u8; 2] = [0, 9];
 /// The SID that stands for the object's owner, whoever that is.
 const OWNER_RIGHTS: &str = "S-1-3-4";
@@ -108,7 +110,8 @@ impl Descriptor {
 pub(super) struct Security {
     /// The SID of the owner.
     pub(super) owner: String,
-    /// The rights of all users except the owner and administrators. Denials are ignored, which errs on the safe side.
+    /// The rights of all users except the owner and administrators. Denials are ignored, which errs
+    /// on the safe side.
     pub(super) others: u32,
 }
 
@@ -129,7 +132,8 @@ impl Security {
         let mut list = null_mut();
         let mut whole = Local(null_mut());
 
-        // SAFETY: `owner` and `list` are null or point into `whole`, which lives until the function returns.
+        // SAFETY: `owner` and `list` are null or point into `whole`, which lives until the function
+        // returns.
         unsafe {
             check_code(GetSecurityInfo(
                 object.as_raw_handle(),
@@ -153,7 +157,8 @@ impl Security {
 
 /// The type of an entry, if it is no link and only administrators have any of these rights.
 ///
-/// One handle gives both answers: a user could swap the entry between two. For the same reason, check its parent first.
+/// One handle gives both answers: a user could swap the entry between two. For the same reason,
+/// check its parent first.
 pub(super) fn reserved(path: &Path, rights: u32) -> io::Result<Option<FileType>> {
     let entry = File::options()
         .access_mode(READ_CONTROL | FILE_READ_ATTRIBUTES)
@@ -168,7 +173,8 @@ pub(super) fn reserved(path: &Path, rights: u32) -> io::Result<Option<FileType>>
 /// `list` must point to an access list.
 unsafe fn rights_of_others(list: *const ACL, owner: &str) -> io::Result<u32> {
     let mut rights = 0;
-    // SAFETY: the system returns entries within the list, and the header of each one names its layout.
+    // SAFETY: the system returns entries within the list, and the header of each one names its
+    // layout.
     unsafe {
         for index in 0..(*list).AceCount {
             let mut entry = null_mut();

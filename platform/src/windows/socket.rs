@@ -1,10 +1,12 @@
-//! A daemon's control socket as a named pipe. No file exists at the socket's path: the pipe is named after it.
+//! A daemon's control socket as a named pipe. No file exists at the socket's path: the pipe is
+//! named after it.
 //!
-//! Only administrators and the daemon's own user may connect. The pipe's access list enforces that, and the server also
-//! checks the token of each client. Clients on other machines are rejected.
+//! Only administrators and the daemon's own user may connect. The pipe's access list enforces that,
+//! and the server also checks the token of each client. Clients on other machines are rejected.
 //!
-//! Any user can create a pipe with an ordinary name, and pose as the daemon. So an administrator's daemon uses the
-//! prefix that Windows reserves for administrators, and clients ignore the pipes of other users.
+//! Any user can create a pipe with an ordinary name, and pose as the daemon. So an administrator's
+//! daemon uses the prefix that Windows reserves for administrators, and clients ignore the pipes of
+//! other users.
 
 #![expect(unsafe_code, reason = "tokio takes a pipe's security as a raw pointer")]
 
@@ -33,7 +35,8 @@ use crate::descriptors::{DescriptorStream, Pipe};
 const PROTECTED: &str = r"\\.\pipe\ProtectedPrefix\Administrators\hopmesh-";
 /// The beginning of the names of other users' pipes.
 const ORDINARY: &str = r"\\.\pipe\hopmesh-";
-/// How long a client waits for its turn, because a pipe has no queue: as long as it waits for a response.
+/// How long a client waits for its turn, because a pipe has no queue: as long as it waits for a
+/// response.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between its attempts.
 const CONNECT_PAUSE: Duration = Duration::from_millis(10);
@@ -50,7 +53,8 @@ impl Socket {
     /// Creates the pipe for `path`. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// If a daemon listens there, if another user has taken the name, or the system's. The text names the pipe.
+    /// If a daemon listens there, if another user has taken the name, or the system's. The text
+    /// names the pipe.
     pub fn bind(path: &Path) -> io::Result<Self> {
         let name = pipe_name(
             if OWN.is_administrator {
@@ -112,10 +116,12 @@ pub struct Credentials {
 }
 
 impl Connection {
-    /// Connects to the pipe for `path`. The server can identify this process, but not act in its name.
+    /// Connects to the pipe for `path`. The server can identify this process, but not act in its
+    /// name.
     ///
     /// # Errors
-    /// `NotFound` if neither an administrator nor this user has created the pipe, or any other system error.
+    /// `NotFound` if neither an administrator nor this user has created the pipe, or any other
+    /// system error.
     pub async fn open(path: &Path) -> io::Result<Self> {
         Ok(Self {
             pipe: Box::new(connect(path).await?),
@@ -136,7 +142,8 @@ impl Connection {
     }
 }
 
-/// Identifies a client. Both the token that has opened the pipe and that of its process must be allowed.
+/// Identifies a client. Both the token that has opened the pipe and that of its process must be
+/// allowed.
 fn admit(pipe: BorrowedHandle<'_>) -> io::Result<Credentials> {
     let mut pid = 0;
     // SAFETY: the call only writes `pid`.
@@ -154,7 +161,8 @@ fn admit(pipe: BorrowedHandle<'_>) -> io::Result<Credentials> {
 }
 
 pub(super) async fn connect(path: &Path) -> io::Result<NamedPipeClient> {
-    // Only an administrator runs the machine's nodes, so another user's pipe must not even delay their clients.
+    // Only an administrator runs the machine's nodes, so another user's pipe must not even delay
+    // their clients.
     let is_machines = path.starts_with(folders::root());
     let pipe = match open(&pipe_name(PROTECTED, path)?).await {
         Err(error) if error.kind() == NotFound && !is_machines => {
@@ -190,8 +198,8 @@ fn create(name: &str, is_first: bool) -> io::Result<NamedPipeServer> {
     unsafe { options.create_with_security_attributes_raw(name, (&raw mut attributes).cast()) }
 }
 
-/// Creates the first instance of a pipe, or continues that of a daemon that has ended: a pipe exists until its last
-/// client has closed it.
+/// Creates the first instance of a pipe, or continues that of a daemon that has ended: a pipe
+/// exists until its last client has closed it.
 fn claim(name: &str) -> io::Result<NamedPipeServer> {
     let in_use = |reason| Err(io::Error::new(AddrInUse, reason));
     let has_listener = ClientOptions::new().open(name).is_ok();
@@ -219,7 +227,8 @@ async fn open(name: &str) -> io::Result<NamedPipeClient> {
     }
 }
 
-/// Whether an administrator or this user has created a pipe. No other user can make one of them its owner.
+/// Whether an administrator or this user has created a pipe. No other user can make one of them its
+/// owner.
 fn is_trusted(pipe: BorrowedHandle<'_>) -> io::Result<bool> {
     let owner = Security::of(pipe)?.owner;
     Ok(owner == OWN.sid || OWN.id_of(&owner) == 0)

@@ -1,4 +1,5 @@
-//! Windows has no file system in memory, so there is no spare directory for the files that a full disk has rejected.
+//! Windows has no file system in memory, so there is no spare directory for the files that a full
+//! disk has rejected.
 
 use std::io;
 use std::path::{Path, PathBuf};

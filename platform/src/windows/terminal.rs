@@ -10,14 +10,16 @@ use std::time::Duration;
 use tokio::signal::windows::{self, CtrlBreak, CtrlC, CtrlClose};
 use windows_sys::Win32::System::Console::{INPUT_RECORD, KEY_EVENT, PeekConsoleInputW};
 
-/// Whether the console has further keys after `time`. It also reports the release of a key, which does not count.
+/// Whether the console has further keys after `time`. It also reports the release of a key, which
+/// does not count.
 #[expect(unsafe_code, reason = "the standard library cannot peek at a console")]
 #[must_use]
 pub fn has_input_within(time: Duration) -> bool {
     std::thread::sleep(time);
     let mut events = [INPUT_RECORD::default(); 16];
     let mut count = 0;
-    // SAFETY: the call writes at most as many events as fit, and the type of each one names its field of the union.
+    // SAFETY: the call writes at most as many events as fit, and the type of each one names its
+    // field of the union.
     unsafe {
         PeekConsoleInputW(
             io::stdin().as_raw_handle(),
@@ -34,7 +36,8 @@ pub fn has_input_within(time: Duration) -> bool {
     }
 }
 
-/// Opens a file in the user's editor, and waits for it. As in git, `VISUAL` and `EDITOR` may contain arguments.
+/// Opens a file in the user's editor, and waits for it. As in git, `VISUAL` and `EDITOR` may
+/// contain arguments.
 ///
 /// # Errors
 /// If the shell cannot be run.
@@ -59,7 +62,8 @@ pub fn termination() -> io::Result<impl Future<Output = ()>> {
     Ok(async move { interruption.wait().await })
 }
 
-/// Receives Ctrl-C, Ctrl-Break and the closing of the console. After the last one, Windows grants five more seconds.
+/// Receives Ctrl-C, Ctrl-Break and the closing of the console. After the last one, Windows grants
+/// five more seconds.
 #[derive(Debug)]
 pub struct Interruption(CtrlC, CtrlBreak, CtrlClose);
 

@@ -1,4 +1,5 @@
-//! These tests need an administrator, because they write to the registry. `netns-tests/tests/platforms/wine.rs` runs them.
+//! These tests need an administrator, because they write to the registry.
+//! `netns-tests/tests/platforms/wine.rs` runs them.
 
 use std::io::{ErrorKind, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};

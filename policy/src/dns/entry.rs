@@ -12,8 +12,8 @@ const NAME_LENGTH_MAX: usize = 253;
 /// The root, below which all names lie.
 const ROOT: &str = ".";
 
-/// A name in lower case. As in a zone file, it is relative to the zone unless it ends in a dot: machines may have
-/// different suffixes.
+/// A name in lower case. As in a zone file, it is relative to the zone unless it ends in a dot:
+/// machines may have different suffixes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub struct DomainName(String);
 
@@ -40,7 +40,8 @@ impl DomainName {
         name.map(Self)
     }
 
-    /// Parses a domain outside the zone as people write it. [`Self::EVERYTHING`] and `.` are the root.
+    /// Parses a domain outside the zone as people write it. [`Self::EVERYTHING`] and `.` are the
+    /// root.
     ///
     /// # Errors
     /// [`DnsError::Name`], [`DnsError::Reserved`], [`DnsError::InZone`].
@@ -76,8 +77,8 @@ impl DomainName {
             .map_or_else(|| format!("{}.{zone}", self.0), str::to_owned)
     }
 
-    /// The name of a machine or service that would conflict with this one. Names such as `_acme-challenge.web` conflict
-    /// with none, because they are no host names.
+    /// The name of a machine or service that would conflict with this one. Names such as
+    /// `_acme-challenge.web` conflict with none, because they are no host names.
     #[must_use]
     pub fn reserved_name(&self) -> Option<Name> {
         let relative = self
@@ -98,7 +99,8 @@ impl FromStr for DomainName {
     }
 }
 
-/// Labels are those of host names, and may also contain underscores (RFC 8552). An address is not a name.
+/// Labels are those of host names, and may also contain underscores (RFC 8552). An address is not a
+/// name.
 fn check_labels(name: &str) -> Result<(), DnsError> {
     let invalid = || DnsError::Name(name.to_owned());
     for label in name.split('.') {

@@ -9,7 +9,8 @@ use wire::transport::tcp_flag::{ACK, RST, SYN};
 
 /// Length of a TCP header without options in bytes.
 const TCP_HEADER_LENGTH: usize = 20;
-/// Length of a UDP or ICMP header in bytes. An ICMP error quotes at least this much of any header (RFC 792).
+/// Length of a UDP or ICMP header in bytes. An ICMP error quotes at least this much of any header
+/// (RFC 792).
 const SHORT_HEADER_LENGTH: usize = 8;
 
 /// Addresses, protocol and ports in one direction. In a ping, both ports are its identifier.
@@ -44,7 +45,8 @@ pub(super) enum Role {
 }
 
 impl Flow {
-    /// `None` if the transport header is incomplete or could be overwritten by a fragment (RFC 1858, RFC 7112).
+    /// `None` if the transport header is incomplete or could be overwritten by a fragment (RFC
+    /// 1858, RFC 7112).
     pub(super) fn of(packet: &Packet, bytes: &[u8]) -> Option<(Self, Role)> {
         let payload = bytes.get(packet.payload_offset..packet.length)?;
         let flow = Self::read(packet, payload)?;
@@ -123,8 +125,8 @@ impl Flow {
         }
     }
 
-    /// The form in which the copy of a broadcast is recorded. It has no destination port, because servers such as those
-    /// of SSDP reply from another one.
+    /// The form in which the copy of a broadcast is recorded. It has no destination port, because
+    /// servers such as those of SSDP reply from another one.
     pub(super) fn as_broadcast(&self) -> Self {
         Self {
             destination_port: 0,
@@ -133,14 +135,16 @@ impl Flow {
         }
     }
 
-    /// Whether a broadcast looks like a client's query. Servers announce themselves from the port on which they listen,
-    /// again and again, so replies to other broadcasts would open that port for good.
+    /// Whether a broadcast looks like a client's query. Servers announce themselves from the port
+    /// on which they listen, again and again, so replies to other broadcasts would open that port
+    /// for good.
     pub(super) fn is_query(&self) -> bool {
         self.is_ping
             || (self.source_port >= EPHEMERAL_PORT_MIN && self.source_port != self.destination_port)
     }
 
-    /// False if only the destination port is ephemeral. Some clients, such as NFS, have low ports too.
+    /// False if only the destination port is ephemeral. Some clients, such as NFS, have low ports
+    /// too.
     pub(super) fn may_be_from_client(&self) -> bool {
         self.source_port >= EPHEMERAL_PORT_MIN || self.destination_port < EPHEMERAL_PORT_MIN
     }

@@ -13,10 +13,12 @@ const AGE: u64 = 0xff;
 /// An entry that was never used.
 const EMPTY: u64 = AGE;
 
-/// The flows of a node. The three kinds are kept apart, so that a flood of one does not displace the others.
+/// The flows of a node. The three kinds are kept apart, so that a flood of one does not displace
+/// the others.
 pub struct FlowTable {
     key: [u64; 2],
-    /// TCP connections that this side has opened. They do not expire, because they may be idle for days.
+    /// TCP connections that this side has opened. They do not expire, because they may be idle for
+    /// days.
     connections: Entries,
     /// Other flows that this side has opened.
     requests: Entries,

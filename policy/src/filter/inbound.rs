@@ -1,5 +1,5 @@
-//! The filter that a machine's owner sets. It applies in addition to the policy, and **must never** depend on anything
-//! that an admin signs.
+//! The filter that a machine's owner sets. It applies in addition to the policy, and **must never**
+//! depend on anything that an admin signs.
 
 use super::flow::{Flow, Role};
 use super::{FlowTable, Tracker};
@@ -9,8 +9,8 @@ use std::sync::Arc;
 use wire::packet::Packet;
 use wire::packet::protocol::TCP;
 
-/// Accepts packets to open ports, and replies to what this machine has sent. Like [`super::Filter`], it takes no lock,
-/// reads no clock and allocates nothing.
+/// Accepts packets to open ports, and replies to what this machine has sent. Like
+/// [`super::Filter`], it takes no lock, reads no clock and allocates nothing.
 #[derive(derive_more::Debug)]
 pub struct InboundFilter {
     open: Ports,
@@ -54,11 +54,11 @@ impl InboundFilter {
             .note_sent(packet, bytes, |flow| self.is_open(flow));
     }
 
-    /// Records a broadcast of this machine, so that replies from the destination in `copy` are accepted: for a ping, and
-    /// for a query to a port that the owner has opened here too.
+    /// Records a broadcast of this machine, so that replies from the destination in `copy` are
+    /// accepted: for a ping, and for a query to a port that the owner has opened here too.
     ///
-    /// An admin switches broadcast on, and no program chooses the receivers. So the owner must have named the protocol:
-    /// the ports alone cannot tell a client from a server with a high port.
+    /// An admin switches broadcast on, and no program chooses the receivers. So the owner must have
+    /// named the protocol: the ports alone cannot tell a client from a server with a high port.
     pub fn note_broadcast(&self, copy: &Packet, bytes: &[u8]) {
         let Some((flow, role)) = Flow::of(copy, bytes) else {
             return;
@@ -85,7 +85,8 @@ impl InboundFilter {
             Role::Reply => self.is_requested(&flow.reversed()),
             Role::Either => self.is_open(&flow) || self.is_requested(&flow.reversed()),
             Role::Segment => self.is_open(&flow) || self.is_ours(&flow.reversed()),
-            // A reset reaches no program, and a later fragment is discarded unless the first one is accepted too.
+            // A reset reaches no program, and a later fragment is discarded unless the first one is
+            // accepted too.
             Role::Reset | Role::LaterFragment => true,
             Role::Error(quoted) => {
                 quoted.source == flow.destination
@@ -110,7 +111,8 @@ impl InboundFilter {
         self.tracker.flows.was_sent(request) || self.tracker.flows.was_sent(&request.as_broadcast())
     }
 
-    /// Whether this machine has started a flow. TCP connections outlive the daemon, so a client's port suffices for them.
+    /// Whether this machine has started a flow. TCP connections outlive the daemon, so a client's
+    /// port suffices for them.
     fn is_ours(&self, request: &Flow) -> bool {
         let is_from_client = request.protocol == TCP && request.source_port >= EPHEMERAL_PORT_MIN;
         self.tracker.flows.was_sent(request)

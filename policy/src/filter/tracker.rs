@@ -1,4 +1,5 @@
-//! The state of a filter: the flows that this side has started, and the verdicts for recent packets.
+//! The state of a filter: the flows that this side has started, and the verdicts for recent
+//! packets.
 
 use super::FlowTable;
 use super::flow::{Flow, Role};
@@ -23,7 +24,8 @@ impl Tracker {
         }
     }
 
-    /// Records a packet that this side sends. `allows` tells whether the other side may start a flow.
+    /// Records a packet that this side sends. `allows` tells whether the other side may start a
+    /// flow.
     #[inline]
     pub(super) fn note_sent(&self, packet: &Packet, bytes: &[u8], allows: impl Fn(&Flow) -> bool) {
         if !self.noted.contains(packet, bytes) {
@@ -42,7 +44,8 @@ impl Tracker {
     fn note_flow(&self, packet: &Packet, bytes: &[u8], allows: impl Fn(&Flow) -> bool) {
         match Flow::of(packet, bytes) {
             Some((flow, Role::Request)) => self.flows.note_sent(&flow),
-            // Our replies to allowed requests must not keep a flow open after it is no longer allowed.
+            // Our replies to allowed requests must not keep a flow open after it is no longer
+            // allowed.
             Some((flow, Role::Either)) if !allows(&flow.reversed()) => self.flows.note_sent(&flow),
             _ => {}
         }

@@ -1,4 +1,5 @@
-//! A cache of flows that have passed the rules, so that further packets cost one hash, however many rules there are.
+//! A cache of flows that have passed the rules, so that further packets cost one hash, however many
+//! rules there are.
 
 use crate::limits::VERDICTS_MAX;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -6,7 +7,8 @@ use wire::packet::Packet;
 use wire::packet::protocol::{TCP, UDP};
 use wire::transport::tcp_flag::ACK;
 
-/// A direct-mapped set of 64-bit hashes. They are keyed, so a sender cannot aim at the hash of an accepted flow.
+/// A direct-mapped set of 64-bit hashes. They are keyed, so a sender cannot aim at the hash of an
+/// accepted flow.
 pub(super) struct Verdicts {
     keys: [u64; 6],
     hashes: [AtomicU64; VERDICTS_MAX],
@@ -44,8 +46,8 @@ impl Verdicts {
         &self.hashes[hash as usize % VERDICTS_MAX]
     }
 
-    /// Hashes addresses, protocol and ports. `None` if the verdict depends on more: only UDP and TCP segments with an
-    /// acknowledgement are cached.
+    /// Hashes addresses, protocol and ports. `None` if the verdict depends on more: only UDP and
+    /// TCP segments with an acknowledgement are cached.
     #[inline]
     fn hash(&self, packet: &Packet, bytes: &[u8]) -> Option<u64> {
         if packet.is_fragment {

@@ -2,7 +2,8 @@
 
 use super::{can, compile, network};
 
-/// Checks the example below a heading. Each case is a source, a destination, ports, and whether they are allowed.
+/// Checks the example below a heading. Each case is a source, a destination, ports, and whether
+/// they are allowed.
 fn check(heading: &str, machines: &[&str], cases: &[(&str, &str, &str, bool)]) {
     let (_, section) = include_str!("../../../docs/guide/policy.md")
         .split_once(heading)

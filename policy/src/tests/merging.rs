@@ -10,7 +10,8 @@ fn rules(text: &str) -> PolicyFiles {
 
 #[test]
 fn additions_and_removals_of_both_admins_apply() {
-    let base = "default = 'deny'\n\n# Shell\n[[allow]]\nfrom = ['node:a', 'node:b']\nto = 'node:x tcp/22'\n";
+    let base = "default = 'deny'\n\n# Shell\n[[allow]]\nfrom = ['node:a', 'node:b']\nto = 'node:x \
+        tcp/22'\n";
     let one = base.replace("'node:a', ", "")
         + "\n# Web\n[[allow]]\nfrom = 'node:c'\nto = 'node:x tcp/80' # for now";
     let other = base.replace("'node:b'", "'node:b', 'node:d'")

@@ -1,5 +1,5 @@
-//! A slow evaluator that follows `docs/guide/policy.md` word by word. It works on the texts of rules, and shares no code with the
-//! parser, the table or the filter.
+//! A slow evaluator that follows `docs/guide/policy.md` word by word. It works on the texts of
+//! rules, and shares no code with the parser, the table or the filter.
 
 use super::{compile, network};
 use crate::filter::tests::{filter_of, request};
@@ -10,8 +10,9 @@ use std::sync::Arc;
 use wire::SplitMix64;
 use wire::packet::Packet;
 
-const SOURCES: &str = "everyone node:a node:b node:c node:d node:none node:* tag:x tag:y tag:z guest:* guest:*@a guest:g@a \
-    guest:g@b net:192.168.9.0/24 net:192.168.9.0/25 net:192.168.9.7 net:0.0.0.0/0 net:10.7.0.0/24 net:fd09::/16";
+const SOURCES: &str = "everyone node:a node:b node:c node:d node:none node:* tag:x tag:y tag:z \
+    guest:* guest:*@a guest:g@a guest:g@b net:192.168.9.0/24 net:192.168.9.0/25 net:192.168.9.7 \
+    net:0.0.0.0/0 net:10.7.0.0/24 net:fd09::/16";
 const ONLY_DESTINATIONS: &str = "service:s service:t exit:* exit:a exit:b";
 const PORTS: [&str; 10] = [
     "",
@@ -26,7 +27,8 @@ const PORTS: [&str; 10] = [
     "proto/47",
 ];
 const ADDRESSES: [&str; 2] = [
-    "10.7.0.1 10.7.0.2 10.7.0.3 10.7.0.4 10.7.0.5 10.7.0.6 10.7.0.7 10.7.0.99 192.168.9.7 192.168.9.8 192.168.9.200 9.9.9.9",
+    "10.7.0.1 10.7.0.2 10.7.0.3 10.7.0.4 10.7.0.5 10.7.0.6 10.7.0.7 10.7.0.99 192.168.9.7 \
+     192.168.9.8 192.168.9.200 9.9.9.9",
     "fd07::1 fd07::2 fd07::3 fd07::4 fd07::5 fd07::6 fd07::7 fd07::99 fd09:0:0:9::5 2a00::1",
 ];
 

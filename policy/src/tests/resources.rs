@@ -126,7 +126,8 @@ fn an_answer_names_the_deciding_line_or_the_closest_rule() {
 fn resources_open_only_their_link_port_between_nodes() {
     assert_eq!(
         can(&table(&GARDEN), "nas", "pi", "").reason,
-        "nas → pi tcp/7883: access.toml line 2 grants topics or channels, so the hubs of all nodes may connect"
+        "nas → pi tcp/7883: access.toml line 2 grants topics or channels, so the hubs of all \
+         nodes may connect"
     );
     assert!(!can(&table(&GARDEN), "phone", "pi", "").is_allowed);
     for grant in ["wire:*", "offer:db"] {

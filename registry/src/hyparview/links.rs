@@ -22,7 +22,8 @@ pub(super) struct Link {
     pub(super) retry: Retry,
 }
 
-/// An attempt to gain a neighbour. It waits for a session, then repeats a request until it is answered.
+/// An attempt to gain a neighbour. It waits for a session, then repeats a request until it is
+/// answered.
 #[derive(Debug)]
 pub(super) struct Attempt {
     pub(super) purpose: Purpose,
@@ -179,8 +180,9 @@ impl HyParView {
         self.active.len() >= ACTIVE_MAX
     }
 
-    /// Drops the younger of two random links. The oldest link is never dropped, so a node cannot be isolated by
-    /// repeated requests. Dropping always the youngest would make old nodes form a closed group.
+    /// Drops the younger of two random links. The oldest link is never dropped, so a node cannot be
+    /// isolated by repeated requests. Dropping always the youngest would make old nodes form a
+    /// closed group.
     fn evict(&mut self, now: Instant) {
         let drawn = self.random.some_of(self.active.iter().collect(), 2);
         if let Some((&node, _)) = drawn

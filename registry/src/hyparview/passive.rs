@@ -28,8 +28,8 @@ impl Entry {
         }
     }
 
-    /// Sort key, ascending. Members that we have met rank above reported ones, then earlier contacts above later ones,
-    /// then older nodes above younger ones.
+    /// Sort key, ascending. Members that we have met rank above reported ones, then earlier
+    /// contacts above later ones, then older nodes above younger ones.
     fn rank(&self) -> (Option<Reverse<Instant>>, u8) {
         (self.met.map(Reverse), self.age)
     }
@@ -39,7 +39,8 @@ impl Entry {
 #[derive(Debug, Default)]
 pub(super) struct Passive {
     pub(super) entries: Vec<Entry>,
-    /// Number of members ever added from other sources. It gives each of them the same chance to be kept.
+    /// Number of members ever added from other sources. It gives each of them the same chance to be
+    /// kept.
     known: usize,
 }
 
@@ -62,8 +63,8 @@ impl Passive {
         true
     }
 
-    /// Adds a member from another source. If the view is full, the member may replace another such entry, with equal
-    /// probability for all.
+    /// Adds a member from another source. If the view is full, the member may replace another such
+    /// entry, with equal probability for all.
     pub(super) fn insert_known(&mut self, node: NodeId, random: &mut SplitMix64) {
         if self.position(&node).is_some() {
             return;
@@ -85,9 +86,9 @@ impl Passive {
         }
     }
 
-    /// Adds a member that we have met or that a neighbour reported. A source with too many entries replaces one of its
-    /// own. Otherwise, a full view drops a member that was `given` to the other side in the exchange, or else a
-    /// low-ranking one.
+    /// Adds a member that we have met or that a neighbour reported. A source with too many entries
+    /// replaces one of its own. Otherwise, a full view drops a member that was `given` to the other
+    /// side in the exchange, or else a low-ranking one.
     pub(super) fn insert(&mut self, entry: Entry, given: &[NodeId], random: &mut SplitMix64) {
         if let Some(at) = self.position(&entry.node) {
             let held = &mut self.entries[at];

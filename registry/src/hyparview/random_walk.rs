@@ -1,6 +1,7 @@
 //! Random walks that announce new nodes and exchange samples of members.
 //!
-//! A walk only passes from neighbour to neighbour. Each received message causes at most one other, except for a join.
+//! A walk only passes from neighbour to neighbour. Each received message causes at most one other,
+//! except for a join.
 
 use super::HyParView;
 use super::links::Purpose;
@@ -187,7 +188,8 @@ impl HyParView {
             return;
         }
 
-        // A walk that passes twice leaves two trails. The answer uses the later one first, and so retraces the whole path.
+        // A walk that passes twice leaves two trails. The answer uses the later one first, and so
+        // retraces the whole path.
         let at = self
             .shuffles
             .trails
@@ -205,10 +207,12 @@ impl HyParView {
         }
     }
 
-    /// Walks are accepted only from neighbours. They also confirm that the sender considers us its neighbour.
+    /// Walks are accepted only from neighbours. They also confirm that the sender considers us its
+    /// neighbour.
     fn accept_walk(&mut self, from: NodeId, now: Instant) -> bool {
         let is_neighbour = self.confirm(&from, now);
-        // Correct the sender, unless our own request is pending and this message has overtaken its answer.
+        // Correct the sender, unless our own request is pending and this message has overtaken its
+        // answer.
         if !is_neighbour && !self.is_wanted(&from) {
             self.send(from, ViewMessage::Disconnect);
         }
@@ -244,8 +248,8 @@ impl HyParView {
         }
     }
 
-    /// Attributes a reported member to the neighbour that sent the message, because the claimed origin of a walk is not
-    /// authenticated.
+    /// Attributes a reported member to the neighbour that sent the message, because the claimed
+    /// origin of a walk is not authenticated.
     fn add_reported(&mut self, node: NodeId, age: u8, source: NodeId, given: &[NodeId]) {
         if node != self.own && !self.active.contains_key(&node) {
             self.passive.insert(

@@ -382,7 +382,8 @@ fn detects_a_one_sided_neighbour_link() {
     }
     lab.drain(node(1));
     assert!(lab.nodes[&node(0)].is_active(&node(1)));
-    // Only these two nodes run: node 0 asks for a confirmation, and node 1 rejects it because its view is full.
+    // Only these two nodes run: node 0 asks for a confirmation, and node 1 rejects it because its
+    // view is full.
     let end = lab.now + CONFIRM_INTERVAL * 5 / 4;
     while lab.now < end && lab.nodes[&node(0)].is_active(&node(1)) {
         lab.now = lab.drain(node(0)).min(end);

@@ -85,7 +85,8 @@ impl HyParView {
             }
         }
         if self.needs_peers() {
-            // Try again at growing intervals, in case other nodes or our own connection have recovered.
+            // Try again at growing intervals, in case other nodes or our own connection have
+            // recovered.
             self.search.back_off(false, &mut self.random, now);
             self.outputs.push_back(HyParViewOutput::NeedPeers);
             for entry in std::mem::take(&mut self.lost) {
@@ -195,8 +196,8 @@ impl Search {
     }
 }
 
-/// The schedule of attempts outside the current neighbours, which merge separate groups. The candidate is a member that
-/// the caller supplies, or else one from the passive view.
+/// The schedule of attempts outside the current neighbours, which merge separate groups. The
+/// candidate is a member that the caller supplies, or else one from the passive view.
 #[derive(Debug)]
 pub(super) struct ShuffleTimer {
     next: Instant,

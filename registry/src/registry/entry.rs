@@ -77,12 +77,14 @@ impl Entry {
         }
     }
 
-    /// Whether this entry takes precedence over a new one. An ended lease takes precedence over its own record.
+    /// Whether this entry takes precedence over a new one. An ended lease takes precedence over its
+    /// own record.
     ///
-    /// If two keys have the same hash, the one with the shorter name wins, whatever the sequences. Otherwise, an
-    /// attacker could try versions of its own service until the hash collides with another owner's record, and replace
-    /// that record. The protocol revision of the kind takes precedence over the name, with earlier ones first: the
-    /// records that a node holds must not depend on kinds that it does not know.
+    /// If two keys have the same hash, the one with the shorter name wins, whatever the sequences.
+    /// Otherwise, an attacker could try versions of its own service until the hash collides with
+    /// another owner's record, and replace that record. The protocol revision of the kind takes
+    /// precedence over the name, with earlier ones first: the records that a node holds must not
+    /// depend on kinds that it does not know.
     pub(crate) fn outranks(&self, other: &Self) -> bool {
         if self.rank() != other.rank() {
             return self.rank() < other.rank();
@@ -104,8 +106,8 @@ impl Entry {
     }
 }
 
-/// Sort key for two records of one key. If an owner has used a sequence twice, the bytes decide, so that all nodes
-/// agree.
+/// Sort key for two records of one key. If an owner has used a sequence twice, the bytes decide, so
+/// that all nodes agree.
 pub(crate) fn version(record: &Record) -> (u64, &[u8]) {
     (record.body().sequence, record.bytes())
 }

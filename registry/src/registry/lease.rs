@@ -1,8 +1,8 @@
 //! Expiry of leases. The sequence of an ended lease is remembered, so that the lease cannot return.
 //!
-//! Two nodes expire the same lease at slightly different times, depending on how long it travelled. In between, their
-//! digests differ, but they exchange only summaries: the node that has expired the lease has seen it, and neither
-//! requests nor accepts it again.
+//! Two nodes expire the same lease at slightly different times, depending on how long it travelled.
+//! In between, their digests differ, but they exchange only summaries: the node that has expired
+//! the lease has seen it, and neither requests nor accepts it again.
 
 use super::{Entry, Merge, Registry};
 use std::time::{Duration, Instant};
@@ -39,7 +39,8 @@ impl Registry {
         ended
     }
 
-    /// Ends a lease before its time. All nodes must do the same, or their digests differ until it expires.
+    /// Ends a lease before its time. All nodes must do the same, or their digests differ until it
+    /// expires.
     pub fn end_lease(&mut self, key: &Key, now: Instant) {
         if let Some(record) = self.get(key).filter(|record| record.ttl().is_some()) {
             let sequence = record.body().sequence;

@@ -1,5 +1,6 @@
-//! Separate digests for the records of each protocol revision. The XOR of those that a peer knows gives a common
-//! digest, so records that it cannot read are neither sent to the peer nor considered missing.
+//! Separate digests for the records of each protocol revision. The XOR of those that a peer knows
+//! gives a common digest, so records that it cannot read are neither sent to the peer nor
+//! considered missing.
 
 use crate::Audience;
 use crate::limits::DIGEST_BITS;
@@ -15,7 +16,8 @@ pub(super) struct RevisionDigests([[Digests; 2]; Revision::CURRENT.number() as u
 struct Digests {
     /// XOR of all version hashes.
     total: u64,
-    /// The same for each range of [`DIGEST_BITS`]. Empty ranges have no entry, so a small registry needs little memory.
+    /// The same for each range of [`DIGEST_BITS`]. Empty ranges have no entry, so a small registry
+    /// needs little memory.
     ranges: BTreeMap<u64, u64>,
 }
 
@@ -48,7 +50,8 @@ impl RevisionDigests {
         (range.bits <= DIGEST_BITS).then(|| parts.fold(0, |digest, (_, part)| digest ^ part))
     }
 
-    /// The digests of a revision and all earlier ones. Revisions later than ours know all our kinds.
+    /// The digests of a revision and all earlier ones. Revisions later than ours know all our
+    /// kinds.
     fn known(&self, audience: Audience) -> impl Iterator<Item = &Digests> {
         let revisions = self.0.iter().take(audience.revision.number().into());
         revisions.flat_map(move |both| {

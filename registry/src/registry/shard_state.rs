@@ -6,7 +6,8 @@
 //! always                        its own, and those about names that it keeps
 //! ```
 //!
-//! Records that leave the shard have not ended, so their sequences are not remembered; other nodes hold them.
+//! Records that leave the shard have not ended, so their sequences are not remembered; other nodes
+//! hold them.
 
 use super::{Entry, RefusalReason, Registry};
 use crate::limits::{DEPTH_MAX, MERGE_EIGHTHS, OUTSIDE_SHARD_MAX, PINNED_NAMES_MAX, tenths};
@@ -52,8 +53,8 @@ impl ShardState {
         key.owner == self.own || self.kept.contains(key.lookup_name())
     }
 
-    /// Whether there is room for a new record outside the shard. `of_these_kinds` is the number of all entries of
-    /// sharded kinds.
+    /// Whether there is room for a new record outside the shard. `of_these_kinds` is the number of
+    /// all entries of sharded kinds.
     pub(crate) fn has_room_outside_shard(&self, key: &Key, of_these_kinds: usize) -> bool {
         key.owner == self.own || of_these_kinds - self.total() < OUTSIDE_SHARD_MAX
     }
@@ -123,7 +124,8 @@ impl Registry {
         records.filter(move |record| record.key().lookup_name() == name.as_ref())
     }
 
-    /// Whether the shard lacks room for some of its records, so that other replicas may hold different ones.
+    /// Whether the shard lacks room for some of its records, so that other replicas may hold
+    /// different ones.
     #[must_use]
     pub fn overflows(&self) -> bool {
         self.shard_state.overflows
@@ -153,7 +155,8 @@ impl Registry {
         )))
     }
 
-    /// Sets the maximum depth, which must leave enough replicas of every shard. A deeper shard grows at once.
+    /// Sets the maximum depth, which must leave enough replicas of every shard. A deeper shard
+    /// grows at once.
     pub fn allow_depth(&mut self, deepest: u8) {
         self.shard_state.deepest = deepest.min(DEPTH_MAX);
         if self.shard_state.shard.depth() > self.shard_state.deepest {
@@ -224,7 +227,8 @@ impl Registry {
         hash >> 63 == 0 || self.shard().covers_hash(hash)
     }
 
-    /// As [`Registry::room_for`], for a shard that cannot be made smaller. Each kind has a guaranteed share.
+    /// As [`Registry::room_for`], for a shard that cannot be made smaller. Each kind has a
+    /// guaranteed share.
     pub(super) fn room_in_shard(&self, key: &Key, hash: u64) -> Result<Option<u64>, RefusalReason> {
         if !self.shard().covers_hash(hash) || !self.is_full() || self.shard_state.keeps(key) {
             return Ok(None);

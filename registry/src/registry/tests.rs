@@ -136,8 +136,8 @@ fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
     vec![]
 }
 
-/// One round: A sends its summary to B, and both answer until there is nothing left to send. Returns the number of
-/// datagrams.
+/// One round: A sends its summary to B, and both answer until there is nothing left to send.
+/// Returns the number of datagrams.
 fn sync_once(a: &mut Registry, b: &mut Registry) -> usize {
     let mut sent = 0;
     let mut to_b = a.summary(Shard::WHOLE, NEWEST);

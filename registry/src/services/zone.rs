@@ -225,8 +225,8 @@ impl Services {
         instances
     }
 
-    /// Moves the instances in use ahead of other healthy ones, and records them. For each version, this is the previous
-    /// instance while it stays healthy, or else the nearest reachable one.
+    /// Moves the instances in use ahead of other healthy ones, and records them. For each version,
+    /// this is the previous instance while it stays healthy, or else the nearest reachable one.
     fn order(&self, name: &Name, instances: &mut [Instance], chosen: &mut SelectedInstances) {
         for instance in instances.iter().filter(|instance| instance.is_healthy) {
             let service = (name.clone(), instance.version.clone());

@@ -169,7 +169,8 @@ fn a_requested_address_is_granted_or_rejected_with_the_range_named() {
         ),
         (
             "10.5.255.255",
-            "10.5.255.255 is the network or broadcast address of 10.5.0.0/16: choose one between them",
+            "10.5.255.255 is the network or broadcast address of 10.5.0.0/16: choose one between \
+             them",
         ),
         (
             "10.5.0.9",

@@ -1,20 +1,24 @@
-//! The window of CUBIC after a loss (RFC 9438). It is the upper bound of ours, so that we take about as much as a TCP would.
+//! The window of CUBIC after a loss (RFC 9438). It is the upper bound of ours, so that we take
+//! about as much as a TCP would.
 
 use crate::limits::{SEGMENT, WINDOW_MIN};
 use std::time::Instant;
 
-/// The factor by which a loss reduces the window. CUBIC has 0.7, but a part of our window only waits for a report, and our
-/// batches meet a full queue more often than segments that acknowledgements release one by one. Measured beside Linux's
-/// CUBIC, this value gives both at least a third of the link.
+/// The factor by which a loss reduces the window. CUBIC has 0.7, but a part of our window only
+/// waits for a report, and our batches meet a full queue more often than segments that
+/// acknowledgements release one by one. Measured beside Linux's CUBIC, this value gives both at
+/// least a third of the link.
 pub(super) const BETA: f64 = 0.88;
-/// A small window falls by this many bytes, down to CUBIC's 0.7. A smaller step would not change the rate enough to tell
-/// random loss from a policer.
+/// A small window falls by this many bytes, down to CUBIC's 0.7. A smaller step would not change
+/// the rate enough to tell random loss from a policer.
 const REDUCTION_MIN: f64 = 4.0 * SEGMENT as f64;
 /// The growth, in bytes per second cubed.
 const C: f64 = 0.4 * SEGMENT as f64;
-/// The least growth per round trip, in bytes (section 4.3). CUBIC has 0.53 segments; ours is less, because [`BETA`] is more.
+/// The least growth per round trip, in bytes (section 4.3). CUBIC has 0.53 segments; ours is less,
+/// because [`BETA`] is more.
 const RENO_STEP: f64 = 0.35 * SEGMENT as f64;
-/// The same while other traffic holds the queue. It makes up for our attempts to drain that queue, which a TCP does not make.
+/// The same while other traffic holds the queue. It makes up for our attempts to drain that queue,
+/// which a TCP does not make.
 const RENO_STEP_COMPETING: f64 = 0.8 * SEGMENT as f64;
 
 /// The curve that starts at a loss. Windows are in bytes.

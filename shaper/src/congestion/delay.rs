@@ -1,5 +1,6 @@
-//! Measures the queue on the way to the receiver: the one-way delay above its recent minimum, as in LEDBAT (RFC 6817).
-//! The offset between the two clocks cancels out, and a queue in the other direction has no effect.
+//! Measures the queue on the way to the receiver: the one-way delay above its recent minimum, as in
+//! LEDBAT (RFC 6817). The offset between the two clocks cancels out, and a queue in the other
+//! direction has no effect.
 
 use crate::limits::{
     BASE_DELAY_PERIOD, DELAY_DOUBTS_MAX, PAUSE_MEMORY, PAUSE_QUEUE_MAX, PAUSES_MEMORY,
@@ -60,8 +61,8 @@ impl Delay {
             .pauses
             .mul_f64((1.0 - gap.div_duration_f64(PAUSES_MEMORY)).max(0.0));
 
-        // A queue cannot grow much faster than we send, so such a jump is a pause. If a queue was there before, we may have
-        // caused the pause ourselves, by overflowing it.
+        // A queue cannot grow much faster than we send, so such a jump is a pause. If a queue was
+        // there before, we may have caused the pause ourselves, by overflowing it.
         let queue_us = latest_us.abs_diff(self.lowest_us.into_iter().fold(latest_us, i64::min));
         if step_us > 0
             && step > QUEUE_DRAINED + 2 * gap
@@ -79,7 +80,8 @@ impl Delay {
             self.lowest_us[0] = delay_us;
         }
 
-        // No queue is longer than the round trip. If it seems so, the receiver has restarted with another clock.
+        // No queue is longer than the round trip. If it seems so, the receiver has restarted with
+        // another clock.
         let floor_us = delay_us - now.saturating_duration_since(departure).as_micros() as i64;
         self.lowest_us = self
             .lowest_us
@@ -94,8 +96,8 @@ impl Delay {
         self.jitter
     }
 
-    /// How long the path has recently stopped at once, as Wi-Fi, mobile networks and TCP do when they retransmit. A
-    /// sender needs this much more in flight to keep such a path busy.
+    /// How long the path has recently stopped at once, as Wi-Fi, mobile networks and TCP do when
+    /// they retransmit. A sender needs this much more in flight to keep such a path busy.
     pub(super) fn pause(&self) -> Duration {
         self.pause
     }
@@ -114,7 +116,8 @@ impl Delay {
 mod tests {
     use super::*;
 
-    /// Whether a path that pauses for 40 ms at this interval pauses often, after five seconds with a datagram each millisecond.
+    /// Whether a path that pauses for 40 ms at this interval pauses often, after five seconds with
+    /// a datagram each millisecond.
     fn pauses_often(interval_ms: u32) -> bool {
         #[expect(
             clippy::disallowed_methods,

@@ -1,14 +1,16 @@
 //! Tells random loss from congestion.
 //!
-//! A loss is random for sure if its neighbours have met no queue, and the path has carried a higher rate at about the same
-//! time, which rules out a policer. Such datagrams give the rate of random loss. Congestion is any loss that this rate does
-//! not explain. On a clean path, that is every loss. A run of consecutive losses counts as one.
+//! A loss is random for sure if its neighbours have met no queue, and the path has carried a higher
+//! rate at about the same time, which rules out a policer. Such datagrams give the rate of random
+//! loss. Congestion is any loss that this rate does not explain. On a clean path, that is every
+//! loss. A run of consecutive losses counts as one.
 
 use crate::limits::ROUNDS_COMPARED;
 use std::collections::VecDeque;
 use std::ops::{Add, AddAssign};
 
-/// A round has not filled the path if its rate was below this share of the mean rate that was delivered.
+/// A round has not filled the path if its rate was below this share of the mean rate that was
+/// delivered.
 const RATE_SHARE: f64 = 0.95;
 /// The estimate rests on at most about this many runs and datagrams, so that it follows a change.
 const REMEMBERED: Tally = Tally {
@@ -17,7 +19,8 @@ const REMEMBERED: Tally = Tally {
 };
 /// An estimate of fewer runs is too uncertain to be aged further.
 const RUNS_MIN: f64 = 4.0;
-/// Losses are judged as if among at least this many datagrams. Among fewer, a single one would often seem too many.
+/// Losses are judged as if among at least this many datagrams. Among fewer, a single one would
+/// often seem too many.
 const DATAGRAMS_MIN: f64 = 24.0;
 
 /// A number of datagrams, and the runs of losses among them.
@@ -101,7 +104,8 @@ impl RandomLoss {
         self.known.runs >= 1.0
     }
 
-    /// Whether these losses are within three standard deviations of the random loss, with a margin for its uncertainty.
+    /// Whether these losses are within three standard deviations of the random loss, with a margin
+    /// for its uncertainty.
     pub(super) fn explains(&self, tally: Tally) -> bool {
         let expected =
             tally.datagrams.max(DATAGRAMS_MIN) * self.known.runs / self.known.datagrams.max(1.0);

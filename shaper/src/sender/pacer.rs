@@ -1,4 +1,5 @@
-//! Spreads datagrams over the round trip, so that they do not overflow a short queue: a token bucket.
+//! Spreads datagrams over the round trip, so that they do not overflow a short queue: a token
+//! bucket.
 
 use crate::limits::{
     BURST_TIME, BURST_TIME_MAX, OVERDRAFT_MIN, SEGMENT, STREAM_RETRY, STREAM_WAIT_MAX,
@@ -10,7 +11,8 @@ use std::time::{Duration, Instant};
 pub(super) struct Pacer {
     /// When the datagrams so far would have left at the exact rate.
     next: Instant,
-    /// Whether a packet waits for that time now, and whether one has waited for it since the last datagram.
+    /// Whether a packet waits for that time now, and whether one has waited for it since the last
+    /// datagram.
     is_awaited: bool,
     was_awaited: bool,
     /// How much later than that we are usually called.
@@ -41,7 +43,8 @@ impl Pacer {
         now >= self.next || (self.latest == Some(now) && now + self.batch_time > self.next)
     }
 
-    /// Waits a moment while the stream has a backlog, unless that lasts: traffic to another peer causes it then.
+    /// Waits a moment while the stream has a backlog, unless that lasts: traffic to another peer
+    /// causes it then.
     pub(super) fn set_backlog(&mut self, has_backlog: bool, now: Instant) {
         self.backlog_since = has_backlog.then(|| self.backlog_since.unwrap_or(now));
         if self
@@ -76,7 +79,8 @@ impl Pacer {
         let time_of = |bytes: usize| Duration::from_secs_f64(bytes as f64 / rate);
         let burst = BURST_TIME.max(self.lateness * 3 / 2).max(time_of(SEGMENT));
         self.next += late.saturating_sub(burst) + time_of(length);
-        // Sparse flows do not wait for the pacer, and must not run up a debt that stops the others for long.
+        // Sparse flows do not wait for the pacer, and must not run up a debt that stops the others
+        // for long.
         self.next = self
             .next
             .min(now + self.batch_time + time_of(OVERDRAFT_MIN + length));

@@ -1,7 +1,9 @@
-//! The datagrams in flight on one path: which have arrived, which are lost, and when to request a report.
+//! The datagrams in flight on one path: which have arrived, which are lost, and when to request a
+//! report.
 //!
-//! A datagram is lost if a later one has arrived (RACK, RFC 8985). A timeout only causes another request (RFC 9002
-//! section 6.2), so a path that merely pauses, such as a TCP stream, sees no retransmissions.
+//! A datagram is lost if a later one has arrived (RACK, RFC 8985). A timeout only causes another
+//! request (RFC 9002 section 6.2), so a path that merely pauses, such as a TCP stream, sees no
+//! retransmissions.
 
 use super::pacer::Pacer;
 use super::queues::{Entry, Queues};
@@ -233,7 +235,8 @@ impl<P> Path<P> {
         self.flight.get_mut(position)
     }
 
-    /// Handles the arrival of a datagram that is no longer in flight. It may have been taken for lost.
+    /// Handles the arrival of a datagram that is no longer in flight. It may have been taken for
+    /// lost.
     fn handle_late(&mut self, counter: u32, now: Instant) {
         let Ok(position) = self
             .lost
@@ -248,7 +251,8 @@ impl<P> Path<P> {
         self.congestion.handle_spurious_loss(departure);
     }
 
-    /// Adapts the reorder window to a datagram that has arrived after the one with the departure `newest`.
+    /// Adapts the reorder window to a datagram that has arrived after the one with the departure
+    /// `newest`.
     fn note_order(&mut self, departure: Instant, newest: Option<Instant>, now: Instant) {
         let overtaken = newest.map_or(Duration::ZERO, |newest| {
             newest.saturating_duration_since(departure)
@@ -332,7 +336,8 @@ impl<P> Path<P> {
         self.timeouts == STALL_TIMEOUTS
     }
 
-    /// Whether the path has been silent for so long that its datagrams and its window are worthless.
+    /// Whether the path has been silent for so long that its datagrams and its window are
+    /// worthless.
     pub(super) fn is_dead(&self, now: Instant) -> bool {
         let patience = REPAIR_TIME.max(4 * self.round_trip());
         self.is_stalled()

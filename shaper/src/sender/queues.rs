@@ -1,4 +1,5 @@
-//! One queue for each flow. Flows take turns by deficit round robin, and CoDel keeps each queue short (RFC 8290).
+//! One queue for each flow. Flows take turns by deficit round robin, and CoDel keeps each queue
+//! short (RFC 8290).
 
 use super::{Flow, Packet};
 use crate::limits::{
@@ -15,7 +16,8 @@ pub(super) struct Entry {
     pub(super) packet: Packet,
     /// When it was queued, or else first sent.
     since: Instant,
-    /// The counter of its first transmission, and that of the packet that the receiver must deliver before it.
+    /// The counter of its first transmission, and that of the packet that the receiver must deliver
+    /// before it.
     pub(super) original: Option<u32>,
     pub(super) previous: Option<u32>,
 }
@@ -42,10 +44,12 @@ struct Queue {
     /// Whether the flow is in the rotation, and the bytes that it may still send in its turn.
     is_listed: bool,
     deficit: isize,
-    /// The number of its packets that were sent and may need a repair, and the counter of the latest.
+    /// The number of its packets that were sent and may need a repair, and the counter of the
+    /// latest.
     outstanding: usize,
     latest: Option<u32>,
-    /// While the queue is above its target: when to drop the next packet, and the number of drops so far.
+    /// While the queue is above its target: when to drop the next packet, and the number of drops
+    /// so far.
     dropping: Option<(Instant, u32)>,
 }
 
@@ -109,7 +113,8 @@ impl Queues {
         !self.rotation.is_empty()
     }
 
-    /// Queues a packet. If the memory then exceeds `memory_max` bytes, drops packets of the longest queue.
+    /// Queues a packet. If the memory then exceeds `memory_max` bytes, drops packets of the longest
+    /// queue.
     pub(super) fn push(&mut self, mut packet: Packet, memory_max: usize, now: Instant) {
         if self.flows.len() >= FLOWS_MAX && !self.flows.contains_key(&packet.flow) {
             (packet.flow, packet.is_reliable) = (Flow::OTHERS, false);
@@ -146,7 +151,8 @@ impl Queues {
         count > 0
     }
 
-    /// Takes the first packet of a flow that was idle, if it has at most `length_max` bytes. The others wait for their turn.
+    /// Takes the first packet of a flow that was idle, if it has at most `length_max` bytes. The
+    /// others wait for their turn.
     pub(super) fn pop_sparse(&mut self, length_max: usize) -> Option<Entry> {
         while let Some(flow) = self.sparse.pop_front() {
             let Some(queue) = self.flows.get_mut(&flow) else {
@@ -167,7 +173,8 @@ impl Queues {
         None
     }
 
-    /// Takes the next packet in turn; with `only_reliable`, the next one that the receiver can put in order.
+    /// Takes the next packet in turn; with `only_reliable`, the next one that the receiver can put
+    /// in order.
     pub(super) fn pop(
         &mut self,
         only_reliable: bool,
@@ -206,7 +213,8 @@ impl Queues {
         }
     }
 
-    /// Notes the first transmission of a reliable packet, and links it to the previous one of its flow.
+    /// Notes the first transmission of a reliable packet, and links it to the previous one of its
+    /// flow.
     pub(super) fn number(&mut self, entry: &mut Entry, counter: u32, now: Instant) {
         let queue = self.flows.entry(entry.packet.flow).or_default();
         let latest = queue.latest.replace(counter);

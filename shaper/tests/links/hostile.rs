@@ -1,4 +1,5 @@
-//! Single senders and receivers, above all with a peer that sends false reports or false headers, or nothing at all.
+//! Single senders and receivers, above all with a peer that sends false reports or false headers,
+//! or nothing at all.
 
 use crate::link::ms;
 use crate::world::{number_of, packet, start};

@@ -1,10 +1,12 @@
-//! One direction of a simulated link: a policer, random loss, a bottleneck with a drop-tail queue, and a delay.
+//! One direction of a simulated link: a policer, random loss, a bottleneck with a drop-tail queue,
+//! and a delay.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use wire::SplitMix64;
 
-/// The properties of a link. Times are in milliseconds, rates in Mbit/s, and probabilities in per cent.
+/// The properties of a link. Times are in milliseconds, rates in Mbit/s, and probabilities in per
+/// cent.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Conditions {
     pub(crate) rate: f64,

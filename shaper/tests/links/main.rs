@@ -1,5 +1,5 @@
-//! The sender and the receiver over simulated links, in virtual time. Rates include the outer headers, and the delays of
-//! pings are one way.
+//! The sender and the receiver over simulated links, in virtual time. Rates include the outer
+//! headers, and the delays of pings are one way.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 

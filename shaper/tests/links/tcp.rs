@@ -32,9 +32,10 @@ impl Tcp {
         }
     }
 
-    /// A segment has arrived, and its acknowledgement returns over such a link. It is late by up to the time of two
-    /// segments; otherwise TCP would always take the place that has just become free in a full queue (Floyd and Jacobson,
-    /// "On traffic phase effects in packet-switched gateways", 1992).
+    /// A segment has arrived, and its acknowledgement returns over such a link. It is late by up to
+    /// the time of two segments; otherwise TCP would always take the place that has just become
+    /// free in a full queue (Floyd and Jacobson, "On traffic phase effects in packet-switched
+    /// gateways", 1992).
     pub(crate) fn handle_arrival(&mut self, now: Instant, link: Conditions) {
         self.delivered += 1;
         let late_ms = uniform(&mut self.random) * 24.0 / link.rate;

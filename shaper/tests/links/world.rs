@@ -1,4 +1,5 @@
-//! Tunnels and a plain TCP stream that share links, in virtual time. Each tunnel carries a download and 20 pings a second.
+//! Tunnels and a plain TCP stream that share links, in virtual time. Each tunnel carries a download
+//! and 20 pings a second.
 //!
 //! Every run checks that no packet is delivered twice.
 
@@ -14,7 +15,8 @@ const STEP: Duration = Duration::from_micros(200);
 const PACKET_LENGTH: usize = 1440;
 const DATAGRAM_LENGTH: usize = 1500;
 
-/// A packet from 10.0.0.1 to 10.0.0.2 that ends with a number: a TCP segment of this port, or else a ping.
+/// A packet from 10.0.0.1 to 10.0.0.2 that ends with a number: a TCP segment of this port, or else
+/// a ping.
 pub(crate) fn packet(port: Option<u16>, number: u64) -> Packet {
     let length = if port.is_some() { PACKET_LENGTH } else { 84 };
     let mut bytes = vec![
@@ -92,7 +94,8 @@ struct Measured {
     ping_delays: BTreeMap<u64, Duration>,
 }
 
-/// The result of a tunnel. Rates are in Mbit/s with the outer headers, and delays in milliseconds, one way.
+/// The result of a tunnel. Rates are in Mbit/s with the outer headers, and delays in milliseconds,
+/// one way.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Figures {
     pub(crate) rate: f64,

@@ -1,4 +1,5 @@
-//! Connects the sans-IO client of the crate `dht` to a socket, and translates the Node's requests into its operations.
+//! Connects the sans-IO client of the crate `dht` to a socket, and translates the Node's requests
+//! into its operations.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +21,8 @@ use wire::rendezvous::VALUE_LENGTH_MAX;
 use super::{CONTACTS_MAX, Events, Settings};
 use crate::discovery::seeds;
 
-/// Interval at which the known DHT nodes are checked. The Node asks them for its public address, so they must be alive.
+/// Interval at which the known DHT nodes are checked. The Node asks them for its public address, so
+/// they must be alive.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 
 /// A client with its socket.
@@ -38,11 +40,13 @@ pub(super) struct Session {
 impl Session {
     /// Resolves the bootstrap nodes, opens a socket, and starts to look for further nodes.
     pub(super) async fn open(settings: &Settings, events: Events) -> io::Result<Self> {
-        // Each session resolves the names again, because a machine may boot before its network is up.
+        // Each session resolves the names again, because a machine may boot before its network is
+        // up.
         let bootstrap = resolve(settings.bootstrap.as_deref()).await;
 
         let socket = UdpSocket::bind((settings.bind, 0)).await?;
-        // The DHT helps to find other nodes, including the exit, so its datagrams must not be routed through the exit.
+        // The DHT helps to find other nodes, including the exit, so its datagrams must not be
+        // routed through the exit.
         mark(&socket)?;
 
         let mut client = Client::with_effort(entropy::seed(), Effort::Light);

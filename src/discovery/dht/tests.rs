@@ -1,4 +1,5 @@
-//! Tests the client against other implementations on loopback: twenty nodes of the `mainline` crate, and libtorrent.
+//! Tests the client against other implementations on loopback: twenty nodes of the `mainline`
+//! crate, and libtorrent.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -83,7 +84,8 @@ async fn get(dht: &mut Dht, seed: [u8; 32]) -> Vec<Vec<u8>> {
     values
 }
 
-/// Pings a DHT node from a new socket. Returns the address of the socket, and the address that the node sees.
+/// Pings a DHT node from a new socket. Returns the address of the socket, and the address that the
+/// node sees.
 fn ping(node: &str) -> (SocketAddr, SocketAddr) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();

@@ -117,8 +117,8 @@ impl Authority {
 
     /// The addresses at which programs can reach a member. Its machine may have no IPv6.
     ///
-    /// Some clients try only the first address, so IPv6 is also left out while the member publishes a server that
-    /// listens only on IPv4, unless we cannot use its IPv4 address.
+    /// Some clients try only the first address, so IPv6 is also left out while the member publishes
+    /// a server that listens only on IPv4, unless we cannot use its IPv4 address.
     fn usable(&self, node: &NodeId, v4: Ipv4Addr, v6: Ipv6Addr) -> impl Iterator<Item = IpAddr> {
         let is_useful = !self.refusing.contains(&v6) || self.domain.is_ceded(v4.into());
         let v6 = if is_useful {
@@ -173,8 +173,8 @@ impl Authority {
         answer
     }
 
-    /// Adds the SRV record of an instance, with a lower priority than the nearer ones before it, and its address
-    /// records.
+    /// Adds the SRV record of an instance, with a lower priority than the nearer ones before it,
+    /// and its address records.
     fn add_service(&self, answer: &mut Answer, owner: &Name, ttl_s: u32, instance: &Instance) {
         let Some(node) = below(instance.node_name.as_str(), self.domain.apex()) else {
             return;
@@ -203,7 +203,8 @@ impl Authority {
             .push(Record::from_rdata(owner.clone(), ttl_s, service));
     }
 
-    /// Lists the names of instances. If there are few, adds their SRV, TXT and address records (RFC 6763 section 12.1).
+    /// Lists the names of instances. If there are few, adds their SRV, TXT and address records (RFC
+    /// 6763 section 12.1).
     fn browse(&self, offers: &[Offer], owner: &Name) -> Answer {
         let mut answer = Answer::empty(ResponseCode::NoError);
         let listed = &offers[..offers.len().min(BROWSED_MAX)];
@@ -293,7 +294,8 @@ impl Answer {
     }
 }
 
-/// Adds records that are not there yet: two instances may have the same address (RFC 2181 section 5).
+/// Adds records that are not there yet: two instances may have the same address (RFC 2181 section
+/// 5).
 fn add(section: &mut Vec<Record>, records: impl IntoIterator<Item = Record>) {
     for record in records {
         if !section.contains(&record) {
@@ -316,7 +318,8 @@ fn pointers(owner: &Name, names: impl IntoIterator<Item = Name>) -> Answer {
     )
 }
 
-/// The shortest TTL of the instances: all records of one name and type must have the same TTL (RFC 2181 section 5.2).
+/// The shortest TTL of the instances: all records of one name and type must have the same TTL (RFC
+/// 2181 section 5.2).
 fn ttl_s(instances: &[&Instance]) -> u32 {
     instances
         .iter()
@@ -334,8 +337,9 @@ fn addresses(
     usable.map(move |address| Record::from_rdata(owner.clone(), ttl_s, RData::from(address)))
 }
 
-/// The TXT record of an instance: its version and labels, each in a string `key=value` (RFC 6763 section 6). Strings that
-/// are too long are skipped; the record ends before it exceeds its maximum length.
+/// The TXT record of an instance: its version and labels, each in a string `key=value` (RFC 6763
+/// section 6). Strings that are too long are skipped; the record ends before it exceeds its maximum
+/// length.
 fn text(instance: &Instance) -> RData {
     let version = instance
         .version

@@ -11,7 +11,8 @@ use crate::dns::reverse::Reverse;
 
 /// The label with the host name of a replica (`addons/work/src/names.rs`).
 const HOST_LABEL: &str = "hopmesh.host";
-/// The label of a replica that serves under this name. If any replica has it, the others are left out.
+/// The label of a replica that serves under this name. If any replica has it, the others are left
+/// out.
 pub(super) const ENDPOINT_LABEL: &str = "hopmesh.endpoint";
 
 /// The content of the zone at a name.
@@ -41,7 +42,8 @@ pub(super) enum Entry<'a> {
 }
 
 impl Authority {
-    /// The apex of the zone that contains `name`, and its entry. Returns `None` if we are not authoritative for it.
+    /// The apex of the zone that contains `name`, and its entry. Returns `None` if we are not
+    /// authoritative for it.
     pub(super) fn find(&self, name: &Name) -> Option<(Name, Entry<'_>)> {
         let labels = lower_case(name);
         let labels: Option<Vec<&str>> = labels
@@ -76,8 +78,8 @@ impl Authority {
             [] | ["_dns-sd" | "_tcp" | "_udp"] | [.., "_dns-sd", "_udp"] => return None,
             [short, SHORT_NAMES_LABEL] => short,
             [_, .., SHORT_NAMES_LABEL] => return None,
-            // `web on nas`. A type that comes from a `type` label belongs to no single service, so only instances known
-            // here are listed.
+            // `web on nas`. A type that comes from a `type` label belongs to no single service, so
+            // only instances known here are listed.
             [offer, _, "_tcp" | "_udp"] => offer.split(' ').next()?,
             [kind, "_tcp" | "_udp"] => kind.strip_prefix('_')?,
             [label, node] if is_node(node) && self.is_guest(label, node) => return None,
@@ -92,8 +94,8 @@ impl Authority {
     }
 
     /// The name in the zone for which a name in the search domain stands: `nas.home.internal` for
-    /// `nas.short-names.home.internal`. Longer names stand for nothing, so the search domain never captures
-    /// `example.com`.
+    /// `nas.short-names.home.internal`. Longer names stand for nothing, so the search domain never
+    /// captures `example.com`.
     pub(in crate::dns) fn full_name(&self, name: &Name) -> Option<Name> {
         let apex = self.domain.apex();
         let mut labels = name.iter();
@@ -115,7 +117,8 @@ impl Authority {
         self.unknown(name).is_some() || !matches!(self.find(name), None | Some((_, Entry::Nothing)))
     }
 
-    /// The labels of a name below the domain, in lower case. Returns `None` for a name that cannot be in the zone.
+    /// The labels of a name below the domain, in lower case. Returns `None` for a name that cannot
+    /// be in the zone.
     pub(super) fn relative(&self, name: &Name) -> Option<Vec<String>> {
         let apex = self.domain.apex();
         let mut labels = ends_in(name, apex).then(|| lower_case(name))??;
@@ -147,7 +150,8 @@ impl Authority {
         }
     }
 
-    /// The instances of a service type such as `_http._tcp`. Returns `None` if the type does not exist.
+    /// The instances of a service type such as `_http._tcp`. Returns `None` if the type does not
+    /// exist.
     fn kind(&self, kind: &str, protocol: &str) -> Option<&[Offer]> {
         let protocol = if protocol == "_tcp" {
             Protocol::Tcp
@@ -173,7 +177,8 @@ impl Authority {
         }
     }
 
-    /// A node, a service, a guest, or a name below one. A node hides a service of the same name, and both hide a guest.
+    /// A node, a service, a guest, or a name below one. A node hides a service of the same name,
+    /// and both hide a guest.
     fn named(&self, below: &[&str], parent: &str) -> Entry<'_> {
         let Ok(name) = parent.parse::<wire::Name>() else {
             return Entry::Nothing;
@@ -213,7 +218,8 @@ impl Authority {
         guest.map_or(Entry::EmptyNonTerminal, Entry::Guest)
     }
 
-    /// `<service>.<node>` and `<guest>.<node>`: exists if that node publishes the service or hosts the guest.
+    /// `<service>.<node>` and `<guest>.<node>`: exists if that node publishes the service or hosts
+    /// the guest.
     fn on_node(&self, label: &str, node: &wire::Name) -> Entry<'_> {
         let Ok(name) = label.parse::<wire::Name>() else {
             return Entry::Nothing;
@@ -264,16 +270,17 @@ fn serving(service: &ZoneService) -> Vec<&Instance> {
         .collect()
 }
 
-/// A name below a service: its instance on a node (`laptop.web`) or those of a version (`v2.web`). Any other host name
-/// stands for the service itself, so that a service can host several sites by name. This is the wildcard of RFC 4592,
-/// limited to host names.
+/// A name below a service: its instance on a node (`laptop.web`) or those of a version (`v2.web`).
+/// Any other host name stands for the service itself, so that a service can host several sites by
+/// name. This is the wildcard of RFC 4592, limited to host names.
 fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) -> Entry<'a> {
     let is_host = |label: &str| label.parse::<wire::Name>().is_ok();
     if !hosts.iter().all(|label| is_host(label)) {
         return Entry::Nothing;
     }
 
-    // The version of a replica is its ordinal, and a missing replica must not resolve to another one.
+    // The version of a replica is its ordinal, and a missing replica must not resolve to another
+    // one.
     let has_replicas = service
         .instances
         .iter()

@@ -1,15 +1,17 @@
 //! Recognises names that look like those of other networks.
 //!
-//! Guests have the zone itself as their search domain. If `example.com` does not resolve for them, or has
-//! no IPv6 address, they ask for `example.com.home.internal`. A member that calls its service or machine `com` must not
-//! receive these connections. Such a query looks like one for a full name, so these clients lack some full names:
+//! Guests have the zone itself as their search domain. If `example.com` does not resolve for them,
+//! or has no IPv6 address, they ask for `example.com.home.internal`. A member that calls its
+//! service or machine `com` must not receive these connections. Such a query looks like one for a
+//! full name, so these clients lack some full names:
 //!
 //! | last label | not answered | still answered |
 //! |---|---|---|
 //! | `com`, `org`, `de`, `lan`, `internal` | every name below it | |
 //! | an ordinary word: `app`, `dev`, `wiki` | the wildcard | the names of instances and guests, such as `0.app` |
 //!
-//! Replicas search even before they try the name itself. Below an ordinary word, they only resolve ordinals.
+//! Replicas search even before they try the name itself. Below an ordinary word, they only resolve
+//! ordinals.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -31,7 +33,8 @@ static DELEGATED: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
 const ORIGINAL: [&str; 10] = [
     "com", "net", "org", "edu", "gov", "mil", "int", "arpa", "info", "biz",
 ];
-/// The domains of local networks, and those with a special use (RFC 6761, 6762 with its appendix G, 7686, 9476).
+/// The domains of local networks, and those with a special use (RFC 6761, 6762 with its appendix G,
+/// 7686, 9476).
 const LOCAL: [&str; 10] = [
     "lan",
     "local",
@@ -44,7 +47,8 @@ const LOCAL: [&str; 10] = [
     "onion",
     "alt",
 ];
-/// Words that are reserved for tests and documentation (RFC 6761), or that local networks use (RFC 6762 appendix G).
+/// Words that are reserved for tests and documentation (RFC 6761), or that local networks use (RFC
+/// 6762 appendix G).
 const LOCAL_WORDS: [&str; 3] = ["test", "example", "private"];
 /// Length of the domain of a country, in letters.
 const COUNTRY_LENGTH: usize = 2;
@@ -91,7 +95,8 @@ impl Authority {
         (is_delegated || LOCAL_WORDS.contains(&last)) && self.is_wildcard(below, last)
     }
 
-    /// Whether `parent` leads to selected replicas, so that it has no wildcard, and these labels name none of them.
+    /// Whether `parent` leads to selected replicas, so that it has no wildcard, and these labels
+    /// name none of them.
     fn is_missing_replica(&self, below: &[String], parent: &str) -> bool {
         let service = parent
             .parse()
@@ -131,8 +136,8 @@ pub fn is_answerable(relative: &str) -> bool {
         .is_none_or(|(_, last)| last != SHORT_NAMES_LABEL)
 }
 
-/// Whether these labels are a private replica. Its peers may store the name `REPLICA.MACHINE` for good,
-/// whatever the machine is called.
+/// Whether these labels are a private replica. Its peers may store the name `REPLICA.MACHINE` for
+/// good, whatever the machine is called.
 pub(super) fn is_private_replica(labels: &[String]) -> bool {
     matches!(labels, [guest] if guest.parse().is_ok_and(|guest| policy::is_private_replica(&guest)))
 }

@@ -1,8 +1,9 @@
 //! Measures the throughput and latency of the DNS server with `dnsperf`, for docs/guide/dns.md.
 //!
-//! Run it with `cargo bench -p hopmesh --bench dns`. dnsperf and the server share the machine, so the rate is the
-//! number of responses divided by the CPU time of the server's thread. The server has one core, and dnsperf's two
-//! threads have another. An echo loop is measured as a baseline: it shows the overhead of dnsperf and the kernel.
+//! Run it with `cargo bench -p hopmesh --bench dns`. dnsperf and the server share the machine, so
+//! the rate is the number of responses divided by the CPU time of the server's thread. The server
+//! has one core, and dnsperf's two threads have another. An echo loop is measured as a baseline: it
+//! shows the overhead of dnsperf and the kernel.
 
 #[path = "../world.rs"]
 #[expect(dead_code, reason = "only the server needs the ranges")]
@@ -24,13 +25,14 @@ const SECONDS: &str = "5";
 const MIRROR: &str = "mirror";
 /// Cores of the server and of dnsperf.
 const CORES: [&str; 2] = ["0", "1"];
-/// The cores of dnsperf while latency is measured. On one core, its two threads would wait for each other.
+/// The cores of dnsperf while latency is measured. On one core, its two threads would wait for each
+/// other.
 const ALL_CORES: &str = "0,1";
 /// The query rate for the latency measurement: the rate that one core must sustain.
 const RATE: &str = "50000";
 
-/// Maximum number of outstanding queries at that rate. With the default of 100, dnsperf follows its own pauses with
-/// bursts, which raise the 99th percentile even for the echo loop.
+/// Maximum number of outstanding queries at that rate. With the default of 100, dnsperf follows its
+/// own pauses with bursts, which raise the 99th percentile even for the echo loop.
 const OUTSTANDING: &str = "20";
 
 fn main() {

@@ -18,14 +18,16 @@ const ID_LENGTH: usize = 2;
 /// Length of the type and class at the end of a question, in bytes.
 const KIND_LENGTH: usize = 4;
 
-/// Sends the query and returns the first response that matches it, with the original id. Has no timeout of its own.
+/// Sends the query and returns the first response that matches it, with the original id. Has no
+/// timeout of its own.
 pub(super) async fn exchange(
     network: &Network,
     upstream: SocketAddr,
     request: &Request,
     counters: &Mutex<Counters>,
 ) -> io::Result<Vec<u8>> {
-    // A random id and, from the kernel, a random source port make the response hard to forge (RFC 5452 section 9.2).
+    // A random id and, from the kernel, a random source port make the response hard to forge (RFC
+    // 5452 section 9.2).
     let mut query = request.bytes.clone();
     entropy::fill(&mut query[..ID_LENGTH]);
     let accept = |answer: &[u8]| {
@@ -84,7 +86,8 @@ async fn by_tcp(network: &Network, upstream: SocketAddr, query: &[u8]) -> io::Re
     Ok(answer)
 }
 
-/// Whether a response matches the query in id, name, type and class. Upstreams may change the case of the name.
+/// Whether a response matches the query in id, name, type and class. Upstreams may change the case
+/// of the name.
 pub(in crate::dns) fn fits(query: &[u8], end: usize, answer: &[u8]) -> bool {
     const RESPONSE: u8 = 0x80;
     const OPCODE: u8 = 0x78;
@@ -114,7 +117,8 @@ mod tests {
         let mut other_case = good.clone();
         other_case[13] = b'A';
         assert!(fits(&query, end, &other_case));
-        // Id, response bit, opcode, number of questions, name, type (a letter that differs only in case), class.
+        // Id, response bit, opcode, number of questions, name, type (a letter that differs only in
+        // case), class.
         for (at, byte) in [
             (0, 0x13),
             (1, 0),

@@ -3,8 +3,9 @@
 use hickory_proto::op::Query;
 use hickory_proto::rr::RecordType;
 
-/// Top-level labels that other resolvers cannot resolve: this machine (RFC 6761), the local link (RFC 6762), private
-/// networks (`internal` is reserved for them), `invalid` (RFC 6761), and names outside DNS (RFC 7686, RFC 9476).
+/// Top-level labels that other resolvers cannot resolve: this machine (RFC 6761), the local link
+/// (RFC 6762), private networks (`internal` is reserved for them), `invalid` (RFC 6761), and names
+/// outside DNS (RFC 7686, RFC 9476).
 const LOCAL_TLDS: [&[u8]; 6] = [
     b"localhost",
     b"local",
@@ -16,10 +17,10 @@ const LOCAL_TLDS: [&[u8]; 6] = [
 
 /// Whether a question about a name outside our domain may be forwarded. If not, it gets NXDOMAIN.
 ///
-/// Names of one label stay here: they are host names, left over from a missing search list. Only DNSSEC validators have
-/// a reason to query them, for the keys of a top-level domain. Reverse names are forwarded, except those in our own
-/// ranges: the host's resolver may know the addresses of its site, and must itself keep private ones from the internet
-/// (RFC 6303).
+/// Names of one label stay here: they are host names, left over from a missing search list. Only
+/// DNSSEC validators have a reason to query them, for the keys of a top-level domain. Reverse names
+/// are forwarded, except those in our own ranges: the host's resolver may know the addresses of its
+/// site, and must itself keep private ones from the internet (RFC 6303).
 pub(in crate::dns) fn may_leave(question: &Query) -> bool {
     let name = &question.name;
     let is_key = matches!(question.query_type, RecordType::DS | RecordType::DNSKEY);

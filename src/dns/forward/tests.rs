@@ -73,7 +73,8 @@ fn question(id: u16, name: &str) -> Vec<u8> {
     [header, labels.collect(), kind.to_vec(), opt.to_vec()].concat()
 }
 
-/// A response to a query that an upstream received, with this code and some unparseable bytes at the end.
+/// A response to a query that an upstream received, with this code and some unparseable bytes at
+/// the end.
 fn answer(heard: &[u8], code: u8) -> Vec<u8> {
     let mut answer = heard.to_vec();
     answer[2] |= 0x80;

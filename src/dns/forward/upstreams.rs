@@ -10,8 +10,8 @@ use platform::resolver::Settings;
 
 use crate::dns::limits::UPSTREAMS_MAX;
 
-/// Minimum time between two reads of the file: short enough to follow a change of network, and long enough that a flood
-/// of queries does not read it each time.
+/// Minimum time between two reads of the file: short enough to follow a change of network, and long
+/// enough that a flood of queries does not read it each time.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// Loopback addresses of the nodes on this machine ([`crate::dns::loopback_address`]).
 const NODES: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(127, 77, 0, 0), 16);
@@ -32,7 +32,8 @@ impl SettingsCache {
     }
 }
 
-/// The servers other than nodes, in order: guests and members must not see the names of another network.
+/// The servers other than nodes, in order: guests and members must not see the names of another
+/// network.
 pub(super) fn except_nodes(servers: &[SocketAddr], own: &BTreeSet<IpAddr>) -> Vec<SocketAddr> {
     let others = servers
         .iter()
@@ -40,8 +41,8 @@ pub(super) fn except_nodes(servers: &[SocketAddr], own: &BTreeSet<IpAddr>) -> Ve
     others.copied().take(UPSTREAMS_MAX).collect()
 }
 
-/// The servers that the host would ask after ours. They include the nodes of its other networks, so that their names
-/// resolve too. A query only moves down the list, so it cannot loop.
+/// The servers that the host would ask after ours. They include the nodes of its other networks, so
+/// that their names resolve too. A query only moves down the list, so it cannot loop.
 pub(super) fn after_ours(servers: &[SocketAddr], own: &BTreeSet<IpAddr>) -> Vec<SocketAddr> {
     match servers
         .iter()

@@ -8,7 +8,8 @@
 //! | of the local network, or any name while an exit is in use | the usual upstreams |
 //! | any other | the name servers for everything; the usual upstreams if there are none or they are silent |
 //!
-//! The usual upstreams are the exit or the host's resolvers, and only serve the sources that `forward` lists.
+//! The usual upstreams are the exit or the host's resolvers, and only serve the sources that
+//! `forward` lists.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -23,7 +24,8 @@ use crate::dns::limits::SHORT_NAME_TIMEOUT;
 use crate::dns::message::Request;
 use crate::dns::rules::{Rules, Servers, parse};
 
-/// Another DNS server on this machine. At the mesh address, this machine's queries would reach us instead.
+/// Another DNS server on this machine. At the mesh address, this machine's queries would reach us
+/// instead.
 const LOCAL_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 53);
 
 /// How a query is forwarded.
@@ -31,7 +33,8 @@ pub(super) struct Forward {
     pub(super) upstreams: Upstreams,
     /// The servers to ask if none of `upstreams` responds.
     pub(super) fallback: Option<Upstreams>,
-    /// Whether a failure becomes NXDOMAIN, so that the program continues with its next search domain.
+    /// Whether a failure becomes NXDOMAIN, so that the program continues with its next search
+    /// domain.
     pub(super) is_part_of_search: bool,
 }
 
@@ -53,8 +56,8 @@ impl Server {
         let rules = forwarding.rules();
         let is_attracted = rules.attracts(&question.name);
 
-        // The host's own queries always go to the servers that it used before: its site may have names of one label, or
-        // below `internal`.
+        // The host's own queries always go to the servers that it used before: its site may have
+        // names of one label, or below `internal`.
         let is_host =
             forwarding.is_served_host(source) || (is_attracted && forwarding.is_host(source));
         let is_client = is_host || forwarding.is_permitted(source);
@@ -97,7 +100,8 @@ impl Server {
         Step::Forward(forward)
     }
 
-    /// The admins' name servers for a question, and whether the usual upstreams replace them if they are silent.
+    /// The admins' name servers for a question, and whether the usual upstreams replace them if
+    /// they are silent.
     fn name_servers(
         &self,
         source: IpAddr,
@@ -112,7 +116,8 @@ impl Server {
             return None;
         }
         match servers {
-            // A name server that uses this machine as its exit sends us the queries that it cannot answer.
+            // A name server that uses this machine as its exit sends us the queries that it cannot
+            // answer.
             Servers::Mesh(servers) if servers.iter().any(|server| server.ip() == source) => None,
             Servers::Mesh(servers) => Some((servers.clone(), is_everything)),
             Servers::ThisMachine if forwarding.is_host(source) => None,
@@ -120,7 +125,8 @@ impl Server {
         }
     }
 
-    /// Whether only the local network can know a name: it is local by nature, a reverse name, or in a search domain.
+    /// Whether only the local network can know a name: it is local by nature, a reverse name, or in
+    /// a search domain.
     fn is_of_local_network(&self, question: &Query) -> bool {
         let settings = self.forwarder.settings();
         let mut domains = settings

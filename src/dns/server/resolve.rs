@@ -67,7 +67,8 @@ impl Server {
         self.step(source, request, authority)
     }
 
-    /// Whether a client may have the zone itself as a search domain: a guest, or this machine if its owner has added it.
+    /// Whether a client may have the zone itself as a search domain: a guest, or this machine if
+    /// its owner has added it.
     fn searches_zone(&self, source: IpAddr) -> bool {
         let forwarding = &self.forwarder.forwarding;
         let is_zone = |domain: &String| *domain == self.zone_name;
@@ -124,8 +125,9 @@ impl Server {
         authority.may_exist(name) || self.forwarder.forwarding.rules().has_records_below(name)
     }
 
-    /// Takes the steps that depend on others, then writes the response into `into`: SERVFAIL if they do not reply in time
-    /// or too many queries are waiting. Returns whether there is a response.
+    /// Takes the steps that depend on others, then writes the response into `into`: SERVFAIL if
+    /// they do not reply in time or too many queries are waiting. Returns whether there is a
+    /// response.
     pub(super) async fn respond_later(
         &self,
         source: IpAddr,
@@ -204,7 +206,8 @@ impl Server {
         self.count(request.respond_empty(ResponseCode::ServFail, into))
     }
 
-    /// The C library does not follow an alias itself, so we resolve its target for this machine, whatever the name.
+    /// The C library does not follow an alias itself, so we resolve its target for this machine,
+    /// whatever the name.
     fn step_after_alias(&self, source: IpAddr, request: &Request) -> Step {
         let only_alias = || Step::Answer(Answer::empty(ResponseCode::NoError));
         if request.question.query_type == RecordType::CNAME {

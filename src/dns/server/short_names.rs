@@ -1,4 +1,5 @@
-//! Short names: if the local network and the mesh both have a `nas`, the local one wins, unless its server is silent.
+//! Short names: if the local network and the mesh both have a `nas`, the local one wins, unless its
+//! server is silent.
 //!
 //! ```text
 //! search lan short-names.home.internal
@@ -7,8 +8,9 @@
 //! nas.short-names.home.internal  ─▶ an alias of nas.home.internal; NXDOMAIN if the local network has the name
 //! ```
 //!
-//! Both checks are needed. The C library ends its search at a timeout, and musl also at SERVFAIL. With systemd-resolved,
-//! the first query would not reach us, so our domain comes first there. The C library tries the bare name after all domains.
+//! Both checks are needed. The C library ends its search at a timeout, and musl also at SERVFAIL.
+//! With systemd-resolved, the first query would not reach us, so our domain comes first there. The
+//! C library tries the bare name after all domains.
 
 use std::net::IpAddr;
 
@@ -22,8 +24,9 @@ use crate::dns::limits::SHORT_NAME_TIMEOUT;
 use crate::dns::rules::parse;
 
 impl Server {
-    /// Whether the host may ask `question` for a short name that the mesh is known to have too, before it tries our
-    /// search domain. A query for the full local name looks the same, so this must be true as rarely as possible.
+    /// Whether the host may ask `question` for a short name that the mesh is known to have too,
+    /// before it tries our search domain. A query for the full local name looks the same, so this
+    /// must be true as rarely as possible.
     pub(super) fn precedes_our_short_name(&self, question: &Query) -> bool {
         if !matches!(question.query_type, RecordType::A | RecordType::AAAA) {
             return false;
@@ -46,7 +49,8 @@ impl Server {
             && self.may_exist(&full, &authority)
     }
 
-    /// Whether the first label of `name` has an address in one of the host's own search domains, or by itself.
+    /// Whether the first label of `name` has an address in one of the host's own search domains, or
+    /// by itself.
     pub(super) async fn is_local_name(&self, source: IpAddr, name: &Name) -> bool {
         if !self.forwarder.forwarding.is_host(source) {
             return false;
@@ -62,7 +66,8 @@ impl Server {
         false
     }
 
-    /// The host's own domains that a program may search after ours. The root stands for the bare name.
+    /// The host's own domains that a program may search after ours. The root stands for the bare
+    /// name.
     fn untried_domains(&self, source: IpAddr) -> Vec<Name> {
         let forwarding = &self.forwarder.forwarding;
         let search = &self.forwarder.settings().search;
@@ -74,13 +79,15 @@ impl Server {
                 .filter_map(|domain| parse(domain))
                 .collect()
         };
-        // systemd-resolved searches all domains at once, and never sends a bare name to a DNS server.
+        // systemd-resolved searches all domains at once, and never sends a bare name to a DNS
+        // server.
         if !forwarding.is_served_host(source) {
             return own(search);
         }
         let mut untried = own(&search[self.position_in(search).unwrap_or(0)..]);
-        // musl also sends the query to the local server, whose NXDOMAIN arrives first unless the firewall drops that
-        // copy. Without a firewall, we therefore wait only if the local network has nothing but bare names.
+        // musl also sends the query to the local server, whose NXDOMAIN arrives first unless the
+        // firewall drops that copy. Without a firewall, we therefore wait only if the local network
+        // has nothing but bare names.
         if forwarding.confines_names() || own(search).is_empty() {
             untried.push(Name::root());
         }

@@ -69,7 +69,8 @@ async fn receive(stream: &mut (impl AsyncRead + Unpin), question: &mut Vec<u8>) 
     Ok(())
 }
 
-/// Sends the length and the response in one write, because some resolvers do not wait for a second packet.
+/// Sends the length and the response in one write, because some resolvers do not wait for a second
+/// packet.
 async fn send(stream: &mut (impl AsyncWrite + Unpin), answer: &[u8]) -> io::Result<()> {
     let length = u16::try_from(answer.len()).expect("an answer is at most 64 KiB");
     stream

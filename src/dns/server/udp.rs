@@ -1,4 +1,5 @@
-//! DNS over UDP: one query per datagram. The response leaves from the address that received the query.
+//! DNS over UDP: one query per datagram. The response leaves from the address that received the
+//! query.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,8 +14,8 @@ use crate::dns::message::Transport;
 use crate::socket::SOCKET_RETRY_DELAY;
 use crate::sync::lock;
 
-/// Serves one socket, forever. Queries are answered immediately, without a task or a timer, unless the response depends
-/// on other servers or members.
+/// Serves one socket, forever. Queries are answered immediately, without a task or a timer, unless
+/// the response depends on other servers or members.
 pub(super) async fn serve(server: &Rc<Server>, sockets: &Arc<Sockets>) {
     let mut waiting = JoinSet::new();
     let mut question = [0; QUESTION_LENGTH_MAX];
@@ -33,7 +34,8 @@ pub(super) async fn serve(server: &Rc<Server>, sockets: &Arc<Sockets>) {
     }
 }
 
-/// Answers the queries that are waiting at a socket, up to [`UDP_BATCH`]. Deferred responses get a task in `waiting`.
+/// Answers the queries that are waiting at a socket, up to [`UDP_BATCH`]. Deferred responses get a
+/// task in `waiting`.
 fn drain(
     server: &Rc<Server>,
     sockets: &Arc<Sockets>,
@@ -68,7 +70,8 @@ fn drain(
     Ok(())
 }
 
-/// The resolver retries if it gets no response. Waiting for the socket would delay all other queries.
+/// The resolver retries if it gets no response. Waiting for the socket would delay all other
+/// queries.
 fn send(server: &Server, sockets: &Sockets, answer: &[u8], to: SocketAddr) {
     if sockets.udp.try_send_to(answer, to).is_err() {
         lock(&server.counters).send_errors += 1;

@@ -1,5 +1,5 @@
-//! Tests names that this node does not know: their queries wait for answers from other nodes, without delaying other
-//! queries.
+//! Tests names that this node does not know: their queries wait for answers from other nodes,
+//! without delaying other queries.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,8 @@ use crate::error::{CallError, CallErrorKind};
 const SERVFAIL: u8 = 2;
 const NXDOMAIN: u8 = 3;
 
-/// A server that knows only the nodes in its zone, and the lookups that it requests from other nodes.
+/// A server that knows only the nodes in its zone, and the lookups that it requests from other
+/// nodes.
 fn served() -> (Served, mpsc::Receiver<LookupRequest>) {
     let (v4, v6) = world::RANGES;
     let zone = Zone {

@@ -1,5 +1,5 @@
-//! Browses services with DNS-SD (RFC 6763) like a real client: types, instances, their locations and attributes, and
-//! addresses.
+//! Browses services with DNS-SD (RFC 6763) like a real client: types, instances, their locations
+//! and attributes, and addresses.
 
 use super::Served;
 
@@ -30,12 +30,16 @@ fn a_browser_finds_every_instance_from_the_domain_alone() {
         }
     }
     let expected = [
-        "_http._tcp.home.internal. 10.77.0.1 0 0 80 laptop.home.internal. \"version=2\" \"path=/\" \"type=http\"",
-        "_http._tcp.home.internal. 10.77.0.2 0 0 8080 server.home.internal. \"version=1.4\" \"type=http\"",
+        "_http._tcp.home.internal. 10.77.0.1 0 0 80 laptop.home.internal. \"version=2\" \
+         \"path=/\" \"type=http\"",
+        "_http._tcp.home.internal. 10.77.0.2 0 0 8080 server.home.internal. \"version=1.4\" \
+         \"type=http\"",
         "_http._tcp.home.internal. 10.77.0.2 0 0 8081 server.home.internal. \"type=HTTP\"",
         "_printer._tcp.home.internal. 10.77.0.3 0 0 631 nas.home.internal. \"\"",
-        "_web._tcp.home.internal. 10.77.0.1 0 0 80 laptop.home.internal. \"version=2\" \"path=/\" \"type=http\"",
-        "_web._tcp.home.internal. 10.77.0.2 0 0 8080 server.home.internal. \"version=1.4\" \"type=http\"",
+        "_web._tcp.home.internal. 10.77.0.1 0 0 80 laptop.home.internal. \"version=2\" \"path=/\" \
+         \"type=http\"",
+        "_web._tcp.home.internal. 10.77.0.2 0 0 8080 server.home.internal. \"version=1.4\" \
+         \"type=http\"",
         "_wiki._tcp.home.internal. 10.77.0.2 0 0 8081 server.home.internal. \"type=HTTP\"",
         "_syslog._udp.home.internal. 10.77.0.2 0 0 514 server.home.internal. \"\"",
     ];

@@ -1,5 +1,5 @@
-//! Two hundred malicious names and malformed messages: the server must continue to run, and must not answer with
-//! records.
+//! Two hundred malicious names and malformed messages: the server must continue to run, and must
+//! not answer with records.
 
 use super::{Served, ask, hear, laptop, outcome, question, say};
 

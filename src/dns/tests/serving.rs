@@ -101,7 +101,8 @@ fn addresses_change_without_interrupting_those_that_stay() {
     say(&mut stream, &laptop(2));
     assert_eq!(outcome(&hear(&mut stream)), (0, 1));
     served.dns.rebind([second], false);
-    // The connection to the removed address is closed. The port becomes free without a notification.
+    // The connection to the removed address is closed. The port becomes free without a
+    // notification.
     assert_eq!(stream.read(&mut [0; 1]).unwrap_or(0), 0);
     assert!(
         std::iter::repeat_with(|| UdpSocket::bind(first))

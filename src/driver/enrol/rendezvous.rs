@@ -1,8 +1,8 @@
 //! Enrolment via the DHT: a joiner's DHT client, and the sockets on which it meets the issuer.
 //!
-//! Both start if the issuer has not answered for a moment. The sockets are new, because earlier datagrams to the
-//! invite's addresses may have made the issuer's NAT block the old ones. If the issuer answers on the new sockets,
-//! the node keeps them.
+//! Both start if the issuer has not answered for a moment. The sockets are new, because earlier
+//! datagrams to the invite's addresses may have made the issuer's NAT block the old ones. If the
+//! issuer answers on the new sockets, the node keeps them.
 
 use std::io;
 use std::net::IpAddr;
@@ -116,7 +116,8 @@ impl Rendezvous {
         true
     }
 
-    /// Waits for an event of the DHT client, or for a datagram at the new sockets (`None`). Cancel-safe.
+    /// Waits for an event of the DHT client, or for a datagram at the new sockets (`None`).
+    /// Cancel-safe.
     pub(super) async fn next(&mut self) -> io::Result<Option<dht::Event>> {
         tokio::select! {
             event = or_pending(self.dht.as_mut().map(Dht::next)) => Ok(Some(event)),

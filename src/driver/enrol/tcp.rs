@@ -52,8 +52,8 @@ impl Tcp {
         self.dial_at
     }
 
-    /// Dials everything once, the URLs first. The number of streams is limited, so an address may have to wait for a later
-    /// call.
+    /// Dials everything once, the URLs first. The number of streams is limited, so an address may
+    /// have to wait for a later call.
     pub(super) fn dial_if_due(
         &mut self,
         candidates: &[Candidate],
@@ -114,7 +114,8 @@ impl Tcp {
         self.answered.is_some()
     }
 
-    /// The URLs of the invite, starting with the one that has answered: the new member knows the keys of its owner.
+    /// The URLs of the invite, starting with the one that has answered: the new member knows the
+    /// keys of its owner.
     pub(super) fn into_urls(mut self) -> Vec<StreamUrl> {
         let answered = self
             .answered
@@ -123,7 +124,8 @@ impl Tcp {
         self.urls
     }
 
-    /// Adds what the streams can tell to the text of an enrolment's error, which begins with "no answer".
+    /// Adds what the streams can tell to the text of an enrolment's error, which begins with "no
+    /// answer".
     pub(super) fn explain(&self, silence: String) -> String {
         if !self.has_dialled || self.has_answered() {
             return silence;
@@ -133,8 +135,9 @@ impl Tcp {
             None => silence,
         };
         if !self.urls.iter().any(|url| url.server().port == STREAM_PORT) {
-            text += ". If this network allows only the web, a member must accept TLS on port 443, and the invite names \
-                none: set `stream.url` on a member that is reachable from outside, then create a new invite";
+            text += ". If this network allows only the web, a member must accept TLS on port 443, \
+                and the invite names none: set `stream.url` on a member that is reachable from \
+                outside, then create a new invite";
         }
         if !self.has_proxy {
             text += ". If this network needs an HTTP proxy, set HTTPS_PROXY";

@@ -133,8 +133,8 @@ fn some_dht_nodes_are_remembered_across_a_restart() {
     assert_eq!(load_dht(&directory), ["192.0.2.1:257".parse().unwrap()]);
 }
 
-/// State files written by version 0.1. They must stay readable forever, so never regenerate them: other versions get
-/// files of their own.
+/// State files written by version 0.1. They must stay readable forever, so never regenerate them:
+/// other versions get files of their own.
 const VERSION_0_1: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compatibility/0.1");
 
 #[test]

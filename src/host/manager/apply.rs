@@ -11,7 +11,8 @@ use platform::clock;
 use platform::host::HostState;
 
 impl HostManager {
-    /// Carries out the changes that the inputs have caused. Call it after every event, until it returns `None`.
+    /// Carries out the changes that the inputs have caused. Call it after every event, until it
+    /// returns `None`.
     pub(crate) async fn apply(
         &mut self,
         node: &mut Node,
@@ -106,7 +107,8 @@ impl HostManager {
         }
     }
 
-    /// Closes the kill switch first, so that nothing leaks if a later step fails. Without a choice, restores DNS first.
+    /// Closes the kill switch first, so that nothing leaks if a later step fails. Without a choice,
+    /// restores DNS first.
     async fn begin_exit_change(
         &mut self,
         choice: Option<Choice>,
@@ -129,7 +131,8 @@ impl HostManager {
         Ok(())
     }
 
-    /// Changes the routes. Then sends DNS queries to the exit or, without a choice, opens the kill switch.
+    /// Changes the routes. Then sends DNS queries to the exit or, without a choice, opens the kill
+    /// switch.
     async fn finish_exit_change(
         &mut self,
         choice: Option<Choice>,
@@ -158,7 +161,8 @@ impl HostManager {
         self.refresh_exit_servers(node);
     }
 
-    /// Follows a change of the mesh addresses, by an admin or because this machine's other networks have changed.
+    /// Follows a change of the mesh addresses, by an admin or because this machine's other networks
+    /// have changed.
     async fn readdress(
         &mut self,
         addresses: HostAddresses,

@@ -55,8 +55,8 @@ impl HostManager {
         Ok(())
     }
 
-    /// Requests a change to the exit that `selector` names, or to none. Returns that exit. `done` receives the outcome
-    /// after the change.
+    /// Requests a change to the exit that `selector` names, or to none. Returns that exit. `done`
+    /// receives the outcome after the change.
     pub fn use_exit(
         &mut self,
         selector: Option<&str>,
@@ -91,7 +91,8 @@ impl HostManager {
             .map_or(Ok(()), |reason| Err(RequestError::Unsupported(reason)))
     }
 
-    /// Checks that an exit would cut no connection that has come in from outside the mesh, such as the owner's login.
+    /// Checks that an exit would cut no connection that has come in from outside the mesh, such as
+    /// the owner's login.
     ///
     /// # Errors
     /// [`RequestError::CutsConnection`], which names one of them.

@@ -28,7 +28,8 @@ impl HostManager {
         self.desired.exit.allows_lan()
     }
 
-    /// Whether this machine can route a guest's internet traffic: through an exit, or because it is one.
+    /// Whether this machine can route a guest's internet traffic: through an exit, or because it is
+    /// one.
     pub(crate) fn routes_to_internet(&self) -> bool {
         self.desired.exit.choice().is_some() || self.is_exit()
     }

@@ -1,4 +1,5 @@
-//! Names the machine behind the source address of a connection. The packet path has verified that address.
+//! Names the machine behind the source address of a connection. The packet path has verified that
+//! address.
 
 use std::net::IpAddr;
 
@@ -8,7 +9,8 @@ use wire::NodeId;
 /// The machine that sent a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Caller {
-    /// The name of a node, or `GUEST.HOST`: a member chooses the names of its guests, so they must not look like nodes.
+    /// The name of a node, or `GUEST.HOST`: a member chooses the names of its guests, so they must
+    /// not look like nodes.
     pub(super) name: String,
     /// The id of a node. A guest has none.
     pub(super) id: Option<NodeId>,

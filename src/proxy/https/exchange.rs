@@ -1,7 +1,8 @@
 //! Forwards the requests of one HTTPS connection to the application, and tells it who is calling.
 //!
-//! Must never: let a client's bytes reach the application as the head of a request. Each request therefore has its own
-//! connection, which the application is told to close: many servers mistake an unread body for the next request.
+//! Must never: let a client's bytes reach the application as the head of a request. Each request
+//! therefore has its own connection, which the application is told to close: many servers mistake
+//! an unread body for the next request.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -28,8 +29,8 @@ use crate::sync::{Task, lock};
 
 /// Clients cannot send headers whose names start with this.
 const OWN_PREFIX: &str = "hopmesh-";
-/// Headers that decide where a request ends, and `Proxy`, which CGI turns into `HTTP_PROXY`. Without `Trailer`, hyper
-/// forwards no trailers.
+/// Headers that decide where a request ends, and `Proxy`, which CGI turns into `HTTP_PROXY`.
+/// Without `Trailer`, hyper forwards no trailers.
 const REMOVED: [&str; 4] = ["content-length", "transfer-encoding", "trailer", "proxy"];
 
 /// An error page of ours, or a response of the application.

@@ -1,7 +1,7 @@
 //! The actor's task and its state machine.
 //!
-//! A change of network interrupts a request. When the actor is closed, it waits a limited time for the response, so that
-//! a new mapping can be released.
+//! A change of network interrupts a request. When the actor is closed, it waits a limited time for
+//! the response, so that a new mapping can be released.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -81,8 +81,8 @@ pub(super) async fn run(
 }
 
 impl Actor {
-    /// Handles a reported network. If it has changed, the mapping is lost. If not, checks soon whether the mapping
-    /// still exists.
+    /// Handles a reported network. If it has changed, the mapping is lost. If not, checks soon
+    /// whether the mapping still exists.
     async fn handle_network(&mut self) {
         let network = *self.networks.borrow_and_update();
         if network == self.network {
@@ -96,8 +96,8 @@ impl Actor {
         }
     }
 
-    /// Schedules a new request. Forgets the mapping without releasing it: either its router is no longer reachable, or it
-    /// does not renew the mapping.
+    /// Schedules a new request. Forgets the mapping without releasing it: either its router is no
+    /// longer reachable, or it does not renew the mapping.
     async fn start_over(&mut self, why: &str) {
         self.answers.clear();
         self.due = clock::now();
@@ -131,7 +131,8 @@ impl Actor {
             tokio::select! {
                 biased;
                 completed = &mut attempt => completed,
-                // The main loop handles the change. If the router has already created a mapping, it expires.
+                // The main loop handles the change. If the router has already created a mapping, it
+                // expires.
                 true = has_changed => return self.networks.mark_changed(),
                 () = self.events.closed() => match timeout(CLOSE_WAIT, attempt).await {
                     Ok(granted @ (Some(_), _)) => granted,
@@ -209,7 +210,8 @@ impl Actor {
     }
 }
 
-/// Renews the mapping in `before` with its protocol, or tries the protocols in order until one succeeds.
+/// Renews the mapping in `before` with its protocol, or tries the protocols in order until one
+/// succeeds.
 async fn attempt(
     params: &Params,
     network: GatewayLink,

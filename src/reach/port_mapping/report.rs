@@ -46,7 +46,8 @@ pub(crate) enum MappingOutcome {
 }
 
 impl RouterResponse {
-    /// A rejection. The message is shortened and stripped of control characters, because it may come from the router.
+    /// A rejection. The message is shortened and stripped of control characters, because it may
+    /// come from the router.
     pub(super) fn refused(text: impl fmt::Display) -> Self {
         let text = text.to_string();
         Self::Refused(

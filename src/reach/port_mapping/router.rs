@@ -1,4 +1,5 @@
-//! Requests to the router: PCP (RFC 6887) and NAT-PMP (RFC 6886) with `crab_nat`, and the parts that UPnP shares.
+//! Requests to the router: PCP (RFC 6887) and NAT-PMP (RFC 6886) with `crab_nat`, and the parts
+//! that UPnP shares.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -14,7 +15,8 @@ use super::{GatewayLink, Mapping, Params, Protocol, RouterResponse, upnp};
 use crate::reach::limits::{ANSWER_RETRIES_MAX, ANSWER_WAIT_FIRST, LEASE_MAX};
 use platform::clock;
 
-/// Timeouts for PCP and NAT-PMP: much shorter than in their RFCs, so that the next protocol gets its turn soon.
+/// Timeouts for PCP and NAT-PMP: much shorter than in their RFCs, so that the next protocol gets
+/// its turn soon.
 const TIMEOUTS: TimeoutConfig = TimeoutConfig {
     initial_timeout: ANSWER_WAIT_FIRST,
     max_retries: ANSWER_RETRIES_MAX,
@@ -127,7 +129,8 @@ async fn by_pcp(
         request.port,
     );
 
-    // The nonce authenticates the renewal. The address asks the router to keep the external address.
+    // The nonce authenticates the renewal. The address asks the router to keep the external
+    // address.
     let (nonce, address) = match before {
         Some(PortMappingType::Pcp {
             nonce, external_ip, ..
@@ -150,7 +153,8 @@ async fn by_pcp(
     granted(Protocol::Pcp, usable(external_ip)?, mapping)
 }
 
-/// Queries the external address first: routers without one still create mappings, which do not work.
+/// Queries the external address first: routers without one still create mappings, which do not
+/// work.
 async fn by_nat_pmp(request: Request) -> Result<Lease, RouterResponse> {
     let gateway = request.network.gateway.into();
     let ip = usable(
@@ -222,7 +226,8 @@ fn from_nat_pmp(failure: natpmp::Failure) -> RouterResponse {
     }
 }
 
-/// Classifies an I/O error: if the gateway refuses or drops the connection, it does not support the protocol.
+/// Classifies an I/O error: if the gateway refuses or drops the connection, it does not support the
+/// protocol.
 fn from_io(error: &io::Error) -> RouterResponse {
     use io::ErrorKind::{ConnectionRefused, ConnectionReset, TimedOut};
     if matches!(error.kind(), ConnectionRefused | ConnectionReset | TimedOut) {

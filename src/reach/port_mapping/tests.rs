@@ -1,4 +1,5 @@
-//! Tests the actor with a simulated NAT-PMP router on a loopback address. `netns-tests` uses a real router.
+//! Tests the actor with a simulated NAT-PMP router on a loopback address. `netns-tests` uses a real
+//! router.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -60,8 +61,8 @@ impl Router {
         actor
     }
 
-    /// Receives the next mapping request and its source address. Answers queries for the external address with
-    /// `outside`.
+    /// Receives the next mapping request and its source address. Answers queries for the external
+    /// address with `outside`.
     async fn asked(&self, outside: [u8; 4]) -> (Asked, SocketAddr) {
         let mut bytes = [0; 2000];
         loop {

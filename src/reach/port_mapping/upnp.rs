@@ -26,8 +26,8 @@ const PERMANENT_LEASE: u32 = 0;
 /// Error codes of routers that only support permanent mappings: invalid arguments, action failed.
 const NO_LEASES: [u16; 2] = [402, 501];
 
-/// Searches by multicast, then by unicast: some access points block multicast, and some routers ignore unicast
-/// searches.
+/// Searches by multicast, then by unicast: some access points block multicast, and some routers
+/// ignore unicast searches.
 pub(super) async fn find(network: GatewayLink) -> Result<Gateway<Tokio>, RouterResponse> {
     let mut answer = RouterResponse::Silent;
     for target in [SSDP_GROUP, network.gateway] {
@@ -83,7 +83,8 @@ pub(super) async fn map(
         .unwrap_or(Err(RouterResponse::Silent))
 }
 
-/// Maps the requested port, or any other if it is in use. Returns `None` if the router supports only permanent mappings.
+/// Maps the requested port, or any other if it is in use. Returns `None` if the router supports
+/// only permanent mappings.
 async fn map_port(
     gateway: &Gateway<Tokio>,
     request: Request,

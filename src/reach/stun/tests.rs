@@ -20,7 +20,8 @@ fn with_attributes(attributes: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The same request with an additional SOFTWARE attribute, so that it is long enough for any response.
+/// The same request with an additional SOFTWARE attribute, so that it is long enough for any
+/// response.
 fn padded(datagram: &[u8]) -> Vec<u8> {
     let software = &request([0; 12])[HEADER_LENGTH..];
     with_attributes(&[&datagram[HEADER_LENGTH..], software].concat())
@@ -118,7 +119,8 @@ fn unknown_optional_attributes_are_skipped() {
 
 #[test]
 fn unknown_required_attributes_get_error_420() {
-    // CHANGE-REQUEST (RFC 5780) asks for a response from another address, which would help an attacker.
+    // CHANGE-REQUEST (RFC 5780) asks for a response from another address, which would help an
+    // attacker.
     let change = with_attributes(&[0, 3, 0, 4, 0, 0, 0, 6]);
     let expected = [
         &[1, 0x11, 0, 16, 0x21, 0x12, 0xa4, 0x42][..],
@@ -234,7 +236,8 @@ fn a_response_with_an_unspecified_address_or_port_is_rejected() {
 
 #[test]
 fn arbitrary_bytes_cause_no_panic() {
-    // Everything that an attacker controls: types, lengths and values of attributes, including all known types.
+    // Everything that an attacker controls: types, lengths and values of attributes, including all
+    // known types.
     let mut random = [0; 512];
     for round in 0..20_000_usize {
         entropy::fill(&mut random);

@@ -14,15 +14,18 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-/// Timeout for everything, on a busy machine. The miniupnpd of Debian 13 extends a lease of PCP to at least 120 s.
+/// Timeout for everything, on a busy machine. The miniupnpd of Debian 13 extends a lease of PCP to
+/// at least 120 s.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 /// The port of the data socket.
 pub(crate) const PORT: u16 = 41_000;
-/// The router's external address. It is not a documentation address, because miniupnpd does not map ports for those.
+/// The router's external address. It is not a documentation address, because miniupnpd does not map
+/// ports for those.
 pub(crate) const OUTSIDE: Ipv4Addr = Ipv4Addr::new(45, 83, 7, 1);
 pub(crate) const GATEWAY: Ipv4Addr = Ipv4Addr::new(192, 168, 1, 1);
 pub(crate) const HOME: Ipv4Addr = Ipv4Addr::new(192, 168, 1, 7);
-/// A short lease in seconds: it is renewed every 2 s, and an abandoned mapping expires during the test.
+/// A short lease in seconds: it is renewed every 2 s, and an abandoned mapping expires during the
+/// test.
 pub(crate) const SHORT_S: u64 = 4;
 
 /// A symmetric NAT that rejects unsolicited traffic, with the chains that miniupnpd fills.
@@ -92,7 +95,8 @@ impl House {
         outside.ip(&format!("route add {OUTSIDE}/32 dev eth0"));
         home.ip("link del eth0");
         router.ip(&format!(
-            "link add lan type veth peer name eth0 netns {}\naddr add {GATEWAY}/24 dev lan\nlink set lan up",
+            "link add lan type veth peer name eth0 netns {}\naddr add {GATEWAY}/24 dev lan\nlink \
+             set lan up",
             home.namespace()
         ));
         home.ip(&format!(

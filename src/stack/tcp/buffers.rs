@@ -5,7 +5,8 @@ use crate::stack::limits::{
     UNUSED_BUFFER_DIVISOR,
 };
 
-/// The two ring buffers of a connection. The system provides each of their pages when it is first written.
+/// The two ring buffers of a connection. The system provides each of their pages when it is first
+/// written.
 #[derive(Debug)]
 pub(super) struct Usage {
     /// Bytes of each buffer.
@@ -40,7 +41,8 @@ mod tests {
     use super::*;
     use crate::stack::limits::CONNECTIONS_MAX;
 
-    /// The buffer lengths of connections that open one after the other, and each pass this many bytes both ways.
+    /// The buffer lengths of connections that open one after the other, and each pass this many
+    /// bytes both ways.
     fn lengths(count: usize, passed: u64) -> Vec<usize> {
         let mut cost = 0;
         let open = |_| {

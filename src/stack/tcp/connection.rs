@@ -25,8 +25,8 @@ use segments::Segments;
 pub(super) use link::{is_opening, refuse};
 
 self_cell!(
-    /// A set with one socket, and the memory of its buffers. Unlike the allocator's, a mapping's pages stay unused until
-    /// they are written, and return to the system at once.
+    /// A set with one socket, and the memory of its buffers. Unlike the allocator's, a mapping's
+    /// pages stay unused until they are written, and return to the system at once.
     struct Sockets {
         owner: MutBorrow<MmapMut>,
         #[not_covariant]
@@ -50,7 +50,8 @@ pub(super) struct Connection {
     /// Whether its stream was dropped.
     is_orphan: bool,
     error: Option<ErrorKind>,
-    /// Bytes that were written, and not yet sent when it failed. Those that were on their way may have arrived.
+    /// Bytes that were written, and not yet sent when it failed. Those that were on their way may
+    /// have arrived.
     pub(super) lost: u64,
     /// Whether smoltcp has panicked, and must not run again.
     is_broken: bool,
@@ -134,7 +135,8 @@ impl Connection {
         self.segments.answer(answer?)
     }
 
-    /// Writes the next segment or superpacket into `buffer`. Returns its offload information and its length in bytes.
+    /// Writes the next segment or superpacket into `buffer`. Returns its offload information and
+    /// its length in bytes.
     pub(super) fn transmit(&mut self, buffer: &mut [u8], now: Instant) -> Option<(Offload, usize)> {
         if self.socket(|socket| socket.is_open())
             && let Some(lost) = self.segments.poll_retransmission(buffer, now)
@@ -155,7 +157,8 @@ impl Connection {
             })
     }
 
-    /// Runs smoltcp. If that ends the connection without a handshake of FINs, the reason is `failure`.
+    /// Runs smoltcp. If that ends the connection without a handshake of FINs, the reason is
+    /// `failure`.
     fn run<T>(
         &mut self,
         failure: ErrorKind,
@@ -173,7 +176,8 @@ impl Connection {
                 smoltcp::time::Instant::ZERO + now.saturating_duration_since(self.created).into();
         }
 
-        // smoltcp panics on sequence numbers that it does not expect. A peer must not be able to end the node.
+        // smoltcp panics on sequence numbers that it does not expect. A peer must not be able to
+        // end the node.
         let step = || {
             self.sockets
                 .with_dependent_mut(|_, sockets| step(&mut self.interface, sockets, self.time))
@@ -244,8 +248,8 @@ impl Connection {
         self.deadline().is_some_and(|deadline| deadline <= last_run)
     }
 
-    /// Whether it can be removed once it has nothing to send. That skips TIME-WAIT, which would hold the buffers. Ports
-    /// and sequence numbers are random, and the tunnel drops replays.
+    /// Whether it can be removed once it has nothing to send. That skips TIME-WAIT, which would
+    /// hold the buffers. Ports and sequence numbers are random, and the tunnel drops replays.
     pub(super) fn is_finished(&mut self) -> bool {
         self.is_orphan && !self.socket(|socket| socket.is_open())
     }
@@ -259,7 +263,8 @@ impl Connection {
         self.error.is_some() || (self.socket(|socket| socket.send_queue()) == 0 && !awaits_fin)
     }
 
-    /// How many of the first `written` bytes the peer has yet to acknowledge. A failed connection waits for none.
+    /// How many of the first `written` bytes the peer has yet to acknowledge. A failed connection
+    /// waits for none.
     pub(super) fn unacknowledged(&mut self, written: u64) -> u64 {
         let queued = self.socket(|socket| socket.send_queue()) as u64;
         let later = self.usage.sent.saturating_sub(written);
@@ -275,7 +280,8 @@ impl Connection {
         self.is_shut_down && self.is_delivered()
     }
 
-    /// Like [`Connection::reset`], but against the will of its program, which loses the data that it has written.
+    /// Like [`Connection::reset`], but against the will of its program, which loses the data that
+    /// it has written.
     pub(super) fn fail(&mut self, kind: ErrorKind) {
         if self.error.is_none() {
             let queued = self.socket(|socket| socket.send_queue());

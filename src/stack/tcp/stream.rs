@@ -116,9 +116,10 @@ impl Drop for Incoming {
 
 /// A TCP connection in the mesh.
 ///
-/// It sends without delay, and fails with `TimedOut` if the other end is unreachable for five minutes. It fails with
-/// `NotConnected` after the node has stopped. `shutdown` closes only this direction. Dropping the stream closes it after
-/// the data that was written, or resets it if received data is left unread.
+/// It sends without delay, and fails with `TimedOut` if the other end is unreachable for five
+/// minutes. It fails with `NotConnected` after the node has stopped. `shutdown` closes only this
+/// direction. Dropping the stream closes it after the data that was written, or resets it if
+/// received data is left unread.
 #[derive(Debug)]
 pub struct TcpStream {
     stack: Stack,
@@ -155,7 +156,8 @@ impl TcpStream {
         self.ends.local
     }
 
-    /// Ends the connection at once with a reset, so that the other end does not take it for complete.
+    /// Ends the connection at once with a reset, so that the other end does not take it for
+    /// complete.
     pub fn reset(&self) {
         self.change(|connection| connection.reset(ErrorKind::ConnectionAborted));
     }

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// A peer that is played by hand, and its connection to a stack. Its first data has the sequence number 2.
+/// A peer that is played by hand, and its connection to a stack. Its first data has the sequence
+/// number 2.
 struct Caller {
     device: StackDevice,
     /// The sequence number of the stack's first data.

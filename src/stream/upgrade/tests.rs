@@ -25,8 +25,10 @@ fn our_request_is_accepted_with_the_standard_accept_key() {
 #[test]
 fn a_request_rewritten_by_a_proxy_is_accepted() {
     let head = format!(
-        "GET /hopmesh HTTP/1.1\r\nhost: example.net\r\nVia: 1.1 proxy\r\nCONNECTION: keep-alive, Upgrade\r\n\
-         upgrade: WebSocket\r\nsec-websocket-protocol: chat\r\nsec-websocket-protocol: other, hopmesh\r\n\
+        "GET /hopmesh HTTP/1.1\r\nhost: example.net\r\nVia: 1.1 proxy\r\nCONNECTION: keep-alive, \
+         Upgrade\r\n\
+         upgrade: WebSocket\r\nsec-websocket-protocol: chat\r\nsec-websocket-protocol: other, \
+         hopmesh\r\n\
          sec-websocket-version: 13\r\nsec-websocket-key: {KEY}\r\n\r\n"
     );
     assert_eq!(judge(head.as_bytes()), Verdict::Switch(PROOF.to_owned()));

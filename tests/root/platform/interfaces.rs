@@ -27,7 +27,8 @@ pub(crate) fn drop_capability(capability: CapabilitySet) {
     set_capabilities(None, sets).unwrap();
 }
 
-/// Adds a veth pair. The interface `name` is down and the other end is up. There are no automatic addresses.
+/// Adds a veth pair. The interface `name` is down and the other end is up. There are no automatic
+/// addresses.
 pub(crate) fn add_interface(name: &str) {
     ip(&format!("link add {name} type veth peer name {name}-peer"));
     for end in [name, &format!("{name}-peer")] {

@@ -6,7 +6,8 @@ use std::thread;
 use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::UnshareFlags;
 
-/// Runs `body` in new namespaces, with only a loopback interface that is down, and with private mounts.
+/// Runs `body` in new namespaces, with only a loopback interface that is down, and with private
+/// mounts.
 pub(crate) fn alone<T: Send>(body: impl FnOnce() -> T + Send) -> T {
     let enter = || {
         let flags = UnshareFlags::NEWNET | UnshareFlags::NEWNS;

@@ -51,8 +51,8 @@ fn replacing_an_address_removes_the_old_one() {
             .configure("hm-a", &prefixes(["10.77.0.1/16", "fd77::1/48"]), 1340)
             .await
             .unwrap();
-        // First use the same prefix, where the kernel makes the new address a secondary one that it would remove with
-        // the first. Then use another prefix.
+        // First use the same prefix, where the kernel makes the new address a secondary one that it
+        // would remove with the first. Then use another prefix.
         for new in [
             ["10.77.0.2/16", "fd77::2/48"],
             ["10.79.0.1/16", "fd79::1/48"],
@@ -254,7 +254,8 @@ async fn is_notified(changes: &mut Box<dyn NetworkChanges>) -> bool {
 fn each_kind_of_change_is_reported_once() {
     alone_with_netlink(|netlink| async move {
         let mut changes = netlink.changes().unwrap();
-        // Start with loopback, because other interfaces cause additional notifications for several seconds.
+        // Start with loopback, because other interfaces cause additional notifications for several
+        // seconds.
         for change in [
             "address add 192.168.5.7/24 dev lo",
             "address add fd05::7/64 dev lo nodad",
@@ -468,7 +469,8 @@ fn a_strangers_mesh_yields_to_other_meshes_and_none_is_dialable() {
         );
         assert_eq!(netlink.local_addresses("first").await.unwrap(), []);
 
-        // A subnet without a router stays its network's, unless that network has left it to another.
+        // A subnet without a router stays its network's, unless that network has left it to
+        // another.
         let table = u32::from_be_bytes(*b"HM12");
         let [lost, left] = prefixes(["192.168.8.0/24", "192.168.9.0/24"]);
         let content = Table {
@@ -479,7 +481,8 @@ fn a_strangers_mesh_yields_to_other_meshes_and_none_is_dialable() {
         netlink.fill_table(table, "home", &content).await.unwrap();
         assert_eq!(seen_by("first").await.held, [(table, lost)]);
 
-        // A mesh that has ceded its range does not remove the fallback route of the mesh that has it.
+        // A mesh that has ceded its range does not remove the fallback route of the mesh that has
+        // it.
         let range = prefixes(["10.3.0.0/16"]).to_vec();
         let kept = Table {
             mesh: range.clone(),

@@ -120,7 +120,8 @@ fn packets_cross_both_ways_and_nothing_is_sent_unasked() {
         );
         let mut buffer = [0; 2000];
         let (offload, length) = tun.recv(&mut buffer).unwrap();
-        // This is the first packet: the kernel has sent neither router solicitations nor multicast reports.
+        // This is the first packet: the kernel has sent neither router solicitations nor multicast
+        // reports.
         let packet = &buffer[OFFLOAD_LENGTH..][..length];
         assert_eq!(
             (&packet[16..20], &packet[28..]),

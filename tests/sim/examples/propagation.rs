@@ -1,4 +1,5 @@
-//! Prints the figures for `docs/internals/registry.md`: what a node stores and sends in networks of up to 100,000 nodes.
+//! Prints the figures for `docs/internals/registry.md`: what a node stores and sends in networks of
+//! up to 100,000 nodes.
 //!
 //! `cargo run --release -p hopmesh-sim --example propagation [COUNT…]`
 
@@ -13,7 +14,8 @@ use std::time::Duration;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Number of nodes that join per second.
 const JOINS_PER_S: u32 = 1000;
-/// Time before the first measurement. After it, the interval between shuffles has reached its maximum.
+/// Time before the first measurement. After it, the interval between shuffles has reached its
+/// maximum.
 const SETTLING: Duration = Duration::from_secs(480);
 /// Duration of the measurement of idle traffic: twice the longest interval of frequent tasks.
 const IDLING: Duration = Duration::from_secs(240);
@@ -33,14 +35,15 @@ fn main() {
         counts
     };
     println!(
-        "| nodes | view entries, max | known by, min / median / max | neighbours, mean | memory per node, KiB \
-         | idle, B/s per node | handshakes per node and hour | messages per node and record | bytes per node and record \
-         | slowest record, s |"
+        "| nodes | view entries, max | known by, min / median / max | neighbours, mean | memory \
+         per node, KiB | idle, B/s per node | handshakes per node and hour | messages per node \
+         and record | bytes per node and record | slowest record, s |"
     );
     println!("|---|---|---|---|---|---|---|---|---|---|");
     counts.iter().for_each(|count| rest(*count));
     println!(
-        "\n| nodes | killed | alive | largest connected part, at once | reconnected after, s | a record reaches |"
+        "\n| nodes | killed | alive | largest connected part, at once | reconnected after, s | a \
+         record reaches |"
     );
     println!("|---|---|---|---|---|---|");
     for count in counts.into_iter().filter(|count| *count <= KILLED_MAX) {
@@ -98,7 +101,8 @@ fn rest(count: u32) {
         .map(|(degree, nodes)| degree * nodes)
         .sum();
     println!(
-        "| {count} | {} | {} / {} / {} | {:.2} | {memory:.1} | {:.1} | {:.1} | {:.2} | {:.0} | {:.1} |",
+        "| {count} | {} | {} / {} / {} | {:.2} | {memory:.1} | {:.1} | {:.1} | {:.2} | {:.0} | \
+         {:.1} |",
         network.largest_views(),
         known_by[0],
         known_by[known_by.len() / 2],

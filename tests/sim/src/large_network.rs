@@ -1,8 +1,10 @@
-//! A large network: as many nodes as fit into memory, each reduced to its HyParView and Plumtree state machines.
+//! A large network: as many nodes as fit into memory, each reduced to its HyParView and Plumtree
+//! state machines.
 //!
-//! There are no keys, paths or packets. Sessions are established after a delay or not at all, and messages arrive after
-//! a delay or not at all. Time is virtual and randomness is seeded. The simulation shows that the network stays
-//! connected, that each record reaches all nodes, and how much traffic that causes per node.
+//! There are no keys, paths or packets. Sessions are established after a delay or not at all, and
+//! messages arrive after a delay or not at all. Time is virtual and randomness is seeded. The
+//! simulation shows that the network stays connected, that each record reaches all nodes, and how
+//! much traffic that causes per node.
 
 mod event;
 mod graph;
@@ -101,7 +103,8 @@ impl LargeNetwork {
         }
     }
 
-    /// Adds `count` members, one after the other, over the duration `within`. Each knows some earlier members.
+    /// Adds `count` members, one after the other, over the duration `within`. Each knows some
+    /// earlier members.
     pub fn join(&mut self, count: u32, within: Duration) {
         let first = self.members.len() as u32;
         for at in 0..count {
@@ -136,8 +139,8 @@ impl LargeNetwork {
         self.now = end;
     }
 
-    /// Advances virtual time in steps of one second until `condition` returns true. Returns the time that this took, or
-    /// `None` if it took longer than `longest`.
+    /// Advances virtual time in steps of one second until `condition` returns true. Returns the
+    /// time that this took, or `None` if it took longer than `longest`.
     pub fn run_until(
         &mut self,
         longest: Duration,
@@ -273,8 +276,8 @@ impl LargeNetwork {
         self.drain_outputs(at);
     }
 
-    /// Suggests random members to a node, as if read from its records. Those name all members that ever joined, dead or
-    /// alive.
+    /// Suggests random members to a node, as if read from its records. Those name all members that
+    /// ever joined, dead or alive.
     fn remind(&mut self, at: u32) {
         for _ in 0..REMINDERS {
             let other = id(self.random.below(self.joined as usize) as u32);

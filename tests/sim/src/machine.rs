@@ -66,8 +66,8 @@ impl Disk {
         &self.files
     }
 
-    /// Replaces all files except the keys, as when a machine is restored from a backup or rolls back its state on
-    /// purpose.
+    /// Replaces all files except the keys, as when a machine is restored from a backup or rolls
+    /// back its state on purpose.
     pub fn restore(&mut self, mut files: BTreeMap<StateFile, Vec<u8>>) {
         files.retain(|file, _| *file != StateFile::Identity);
         self.files.retain(|file, _| *file == StateFile::Identity);
@@ -92,7 +92,8 @@ pub struct Machine {
     pub disk: Disk,
     /// Its underlay addresses, at most one per family.
     pub addresses: Vec<SocketAddr>,
-    /// The addresses that its daemon assumes. They differ from `addresses` if a NAT has changed the port.
+    /// The addresses that its daemon assumes. They differ from `addresses` if a NAT has changed the
+    /// port.
     pub believed: Vec<SocketAddr>,
     /// The network segment that it is in.
     pub(crate) realm: Realm,
@@ -104,7 +105,8 @@ pub struct Machine {
     pub joined: Option<Result<NodeId, JoinError>>,
     /// Results of name lookups since its Node started.
     pub found: BTreeMap<Name, Option<Arc<Zone>>>,
-    /// Maximum number of service records and claims that it holds before it switches to a smaller shard.
+    /// Maximum number of service records and claims that it holds before it switches to a smaller
+    /// shard.
     pub full_replication_max: usize,
     /// Age at which it replaces sessions.
     pub rekey_after: Duration,
@@ -203,7 +205,8 @@ impl Machine {
         }
     }
 
-    /// The admin that signed its credentials; `None` if it has none, or if the root key signed them.
+    /// The admin that signed its credentials; `None` if it has none, or if the root key signed
+    /// them.
     #[must_use]
     pub fn signer(&self) -> Option<NodeId> {
         let network =
@@ -267,7 +270,8 @@ impl Machine {
             .insert(StateFile::Contacts, state::encode(contacts).to_vec());
     }
 
-    /// The parameters with which the daemon starts its Node, read from the disk. The new start count is written first.
+    /// The parameters with which the daemon starts its Node, read from the disk. The new start
+    /// count is written first.
     pub(crate) fn params(&mut self, seed: [u8; 32], unix_s: u64) -> Params {
         self.identity.starts += 1;
         self.disk
@@ -315,7 +319,8 @@ impl Machine {
     }
 }
 
-/// The port of the socket from which other nodes are dialled back: the port after the main port, as in the daemon.
+/// The port of the socket from which other nodes are dialled back: the port after the main port, as
+/// in the daemon.
 fn test_port(main: SocketAddr) -> u16 {
     main.port() + 1
 }

@@ -1,16 +1,17 @@
-//! A seeded history of service names: machines publish, look up and withdraw services, are partitioned, killed and
-//! restarted. The history must satisfy three properties:
+//! A seeded history of service names: machines publish, look up and withdraw services, are
+//! partitioned, killed and restarted. The history must satisfy three properties:
 //!
-//! * **Monotonic reads.** A machine that has seen an instance never sees an older version of it again, and never sees
-//!   an instance again that it saw withdrawn. This memory survives `hopmesh down`, but not a crash.
-//! * **No takeover.** The oldest member is malicious and claims the names of others. After all machines have seen that
-//!   an admin attested a claim, the owner keeps the name, unless it withdraws or all machines that knew of the
-//!   attestation crash.
-//! * **Convergence.** Within ten seconds after all machines are connected again, all see the same services: those that
-//!   are published.
+//! * **Monotonic reads.** A machine that has seen an instance never sees an older version of it
+//!   again, and never sees an instance again that it saw withdrawn. This memory survives
+//!   `hopmesh down`, but not a crash.
+//! * **No takeover.** The oldest member is malicious and claims the names of others. After all
+//!   machines have seen that an admin attested a claim, the owner keeps the name, unless it
+//!   withdraws or all machines that knew of the attestation crash.
+//! * **Convergence.** Within ten seconds after all machines are connected again, all see the same
+//!   services: those that are published.
 //!
-//! In some histories, each machine may hold so few records that it holds only one shard, and queries others for the
-//! remaining names.
+//! In some histories, each machine may hold so few records that it holds only one shard, and
+//! queries others for the remaining names.
 
 use crate::network::Conditions;
 use crate::random::Random;
@@ -26,7 +27,8 @@ use wire::{Name, NodeId, ShardKey};
 
 /// Number of machines in a history.
 const MACHINES: usize = 4;
-/// Number of machines in a history with shards: enough that each half of the records still has some holders.
+/// Number of machines in a history with shards: enough that each half of the records still has some
+/// holders.
 const SHARDED_MACHINES: usize = 12;
 /// Maximum number of service records and claims that each of them holds.
 const SHARD_RECORDS_MAX: usize = 20;
@@ -46,8 +48,8 @@ const SHARDED_NAMES: [&str; 10] = [
 const NUMBER: &str = "number";
 /// All machines must see the same within this time after they are connected.
 const CONVERGENCE: Duration = Duration::from_secs(10);
-/// All machines are connected this long after healing: the longest interval between two initiations, and some time for
-/// the handshakes that follow.
+/// All machines are connected this long after healing: the longest interval between two
+/// initiations, and some time for the handshakes that follow.
 const TOGETHER: Duration = Duration::from_secs(60);
 
 /// Identifies an instance: its name and its publisher.
@@ -93,7 +95,8 @@ impl Picture {
     }
 }
 
-/// The names that a machine sees, including those it looked up. `None` if a lookup was not answered.
+/// The names that a machine sees, including those it looked up. `None` if a lookup was not
+/// answered.
 fn whole_picture(world: &World, machine: usize) -> Option<Picture> {
     let mut whole = picture(world, machine)?;
     for name in unknown(world, machine) {
@@ -182,9 +185,9 @@ fn network_of(
     Err(Violation("the network does not come together".to_owned()))
 }
 
-/// For each instance that a machine has seen: the lowest number that it may see from now on, and whether it has seen
-/// the instance since its last start. Instances are not written to disk, so a missing instance proves nothing after a
-/// start.
+/// For each instance that a machine has seen: the lowest number that it may see from now on, and
+/// whether it has seen the instance since its last start. Instances are not written to disk, so a
+/// missing instance proves nothing after a start.
 type Floors = BTreeMap<Key, (u64, bool)>;
 
 struct History {
@@ -196,7 +199,8 @@ struct History {
     /// Owners of attested names, and the machines that have known of the attestation ever since.
     attested: BTreeMap<Name, (NodeId, BTreeSet<usize>)>,
     numbers: u64,
-    /// Whether more was published than the machines may hold. Records are lost then, so convergence is not checked.
+    /// Whether more was published than the machines may hold. Records are lost then, so convergence
+    /// is not checked.
     overflows: bool,
 }
 
@@ -306,8 +310,8 @@ impl History {
         }
     }
 
-    /// The malicious machine claims a name, whether or not it has an owner. Its daemon is killed and restarted for
-    /// that.
+    /// The malicious machine claims a name, whether or not it has an owner. Its daemon is killed
+    /// and restarted for that.
     fn squat(&mut self, name: &str) {
         self.numbers += 1;
         let definition = numbered(name, self.numbers, Sharing::Owner);
@@ -321,7 +325,8 @@ impl History {
         }
     }
 
-    /// Removes a machine from those that know of attestations, because it may not have written them to disk.
+    /// Removes a machine from those that know of attestations, because it may not have written them
+    /// to disk.
     fn forget(&mut self, machine: usize) {
         self.attested.retain(|_, (_, knowing)| {
             knowing.remove(&machine);
@@ -432,13 +437,14 @@ impl History {
             let is_current = self.published[publisher]
                 .get(name)
                 .is_some_and(|(number, _)| number >= floor);
-            // Instances of a name's owner always count. If one is missing, the machine has seen its withdrawal, unless
-            // the machine no longer holds the shard of the name.
+            // Instances of a name's owner always count. If one is missing, the machine has seen its
+            // withdrawal, unless the machine no longer holds the shard of the name.
             let is_known = zone.known.covers(ShardKey::of_name(name.as_str()));
             let would_count = is_known && picture.owners.get(name) == Some(node);
             let is_there = picture.instances.contains_key(&(name.clone(), *node));
             if would_count && !is_there && *was_there {
-                // An instance that is still published disappeared with its publisher, and will return with it.
+                // An instance that is still published disappeared with its publisher, and will
+                // return with it.
                 (*floor, *was_there) = (*floor + u64::from(!is_current), false);
             }
         }
@@ -511,8 +517,8 @@ impl History {
         Ok(())
     }
 
-    /// The expected picture: every published instance that is valid according to its publisher, and one owner for each
-    /// name. `None` while the publishers disagree with `owners`.
+    /// The expected picture: every published instance that is valid according to its publisher, and
+    /// one owner for each name. `None` while the publishers disagree with `owners`.
     fn expected_picture(&self, owners: &BTreeMap<Name, NodeId>) -> Option<Picture> {
         let mut truth = Picture {
             owners: owners.clone(),

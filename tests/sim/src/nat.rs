@@ -1,13 +1,14 @@
-//! A NAT or firewall in the terms of RFC 4787: it translates the addresses of outbound datagrams and filters inbound
-//! ones.
+//! A NAT or firewall in the terms of RFC 4787: it translates the addresses of outbound datagrams
+//! and filters inbound ones.
 //!
 //! ```text
 //! outbound: is there a flow to the remote socket? ─no─▶ choose a port as the mapping behaviour says ─▶ new flow
 //! inbound:  is there a flow from the remote socket? ─no─▶ does the filtering behaviour admit it? ─▶ new flow
 //! ```
 //!
-//! As in Linux, each flow connects an inner and a remote socket, and the live flows of one inner socket share a
-//! mapping. The NAT never inspects the content of datagrams, and does not know routes or hop counts.
+//! As in Linux, each flow connects an inner and a remote socket, and the live flows of one inner
+//! socket share a mapping. The NAT never inspects the content of datagrams, and does not know
+//! routes or hop counts.
 
 mod flows;
 mod kind;
@@ -98,8 +99,8 @@ impl Nat {
         self.wan = wan;
     }
 
-    /// Returns the outer source of a datagram from the socket `inner`; `None` if there is no room for a flow or no free
-    /// port.
+    /// Returns the outer source of a datagram from the socket `inner`; `None` if there is no room
+    /// for a flow or no free port.
     pub fn outbound(
         &mut self,
         inner: SocketAddr,
@@ -116,8 +117,9 @@ impl Nat {
             .then_some(outer)
     }
 
-    /// Returns the inner socket that receives a datagram, or `None` if the datagram is dropped. `to` is an outer
-    /// address or, without translation, the address of a machine behind this router.
+    /// Returns the inner socket that receives a datagram, or `None` if the datagram is dropped.
+    /// `to` is an outer address or, without translation, the address of a machine behind this
+    /// router.
     pub fn inbound(
         &mut self,
         to: SocketAddr,
@@ -139,14 +141,15 @@ impl Nat {
             self.knock(to, from, now);
             return None;
         };
-        // Replies to this datagram leave from the port at which it arrived, even if the inner socket has used another
-        // port before. Linux instead changes the source of this datagram to separate the flows, which looks the same
-        // from outside.
+        // Replies to this datagram leave from the port at which it arrived, even if the inner
+        // socket has used another port before. Linux instead changes the source of this datagram to
+        // separate the flows, which looks the same from outside.
         self.flows.begin(inner, from, to, false, Way::In, now);
         Some(inner)
     }
 
-    /// Drops an unsolicited datagram. If the router accepts it for itself, it remembers a flow that occupies the port.
+    /// Drops an unsolicited datagram. If the router accepts it for itself, it remembers a flow that
+    /// occupies the port.
     fn knock(&mut self, to: SocketAddr, from: SocketAddr, now: Instant) {
         if !self.behaviour.accepts_unsolicited {
             return;
@@ -259,8 +262,8 @@ impl Nat {
             .find(|port| self.is_free(*port, inner, to, now))
     }
 
-    /// Whether an inner socket may use this outer port. If both mapping and filtering depend on the remote socket,
-    /// several inner sockets can share a port.
+    /// Whether an inner socket may use this outer port. If both mapping and filtering depend on the
+    /// remote socket, several inner sockets can share a port.
     fn is_free(&self, port: u16, inner: SocketAddr, to: SocketAddr, now: Instant) -> bool {
         let profile = &self.behaviour.profile;
         let is_shared = profile.mapping == Dependence::AddressAndPortDependent

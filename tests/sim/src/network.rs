@@ -51,7 +51,8 @@ pub struct Network {
     pub conditions: Conditions,
     /// Conditions within a home.
     pub lan_conditions: Conditions,
-    /// Partitions: machines in different groups cannot communicate. Machines without an entry are in group 0.
+    /// Partitions: machines in different groups cannot communicate. Machines without an entry are
+    /// in group 0.
     pub groups: Vec<usize>,
     /// Pairs (from, to) between which no datagrams pass, in this direction only.
     pub blocked: BTreeSet<(usize, usize)>,
@@ -137,8 +138,8 @@ impl Network {
     }
 }
 
-/// The number of authenticated bytes in a datagram. Nodes verify the second MAC of handshake messages only under load,
-/// and then treat a wrong MAC like a missing one.
+/// The number of authenticated bytes in a datagram. Nodes verify the second MAC of handshake
+/// messages only under load, and then treat a wrong MAC like a missing one.
 fn covered(bytes: &[u8]) -> usize {
     match bytes[0] {
         0xa1 | 0xa2 => bytes.len() - wire::mac::MAC_LENGTH,

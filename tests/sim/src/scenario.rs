@@ -1,4 +1,5 @@
-//! A complete run from a seed: create a network, disturb it, heal it, and check that all machines are connected again.
+//! A complete run from a seed: create a network, disturb it, heal it, and check that all machines
+//! are connected again.
 
 mod actions;
 mod together;
@@ -17,18 +18,20 @@ use wire::invite::InviteRole;
 
 /// Maximum number of machines at the beginning.
 const MACHINES_MAX: usize = 6;
-/// All machines must be connected within this time after healing: the longest interval between two initiations, and
-/// some time for the handshakes that follow.
+/// All machines must be connected within this time after healing: the longest interval between two
+/// initiations, and some time for the handshakes that follow.
 const TOGETHER: Duration = Duration::from_secs(60);
 /// Nodes must abandon a dead path within this time if they send packets on it.
 const NOTICE: Duration = Duration::from_secs(10);
-/// Datagrams that an idle node may send per peer during [`IDLE`]: probes and their replies, every 25 s from each side,
-/// and one round of link states, which are sent every 30 s at most, with the gossip and summaries that follow.
+/// Datagrams that an idle node may send per peer during [`IDLE`]: probes and their replies, every
+/// 25 s from each side, and one round of link states, which are sent every 30 s at most, with the
+/// gossip and summaries that follow.
 const IDLE_DATAGRAMS_PER_PEER: u64 = 13;
-/// Datagrams that an idle node may send per machine that disappears during [`IDLE`]: four probes and five initiations,
-/// each to both families' addresses and to the previous address.
+/// Datagrams that an idle node may send per machine that disappears during [`IDLE`]: four probes
+/// and five initiations, each to both families' addresses and to the previous address.
 const IDLE_DATAGRAMS_PER_GONE: u64 = 27;
-/// An idle peer is checked every 3 s and replies. The admin's periodic checks cause the other wakes.
+/// An idle peer is checked every 3 s and replies. The admin's periodic checks cause the other
+/// wakes.
 const IDLE_WAKES_PER_PEER: u64 = 25;
 /// How long idle nodes are observed.
 const IDLE: Duration = Duration::from_secs(30);
@@ -250,7 +253,8 @@ impl Scenario {
         Err(Violation(format!("{TOGETHER:?} after healing: {why}")))
     }
 
-    /// Each member sends a packet to every other member in both families. Returns the numbers of the packets.
+    /// Each member sends a packet to every other member in both families. Returns the numbers of
+    /// the packets.
     fn greet(&mut self) -> Vec<usize> {
         let members = together::required(&self.world);
         let mut greetings = vec![];

@@ -1,4 +1,5 @@
-//! Byte strings that must never appear on the wire: keys, network secrets, and the marks of inner packets.
+//! Byte strings that must never appear on the wire: keys, network secrets, and the marks of inner
+//! packets.
 
 use std::collections::BTreeMap;
 

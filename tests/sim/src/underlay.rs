@@ -1,12 +1,13 @@
-//! The underlay: the network segments of machines and routers, and the route of a datagram between them.
+//! The underlay: the network segments of machines and routers, and the route of a datagram between
+//! them.
 //!
 //! ```text
 //! depart:  the sender's realm ─▶ does it have the destination? ─no─▶ out through the realm's router ─▶ outer realm …
 //! arrive:  a realm ─▶ the machine with that address, or a router ─▶ in through the router ─▶ inner realm …
 //! ```
 //!
-//! This module decides where a datagram goes and which addresses it has, but not whether or when it arrives. `network`
-//! does that.
+//! This module decides where a datagram goes and which addresses it has, but not whether or when it
+//! arrives. `network` does that.
 
 use crate::machine::Machine;
 use crate::nat::{Behaviour, Nat};
@@ -16,12 +17,12 @@ use std::time::Instant;
 
 /// Default TTL of datagrams.
 const TTL: u8 = 64;
-/// Number of routers between any two networks of the internet: too many for a datagram that only opens the sender's own
-/// NAT with a low TTL.
+/// Number of routers between any two networks of the internet: too many for a datagram that only
+/// opens the sender's own NAT with a low TTL.
 const INTERNET_HOPS: u8 = 4;
 
-/// A network segment, in which machines and routers reach each other directly: the internet, or the network behind a
-/// router.
+/// A network segment, in which machines and routers reach each other directly: the internet, or the
+/// network behind a router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Realm(usize);
 
@@ -85,9 +86,9 @@ impl Underlay {
         Some(&mut self.routers.get_mut(realm.router()?)?.nat)
     }
 
-    /// Forwards a datagram out of the sender's segment until it reaches one that contains the destination. Returns
-    /// `None` if there is no such destination, or if a router drops the datagram. Routers on the way update their
-    /// flows.
+    /// Forwards a datagram out of the sender's segment until it reaches one that contains the
+    /// destination. Returns `None` if there is no such destination, or if a router drops the
+    /// datagram. Routers on the way update their flows.
     pub(crate) fn depart(
         &mut self,
         machines: &[Machine],
@@ -119,8 +120,8 @@ impl Underlay {
         Some(at)
     }
 
-    /// Forwards a datagram into a segment, and returns the machine and the socket that receive it. Routers on the way
-    /// update their flows.
+    /// Forwards a datagram into a segment, and returns the machine and the socket that receive it.
+    /// Routers on the way update their flows.
     pub(crate) fn arrive(
         &mut self,
         machines: &[Machine],
@@ -141,7 +142,8 @@ impl Underlay {
         }
     }
 
-    /// Machines that may receive a datagram: the owner of the address, or all machines behind the router that owns it.
+    /// Machines that may receive a datagram: the owner of the address, or all machines behind the
+    /// router that owns it.
     pub(crate) fn receivers(&self, machines: &[Machine], at: &Transit) -> Vec<usize> {
         match self.holder(machines, at.realm, at.to.ip()) {
             Some(Holder::Machine(machine)) => machines[machine]
@@ -165,7 +167,8 @@ impl Underlay {
         std::iter::successors(Some(inner), further).any(|realm| realm == outer)
     }
 
-    /// The owner of an address in a segment. A router without translation answers for all machines behind it.
+    /// The owner of an address in a segment. A router without translation answers for all machines
+    /// behind it.
     fn holder(&self, machines: &[Machine], realm: Realm, ip: IpAddr) -> Option<Holder> {
         let is_machine = |machine: &Machine| machine.realm == realm && machine.has_address(ip);
         if let Some(machine) = machines.iter().position(is_machine) {

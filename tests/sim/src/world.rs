@@ -1,11 +1,13 @@
-//! The World: the machines, the network between them, virtual time, and the queue of scheduled events.
+//! The World: the machines, the network between them, virtual time, and the queue of scheduled
+//! events.
 //!
 //! ```text
 //! happening ─▶ machine: fast path, slow path ─▶ poll until Wait ─▶ datagrams, writes, a deadline ─▶ happenings
 //! ```
 //!
-//! Submodules: `homes` builds networks, `carry` delivers datagrams, `drive` does the work of the daemon,
-//! `operator_actions` and `services` contain the actions of users, and `check` verifies the invariants after each step.
+//! Submodules: `homes` builds networks, `carry` delivers datagrams, `drive` does the work of the
+//! daemon, `operator_actions` and `services` contain the actions of users, and `check` verifies the
+//! invariants after each step.
 
 mod carry;
 mod check;
@@ -175,7 +177,8 @@ impl World {
         self.violation.take().map_or(Ok(()), Err)
     }
 
-    /// Advances virtual time until `is_true` returns true, but not longer than `patience`. Returns whether it did.
+    /// Advances virtual time until `is_true` returns true, but not longer than `patience`. Returns
+    /// whether it did.
     ///
     /// # Errors
     /// Returns the first broken invariant.

@@ -10,7 +10,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const CALM: Duration = Duration::from_secs(600);
 /// Duration of a measurement in seconds: 50 probes.
 const MEASUREMENT_S: u32 = 1200;
-/// Maximum UDP payload in bytes per second for each peer: probes with their replies, and a rekey every half an hour.
+/// Maximum UDP payload in bytes per second for each peer: probes with their replies, and a rekey
+/// every half an hour.
 const BYTES_PER_PEER_MAX: f64 = 8.0;
 
 /// Bytes that all nodes have sent, by kind of message.
@@ -24,13 +25,13 @@ fn sent(world: &World) -> BTreeMap<&'static str, u64> {
     sum
 }
 
-/// Maximum UDP payload in bytes per second that a node in a large network sends to all others together: neighbours,
-/// anchors, and gossip. When every node kept sessions with all others, probes and rekeys alone took 274, and this grew
-/// with the network.
+/// Maximum UDP payload in bytes per second that a node in a large network sends to all others
+/// together: neighbours, anchors, and gossip. When every node kept sessions with all others, probes
+/// and rekeys alone took 274, and this grew with the network.
 const BYTES_AMONG_MANY_MAX: f64 = 500.0;
 
-/// The same limit for busy machines, which answer late. It was 3,000 when late answers made nodes change their links
-/// and broadcast each change.
+/// The same limit for busy machines, which answer late. It was 3,000 when late answers made nodes
+/// change their links and broadcast each change.
 const BYTES_ON_BUSY_MACHINES_MAX: f64 = 300.0;
 /// Maximum additional delay on such machines, in each direction.
 const BUSY: Duration = Duration::from_millis(300);

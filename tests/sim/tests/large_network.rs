@@ -1,4 +1,5 @@
-//! Many nodes with only their HyParView and Plumtree state machines: the network stays connected when nodes die.
+//! Many nodes with only their HyParView and Plumtree state machines: the network stays connected
+//! when nodes die.
 
 use sim::large_network::{LargeNetwork, LinkConditions};
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Many nodes behind all kinds of NATs and firewalls. Some stop and start, the network is partitioned, and 20 % of the
-//! datagrams are lost. Half a minute after healing, every node must reach every other node.
+//! Many nodes behind all kinds of NATs and firewalls. Some stop and start, the network is
+//! partitioned, and 20 % of the datagrams are lost. Half a minute after healing, every node must
+//! reach every other node.
 
 use overlay::Node;
 use sim::nat::Kind;
@@ -7,8 +8,8 @@ use sim::{Conditions, Home, World, any_member};
 use std::time::{Duration, Instant};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Nodes of a normal run, which takes one core for a minute. `HOPMESH_SIM_NODES` sets a higher number; docs/internals/paths.md
-/// states how long that takes.
+/// Nodes of a normal run, which takes one core for a minute. `HOPMESH_SIM_NODES` sets a higher
+/// number; docs/internals/paths.md states how long that takes.
 const NODES: usize = 36;
 /// Number of machines with public addresses.
 const OPEN: usize = 8;
@@ -36,7 +37,8 @@ fn nodes() -> usize {
     })
 }
 
-/// Creates a network of some public machines, then homes of each kind in turn with one to three machines.
+/// Creates a network of some public machines, then homes of each kind in turn with one to three
+/// machines.
 fn settle(world: &mut World, nodes: usize) -> Vec<Home> {
     let mut plan = vec![(Kind::Open, OPEN)];
     let kinds = Kind::ALL
@@ -74,7 +76,8 @@ fn settle(world: &mut World, nodes: usize) -> Vec<Home> {
     homes
 }
 
-/// Each machine sends packets to some others, which differ in each round. Returns the numbers of the packets.
+/// Each machine sends packets to some others, which differ in each round. Returns the numbers of
+/// the packets.
 fn talk(world: &mut World, round: usize) -> Vec<usize> {
     let nodes = world.machines().len();
     let up: Vec<usize> = (0..nodes).filter(|machine| world.is_up(*machine)).collect();
@@ -163,8 +166,8 @@ fn way(from: &Node, to: &Node, now: Instant) -> String {
     })
 }
 
-/// Sends one packet for each pair, in batches of as many packets as there are nodes. Returns the pairs whose packet did
-/// not arrive.
+/// Sends one packet for each pair, in batches of as many packets as there are nodes. Returns the
+/// pairs whose packet did not arrive.
 fn unreached(world: &mut World, pairs: &[(usize, usize)]) -> Vec<(usize, usize)> {
     let mut packets = vec![];
     for some in pairs.chunks(world.machines().len()) {

@@ -1,5 +1,5 @@
-//! Runs many seeds: random networks with random faults, and histories of service names. A failing test prints its seed,
-//! which reproduces the failure.
+//! Runs many seeds: random networks with random faults, and histories of service names. A failing
+//! test prints its seed, which reproduces the failure.
 
 use sim::scenario::Failure;
 use sim::{names, scenario};
@@ -13,8 +13,8 @@ const HISTORIES: u64 = 40;
 /// Number of threads that run them.
 const THREADS: usize = 2;
 
-/// A number from the environment: `HOPMESH_SIM_SEED=7` runs one seed with its trace, `HOPMESH_SIM_SEEDS=100` sets the
-/// number of seeds.
+/// A number from the environment: `HOPMESH_SIM_SEED=7` runs one seed with its trace,
+/// `HOPMESH_SIM_SEEDS=100` sets the number of seeds.
 fn from_environment(name: &str) -> Option<u64> {
     #[expect(
         clippy::disallowed_methods,
@@ -46,7 +46,8 @@ fn play(run: Play, seed: u64, keep_lines: bool) -> Result<(), String> {
 
 fn failure_report(test: &str, seed: u64, why: &str) -> String {
     format!(
-        "seed {seed} failed: {why}\nreproduce: HOPMESH_SIM_SEED={seed} cargo test -p hopmesh-sim seeds::{test}"
+        "seed {seed} failed: {why}\nreproduce: HOPMESH_SIM_SEED={seed} cargo test -p hopmesh-sim \
+         seeds::{test}"
     )
 }
 
@@ -59,7 +60,8 @@ fn random_networks_reconnect_after_faults() {
 
 #[test]
 fn seeds_that_have_found_rare_faults_pass() {
-    // 922: each poll counted as an attempt to connect. 2931: two clocks at 1970 erased a provisional member.
+    // 922: each poll counted as an attempt to connect. 2931: two clocks at 1970 erased a
+    // provisional member.
     for seed in [922, 2931] {
         scenario::run(seed, false)
             .unwrap_or_else(|failure| panic!("seed {seed}: {}", failure.violation));

@@ -1,7 +1,7 @@
 //! The classes of IP addresses. No other code decides whether an address is public or private.
 //!
-//! Some addresses are in neither class, such as multicast and reserved ones. No class decides whether a record or a
-//! datagram is valid, so nodes of different versions need not agree on them.
+//! Some addresses are in neither class, such as multicast and reserved ones. No class decides
+//! whether a record or a datagram is valid, so nodes of different versions need not agree on them.
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -21,8 +21,8 @@ const LINK_LOCAL: IpNet = v4([169, 254, 0, 0], 16);
 /// The address space that any network may use for itself (RFC 1918, RFC 6598, RFC 4193).
 pub const PRIVATE: [IpNet; 5] = [SITES[0], SHARED, SITES[1], SITES[2], SITES[3]];
 
-/// All ranges that are not routed on the internet (RFC 6890). The ranges for documentation are missing, because test
-/// networks use them as their internet.
+/// All ranges that are not routed on the internet (RFC 6890). The ranges for documentation are
+/// missing, because test networks use them as their internet.
 pub const NOT_INTERNET: [IpNet; 13] = [
     v4([0, 0, 0, 0], 8),
     SITES[0],
@@ -46,7 +46,8 @@ pub const NOT_INTERNET: [IpNet; 13] = [
 /// Whether an address is public: it is routed on the internet. An IPv4-mapped IPv6 address is not.
 #[must_use]
 pub fn is_internet(address: IpAddr) -> bool {
-    // An exit calls this for every packet, so it does not search `NOT_INTERNET`. A test compares the two.
+    // An exit calls this for every packet, so it does not search `NOT_INTERNET`. A test compares
+    // the two.
     match address {
         IpAddr::V4(ip) => !matches!(
             ip.octets(),
@@ -62,15 +63,15 @@ pub fn is_internet(address: IpAddr) -> bool {
     }
 }
 
-/// Whether an address belongs to a host that is on our side of any NAT to the internet: in a private range
-/// ([`is_private_range`]), on the same IPv4 link (RFC 3927), or on this machine.
+/// Whether an address belongs to a host that is on our side of any NAT to the internet: in a
+/// private range ([`is_private_range`]), on the same IPv4 link (RFC 3927), or on this machine.
 #[must_use]
 pub fn is_private(address: IpAddr) -> bool {
     address.is_loopback() || LINK_LOCAL.contains(&address) || is_private_range(&address.into())
 }
 
-/// Whether an address is on this machine or can be on its LAN. Unlike [`is_private`], this excludes the inside of a
-/// carrier-grade NAT, because a home router translates addresses on the way there.
+/// Whether an address is on this machine or can be on its LAN. Unlike [`is_private`], this excludes
+/// the inside of a carrier-grade NAT, because a home router translates addresses on the way there.
 #[must_use]
 pub fn is_local(address: IpAddr) -> bool {
     address.is_loopback() || is_lan_range(&address.into())
@@ -82,8 +83,8 @@ pub fn is_private_range(range: &IpNet) -> bool {
     PRIVATE.iter().any(|private| private.contains(range))
 }
 
-/// Whether a range can be a LAN (RFC 1918, RFC 3927, RFC 4193). The inside of a carrier-grade NAT cannot: the carrier's
-/// other customers are there.
+/// Whether a range can be a LAN (RFC 1918, RFC 3927, RFC 4193). The inside of a carrier-grade NAT
+/// cannot: the carrier's other customers are there.
 #[must_use]
 pub fn is_lan_range(range: &IpNet) -> bool {
     LINK_LOCAL.contains(range) || SITES.iter().any(|site| site.contains(range))
@@ -97,7 +98,8 @@ pub struct BlockSize {
 }
 
 impl BlockSize {
-    /// One host or one home behind a NAT: an IPv4 address, or the /64 from which an IPv6 host picks its addresses.
+    /// One host or one home behind a NAT: an IPv4 address, or the /64 from which an IPv6 host picks
+    /// its addresses.
     pub const HOST: Self = Self::new(32, 64);
     /// One subscriber of a provider: an IPv4 address or an IPv6 /56 (RFC 6177).
     pub const SUBSCRIBER: Self = Self::new(32, 56);
@@ -114,7 +116,8 @@ impl BlockSize {
         Self { ipv4, ipv6 }
     }
 
-    /// The first address of the block that contains `address`. An IPv4-mapped IPv6 address counts as IPv4.
+    /// The first address of the block that contains `address`. An IPv4-mapped IPv6 address counts
+    /// as IPv4.
     #[must_use]
     pub fn block_of(self, address: IpAddr) -> IpAddr {
         match address.to_canonical() {

@@ -105,7 +105,8 @@ fn a_modified_or_resized_record_fails_to_open() {
     assert_eq!(key.open(&[0; 27]), None);
 }
 
-/// Seals these bytes as if they were a signed address record, with `last` in the last byte of the padding.
+/// Seals these bytes as if they were a signed address record, with `last` in the last byte of the
+/// padding.
 fn sealed(signed: &[u8], last: u8) -> Vec<u8> {
     let mut text = [&(signed.len() as u16).to_le_bytes()[..], signed].concat();
     text.resize(SEALED_ADDRESS_RECORD_LENGTH - NONCE_LENGTH - TAG_LENGTH, 0);

@@ -34,7 +34,8 @@ const FORMER_NAME: i64 = -65546;
 pub struct FormerName {
     /// The previous name.
     pub name: Name,
-    /// Until then the name still resolves to the node and no other node can get it; seconds since 1970.
+    /// Until then the name still resolves to the node and no other node can get it; seconds
+    /// since 1970.
     pub until_s: u64,
 }
 
@@ -47,15 +48,16 @@ pub struct Roles {
     pub hop: bool,
     /// How the node became a member.
     pub admission: Admission,
-    /// Is a member only while it renews its member record. Neither an admin nor a public member can be ephemeral. Since
-    /// [`Revision::SIXTH`].
+    /// Is a member only while it renews its member record. Neither an admin nor a public member can
+    /// be ephemeral. Since [`Revision::SIXTH`].
     pub is_ephemeral: bool,
-    /// No admin has confirmed the node yet. This follows from the form of its [chain](crate::Chain::provisional), and is
-    /// not encoded.
+    /// No admin has confirmed the node yet. This follows from the form of its
+    /// [chain](crate::Chain::provisional), and is not encoded.
     pub is_provisional: bool,
 }
 
-/// How a node became a member. Versions without open networks reject all credentials of such a network.
+/// How a node became a member. Versions without open networks reject all credentials of such a
+/// network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Admission {
     /// It founded a private network, or was invited to one.
@@ -123,31 +125,33 @@ pub struct Claims {
     pub former_name: Option<FormerName>,
     /// The node's IPv4 mesh address. Its prefix length is that of the network's range.
     pub ipv4: Ipv4Net,
-    /// The node's IPv6 mesh address if it differs from the one derived from the node id. A machine keeps its address
-    /// when its keys are replaced.
+    /// The node's IPv6 mesh address if it differs from the one derived from the node id. A machine
+    /// keeps its address when its keys are replaced.
     pub kept_ipv6: Option<Ipv6Addr>,
     /// Prefixes behind the node, in addition to its own addresses.
     pub prefixes: Vec<IpNet>,
     /// Tags for policies.
     pub tags: Vec<Name>,
-    /// Service names delegated to the node. A node without such a delegation cannot own these names.
+    /// Service names delegated to the node. A node without such a delegation cannot own these
+    /// names.
     pub services: Vec<Name>,
     /// The node's permissions.
     pub roles: Roles,
-    /// The time of the first issue in seconds since 1970, times 2^20, plus bits that distinguish credentials issued in
-    /// the same second. Each reissue adds one. The highest serial of a node counts.
+    /// The time of the first issue in seconds since 1970, times 2^20, plus bits that distinguish
+    /// credentials issued in the same second. Each reissue adds one. The highest serial of a node
+    /// counts.
     pub serial: u64,
-    /// When the node joined, in seconds since 1970. For a public member, when it got its lease; for an ephemeral one, when
-    /// it got its name and address.
+    /// When the node joined, in seconds since 1970. For a public member, when it got its lease; for
+    /// an ephemeral one, when it got its name and address.
     pub not_before_s: u64,
-    /// End of a public member's lease, in seconds since 1970. For invited members, only nodes before
-    /// [`crate::Revision::FIFTH`] enforce it.
+    /// End of a public member's lease, in seconds since 1970. For invited members, only nodes
+    /// before [`crate::Revision::FIFTH`] enforce it.
     pub expires_s: u64,
 }
 
 impl Claims {
-    /// The node's IPv6 mesh address: the one in the credential, or else the one derived from the network id and the
-    /// node id.
+    /// The node's IPv6 mesh address: the one in the credential, or else the one derived from the
+    /// network id and the node id.
     #[must_use]
     pub fn ipv6(&self) -> Ipv6Addr {
         self.kept_ipv6
@@ -165,11 +169,12 @@ impl Claims {
 
     /// Rank among nodes that claim the same name or address: the lowest keeps it.
     ///
-    /// Admins rank first, then members, public members and provisional ones, then lower serials before higher ones. Because only the root key signs admins, no
-    /// admin can issue a credential that takes a name or address from another admin.
+    /// Admins rank first, then members, public members and provisional ones, then lower serials
+    /// before higher ones. Because only the root key signs admins, no admin can issue a credential
+    /// that takes a name or address from another admin.
     ///
-    /// Ephemeral members rank after permanent ones, and the latest of them first: one that returns after its lease has
-    /// ended must not take back what another machine has got in the meantime.
+    /// Ephemeral members rank after permanent ones, and the latest of them first: one that returns
+    /// after its lease has ended must not take back what another machine has got in the meantime.
     #[must_use]
     pub fn precedence(&self) -> u64 {
         const MEMBER_RANK: u64 = 1 << 63;
@@ -198,7 +203,8 @@ impl Claims {
         }
     }
 
-    /// When the node's first credential was issued, in seconds since 1970. The serial contains this time.
+    /// When the node's first credential was issued, in seconds since 1970. The serial contains this
+    /// time.
     #[must_use]
     pub fn issued_s(&self) -> u64 {
         self.serial >> SERIAL_BITS
@@ -238,7 +244,8 @@ impl Claims {
             .filter(|prefix| !self.is_of_network(prefix))
     }
 
-    /// Prefixes that belong to this node alone: its two addresses, and its prefixes inside the network's own.
+    /// Prefixes that belong to this node alone: its two addresses, and its prefixes inside the
+    /// network's own.
     #[must_use]
     pub fn exclusive_prefixes(&self) -> Vec<IpNet> {
         let addresses = [
@@ -253,8 +260,8 @@ impl Claims {
             .collect()
     }
 
-    /// Whether the explicit IPv6 address, if any, is valid: inside the network's prefix, and different from the derived
-    /// one. The second rule keeps the encoding of claims unique.
+    /// Whether the explicit IPv6 address, if any, is valid: inside the network's prefix, and
+    /// different from the derived one. The second rule keeps the encoding of claims unique.
     fn may_keep_ipv6(&self) -> bool {
         let prefix = ipv6_prefix(&self.network);
         self.kept_ipv6.is_none_or(|kept| {
@@ -307,7 +314,8 @@ impl Claims {
             .expect("integers, text and bytes always encode")
     }
 
-    /// Ignores unknown claims, so the caller must compare the credential with its canonical encoding.
+    /// Ignores unknown claims, so the caller must compare the credential with its canonical
+    /// encoding.
     pub(super) fn decode(payload: &[u8], network: NetworkId) -> Option<Self> {
         let set = &ClaimsSet::from_slice(payload).ok()?;
         let bytes = |number| set_claim(set, number)?.as_bytes().map(Vec::as_slice);
@@ -348,7 +356,8 @@ impl Claims {
     }
 }
 
-/// Whether an address can belong to a node: not the first or last address of its range, and not a [`Forbidden`] one.
+/// Whether an address can belong to a node: not the first or last address of its range, and not a
+/// [`Forbidden`] one.
 pub(super) fn is_host(address: Ipv4Net) -> bool {
     let ip = address.addr();
     ip != address.network() && ip != address.broadcast() && Forbidden::of(ip.into()).is_none()
@@ -356,8 +365,9 @@ pub(super) fn is_host(address: Ipv4Net) -> bool {
 
 /// Whether a prefix can lie behind a node.
 ///
-/// It must not be so short that a few such prefixes add up to a default route: at least /8 for IPv4 (RFC 1122 has no
-/// shorter network) and /16 for IPv6. Its host bits must be zero, and its address must not be [`Forbidden`].
+/// It must not be so short that a few such prefixes add up to a default route: at least /8 for IPv4
+/// (RFC 1122 has no shorter network) and /16 for IPv6. Its host bits must be zero, and its address
+/// must not be [`Forbidden`].
 #[must_use]
 pub fn is_routable(prefix: &IpNet) -> bool {
     let length_min = if prefix.addr().is_ipv4() { 8 } else { 16 };
@@ -392,7 +402,8 @@ fn parse_former_name(value: &Value) -> Option<FormerName> {
     })
 }
 
-/// Reads an array claim. An absent claim is an empty array; an empty array that is present is not canonical.
+/// Reads an array claim. An absent claim is an empty array; an empty array that is present is not
+/// canonical.
 fn set_array<T>(
     set: &ClaimsSet,
     number: i64,

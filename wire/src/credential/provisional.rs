@@ -1,11 +1,13 @@
-//! Provisional chains, which prove membership without the signature of an admin for the node itself.
+//! Provisional chains, which prove membership without the signature of an admin for the node
+//! itself.
 //!
 //! ```text
 //! root key ─▶ admin ─▶ terms of an invite ─▶ keys of the node ─▶ its name and address
 //! ```
 //!
-//! The node signs only its [`Place`]. All other claims follow from the terms, so it cannot have more than they grant.
-//! Whether the invite has a use left for it, and whether the place is free, depends on records: the reader must check that.
+//! The node signs only its [`Place`]. All other claims follow from the terms, so it cannot have
+//! more than they grant. Whether the invite has a use left for it, and whether the place is free,
+//! depends on records: the reader must check that.
 
 use super::{
     CHAIN_LENGTH_MAX, Chain, Claims, Credential, CredentialError, KeyBinding, Roles, SERIAL_BITS,
@@ -38,8 +40,8 @@ pub struct Place {
     /// See [`Claims::serial`]. Its time is not after the expiry of the invite.
     #[n(4)]
     pub serial: u64,
-    /// Whether the node has left the network. It cannot revoke itself: revocations are permanent, and the holder of an
-    /// invite can sign any number of provisional chains.
+    /// Whether the node has left the network. It cannot revoke itself: revocations are permanent,
+    /// and the holder of an invite can sign any number of provisional chains.
     #[n(5)]
     pub has_left: bool,
 }
@@ -53,7 +55,8 @@ pub(super) struct Provisional {
 }
 
 impl Chain {
-    /// Creates a provisional chain. `maker` is the chain of the admin that has signed the terms, and `key` the node's key.
+    /// Creates a provisional chain. `maker` is the chain of the admin that has signed the terms,
+    /// and `key` the node's key.
     ///
     /// # Errors
     /// [`CredentialError`] if the parts do not belong together, or if the chain would be too long.
@@ -67,7 +70,8 @@ impl Chain {
         Self::sign_place(maker.root, &maker.leaf, terms, proof, place, key)
     }
 
-    /// The successor of a provisional chain, by which its node leaves the network; `None` for other chains.
+    /// The successor of a provisional chain, by which its node leaves the network; `None` for other
+    /// chains.
     #[must_use]
     pub fn departure(&self, key: &SigningKey) -> Option<Self> {
         let Provisional {

@@ -1,11 +1,12 @@
-//! Datagrams with a sealed address record: asks, answers and beacons. Opening the record proves that a member created
-//! it.
+//! Datagrams with a sealed address record: asks, answers and beacons. Opening the record proves
+//! that a member created it.
 
 use super::{Datagram, VERSION, kind};
 use crate::address_record::{NONCE_LENGTH, SEALED_ADDRESS_RECORD_LENGTH, SEALED_ASK_LENGTH};
 
 const HEADER_LENGTH: usize = 4;
-/// Length of every ask, twice that of its answer. An ask with a spoofed source therefore cannot amplify traffic.
+/// Length of every ask, twice that of its answer. An ask with a spoofed source therefore cannot
+/// amplify traffic.
 pub const ASK_LENGTH: usize = HEADER_LENGTH + SEALED_ASK_LENGTH;
 /// Length of every answer and every beacon.
 pub const ADDRESS_RECORD_LENGTH: usize = HEADER_LENGTH + SEALED_ADDRESS_RECORD_LENGTH;
@@ -39,14 +40,16 @@ impl AddressRecordStage {
 pub struct AddressRecordMessage<'a> {
     /// The purpose of the datagram.
     pub stage: AddressRecordStage,
-    /// The epoch mark of the secret that the record is sealed under ([`crate::NetworkSecret::mark`]).
+    /// The epoch mark of the secret that the record is sealed under
+    /// ([`crate::NetworkSecret::mark`]).
     pub mark: u8,
     /// Input for [`crate::AddressRecord::open`], which also verifies that a member created it.
     pub sealed: &'a [u8],
 }
 
 impl AddressRecordMessage<'_> {
-    /// The nonce of the sealed address record. The key of an answer is derived from the nonce of the ask.
+    /// The nonce of the sealed address record. The key of an answer is derived from the nonce of
+    /// the ask.
     ///
     /// # Panics
     /// If the message was not created by the parser and is shorter than a nonce.
@@ -73,8 +76,9 @@ pub(super) fn parse(bytes: &[u8]) -> Option<Datagram<'_>> {
     }))
 }
 
-/// Writes a datagram with a sealed address record. `sealed` comes from [`crate::AddressRecord::seal_ask`] for an ask,
-/// and from [`crate::AddressRecord::seal`] otherwise.
+/// Writes a datagram with a sealed address record. `sealed` comes from
+/// [`crate::AddressRecord::seal_ask`] for an ask, and from [`crate::AddressRecord::seal`]
+/// otherwise.
 ///
 /// # Panics
 /// If the length of `sealed` does not match the stage.

@@ -1,7 +1,9 @@
-//! Datagrams of shaped traffic, and the reports that answer them. Since [`crate::Revision::EIGHTH`].
+//! Datagrams of shaped traffic, and the reports that answer them. Since
+//! [`crate::Revision::EIGHTH`].
 //!
-//! The counter has four bytes here, and the [`ShapedHeader`] takes the six bytes that this leaves. So shaping does not
-//! change the MTU. The first byte is that of data, so hops of earlier revisions forward these datagrams.
+//! The counter has four bytes here, and the [`ShapedHeader`] takes the six bytes that this leaves.
+//! So shaping does not change the MTU. The first byte is that of data, so hops of earlier revisions
+//! forward these datagrams.
 
 use super::{HEADER_LENGTH, OVERHEAD, Sealed, kind, u32_at};
 
@@ -60,11 +62,11 @@ pub struct ShapedHeader {
     pub content: ShapedContent,
     /// Whether the receiver should send a report at once.
     pub is_request: bool,
-    /// How many counters ago this packet was first sent; 0 unless it is a retransmission. That counter identifies the
-    /// packet.
+    /// How many counters ago this packet was first sent; 0 unless it is a retransmission. That
+    /// counter identifies the packet.
     pub original_distance: u16,
-    /// How many counters before that the previous packet of the flow was first sent, which must be delivered first. 0 if
-    /// this packet need not wait.
+    /// How many counters before that the previous packet of the flow was first sent, which must be
+    /// delivered first. 0 if this packet need not wait.
     pub previous_distance: u16,
 }
 
@@ -119,8 +121,9 @@ pub struct Report {
     pub first: u32,
     /// The receiver's clock in microseconds. It wraps around, and has no fixed origin.
     pub time_us: u32,
-    /// Counters that have arrived since the last report, each with that clock at its arrival. At most
-    /// [`REPORT_ARRIVALS_MAX`] are encoded, and only those within the bitmap and the last second.
+    /// Counters that have arrived since the last report, each with that clock at its arrival. At
+    /// most [`REPORT_ARRIVALS_MAX`] are encoded, and only those within the bitmap and the last
+    /// second.
     pub arrivals: Vec<(u32, u32)>,
     /// One bit for each counter from `first` on, the lowest bit of a byte first.
     pub bitmap: Vec<u8>,

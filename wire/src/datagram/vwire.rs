@@ -1,5 +1,5 @@
-//! The header of a virtual wire's datagrams. It uses bytes that are zero in the header of data, so a wire has the same MTU
-//! as the mesh, and hops of earlier revisions forward it.
+//! The header of a virtual wire's datagrams. It uses bytes that are zero in the header of data, so
+//! a wire has the same MTU as the mesh, and hops of earlier revisions forward it.
 
 use super::{Fragment, HEADER_LENGTH, OVERHEAD, Sealed, kind, u32_at};
 
@@ -48,7 +48,8 @@ pub enum VwireForm {
     Half(Fragment),
 }
 
-/// The header of a wire's datagram. The cipher authenticates all of it. Since [`crate::Revision::FOURTH`].
+/// The header of a wire's datagram. The cipher authenticates all of it. Since
+/// [`crate::Revision::FOURTH`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VwireHeader {
     /// The session, and a counter below 2^48.

@@ -1,4 +1,5 @@
-//! The tests parse each error field by field and verify its checksum with an independent implementation.
+//! The tests parse each error field by field and verify its checksum with an independent
+//! implementation.
 
 use super::*;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -41,7 +42,8 @@ fn random_bytes(length: usize, seed: u64) -> Vec<u8> {
     bytes
 }
 
-/// Whether the one's complement sum of bytes that include their checksum is all ones, added byte by byte.
+/// Whether the one's complement sum of bytes that include their checksum is all ones, added byte by
+/// byte.
 fn verifies(parts: &[&[u8]]) -> bool {
     let bytes = parts.concat();
     let mut high = 0u64;
@@ -52,7 +54,8 @@ fn verifies(parts: &[&[u8]]) -> bool {
     (high * 256 + low).is_multiple_of(0xffff) && high + low > 0
 }
 
-/// Checks the properties that all errors share. Returns type, code, second word and the quoted bytes.
+/// Checks the properties that all errors share. Returns type, code, second word and the quoted
+/// bytes.
 fn dissect(error: &[u8]) -> (u8, u8, u32, &[u8]) {
     let packet = Packet::parse(error).expect("an ICMP error is a valid packet");
     assert_eq!(packet.length, error.len());
@@ -273,7 +276,8 @@ fn random_bytes_of_any_length_do_no_harm() {
     for length in 0..200 {
         for seed in 0..60 {
             let mut bytes = random_bytes(length, seed << 8 | length as u64);
-            // Half of the inputs start like a packet of the right length, so that the test gets past the version check.
+            // Half of the inputs start like a packet of the right length, so that the test gets
+            // past the version check.
             if let Some([first, _, a, b, c, d]) = bytes.first_chunk_mut() {
                 match seed % 4 {
                     0 => (*first, *a, *b) = (0x45 + (seed % 3) as u8, 0, length as u8),

@@ -1,7 +1,8 @@
-//! The terms of an invite: everything about it that members may know, signed by the admin that made it.
+//! The terms of an invite: everything about it that members may know, signed by the admin that made
+//! it.
 //!
-//! The terms contain the public half of a key that is derived from the invite's secret. With them, any member can verify
-//! that a joiner holds the invite, but no member can use the invite itself.
+//! The terms contain the public half of a key that is derived from the invite's secret. With them,
+//! any member can verify that a joiner holds the invite, but no member can use the invite itself.
 
 use super::{Invite, InviteRole};
 use crate::credential::{CredentialError, SERVICES_MAX, TAGS_MAX, verify_signature};
@@ -16,8 +17,8 @@ use std::net::Ipv4Addr;
 
 /// Highest limit for the uses of an invite. Every node holds a record for each use.
 pub const USES_MAX: u32 = 1000;
-/// Nodes forget an invite this many seconds after its expiry. Until then its holders receive an explanation, and an
-/// admin can confirm its provisional members.
+/// Nodes forget an invite this many seconds after its expiry. Until then its holders receive an
+/// explanation, and an admin can confirm its provisional members.
 pub const MEMORY_S: u64 = 30 * 24 * 3600;
 
 const TERMS_LABEL: &[u8] = b"hopmesh invite terms ";
@@ -59,7 +60,8 @@ pub struct Terms {
     /// The node that the joiner replaces.
     #[n(10)]
     pub replaces: Option<NodeId>,
-    /// The epoch when the terms were signed. This and the next two fields let a joiner check what a member sends it.
+    /// The epoch when the terms were signed. This and the next two fields let a joiner check what a
+    /// member sends it.
     #[n(11)]
     pub epoch: u32,
     /// The commitment to the network secret of that epoch.
@@ -83,7 +85,8 @@ impl Terms {
         self.role == InviteRole::Member && self.replaces.is_none()
     }
 
-    /// Whether nodes keep only the number of its uses, because there may be any number of short-lived ones.
+    /// Whether nodes keep only the number of its uses, because there may be any number of
+    /// short-lived ones.
     #[must_use]
     pub fn is_only_counted(&self) -> bool {
         self.is_ephemeral && self.uses.is_none()
@@ -119,7 +122,8 @@ impl SignedTerms {
     /// Parses terms, and verifies that the admin with these claims has signed them.
     ///
     /// # Errors
-    /// [`CredentialError`] if the terms are malformed, or not signed by that node, or if it is not an admin.
+    /// [`CredentialError`] if the terms are malformed, or not signed by that node, or if it is not
+    /// an admin.
     pub fn verify(bytes: &[u8], maker: &Claims) -> Result<Self, CredentialError> {
         let signed: Signed = cbor::decode(bytes).map_err(|_| CredentialError::Malformed)?;
         let terms = cbor::decode(&signed.body)
@@ -151,7 +155,8 @@ impl SignedTerms {
     }
 }
 
-/// The signature of an invite's key over the keys of one joiner. It is useless to any other machine.
+/// The signature of an invite's key over the keys of one joiner. It is useless to any other
+/// machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(transparent)]
 pub struct InviteProof(#[n(0)] pub(crate) ByteArray<64>);

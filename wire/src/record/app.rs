@@ -1,29 +1,32 @@
-//! Application records: small values that programs publish, and that nodes replicate without interpreting them.
+//! Application records: small values that programs publish, and that nodes replicate without
+//! interpreting them.
 //!
-//! There are two kinds. A lease expires unless its program renews it; a permanent record stays until it is deleted. They
-//! are separate kinds, because their tombstones have different lifetimes. If a short lease could replace the tombstone of
-//! a permanent record, an old copy of that record would return after the lease.
+//! There are two kinds. A lease expires unless its program renews it; a permanent record stays
+//! until it is deleted. They are separate kinds, because their tombstones have different lifetimes.
+//! If a short lease could replace the tombstone of a permanent record, an old copy of that record
+//! would return after the lease.
 
 use super::{Content, Key, Kind, NAME_LENGTH_MAX, Record, RecordError};
 use crate::{Name, NodeId, cbor};
 use minicbor::bytes::{ByteSlice, ByteVec};
 use std::str::FromStr;
 
-/// Maximum length of an application record's name and value together, in bytes: the space that a record has for them. A
-/// value of 1 KiB fits with a name of up to 16 bytes.
+/// Maximum length of an application record's name and value together, in bytes: the space that a
+/// record has for them. A value of 1 KiB fits with a name of up to 16 bytes.
 pub const APP_RECORD_LENGTH_MAX: usize = 1040;
-/// Maximum lifetime of a leased application record, in seconds: a program that does something once a day can announce
-/// it.
+/// Maximum lifetime of a leased application record, in seconds: a program that does something once
+/// a day can announce it.
 pub const APP_LEASE_TTL_S_MAX: u32 = 24 * 3600;
-/// How long nodes remember that a permanent application record was deleted, in seconds (400 days): a machine that is
-/// used once a year must not bring it back. A machine that was off for longer discards its copies instead.
+/// How long nodes remember that a permanent application record was deleted, in seconds (400 days):
+/// a machine that is used once a year must not bring it back. A machine that was off for longer
+/// discards its copies instead.
 pub const APP_RECORD_MEMORY_S: u32 = 400 * 24 * 3600;
 
-/// The name of an application record, such as `hub/topic/door`: a namespace, a slash, and a name that the program
-/// chooses.
+/// The name of an application record, such as `hub/topic/door`: a namespace, a slash, and a name
+/// that the program chooses.
 ///
-/// The namespace is a DNS label in lower case. The rest consists of printable ASCII characters without spaces. The whole
-/// name has at most [`NAME_LENGTH_MAX`] bytes.
+/// The namespace is a DNS label in lower case. The rest consists of printable ASCII characters
+/// without spaces. The whole name has at most [`NAME_LENGTH_MAX`] bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, derive_more::Display)]
 #[debug("{_0:?}")]
 pub struct AppRecordName(String);
@@ -33,7 +36,8 @@ pub struct AppRecordName(String);
 pub enum AppRecordNameError {
     /// There is no valid namespace, or nothing after it.
     #[error(
-        "the name of a record is a namespace, a slash and a name, such as hub/topic; a namespace has only lower-case letters, digits and hyphens"
+        "the name of a record is a namespace, a slash and a name, such as hub/topic; a namespace \
+         has only lower-case letters, digits and hyphens"
     )]
     Namespace,
     /// The name is too long.

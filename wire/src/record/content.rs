@@ -16,13 +16,15 @@ use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-/// Maximum number of candidates in a member record: two of each kind (host IPv4 and IPv6, reflexive, port-mapped).
+/// Maximum number of candidates in a member record: two of each kind (host IPv4 and IPv6,
+/// reflexive, port-mapped).
 pub const CANDIDATES_MAX: usize = 8;
-/// If another admin signed a member's credential, an admin waits this many seconds before it allocates addresses to the
-/// member's guests. The other admin acts first.
+/// If another admin signed a member's credential, an admin waits this many seconds before it
+/// allocates addresses to the member's guests. The other admin acts first.
 pub const GRANT_DELAY_S: u64 = 3;
 
-/// The validated content of a record. The reader must check whether the lease of a public member has ended.
+/// The validated content of a record. The reader must check whether the lease of a public member
+/// has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
     /// A member's credentials and candidates.
@@ -36,9 +38,11 @@ pub enum Content {
     Revocation {
         /// The revoked node.
         node: NodeId,
-        /// Credentials of the node that signed the revocation: the revoked node itself, or an admin.
+        /// Credentials of the node that signed the revocation: the revoked node itself, or an
+        /// admin.
         by: Box<Chain>,
-        /// Whether the root key has signed the revocation too. Without it, an admin cannot revoke another admin.
+        /// Whether the root key has signed the revocation too. Without it, an admin cannot revoke
+        /// another admin.
         by_root: bool,
     },
     /// New credentials for a node.
@@ -55,8 +59,8 @@ pub enum Content {
     },
     /// An instance of a service. Its labels are those of the record.
     Service {
-        /// The node that publishes the instance. The reader must check that it may, which requires all claims to the
-        /// name.
+        /// The node that publishes the instance. The reader must check that it may, which requires
+        /// all claims to the name.
         node: NodeId,
         /// Name of the service.
         name: Name,
@@ -89,7 +93,8 @@ pub enum Content {
     Policy {
         /// The part.
         chunk: PolicyChunk,
-        /// Credentials of the admin that publishes it: the version's author, or the admin that revoked the author.
+        /// Credentials of the admin that publishes it: the version's author, or the admin that
+        /// revoked the author.
         by: Box<Chain>,
     },
     /// The versions of the access policy that a node applies.
@@ -140,7 +145,8 @@ pub enum Content {
     },
     /// The demotion of an admin, signed by the root key.
     Demotion {
-        /// The node's admin credentials are void up to and including this serial, with everything that they have signed.
+        /// The node's admin credentials are void up to and including this serial, with everything
+        /// that they have signed.
         serial: u64,
         /// The node's credentials as a member.
         chain: Chain,
@@ -162,8 +168,8 @@ pub enum Content {
         name: Name,
         /// The guest's WireGuard public key.
         key: GuestKey,
-        /// The guest's IPv4 mesh address, or the requested one; `None` if any address will do. The reader must check
-        /// that the address lies in a block of the host's credential.
+        /// The guest's IPv4 mesh address, or the requested one; `None` if any address will do. The
+        /// reader must check that the address lies in a block of the host's credential.
         ipv4: Option<Ipv4Addr>,
     },
     /// The subnets that a node advertises as a router.
@@ -212,9 +218,9 @@ pub enum Content {
 
 /// Maximum number of links in a link state.
 pub const LINKS_MAX: usize = 64;
-/// Links that a node advertises, although a record has room for [`LINKS_MAX`]: enough that some of them stay up. Links
-/// to anchors come first, then links that are already advertised, so that the record rarely changes in a network where
-/// every node has hundreds of links.
+/// Links that a node advertises, although a record has room for [`LINKS_MAX`]: enough that some of
+/// them stay up. Links to anchors come first, then links that are already advertised, so that the
+/// record rarely changes in a network where every node has hundreds of links.
 pub const LINKS_ADVERTISED_MAX: usize = 16;
 
 /// A node that the owner reaches without a hop.
@@ -234,8 +240,8 @@ pub struct LinkState {
     /// Whether the node relays datagrams of other members.
     #[n(0)]
     pub is_hop: bool,
-    /// Whether the node is an anchor: unrelated members have dialled it, so nodes that cannot be dialled themselves can
-    /// meet there.
+    /// Whether the node is an anchor: unrelated members have dialled it, so nodes that cannot be
+    /// dialled themselves can meet there.
     #[n(1)]
     pub is_anchor: bool,
     /// The NAT in front of the node.
@@ -254,7 +260,8 @@ pub struct LinkState {
 }
 
 impl LinkState {
-    /// Whether unrelated nodes can probably dial this node: either others have done so, or it is not behind a NAT.
+    /// Whether unrelated nodes can probably dial this node: either others have done so, or it is
+    /// not behind a NAT.
     #[must_use]
     pub fn may_be_dialled(&self) -> bool {
         self.is_anchor || !self.may_translate()
@@ -267,8 +274,8 @@ impl LinkState {
     }
 }
 
-/// Maximum number of revoked nodes in an epoch record, so that it fits with the longest admin credentials. Further
-/// nodes are only named by their own revocations.
+/// Maximum number of revoked nodes in an epoch record, so that it fits with the longest admin
+/// credentials. Further nodes are only named by their own revocations.
 pub const EPOCH_NODES_MAX: usize = 8;
 
 /// An epoch that an admin starts. Its record must never contain the secret itself.
@@ -278,20 +285,23 @@ pub struct Epoch {
     pub number: u32,
     /// The commitment to the epoch's secret.
     pub commitment: Commitment,
-    /// The revoked nodes that caused this epoch. No node sends them the secret, even if it has not received their
-    /// revocations yet. At most [`EPOCH_NODES_MAX`], in ascending order.
+    /// The revoked nodes that caused this epoch. No node sends them the secret, even if it has not
+    /// received their revocations yet. At most [`EPOCH_NODES_MAX`], in ascending order.
     pub nodes: Vec<NodeId>,
-    /// The number of revocations that the admin knew. A node that knows more of them knows that another epoch is due.
+    /// The number of revocations that the admin knew. A node that knows more of them knows that
+    /// another epoch is due.
     pub revocations: u32,
 }
 
 /// Maximum number of versions in a [`PolicyReport`]: as many as nodes merge.
 pub const REPORTED_VERSIONS_MAX: usize = 16;
 
-/// A node's statement about the access policy that it applies. It is only informational, and grants nothing.
+/// A node's statement about the access policy that it applies. It is only informational, and grants
+/// nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct PolicyReport {
-    /// The versions that the node applies, latest first: none without a policy, several if it merges them.
+    /// The versions that the node applies, latest first: none without a policy, several if it
+    /// merges them.
     #[n(0)]
     pub versions: Vec<ChunkId>,
     /// Whether the node denies all traffic, because it lacks the policy or cannot read it.
@@ -300,13 +310,15 @@ pub struct PolicyReport {
     /// Whether the node can evaluate Rego documents.
     #[n(2)]
     pub has_rego: bool,
-    /// The highest protocol revision that the node supports. It determines which rules the node can read.
+    /// The highest protocol revision that the node supports. It determines which rules the node can
+    /// read.
     #[n(3)]
     pub revision: u16,
 }
 
 impl Content {
-    /// The lowest protocol revision that can read the credentials in this content. All revisions can read an admin's.
+    /// The lowest protocol revision that can read the credentials in this content. All revisions
+    /// can read an admin's.
     pub(super) fn revision(&self) -> Revision {
         if let Self::Member { chain, .. } | Self::Reissue { chain } = self {
             chain.revision()
@@ -317,8 +329,9 @@ impl Content {
         }
     }
 
-    /// Signs a record with this content that is valid until it is replaced. `root` is the network's root key; it adds
-    /// the root signature to the revocation of an admin, and to the report of its holder.
+    /// Signs a record with this content that is valid until it is replaced. `root` is the network's
+    /// root key; it adds the root signature to the revocation of an admin, and to the report of its
+    /// holder.
     ///
     /// # Errors
     /// [`RecordError::Malformed`] if the record would be too long.

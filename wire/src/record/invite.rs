@@ -1,4 +1,5 @@
-//! The five kinds of records about invites. The reader must check that their owners may state these facts.
+//! The five kinds of records about invites. The reader must check that their owners may state these
+//! facts.
 
 use super::{Key, Kind, RecordError};
 use crate::invite::SignedTerms;
@@ -11,8 +12,8 @@ use minicbor::{Decode, Encode};
 pub enum InviteFact {
     /// The owner has made the invite.
     Made(Box<MadeInvite>),
-    /// The key for the MACs of its enrolments. It admits no machine, but keeps strangers out, so public members do not
-    /// receive it.
+    /// The key for the MACs of its enrolments. It admits no machine, but keeps strangers out, so
+    /// public members do not receive it.
     #[debug("MacKey")]
     MacKey(ByteArray<32>),
     /// The owner's count of uses, and whether it has closed the invite.
@@ -40,10 +41,12 @@ pub struct MadeInvite {
 /// One node's statement about an invite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 pub struct InviteStatus {
-    /// How many machines the node has admitted, if the invite [is only counted](crate::invite::Terms::is_only_counted).
+    /// How many machines the node has admitted, if the invite [is only
+    /// counted](crate::invite::Terms::is_only_counted).
     #[n(0)]
     pub count: u32,
-    /// When the node, an admin, closed the invite, in seconds since 1970. Before the expiry, this is a cancellation.
+    /// When the node, an admin, closed the invite, in seconds since 1970. Before the expiry, this
+    /// is a cancellation.
     #[n(1)]
     pub closed_s: Option<u64>,
 }

@@ -1,10 +1,12 @@
-//! The kinds of records. The table `KINDS` describes each kind once, and all other code looks its rules up there.
+//! The kinds of records. The table `KINDS` describes each kind once, and all other code looks its
+//! rules up there.
 //!
-//! A new kind needs a variant of [`Kind`], a row of the table, and the format of its payload in `payload.rs` and in
-//! `PROTOCOL.md`, which contains the same table. `overlay/src/node/router/records.rs` passes it to the component that applies
-//! it.
+//! A new kind needs a variant of [`Kind`], a row of the table, and the format of its payload in
+//! `payload.rs` and in `PROTOCOL.md`, which contains the same table.
+//! `overlay/src/node/router/records.rs` passes it to the component that applies it.
 //!
-//! Only the owner can replace or withdraw a record of any kind, because the owner is part of the record's key.
+//! Only the owner can replace or withdraw a record of any kind, because the owner is part of the
+//! record's key.
 
 use super::app::{APP_LEASE_TTL_S_MAX, APP_RECORD_MEMORY_S};
 use super::lease::TTL_S_MAX;
@@ -20,19 +22,21 @@ use Validity::{Leased, Replaced, Withdrawn};
 
 /// Maximum number of member records per owner. It needs one.
 pub const OWNER_RECORDS_MAX: usize = 64;
-/// Maximum number of revocations, and of reissued credentials, per owner: an admin may need one for every member.
-/// [`crate::Record::content`] limits nodes without the admin role to one.
+/// Maximum number of revocations, and of reissued credentials, per owner: an admin may need one for
+/// every member. [`crate::Record::content`] limits nodes without the admin role to one.
 pub const OWNER_VERDICTS_MAX: usize = 4096;
-/// Maximum number of epoch records per owner. Only records of the latest epoch are kept, so an admin normally has one.
-/// It may have more if its state was restored from a backup and it has started an epoch twice.
+/// Maximum number of epoch records per owner. Only records of the latest epoch are kept, so an
+/// admin normally has one. It may have more if its state was restored from a backup and it has
+/// started an epoch twice.
 pub const OWNER_EPOCHS_MAX: usize = 4;
 /// Maximum number of records for the latest epoch, from admins that started it independently.
 pub const EPOCHS_MAX: usize = 64;
-/// Maximum number of policy records per admin: some 300 versions of a small policy. New ones displace the oldest.
+/// Maximum number of policy records per admin: some 300 versions of a small policy. New ones
+/// displace the oldest.
 pub const OWNER_POLICIES_MAX: usize = 1024;
-/// Maximum number of service instances per owner, including those that ended within the last hour: enough for a machine
-/// full of containers. A withdrawn instance counts for two hours, first as a tombstone and then as a remembered
-/// sequence.
+/// Maximum number of service instances per owner, including those that ended within the last hour:
+/// enough for a machine full of containers. A withdrawn instance counts for two hours, first as a
+/// tombstone and then as a remembered sequence.
 pub const OWNER_SERVICES_MAX: usize = 256;
 /// Maximum number of claims to names per owner: each of its services may have its own name.
 pub const OWNER_CLAIMS_MAX: usize = OWNER_SERVICES_MAX;
@@ -40,23 +44,24 @@ pub const OWNER_CLAIMS_MAX: usize = OWNER_SERVICES_MAX;
 pub const OWNER_ATTESTATIONS_MAX: usize = 4096;
 /// Maximum number of guests of one member. Every node holds a record for each guest.
 pub const GUESTS_MAX: usize = 256;
-/// Maximum number of leased application records per owner: four namespaces that are full. An ended one counts for up to
-/// two days.
+/// Maximum number of leased application records per owner: four namespaces that are full. An ended
+/// one counts for up to two days.
 pub const OWNER_APP_LEASES_MAX: usize = 1024;
-/// Maximum number of permanent application records per owner. Deleted ones count for 400 days, so this allows for five
-/// new names a day.
+/// Maximum number of permanent application records per owner. Deleted ones count for 400 days, so
+/// this allows for five new names a day.
 pub const OWNER_APP_RECORDS_MAX: usize = 2048;
-/// Maximum number of log entries per admin: years of changes in most networks, in some 300 kB. New ones displace the
-/// oldest.
+/// Maximum number of log entries per admin: years of changes in most networks, in some 300 kB. New
+/// ones displace the oldest.
 pub const OWNER_LOG_ENTRIES_MAX: usize = 1024;
-/// Maximum number of log entries of all admins. Only the root key makes admins, and 64 of them fit with a full quota.
+/// Maximum number of log entries of all admins. Only the root key makes admins, and 64 of them fit
+/// with a full quota.
 const LOG_ENTRIES_MAX: usize = 64 * OWNER_LOG_ENTRIES_MAX;
 /// Maximum number of invites per admin, including used and expired ones that nodes still remember.
 pub const OWNER_INVITES_MAX: usize = 1024;
 /// Maximum number of provisional admissions per member. An admin may have to revoke each of them.
 pub const OWNER_PROVISIONAL_MAX: usize = 256;
-/// Maximum number of records of a kind from all owners, if every node holds them: more than twice the maximum number of
-/// members that a node communicates with.
+/// Maximum number of records of a kind from all owners, if every node holds them: more than twice
+/// the maximum number of members that a node communicates with.
 pub const KIND_RECORDS_MAX: usize = 10_000;
 
 /// The type of a record.
@@ -149,11 +154,11 @@ pub enum Kind {
 /// The rules for the records of one kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
-    /// The protocol revision that introduced the kind. Nodes with an earlier revision neither receive such records nor
-    /// include them in digests.
+    /// The protocol revision that introduced the kind. Nodes with an earlier revision neither
+    /// receive such records nor include them in digests.
     ///
-    /// When you add a kind, enter the current revision. If that revision has already been released, increment
-    /// [`Revision::CURRENT`].
+    /// When you add a kind, enter the current revision. If that revision has already been released,
+    /// increment [`Revision::CURRENT`].
     pub revision: Revision,
     /// The nodes that may sign the records.
     pub authority: Authority,
@@ -161,8 +166,8 @@ pub struct Rules {
     pub life: Validity,
     /// Which nodes hold the records.
     pub holders: Holders,
-    /// Maximum number of records per owner, including ended ones that are still remembered. With 1, the record has a
-    /// fixed name.
+    /// Maximum number of records per owner, including ended ones that are still remembered. With 1,
+    /// the record has a fixed name.
     pub per_owner: usize,
     /// Whether nodes write the records to disk, their own and those of others.
     pub is_stored: bool,
@@ -175,13 +180,15 @@ pub struct Rules {
 /// The nodes that may sign records of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Authority {
-    /// A node that proves its right with credentials in the record. [`crate::Record::content`] checks them.
+    /// A node that proves its right with credentials in the record. [`crate::Record::content`]
+    /// checks them.
     Proven,
     /// Any member. The reader must check that the owner is one.
     AnyMember,
     /// Any admin. The reader must check that the owner is one.
     AnyAdmin,
-    /// Any admin, or a former one as far as the seal of its log permits. The reader must check that.
+    /// Any admin, or a former one as far as the seal of its log permits. The reader must check
+    /// that.
     AdminOrSealed,
     /// A present or former member, about an invite that has a record. The reader must check both.
     Recorded,
@@ -201,12 +208,13 @@ pub enum Validity {
 /// Which nodes hold the records of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holders {
-    /// Every node, because it needs them to validate other records or to reach members. There are at most this many of
-    /// all owners.
+    /// Every node, because it needs them to validate other records or to reach members. There are
+    /// at most this many of all owners.
     Everyone(usize),
-    /// In large networks, the nodes of a shard. These are the kinds whose number grows with the use of the network. If
-    /// a shard is full and cannot be made smaller, this many tenths of it are guaranteed to the kind. A publisher that
-    /// floods the network then displaces application records first, then instances, but not the ownership of names.
+    /// In large networks, the nodes of a shard. These are the kinds whose number grows with the use
+    /// of the network. If a shard is full and cannot be made smaller, this many tenths of it are
+    /// guaranteed to the kind. A publisher that floods the network then displaces application
+    /// records first, then instances, but not the ownership of names.
     Shard(usize),
 }
 
@@ -332,13 +340,15 @@ impl Kind {
         }
     }
 
-    /// Whether records of this kind can be withdrawn. Their sequences are remembered after they have ended.
+    /// Whether records of this kind can be withdrawn. Their sequences are remembered after they
+    /// have ended.
     #[must_use]
     pub fn can_be_withdrawn(self) -> bool {
         self.tombstone_s().is_some()
     }
 
-    /// Whether records of this kind make their credential's node a member. They are leases if that node is ephemeral.
+    /// Whether records of this kind make their credential's node a member. They are leases if that
+    /// node is ephemeral.
     #[must_use]
     pub fn has_credential(self) -> bool {
         matches!(self, Self::Member | Self::Reissue)

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 pub const LABELS_MAX: usize = 16;
 /// Maximum length of a label's key in bytes, as for a DNS label.
 pub const LABEL_KEY_LENGTH_MAX: usize = 63;
-/// Maximum length of a label's value in bytes. `key=value` must fit into one TXT string of 255 bytes.
+/// Maximum length of a label's value in bytes. `key=value` must fit into one TXT string of 255
+/// bytes.
 pub const LABEL_VALUE_LENGTH_MAX: usize = 191;
 
 /// Why labels are rejected.
@@ -17,12 +18,14 @@ pub enum LabelError {
     TooMany,
     /// The key is empty, too long, or has an invalid character.
     #[error(
-        "the label key {0:?} must consist of 1 to {LABEL_KEY_LENGTH_MAX} lower-case letters, digits, hyphens, dots and underscores"
+        "the label key {0:?} must consist of 1 to {LABEL_KEY_LENGTH_MAX} lower-case letters, \
+         digits, hyphens, dots and underscores"
     )]
     Key(String),
     /// The value is too long or not printable in one line.
     #[error(
-        "the value of the label {0:?} must consist of at most {LABEL_VALUE_LENGTH_MAX} printable ASCII characters"
+        "the value of the label {0:?} must consist of at most {LABEL_VALUE_LENGTH_MAX} printable \
+         ASCII characters"
     )]
     Value(String),
 }

@@ -1,20 +1,22 @@
 //! Leases: records that expire or can be withdrawn.
 //!
-//! A publisher renews its leases while it is running, so they disappear some time after it has crashed. To withdraw a
-//! lease, it publishes a tombstone, which is valid as long as the longest lease.
+//! A publisher renews its leases while it is running, so they disappear some time after it has
+//! crashed. To withdraw a lease, it publishes a tombstone, which is valid as long as the longest
+//! lease.
 
 use super::{AppRecordName, Body, Content, Key, Kind, Record, RecordError, Validity};
 use crate::service::Version;
 use crate::{Name, NodeId};
 use std::collections::BTreeMap;
 
-/// Minimum lifetime of a lease in seconds. It is renewed at half of its lifetime, so one lost datagram does no harm.
+/// Minimum lifetime of a lease in seconds. It is renewed at half of its lifetime, so one lost
+/// datagram does no harm.
 pub const TTL_S_MIN: u32 = 5;
-/// Maximum lifetime of a lease about a name in seconds, and the lifetime of its tombstone. Until then, some node may
-/// still hold an old record with this key.
+/// Maximum lifetime of a lease about a name in seconds, and the lifetime of its tombstone. Until
+/// then, some node may still hold an old record with this key.
 pub const TTL_S_MAX: u32 = 3600;
-/// Maximum lifetime of a lease with an ephemeral member's credential, in seconds: longer than a reboot, and short enough
-/// that a list of machines shows what is running.
+/// Maximum lifetime of a lease with an ephemeral member's credential, in seconds: longer than a
+/// reboot, and short enough that a list of machines shows what is running.
 pub const EPHEMERAL_TTL_S: u32 = 600;
 /// Maximum number of nodes in a claim, so that it fits in a record.
 pub const SHARED_NODES_MAX: usize = 24;
@@ -102,8 +104,8 @@ impl Record {
         }
     }
 
-    /// Whether the lifetime of a member record or a reissue suits its credential. An ephemeral member's record is a lease,
-    /// and a reissue for it may be one.
+    /// Whether the lifetime of a member record or a reissue suits its credential. An ephemeral
+    /// member's record is a lease, and a reissue for it may be one.
     pub(super) fn has_valid_ttl(&self, content: &Content) -> bool {
         let (Content::Member { chain, .. } | Content::Reissue { chain }) = content else {
             return true;

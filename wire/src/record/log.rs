@@ -1,7 +1,9 @@
-//! The records of the event log: entries that admins sign, and seals that end the log of a former admin.
+//! The records of the event log: entries that admins sign, and seals that end the log of a former
+//! admin.
 //!
-//! The name of an entry's record contains the hash of its content, so not even its owner can replace it. Like commits
-//! in git, entries name their parents. The latest entries therefore determine all earlier ones.
+//! The name of an entry's record contains the hash of its content, so not even its owner can
+//! replace it. Like commits in git, entries name their parents. The latest entries therefore
+//! determine all earlier ones.
 
 use super::{Kind, Record, RecordError};
 use crate::id::base32;
@@ -9,9 +11,11 @@ use crate::{NetworkId, NodeId, cbor};
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 
-/// Maximum number of parents of an entry. It has more than one only after its admin was restored from a backup.
+/// Maximum number of parents of an entry. It has more than one only after its admin was restored
+/// from a backup.
 pub const ENTRY_PARENTS_MAX: usize = 4;
-/// Maximum number of entries that a seal names: the log may have holes while its entries are still arriving.
+/// Maximum number of entries that a seal names: the log may have holes while its entries are still
+/// arriving.
 pub const SEAL_HEADS_MAX: usize = 16;
 
 /// Values by name, as text. Readers show the names that they do not know.
@@ -29,7 +33,8 @@ pub struct EntryId {
 }
 
 impl EntryId {
-    /// The name of the entry's record. Later entries sort first, so a full quota displaces the oldest.
+    /// The name of the entry's record. Later entries sort first, so a full quota displaces the
+    /// oldest.
     #[must_use]
     pub fn record_name(&self) -> String {
         format!("{:016x}-{}", !self.number, base32(&self.hash))
@@ -87,7 +92,8 @@ pub struct CredentialChange {
     /// Its claims. Empty values are left out.
     #[n(2)]
     pub claims: Details,
-    /// The serial of the previous credential, and those of its claims that differ; `None` for an admission.
+    /// The serial of the previous credential, and those of its claims that differ; `None` for an
+    /// admission.
     #[n(3)]
     pub previous: Option<(u64, Details)>,
 }
@@ -124,8 +130,8 @@ pub struct LogSeal {
     /// The former admin.
     #[n(0)]
     pub admin: NodeId,
-    /// Its last entries, at most [`SEAL_HEADS_MAX`]. Only these and their ancestors are valid. `None` lifts the seal,
-    /// because the node is an admin again.
+    /// Its last entries, at most [`SEAL_HEADS_MAX`]. Only these and their ancestors are valid.
+    /// `None` lifts the seal, because the node is an admin again.
     #[n(1)]
     pub heads: Option<Vec<EntryId>>,
 }

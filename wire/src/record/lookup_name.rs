@@ -4,7 +4,8 @@ use super::{AppRecordName, Kind, RecordError};
 use crate::{Name, Revision};
 use std::str::FromStr;
 
-/// The name by which sharded records are looked up. All records with one lookup name are in the same shard.
+/// The name by which sharded records are looked up. All records with one lookup name are in the
+/// same shard.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LookupName {
     /// Records about a service name, in all versions.

@@ -1,5 +1,5 @@
-//! What members report about machines: their own system, and which machines are online. These records are only
-//! informational, and grant nothing.
+//! What members report about machines: their own system, and which machines are online. These
+//! records are only informational, and grant nothing.
 
 use super::{Content, Record, RecordError};
 use crate::credential::verify_signature;
@@ -8,7 +8,8 @@ use ed25519_dalek::{Signer, SigningKey};
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 
-/// Maximum length of a text in a [`MachineReport`], in bytes: enough for the name and release of any common system.
+/// Maximum length of a text in a [`MachineReport`], in bytes: enough for the name and release of
+/// any common system.
 pub const REPORT_TEXT_LENGTH_MAX: usize = 40;
 /// Maximum number of sightings in one record, so that it fits in a datagram.
 pub const PAGE_SIGHTINGS_MAX: usize = 16;
@@ -67,7 +68,8 @@ pub enum Sighting {
         /// When it was last online.
         #[n(1)]
         seen_s: u64,
-        /// The sequence of its link state at that time. A later link state shows that the node is back.
+        /// The sequence of its link state at that time. A later link state shows that the node is
+        /// back.
         #[n(2)]
         link_sequence: u64,
     },
@@ -98,7 +100,8 @@ struct ReportPayload {
     root_proof: Option<RootProof>,
 }
 
-/// Proves that a node holds the root key. Without a proof, any admin could claim that, and so avoid its demotion.
+/// Proves that a node holds the root key. Without a proof, any admin could claim that, and so avoid
+/// its demotion.
 #[derive(Encode, Decode)]
 struct RootProof {
     #[n(0)]

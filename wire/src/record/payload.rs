@@ -82,8 +82,8 @@ pub(super) struct AttestationPayload {
     pub(super) node: NodeId,
 }
 
-/// The other nodes that may publish under a name: all members, or the listed ones. If `members` is false and the list
-/// is empty, only the owner may.
+/// The other nodes that may publish under a name: all members, or the listed ones. If `members` is
+/// false and the list is empty, only the owner may.
 #[derive(Encode, Decode)]
 pub(super) struct ClaimPayload {
     #[n(0)]
@@ -274,13 +274,14 @@ impl Content {
 }
 
 impl Record {
-    /// Decodes the record's content. Checks the credentials that it contains, and whether its owner may publish it if
-    /// these prove that ([`super::Authority::Proven`]). For all other kinds, the caller must check the owner.
+    /// Decodes the record's content. Checks the credentials that it contains, and whether its owner
+    /// may publish it if these prove that ([`super::Authority::Proven`]). For all other kinds, the
+    /// caller must check the owner.
     ///
     /// # Errors
-    /// [`RecordError::Malformed`] if the payload does not match the kind or contains an invalid credential chain,
-    /// [`RecordError::Authority`] if the owner is not authorized, [`RecordError::Signature`] if the root signature of a
-    /// revocation is invalid.
+    /// [`RecordError::Malformed`] if the payload does not match the kind or contains an invalid
+    /// credential chain, [`RecordError::Authority`] if the owner is not authorized,
+    /// [`RecordError::Signature`] if the root signature of a revocation is invalid.
     pub fn content(&self, network: &NetworkId) -> Result<Content, RecordError> {
         self.check_lease()?;
         if self.is_tombstone() {
@@ -302,7 +303,8 @@ impl Record {
             .then_some(report)
     }
 
-    /// The chunk in a policy record. Unlike [`Record::content`], this does not verify the owner's authority.
+    /// The chunk in a policy record. Unlike [`Record::content`], this does not verify the owner's
+    /// authority.
     #[must_use]
     pub fn policy_chunk(&self) -> Option<PolicyChunk> {
         let payload: PolicyPayload = cbor::decode(&self.body.payload).ok()?;
@@ -385,7 +387,8 @@ impl Record {
             }
             Kind::Policy => {
                 let PolicyPayload { chunk, by } = cbor::decode(payload)?;
-                // Name and sequence follow from the chunk, so not even the owner can replace it with other content.
+                // Name and sequence follow from the chunk, so not even the owner can replace it
+                // with other content.
                 check_form(chunk.bytes.len() <= CHUNK_LENGTH_MAX && chunk.number == sequence)?;
                 Content::Policy {
                     chunk,
@@ -461,7 +464,8 @@ impl Record {
         } = *self.body;
         let chain = verify_chain(payload, network)?;
         check_form(!chain.is_provisional())?;
-        // The record must be signed by the key that signed the credentials: the admin's key or the root key.
+        // The record must be signed by the key that signed the credentials: the admin's key or the
+        // root key.
         check_authority(chain.admin().map_or(chain.root(), |admin| &admin.node.0) == &owner.0)?;
         Ok(Content::Reissue { chain })
     }

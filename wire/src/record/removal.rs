@@ -13,7 +13,8 @@ pub struct RemovedGuest {
     /// The guest's name at that time, for people. The removal applies under any name.
     #[n(0)]
     pub name: Name,
-    /// The IPv6 mesh address of its host. Unlike the host's id, this stays the same when its keys are replaced.
+    /// The IPv6 mesh address of its host. Unlike the host's id, this stays the same when its keys
+    /// are replaced.
     #[n(1)]
     pub host: Ipv6Addr,
     /// The guest's WireGuard public key.
@@ -49,7 +50,8 @@ pub(super) struct DemotionPayload {
 }
 
 impl Record {
-    /// The guest that a record removes. Unlike [`Record::content`], this does not verify the owner's authority.
+    /// The guest that a record removes. Unlike [`Record::content`], this does not verify the
+    /// owner's authority.
     #[must_use]
     pub fn removed_guest(&self) -> Option<RemovedGuest> {
         let payload: GuestRemovalPayload = cbor::decode(&self.body.payload).ok()?;

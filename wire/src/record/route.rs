@@ -1,8 +1,8 @@
 //! Routes: subnets that a node advertises as a router.
 //!
-//! An advertised route has no effect until an admin approves the prefix by adding it to the node's credential. A
-//! default route advertises an exit node. It needs no approval, because it only applies to members that choose this
-//! exit.
+//! An advertised route has no effect until an admin approves the prefix by adding it to the node's
+//! credential. A default route advertises an exit node. It needs no approval, because it only
+//! applies to members that choose this exit.
 
 use super::RecordError;
 use crate::address::{parse_prefix, prefix_bytes};
@@ -12,8 +12,8 @@ use minicbor::decode::{self, Decoder};
 use minicbor::encode::{self, Encoder, Write};
 use minicbor::{Decode, Encode};
 
-/// Maximum number of routes that a node advertises: as many subnets as fit in its credential, and the two default
-/// routes of an exit.
+/// Maximum number of routes that a node advertises: as many subnets as fit in its credential, and
+/// the two default routes of an exit.
 pub const ROUTE_OFFERS_MAX: usize = PREFIXES_MAX + 2;
 
 /// A subnet that a node routes to.
@@ -22,11 +22,12 @@ pub struct AdvertisedRoute {
     /// The prefix that other members use.
     #[cbor(n(0), encode_with = "encode_prefix", decode_with = "decode_prefix")]
     pub prefix: IpNet,
-    /// The subnet's real prefix if it differs from `prefix`. Both have the same length, and addresses are translated
-    /// one to one.
+    /// The subnet's real prefix if it differs from `prefix`. Both have the same length, and
+    /// addresses are translated one to one.
     #[cbor(n(1), encode_with = "encode_optional", decode_with = "decode_optional")]
     pub behind: Option<IpNet>,
-    /// Whether the router replaces the source addresses of members with its own. The subnet then needs no return route.
+    /// Whether the router replaces the source addresses of members with its own. The subnet then
+    /// needs no return route.
     #[n(2)]
     pub is_masqueraded: bool,
 }
@@ -58,8 +59,8 @@ impl AdvertisedRoute {
     /// Whether this route is valid.
     ///
     /// A default route must be as [`AdvertisedRoute::exit`] creates it. All other prefixes must be
-    /// [routable](is_routable). If the prefix is translated, both prefixes must be of the same family and length, and
-    /// different.
+    /// [routable](is_routable). If the prefix is translated, both prefixes must be of the same
+    /// family and length, and different.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         if self.is_exit() {
@@ -111,7 +112,8 @@ pub(super) struct RoutesPayload {
 }
 
 impl RoutesPayload {
-    /// Checks the routes: ascending prefixes without duplicates, at most [`ROUTE_OFFERS_MAX`], all valid.
+    /// Checks the routes: ascending prefixes without duplicates, at most [`ROUTE_OFFERS_MAX`], all
+    /// valid.
     pub(super) fn offers(self) -> Result<Vec<AdvertisedRoute>, RecordError> {
         let is_ascending = self
             .offers

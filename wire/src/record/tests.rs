@@ -247,7 +247,8 @@ fn epoch_records_need_an_admin_and_a_matching_number_and_the_longest_fits() {
             Err(RecordError::Malformed)
         );
     }
-    // The record is named after its commitment, so two epochs that were started independently are two records.
+    // The record is named after its commitment, so two epochs that were started independently are
+    // two records.
     let Body {
         kind,
         owner,

@@ -1,7 +1,8 @@
 //! The package of the node, and those of the programs that run beside it.
 //!
-//! The package `NAME` is its add-on's `packaging/deb.rs` and three files in its `systemd/`: `NAME@.service`,
-//! `sysusers.d/NAME.conf` and `callers/NAME.toml`. A purge removes `/var/lib/PROGRAM` and `/run/PROGRAM` for each program.
+//! The package `NAME` is its add-on's `packaging/deb.rs` and three files in its `systemd/`:
+//! `NAME@.service`, `sysusers.d/NAME.conf` and `callers/NAME.toml`. A purge removes
+//! `/var/lib/PROGRAM` and `/run/PROGRAM` for each program.
 
 use crate::process::NODE_CRATES;
 

@@ -61,7 +61,8 @@ const NODE_PAGES: [&str; 9] = [
     "packaging/container",
     "wire/PROTOCOL.md",
 ];
-/// The folder for the pages of all packages. They keep their paths of the repository, so that their links work.
+/// The folder for the pages of all packages. They keep their paths of the repository, so that their
+/// links work.
 const PAGES: &str = "usr/share/doc/hopmesh";
 /// The target paths of the shell completions.
 const COMPLETIONS: [(&str, &str); 3] = [
@@ -160,7 +161,8 @@ fn copyright(build: &Build) -> Result<String, Failure> {
         .map(|line| if line.trim().is_empty() { "." } else { line });
     let text = lines.collect::<Vec<_>>().join("\n ");
     Ok(format!(
-        "{ours}\nFiles: {VENDOR}/*\nCopyright: The authors named below\nLicense: console-libraries\n {text}\n"
+        "{ours}\nFiles: {VENDOR}/*\nCopyright: The authors named below\nLicense: \
+         console-libraries\n {text}\n"
     ))
 }
 

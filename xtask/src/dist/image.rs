@@ -1,8 +1,8 @@
 //! The container image: an OCI image layout in one archive, with an image for each architecture.
 //!
-//! An image has one layer with our programs, and Debian's `nft` with its libraries: without it, a node with a TUN
-//! device protects and forwards nothing. The manifests have Docker's media types, because OCI defines no health check,
-//! and podman ignores one in an OCI manifest.
+//! An image has one layer with our programs, and Debian's `nft` with its libraries: without it, a
+//! node with a TUN device protects and forwards nothing. The manifests have Docker's media types,
+//! because OCI defines no health check, and podman ignores one in an OCI manifest.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,8 @@ const SETTINGS: &str = include_str!("../../../packaging/container/config.json");
 const RELEASE: &str = "bookworm";
 /// The same release in the format of os-release(5).
 pub(super) const OS_RELEASE: &str = "ID=debian\nVERSION_ID=12\n";
-/// Fills the current folder with the files of a layer, from the package's tree `$0` and Debian's files `$1`.
+/// Fills the current folder with the files of a layer, from the package's tree `$0` and Debian's
+/// files `$1`.
 const FILL: &str = r#"umask 022
 cp -a "$1"/lib* "$1/usr" .
 find usr/share -mindepth 1 ! -type d ! -name copyright -delete
@@ -174,7 +175,8 @@ impl Image {
     }
 }
 
-/// The files of Debian's packages for `nft`. Each release downloads them again, to get their security updates.
+/// The files of Debian's packages for `nft`. Each release downloads them again, to get their
+/// security updates.
 pub(super) fn nftables(architecture: &Architecture) -> Result<PathBuf, Failure> {
     let name = format!("nftables-{}", architecture.debian);
     let download = [

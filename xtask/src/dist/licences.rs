@@ -1,4 +1,5 @@
-//! The licences of the libraries in a release. Most of them require their text to accompany the programs.
+//! The licences of the libraries in a release. Most of them require their text to accompany the
+//! programs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,7 +21,8 @@ Copyright (c) The Rust Project Contributors
 Copyright (c) Zig contributors
 Licensed under MIT. Other entries of this file have the full terms.";
 
-/// The text of [`FILE`] for the programs of `packages` on `target`. Libraries with the same licence file share an entry.
+/// The text of [`FILE`] for the programs of `packages` on `target`. Libraries with the same licence
+/// file share an entry.
 pub(super) fn collect(target: &str, packages: &[&str]) -> Result<String, Failure> {
     let mut texts = BTreeMap::<String, BTreeSet<String>>::new();
     for (folder, terms) in crates(target, packages)?
@@ -128,7 +130,8 @@ fn licences_in(folder: &Path) -> Result<Vec<String>, Failure> {
     Ok(texts)
 }
 
-/// The entry of a crate without a licence file, with the copyright line of its source if there is one.
+/// The entry of a crate without a licence file, with the copyright line of its source if there is
+/// one.
 fn notice(folder: &Path, terms: &str) -> String {
     let source = fs::read_to_string(folder.join("src/lib.rs")).unwrap_or_default();
     let holder = source
@@ -136,6 +139,7 @@ fn notice(folder: &Path, terms: &str) -> String {
         .find_map(|line| line.strip_prefix("// Copyright "))
         .unwrap_or("by its authors.");
     format!(
-        "Copyright {holder}\nLicensed under {terms}. Other entries of this file have the full terms."
+        "Copyright {holder}\nLicensed under {terms}. Other entries of this file have the full \
+         terms."
     )
 }

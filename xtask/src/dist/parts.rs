@@ -1,7 +1,7 @@
 //! Builds and packs the programs for each system.
 //!
-//! Those for Linux are linked statically with musl, so that they run on any distribution. The Debian package stages
-//! them, and the RPM package and the image take their files from its tree.
+//! Those for Linux are linked statically with musl, so that they run on any distribution. The
+//! Debian package stages them, and the RPM package and the image take their files from its tree.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -156,7 +156,8 @@ impl<'a> Release<'a> {
         run(zip.current_dir(&self.staging))
     }
 
-    /// Builds the Python package for this machine's processor, and all systems with glibc 2.17 or later.
+    /// Builds the Python package for this machine's processor, and all systems with glibc 2.17 or
+    /// later.
     fn wheel(&mut self) -> Result<(), Failure> {
         self.sbom.add_crates("host-tuple", &["hopmesh-python"])?;
         // pyproject.toml includes this file.
@@ -187,7 +188,8 @@ impl<'a> Release<'a> {
         self.tar(&self.stage(&format!("macos-{processor}"), &programs, "")?)
     }
 
-    /// Builds `packages` with flags for rustc. Returns the folder with their programs and the licences of their libraries.
+    /// Builds `packages` with flags for rustc. Returns the folder with their programs and the
+    /// licences of their libraries.
     fn compile(
         &mut self,
         mut build: Command,

@@ -1,5 +1,6 @@
-//! The software bill of materials, in CycloneDX. syft reads it from a folder with lists of everything that we ship:
-//! crates, the console's JavaScript libraries, the compilers' runtime libraries, and Debian's packages in the image.
+//! The software bill of materials, in CycloneDX. syft reads it from a folder with lists of
+//! everything that we ship: crates, the console's JavaScript libraries, the compilers' runtime
+//! libraries, and Debian's packages in the image.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -42,7 +43,8 @@ impl Sbom {
         })
     }
 
-    /// Adds `packages` and their dependencies on `target`. Cargo.lock alone would also list those of the tests.
+    /// Adds `packages` and their dependencies on `target`. Cargo.lock alone would also list those
+    /// of the tests.
     pub(super) fn add_crates(&mut self, target: &str, packages: &[&str]) -> Result<(), Failure> {
         let mut tree = cargo([
             "tree",
@@ -66,7 +68,8 @@ impl Sbom {
 
     /// Adds the Debian packages that [`tools::unpack_for`] has unpacked in `tree`.
     pub(super) fn add_debian(&self, architecture: &str, tree: &Path) -> Result<(), Failure> {
-        // Without the distribution, syft gives these packages no URL, by which scanners find their advisories.
+        // Without the distribution, syft gives these packages no URL, by which scanners find their
+        // advisories.
         empty(&self.folder.join("etc"))?;
         write(
             &self.folder.join("etc/os-release"),

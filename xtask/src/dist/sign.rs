@@ -1,7 +1,8 @@
 //! Signs a release, and turns its folder into an apt repository.
 //!
-//! The repository is flat: its index lies beside the packages, so any place that serves a list of files can host it.
-//! Must never: use the user's keyring, or keep the key unlocked while cargo runs other projects' build scripts.
+//! The repository is flat: its index lies beside the packages, so any place that serves a list of
+//! files can host it. Must never: use the user's keyring, or keep the key unlocked while cargo runs
+//! other projects' build scripts.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! Builds for other systems: zig compiles their C code and links, and their standard libraries go into the toolchain.
+//! Builds for other systems: zig compiles their C code and links, and their standard libraries go
+//! into the toolchain.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +8,8 @@ use std::process::Command;
 use super::tools;
 use crate::process::{Failure, announce, cargo, output, run, unusable};
 
-/// Creates a cargo command that builds programs for `target`, after it has installed what is missing.
+/// Creates a cargo command that builds programs for `target`, after it has installed what is
+/// missing.
 ///
 /// # Errors
 /// If something cannot be installed.
@@ -20,8 +22,8 @@ pub(crate) fn build(target: &str) -> Result<Command, Failure> {
     Ok(command)
 }
 
-/// Adds the standard library of `target` to the toolchain, unless it is there. If rustup cannot download it, builds it
-/// from its source, which takes a minute.
+/// Adds the standard library of `target` to the toolchain, unless it is there. If rustup cannot
+/// download it, builds it from its source, which takes a minute.
 ///
 /// # Errors
 /// If neither works.

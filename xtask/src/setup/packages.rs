@@ -1,4 +1,5 @@
-//! The Debian packages that a node, the tests and the benchmarks need. The names are valid in Debian 12 and 13.
+//! The Debian packages that a node, the tests and the benchmarks need. The names are valid in
+//! Debian 12 and 13.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,8 +16,9 @@ const DOWNLOADS: &str = "target/debian";
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Packages {
     pub(crate) installed: &'static [&'static str],
-    /// Packages that tests unpack in an isolated folder, because an installation would start a service or change the
-    /// host's network. Only the libraries that they need are installed. `*` stands for a version in the name.
+    /// Packages that tests unpack in an isolated folder, because an installation would start a
+    /// service or change the host's network. Only the libraries that they need are installed. `*`
+    /// stands for a version in the name.
     pub(crate) downloaded: &'static [&'static str],
 }
 
@@ -78,7 +80,8 @@ pub(crate) const LAB: Packages = Packages {
         "musl-tools",
         "netcat-openbsd",
         "nftables",
-        // Debian has no package with only the program. On a host with systemd, disable the unit if port 80 must stay free.
+        // Debian has no package with only the program. On a host with systemd, disable the unit if
+        // port 80 must stay free.
         "nginx-light",
         "openssh-client",
         "openssl",
@@ -120,7 +123,8 @@ pub(crate) const LAB: Packages = Packages {
     ],
 };
 
-/// For `cargo xtask test long`. e2fsprogs formats the disk of the emulated computer, and lintian checks our packages.
+/// For `cargo xtask test long`. e2fsprogs formats the disk of the emulated computer, and lintian
+/// checks our packages.
 pub(crate) const LONG: Packages = Packages {
     installed: &["e2fsprogs", "lintian"],
     downloaded: &[],
@@ -311,8 +315,8 @@ fn is_file_of(file: &str, package: &str) -> bool {
     file.starts_with(&beginning) && file.ends_with(".deb")
 }
 
-/// The shared libraries in a field `Depends`. Their names contain a version, unlike those of plug-ins such as
-/// libpam-systemd, which would change the host.
+/// The shared libraries in a field `Depends`. Their names contain a version, unlike those of
+/// plug-ins such as libpam-systemd, which would change the host.
 fn libraries(depends: &str) -> Vec<&str> {
     let names = depends
         .split(',')

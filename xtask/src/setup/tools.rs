@@ -1,4 +1,5 @@
-//! Programs that Debian 12 lacks, or has in an unsuitable version. They are put into `target/tools`, without root.
+//! Programs that Debian 12 lacks, or has in an unsuitable version. They are put into
+//! `target/tools`, without root.
 
 use std::ffi::OsString;
 use std::fs::{self, Permissions};
@@ -39,7 +40,8 @@ pub(crate) const LYCHEE: Tool = Tool {
     is_suitable: |version| version.starts_with(&[0, 23]),
     source: Source::Crate { version: "0.23.0" },
 };
-/// Runs the tests in a browser, and the JavaScript clients of the hub. Version 20.10 added WebSockets.
+/// Runs the tests in a browser, and the JavaScript clients of the hub. Version 20.10 added
+/// WebSockets.
 pub(crate) const NODE: Tool = Tool {
     name: "node",
     version_arguments: &["--version"],
@@ -47,7 +49,8 @@ pub(crate) const NODE: Tool = Tool {
     source: Source::DebianNode,
 };
 
-/// Compiles C and links for other systems. `packaging/runtime.cdx.json` names the version of its musl.
+/// Compiles C and links for other systems. `packaging/runtime.cdx.json` names the version of its
+/// musl.
 pub(crate) const ZIG: Tool = Tool {
     name: "python-zig",
     version_arguments: &["version"],
@@ -106,7 +109,8 @@ pub(crate) struct Tool {
 
 /// Where a missing program comes from.
 pub(crate) enum Source {
-    /// The build of conda-forge if micromamba is installed, because compiling takes minutes. Otherwise crates.io.
+    /// The build of conda-forge if micromamba is installed, because compiling takes minutes.
+    /// Otherwise crates.io.
     Crate { version: &'static str },
     /// A package of conda-forge.
     Conda {
@@ -180,8 +184,9 @@ pub(crate) fn is_installed(program: &str) -> bool {
     std::env::split_paths(&path()).any(|folder| folder.join(program).is_file())
 }
 
-/// Unpacks wireguard-go and nebula from Debian unstable, and returns the folder of the programs. The wireguard-go of
-/// Debian 12 lacks segmentation offload and is four times slower. If the download fails, benchmarks use that one.
+/// Unpacks wireguard-go and nebula from Debian unstable, and returns the folder of the programs.
+/// The wireguard-go of Debian 12 lacks segmentation offload and is four times slower. If the
+/// download fails, benchmarks use that one.
 pub(crate) fn newest_tunnels() -> PathBuf {
     let programs = folder().join("tunnels/tree/usr/bin");
     if !programs.exists()
@@ -208,7 +213,8 @@ pub(crate) fn folder() -> PathBuf {
     checkout().join("target/tools")
 }
 
-/// The first version number in a text, such as `[1, 32, 4]` in `Client Version: v1.32.4-dispatcher`.
+/// The first version number in a text, such as `[1, 32, 4]` in
+/// `Client Version: v1.32.4-dispatcher`.
 fn parse_version(text: &str) -> Option<Vec<u32>> {
     let mut numbers = text.split(|c: char| !c.is_ascii_digit() && c != '.');
     numbers
@@ -257,8 +263,8 @@ fn from_pypi(name: &str, requirement: &str) -> Result<(), Failure> {
 
 fn from_crates_io(name: &str, version: &str) -> Result<(), Failure> {
     let root = folder().join(name);
-    // The default features add nothing that we use, such as nextest's update of itself. Optimising these programs
-    // would take longer than they run.
+    // The default features add nothing that we use, such as nextest's update of itself. Optimising
+    // these programs would take longer than they run.
     let mut install = cargo([
         "install",
         "--locked",
@@ -289,7 +295,8 @@ fn unpack_node() -> Result<(), Failure> {
     link("node", &script)
 }
 
-/// Unpacks the packages that apt-get downloads with these arguments from a Debian suite. Returns the tree of files.
+/// Unpacks the packages that apt-get downloads with these arguments from a Debian suite. Returns
+/// the tree of files.
 fn unpack(name: &str, suite: &str, arguments: &[&str]) -> Result<PathBuf, Failure> {
     unpack_for("", name, suite, arguments)
 }

@@ -1,5 +1,5 @@
-//! The group of each add-on: which tests it has, and which programs only these need. The data is in the add-on's
-//! `netns-tests/group.rs`.
+//! The group of each add-on: which tests it has, and which programs only these need. The data is in
+//! the add-on's `netns-tests/group.rs`.
 
 use super::fingerprint::Fingerprint;
 use crate::privilege::Privilege;
@@ -17,8 +17,8 @@ pub(crate) struct AddOn {
     packages: Packages,
     /// The programs that they need, and that Debian 12 lacks.
     tools: &'static [Tool],
-    /// Beginnings of further paths on which it depends, apart from the API: other add-ons, and code of the core that
-    /// only its tests use.
+    /// Beginnings of further paths on which it depends, apart from the API: other add-ons, and code
+    /// of the core that only its tests use.
     sources: &'static [&'static str],
     pub(crate) benchmark: Benchmark,
 }
@@ -48,7 +48,8 @@ impl AddOn {
         self.tools.iter().try_for_each(Tool::provide)
     }
 
-    /// Returns the fingerprint of the add-on, its tests and the API, if its tests have not passed with it.
+    /// Returns the fingerprint of the add-on, its tests and the API, if its tests have not passed
+    /// with it.
     pub(super) fn untested(&self) -> Option<Fingerprint> {
         Fingerprint::untested(&self.record(), |path, _| self.depends_on(path))
     }
@@ -63,7 +64,8 @@ impl AddOn {
             return path != self.record();
         }
 
-        // It uses the programs of other add-ons, but neither their namespace tests nor their records.
+        // It uses the programs of other add-ons, but neither their namespace tests nor their
+        // records.
         let mut beginnings = API.iter().chain(self.sources);
         beginnings.any(|beginning| path.starts_with(beginning)) && !path.contains("/netns-tests/")
     }
@@ -74,7 +76,8 @@ impl AddOn {
     }
 }
 
-/// The filter of nextest that selects the VPN's tests: all that belong to no add-on, so that none is left out.
+/// The filter of nextest that selects the VPN's tests: all that belong to no add-on, so that none
+/// is left out.
 pub(super) fn vpn_filter() -> String {
     let filters: Vec<String> = ALL.iter().map(AddOn::filter).collect();
     format!("not ({})", filters.join(" | "))

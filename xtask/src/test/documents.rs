@@ -1,4 +1,5 @@
-//! Builds the book, and checks the links to files, images and anchors in it and in all Markdown files.
+//! Builds the book, and checks the links to files, images and anchors in it and in all Markdown
+//! files.
 
 use std::process::Command;
 

@@ -1,5 +1,5 @@
-//! Notices changes of the files that some slow tests cover. A clean checkout has no earlier commit to compare with, so a
-//! committed file records the hash with which those tests last passed.
+//! Notices changes of the files that some slow tests cover. A clean checkout has no earlier commit
+//! to compare with, so a committed file records the hash with which those tests last passed.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hasher};
@@ -15,8 +15,9 @@ pub(super) struct Fingerprint {
 }
 
 impl Fingerprint {
-    /// Returns the fingerprint of the files that `is_covered` accepts by their path and their text, unless the file
-    /// `record` has it already. Outside a git checkout there are no changes, so this returns `None`.
+    /// Returns the fingerprint of the files that `is_covered` accepts by their path and their text,
+    /// unless the file `record` has it already. Outside a git checkout there are no changes, so
+    /// this returns `None`.
     pub(super) fn untested(record: &str, is_covered: impl Fn(&str, &str) -> bool) -> Option<Self> {
         let arguments = ["ls-files", "--cached", "--others", "--exclude-standard"];
         let listed = output(Command::new("git").current_dir(checkout()).args(arguments))?;
@@ -44,8 +45,8 @@ impl Fingerprint {
     }
 }
 
-/// `files` are paths with their contents. Comments do not count. Another Rust version may hash differently, which only
-/// costs a run.
+/// `files` are paths with their contents. Comments do not count. Another Rust version may hash
+/// differently, which only costs a run.
 pub(super) fn hash(
     mut files: Vec<(&str, String)>,
     is_covered: impl Fn(&str, &str) -> bool,

@@ -1,5 +1,5 @@
-//! Prepares the tests of mixed networks: builds the oldest supported version, and notices changes of the code that
-//! defines formats, after which these tests must run.
+//! Prepares the tests of mixed networks: builds the oldest supported version, and notices changes
+//! of the code that defines formats, after which these tests must run.
 
 use std::process::Command;
 
@@ -12,8 +12,8 @@ pub(super) const PROGRAM: &str = "compatibility";
 const OLDEST: &str = "3b3775b";
 /// Contains the fingerprint with which these tests last passed.
 const TESTED: &str = "tests/compatibility/tested";
-/// Sources of formats without derived encodings: the protocols, the policy language, links, journals and the frame of
-/// state files.
+/// Sources of formats without derived encodings: the protocols, the policy language, links,
+/// journals and the frame of state files.
 const HANDWRITTEN: [&str; 15] = [
     "wire/src/",
     "policy/src/",
@@ -34,7 +34,8 @@ const HANDWRITTEN: [&str; 15] = [
 /// Traits that the types of all other formats derive or implement.
 const READERS: [&str; 2] = ["Decode", "Deserialize"];
 
-/// Builds the oldest supported version in `target/oldest`, unless `HOPMESH_OLDEST_BIN` names its binary.
+/// Builds the oldest supported version in `target/oldest`, unless `HOPMESH_OLDEST_BIN` names its
+/// binary.
 ///
 /// # Errors
 /// If the git history lacks that commit, or the build fails.
@@ -68,7 +69,8 @@ pub(super) fn build_oldest() -> Result<(), Failure> {
     .current_dir(folder))
 }
 
-/// Returns the fingerprint of the files that define formats, if the tests of mixed networks have not passed with it.
+/// Returns the fingerprint of the files that define formats, if the tests of mixed networks have
+/// not passed with it.
 pub(super) fn untested() -> Option<Fingerprint> {
     Fingerprint::untested(TESTED, defines_format)
 }

@@ -1,8 +1,9 @@
 //! Builds all tests once, and runs them with cargo-nextest.
 //!
-//! Cargo selects the features of a dependency for all packages that are built together, so a separate build for each
-//! group would repeat most of the work. nextest gets a description of the one build instead. It then never calls cargo,
-//! so it can run as root, and beside a cargo that holds the lock of the target directory.
+//! Cargo selects the features of a dependency for all packages that are built together, so a
+//! separate build for each group would repeat most of the work. nextest gets a description of the
+//! one build instead. It then never calls cargo, so it can run as root, and beside a cargo that
+//! holds the lock of the target directory.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -86,8 +87,8 @@ impl<'a> Nextest<'a> {
         Ok(Self { folder, filters })
     }
 
-    /// Creates the command that runs a profile of `.config/nextest.toml`. `filter` selects some of its tests. With
-    /// `root`, they run as root.
+    /// Creates the command that runs a profile of `.config/nextest.toml`. `filter` selects some of
+    /// its tests. With `root`, they run as root.
     pub(super) fn command(
         &self,
         profile: &str,

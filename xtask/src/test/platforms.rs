@@ -31,7 +31,8 @@ pub(super) fn run(nextest: &Nextest<'_>, root: Option<Privilege>, summary: &mut 
     summary.nextest("platforms", nextest.command("platforms", None, root));
 }
 
-/// Builds the release with a new key. `HOPMESH_DIST_PROFILE` selects a cargo profile that builds faster.
+/// Builds the release with a new key. `HOPMESH_DIST_PROFILE` selects a cargo profile that builds
+/// faster.
 fn dist() -> Result<Command, Failure> {
     let key = target_directory()?.join("test-key.asc");
     process::run(Command::new(checkout().join("packaging/test-key.sh")).arg(&key))?;

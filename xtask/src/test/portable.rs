@@ -1,12 +1,14 @@
-//! The second `hopmeshd`, with the network code of Windows and macOS, for the tests in `host::portable`.
+//! The second `hopmeshd`, with the network code of Windows and macOS, for the tests in
+//! `host::portable`.
 
 use std::fs;
 use std::process::Command;
 
 use crate::process::{Failure, run, run_step, target_directory, unusable, workspace};
 
-/// A cargo command for that daemon. Only our crates between it and `platform` are compiled again: with the whole
-/// workspace selected, all other crates have the same features as in the build of the tests.
+/// A cargo command for that daemon. Only our crates between it and `platform` are compiled again:
+/// with the whole workspace selected, all other crates have the same features as in the build of
+/// the tests.
 pub(super) fn command(action: &str) -> Command {
     workspace(
         action,

@@ -1,4 +1,5 @@
-//! `cargo xtask test quick`: compiles everything, and runs the unit tests of the packages that have changed.
+//! `cargo xtask test quick`: compiles everything, and runs the unit tests of the packages that have
+//! changed.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -46,7 +47,8 @@ fn changed_files(root: &Path) -> Result<Vec<PathBuf>, Failure> {
     }
 }
 
-/// The manifests of the packages that these files belong to. Documents in the root folder belong to none.
+/// The manifests of the packages that these files belong to. Documents in the root folder belong to
+/// none.
 fn manifests(root: &Path, files: &[PathBuf]) -> BTreeSet<PathBuf> {
     let is_source = |file: &&PathBuf| file.extension().is_some_and(|extension| extension != "md");
     let manifest = |file: &PathBuf| {

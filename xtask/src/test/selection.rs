@@ -36,7 +36,8 @@ pub(super) struct Selection<'a> {
     pub(super) is_default: bool,
     pub(super) groups: Vec<Group>,
     pub(super) add_ons: Vec<&'static AddOn>,
-    /// Add-ons of which only the unit tests run, because the others have passed with the present sources.
+    /// Add-ons of which only the unit tests run, because the others have passed with the present
+    /// sources.
     pub(super) unchanged: Vec<&'static AddOn>,
     /// Arguments for nextest, such as parts of test names.
     pub(super) filters: &'a [String],
@@ -109,8 +110,9 @@ impl<'a> Selection<'a> {
             || self.has(Group::Sim)
     }
 
-    /// The filter of nextest for one kind of tests: `Unit`, `Sim` or `Netns`. It selects those of the VPN if that group
-    /// is named, and those of the named add-ons. `None` if it would select nothing.
+    /// The filter of nextest for one kind of tests: `Unit`, `Sim` or `Netns`. It selects those of
+    /// the VPN if that group is named, and those of the named add-ons. `None` if it would select
+    /// nothing.
     pub(super) fn filter(&self, kind: Group) -> Option<String> {
         let mut owners: Vec<String> = self.add_ons.iter().map(|add_on| add_on.filter()).collect();
         if kind == Group::Unit {

@@ -92,7 +92,8 @@ impl Summary {
         }
     }
 
-    /// Reads `Summary [ 1.5s] 13 tests run: 12 passed (1 slow), 1 timed out`, and the tests that are listed after it.
+    /// Reads `Summary [ 1.5s] 13 tests run: 12 passed (1 slow), 1 timed out`, and the tests that
+    /// are listed after it.
     fn read_nextest(&mut self, line: &str) {
         let line = line.trim();
         if line.starts_with("Summary [") {

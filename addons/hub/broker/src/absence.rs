@@ -32,7 +32,8 @@ impl Broker {
         absent.map(|peer| peer.record.node.clone()).collect()
     }
 
-    /// Forgets a hub that will not return, and counts the messages that wait for it. Its retained messages stay.
+    /// Forgets a hub that will not return, and counts the messages that wait for it. Its retained
+    /// messages stay.
     pub fn remove_hub(&mut self, node: &str, now: Instant) {
         self.set_clock(now);
         if let Some(id) = self.find_peer(node) {
@@ -76,7 +77,8 @@ impl Broker {
         let transient: Vec<_> = peer.filters.keys().filter(is_transient).cloned().collect();
         if !transient.is_empty() {
             let text = format!(
-                "{} has been unreachable for {} minutes: only its persistent sessions get the messages from now on",
+                "{} has been unreachable for {} minutes: only its persistent sessions get the \
+                 messages from now on",
                 peer.record,
                 LINK_GRACE / SECOND / 60
             );

@@ -1,9 +1,9 @@
 //! The size of a queue, and the back-pressure on its publishers.
 //!
-//! A burst pauses its publishers until the queue has drained. A receiver that does not drain its queue in
-//! time is slow: it pauses no publisher until its queue is empty again, and loses the messages that do not
-//! fit. The delays that one receiver causes add up, so it cannot throttle the others for ever with short
-//! pauses.
+//! A burst pauses its publishers until the queue has drained. A receiver that does not drain its
+//! queue in time is slow: it pauses no publisher until its queue is empty again, and loses the
+//! messages that do not fit. The delays that one receiver causes add up, so it cannot throttle the
+//! others for ever with short pauses.
 
 use std::collections::BTreeSet;
 

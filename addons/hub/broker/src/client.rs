@@ -264,8 +264,8 @@ impl Broker {
         }
     }
 
-    /// Publishes the will of a disconnected session when the will is due, and ends the session when it
-    /// expires.
+    /// Publishes the will of a disconnected session when the will is due, and ends the session when
+    /// it expires.
     pub(crate) fn expire_session(&mut self, id: SessionId) {
         let Some(session) = self.sessions.get_mut(&id) else {
             return;

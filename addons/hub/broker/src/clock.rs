@@ -6,12 +6,13 @@
 //! | the wall clock | the time between two runs | in both directions |
 //! | the mesh clock | the order of retained messages | forward |
 //!
-//! The mesh clock is a hybrid logical clock (Kulkarni et al., 2014). Every message between hubs carries the sender's
-//! reading, and the receiver's clock jumps forward to it. A value that is published after its hub has heard of another
-//! one, by any route, therefore has the higher reading.
+//! The mesh clock is a hybrid logical clock (Kulkarni et al., 2014). Every message between hubs
+//! carries the sender's reading, and the receiver's clock jumps forward to it. A value that is
+//! published after its hub has heard of another one, by any route, therefore has the higher
+//! reading.
 //!
-//! It keeps running in real time after a jump. Hubs that have once been linked thus agree on it, whatever their wall
-//! clocks show, and the later of two publications also wins during a partition.
+//! It keeps running in real time after a jump. Hubs that have once been linked thus agree on it,
+//! whatever their wall clocks show, and the later of two publications also wins during a partition.
 
 use minicbor::{Decode, Encode};
 
@@ -50,7 +51,8 @@ impl Clock {
             wall,
             mesh: wall,
         });
-        // A wall clock that was behind the mesh clock, and is now near it, has been corrected. No time has passed by that.
+        // A wall clock that was behind the mesh clock, and is now near it, has been corrected. No
+        // time has passed by that.
         let is_corrected = wall.abs_diff(stored.mesh) < wall.abs_diff(stored.wall);
         let elapsed = wall.saturating_sub(if is_corrected {
             stored.mesh
@@ -86,9 +88,11 @@ impl Clock {
         self.mesh(now)
     }
 
-    /// Makes the mesh clock jump forward to a reading. Returns that reading, lowered if no honest hub can have it.
+    /// Makes the mesh clock jump forward to a reading. Returns that reading, lowered if no honest
+    /// hub can have it.
     pub(crate) fn observe(&mut self, reading: Time, now: Time) -> Time {
-        // Cap hostile readings. The cap rises twice as fast as time, so honest readings soon fall below it again.
+        // Cap hostile readings. The cap rises twice as fast as time, so honest readings soon fall
+        // below it again.
         let reading = reading.min(CLOCK_CEILING + 2 * now);
         let jump = reading.saturating_sub(self.mesh(now));
         self.lead += jump;
@@ -101,7 +105,8 @@ impl Clock {
         self.stored.now
     }
 
-    /// Whether a clock has jumped since the readings were stored. The next run would take that for time that has passed.
+    /// Whether a clock has jumped since the readings were stored. The next run would take that for
+    /// time that has passed.
     pub(crate) fn needs_storing(&self, now: Time) -> bool {
         let elapsed = now - self.stored.now;
         self.wall(now).abs_diff(self.stored.wall + elapsed) >= CLOCK_JUMP_MIN

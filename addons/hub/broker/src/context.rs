@@ -1,4 +1,5 @@
-//! The state that all parts of the broker need: the clock, the timer, counters, and outputs that wait to be polled.
+//! The state that all parts of the broker need: the clock, the timer, counters, and outputs that
+//! wait to be polled.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;

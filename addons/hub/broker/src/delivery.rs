@@ -50,8 +50,8 @@ impl Delivery {
         self.message.size() + size_of_val(self.identifiers.as_slice())
     }
 
-    /// Whether the delivery waits for a disconnected session. A will does so at any QoS, because it may be published
-    /// at the hub's start, before any client is back. So does a correction.
+    /// Whether the delivery waits for a disconnected session. A will does so at any QoS, because it
+    /// may be published at the hub's start, before any client is back. So does a correction.
     pub(crate) fn is_kept_while_offline(&self) -> bool {
         self.qos > 0 || self.message.will.is_some() || self.is_correction
     }

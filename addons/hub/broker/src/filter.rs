@@ -1,4 +1,5 @@
-//! Topics, topic filters (MQTT 5, sections 4.7 and 4.8), and the index of all subscriptions in the mesh.
+//! Topics, topic filters (MQTT 5, sections 4.7 and 4.8), and the index of all subscriptions in the
+//! mesh.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use crate::peer::PeerId;
 use crate::session::SessionId;
 use crate::subscription::Subscription;
 
-/// Subscribers by filter. Filters are grouped by their [`prefix`], so a topic needs one lookup for each level.
+/// Subscribers by filter. Filters are grouped by their [`prefix`], so a topic needs one lookup for
+/// each level.
 #[derive(Default)]
 pub(crate) struct Index(BTreeMap<String, BTreeMap<String, Subscribers>>);
 
@@ -114,7 +116,8 @@ pub fn is_filter(filter: &str) -> bool {
         && (!is_shared(filter) || split_shared(filter).is_some_and(|(group, _)| is_topic(group)))
 }
 
-/// Whether a string has no control characters or noncharacters. Subscribers may disconnect when they receive one.
+/// Whether a string has no control characters or noncharacters. Subscribers may disconnect when
+/// they receive one.
 pub(crate) fn is_text(text: &str) -> bool {
     !text.chars().any(|c| {
         c.is_control() || ('\u{fdd0}'..='\u{fdef}').contains(&c) || u32::from(c) & 0xfffe == 0xfffe

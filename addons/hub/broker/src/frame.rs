@@ -1,15 +1,17 @@
 //! The messages between the brokers of two hubs.
 //!
-//! A link message is a CBOR sequence: the sender's mesh clock in microseconds, then any number of [`Frame`]s. A variant
-//! is `[number, [fields]]`, and a struct is an array. Receivers ignore additional fields, and close the link on anything
-//! else that they cannot parse. All times in a message are by the sender's mesh clock.
+//! A link message is a CBOR sequence: the sender's mesh clock in microseconds, then any number of
+//! [`Frame`]s. A variant is `[number, [fields]]`, and a struct is an array. Receivers ignore
+//! additional fields, and close the link on anything else that they cannot parse. All times in a
+//! message are by the sender's mesh clock.
 //!
-//! Each side starts with `Hello`, an `Interest` for each filter, and a `Barrier`. After the other side's `Hello`, it
-//! resends its unacknowledged items, lists its wills and offers its retained messages. A link is silent unless there
-//! are messages, changes of subscriptions, unfinished jobs or wills.
+//! Each side starts with `Hello`, an `Interest` for each filter, and a `Barrier`. After the other
+//! side's `Hello`, it resends its unacknowledged items, lists its wills and offers its retained
+//! messages. A link is silent unless there are messages, changes of subscriptions, unfinished jobs
+//! or wills.
 //!
-//! An *old* hub, such as that of commit 3b3775b, has no second field in its `Hello`. It gets no variant that is marked
-//! as new, and no message above 1 MiB.
+//! An *old* hub, such as that of commit 3b3775b, has no second field in its `Hello`. It gets no
+//! variant that is marked as new, and no message above 1 MiB.
 
 use hub_engine::NodeId;
 use minicbor::{Decode, Encode};
@@ -20,26 +22,28 @@ use crate::will::Will;
 
 #[derive(Encode, Decode)]
 pub(crate) enum Frame<'a> {
-    /// The sender's epoch and its latest sequence number. The epoch is the random start of these numbers, and changes
-    /// when the sender has lost its queue. The filters up to the next `Barrier` replace all earlier ones. `Hello` is
-    /// sent again when the policy changes.
+    /// The sender's epoch and its latest sequence number. The epoch is the random start of these
+    /// numbers, and changes when the sender has lost its queue. The filters up to the next
+    /// `Barrier` replace all earlier ones. `Hello` is sent again when the policy changes.
     #[n(0)]
     Hello(#[n(0)] u64, #[n(1)] Option<u64>),
-    /// The sender's subscribers of a filter. To or from an old hub, a new filter also requests its retained messages.
+    /// The sender's subscribers of a filter. To or from an old hub, a new filter also requests its
+    /// retained messages.
     #[n(1)]
     Interest(#[b(0)] &'a str, #[n(1)] Interest),
     /// Requests an [`Item::Confirm`] with this number. Numbers increase.
     #[n(2)]
     Barrier(#[n(0)] u64),
-    /// An item with its sequence number. Numbers increase, with gaps. The receiver ignores an item whose
-    /// number does not increase.
+    /// An item with its sequence number. Numbers increase, with gaps. The receiver ignores an item
+    /// whose number does not increase.
     #[n(3)]
     Item(#[n(0)] u64, #[n(1)] Item),
     /// Acknowledges all items up to a sequence number. Their effects are on disk.
     #[n(4)]
     Ack(#[n(0)] u64),
-    /// The sender is waiting for outcomes. The receiver returns the jobs that a connected member on another
-    /// hub can take, because such a member may have connected while the jobs were in flight.
+    /// The sender is waiting for outcomes. The receiver returns the jobs that a connected member on
+    /// another hub can take, because such a member may have connected while the jobs were in
+    /// flight.
     #[n(5)]
     Probe,
     /// New. Requests an [`Item::Copy`] of a topic that was offered.
@@ -58,7 +62,8 @@ pub(crate) struct Interest {
     /// For a shared subscription, the number of sessions with a connection.
     #[n(1)]
     pub connected: u16,
-    /// The longest expiry interval of the sessions that subscribe with QoS 1 or 2. An old hub sends none.
+    /// The longest expiry interval of the sessions that subscribe with QoS 1 or 2. An old hub sends
+    /// none.
     #[cbor(n(2), default)]
     pub expiry_s: u32,
 }
@@ -69,14 +74,16 @@ pub(crate) enum Item {
     /// A new message for all subscriptions that are not shared, with its clock if it is retained.
     #[n(0)]
     Publish(#[n(0)] Message, #[n(1)] Option<Time>),
-    /// To or from an old hub: a requested retained message or tombstone that was published at the sender, with its
-    /// clock.
+    /// To or from an old hub: a requested retained message or tombstone that was published at the
+    /// sender, with its clock.
     #[n(1)]
     Retained(#[n(0)] Message, #[n(1)] Time),
-    /// The sender knows all filters before this barrier, and has offered or sent its retained messages.
+    /// The sender knows all filters before this barrier, and has offered or sent its retained
+    /// messages.
     #[n(2)]
     Confirm(#[n(0)] u64),
-    /// A message for one member of a shared subscription, and whether that member may be disconnected.
+    /// A message for one member of a shared subscription, and whether that member may be
+    /// disconnected.
     #[n(3)]
     Job(#[n(0)] Message, #[n(1)] String, #[n(2)] bool),
     /// The outcome of the job with this sequence number, if its QoS is 1 or 2.
@@ -99,7 +106,8 @@ pub(crate) enum Item {
     Wills(#[n(0)] Vec<u64>),
 }
 
-/// The order of the retained messages of one topic: the clock, and then a hash of the origin's node ID.
+/// The order of the retained messages of one topic: the clock, and then a hash of the origin's node
+/// ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) struct Rank(#[n(0)] pub Time, #[n(1)] pub u32);
 
@@ -147,7 +155,8 @@ impl Item {
         }
     }
 
-    /// The message of a `Publish` or `Job`. Dropping it is a loss, whereas retained copies are offered again.
+    /// The message of a `Publish` or `Job`. Dropping it is a loss, whereas retained copies are
+    /// offered again.
     pub(crate) fn publication(&self) -> Option<&Message> {
         self.message()
             .filter(|_| matches!(self, Self::Publish(..) | Self::Job(..)))

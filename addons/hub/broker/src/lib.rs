@@ -1,15 +1,18 @@
-//! An MQTT broker that shares its topics with the brokers of other hubs. `addons/hub/topics.md` states its
-//! guarantees.
+//! An MQTT broker that shares its topics with the brokers of other hubs. `addons/hub/topics.md`
+//! states its guarantees.
 //!
 //! A message takes this path:
 //!
 //! 1. `client` reads a PUBLISH, which `packet` parses.
-//! 2. `message` finds its subscribers in the index of `filter`; `shared` selects one member of each group.
+//! 2. `message` finds its subscribers in the index of `filter`; `shared` selects one member of each
+//!    group.
 //! 3. It waits in the queue of each `session` and `peer`, which `backlog` limits.
-//! 4. `reply` writes it to a client. Or it travels on a `link` to another hub, which continues at step 2.
+//! 4. `reply` writes it to a client. Or it travels on a `link` to another hub, which continues at
+//!    step 2.
 //!
-//! Only retained messages travel via a third hub (`replication`). A message is on disk before it is acknowledged
-//! (`store`), and `loss` reports each one that is given up. Grants are checked whenever a message arrives or leaves.
+//! Only retained messages travel via a third hub (`replication`). A message is on disk before it is
+//! acknowledged (`store`), and `loss` reports each one that is given up. Grants are checked
+//! whenever a message arrives or leaves.
 
 mod absence;
 mod backlog;
@@ -137,8 +140,8 @@ impl Broker {
         broker
     }
 
-    /// The retained topics at this hub and the filters in the mesh, sorted by name. It lists those that `filter`
-    /// covers and that `grants` allow subscribing to.
+    /// The retained topics at this hub and the filters in the mesh, sorted by name. It lists those
+    /// that `filter` covers and that `grants` allow subscribing to.
     #[must_use]
     pub fn topics(&self, filter: &str, grants: &Grants) -> Vec<TopicSummary> {
         let is_listed = |name: &str| covers(filter, name) && grants.allows(Action::Subscribe, name);
@@ -211,7 +214,8 @@ impl Broker {
         self.answer_requests();
     }
 
-    /// Moves messages from queues to outputs. All messages of one input share a write to each connection.
+    /// Moves messages from queues to outputs. All messages of one input share a write to each
+    /// connection.
     fn flush(&mut self) {
         if std::mem::take(&mut self.have_groups_changed) {
             self.rebalance();

@@ -57,7 +57,8 @@ impl Broker {
         id
     }
 
-    /// Applies a peer's grants, and sends all filters. The peer answers with its wills and retained messages.
+    /// Applies a peer's grants, and sends all filters. The peer answers with its wills and retained
+    /// messages.
     pub(crate) fn greet(&mut self, id: PeerId, grants: Grants) {
         let (peer, context) = self.peer(id);
         let has_changed = std::mem::replace(&mut peer.record.grants, grants) != peer.record.grants;
@@ -103,7 +104,8 @@ impl Broker {
         self.greet(id, self.peers[&id].record.grants.clone());
     }
 
-    /// Removes the retained messages that a peer may no longer publish. Other hubs may have valid ones instead.
+    /// Removes the retained messages that a peer may no longer publish. Other hubs may have valid
+    /// ones instead.
     fn remove_denied(&mut self, id: PeerId) {
         self.withdraw_presumed_wills(id);
         let record = &self.peers[&id].record;
@@ -111,7 +113,8 @@ impl Broker {
             entry.is_from(&record.node) && !record.may_publish(&entry.message.topic)
         };
         if self.retained.remove_where(is_denied, &mut self.context) {
-            // One change of the policy may affect many hubs, so the greetings wait a moment and are combined.
+            // One change of the policy may affect many hubs, so the greetings wait a moment and are
+            // combined.
             let deadline = self.context.wake_after(GREETING_INTERVAL);
             for link in self
                 .peers
@@ -137,7 +140,8 @@ impl Broker {
         let result = self.read_frames(id, bytes);
         self.correct_outdated(id);
         let (peer, context) = self.peer(id);
-        // Store `received` together with the items' effects, so that an item that is resent after a crash is ignored.
+        // Store `received` together with the items' effects, so that an item that is resent after a
+        // crash is ignored.
         if context.needs_sync {
             peer.store(context);
         }

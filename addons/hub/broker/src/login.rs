@@ -1,4 +1,5 @@
-//! The name and password in a CONNECT. The hub checks those of a device before the broker sees its connection.
+//! The name and password in a CONNECT. The hub checks those of a device before the broker sees its
+//! connection.
 
 use mqtt_protocol_core::mqtt::packet::FixedHeader;
 use mqtt_protocol_core::mqtt::result_code::ConnectReasonCode;

@@ -1,4 +1,5 @@
-//! The counters and the lines in the log for messages that are given up, and for clients that are refused.
+//! The counters and the lines in the log for messages that are given up, and for clients that are
+//! refused.
 
 use mqtt_protocol_core::mqtt::result_code::ConnectReasonCode;
 
@@ -63,13 +64,16 @@ impl Loss {
             }
             Self::SystemTopic => "only the hub publishes below $SYS",
             Self::RetainedFull => {
-                "it cannot be retained, because a client may retain 12 MiB and a hub 16 MiB; delete other retained messages"
+                "it cannot be retained, because a client may retain 12 MiB and a hub 16 MiB; \
+                 delete other retained messages"
             }
             Self::Slow => {
-                "it reads too slowly; QoS 1 and a persistent session would keep its messages on disk"
+                "it reads too slowly; QoS 1 and a persistent session would keep its messages on \
+                 disk"
             }
             Self::DiskLimit => {
-                "its queue has reached the disk limit; reconnect it, free disk space, or raise HOPMESH_HUB_DISK_LIMIT"
+                "its queue has reached the disk limit; reconnect it, free disk space, or raise \
+                 HOPMESH_HUB_DISK_LIMIT"
             }
             Self::Expired => "the message has expired",
             Self::TooLarge => "the message is above the client's own size limit",
@@ -96,8 +100,8 @@ impl Loss {
 }
 
 impl Context {
-    /// Counts and reports a message that is given up. `party` is the sender if the message was not accepted, and
-    /// otherwise the receiver.
+    /// Counts and reports a message that is given up. `party` is the sender if the message was not
+    /// accepted, and otherwise the receiver.
     pub(crate) fn lose(&mut self, message: &Message, loss: Loss, party: &impl Party) {
         self.count(loss.counter());
         if loss == Loss::DiskLimit && self.now >= self.next_disk_probe {
@@ -150,7 +154,8 @@ impl Context {
             }
             ConnectReasonCode::TopicNameInvalid => "its will has an invalid topic",
             ConnectReasonCode::NotAuthorized => {
-                "the topic of its will is not allowed; see `hopmesh policy show` or `hopmesh hub device list`"
+                "the topic of its will is not allowed; see `hopmesh policy show` or \
+                 `hopmesh hub device list`"
             }
             _ => "there are too many sessions or wills; end those that are no longer needed",
         };
@@ -166,7 +171,8 @@ impl Context {
     pub(crate) fn report_violation(&mut self, owner: &str, reason: Reason, detail: String) {
         let reason = match reason {
             Reason::PacketTooLarge => format!(
-                "its message is larger than the size limit of {} bytes; raise HOPMESH_HUB_SIZE_LIMIT",
+                "its message is larger than the size limit of {} bytes; raise \
+                 HOPMESH_HUB_SIZE_LIMIT",
                 self.settings.size_limit
             ),
             Reason::QuotaExceeded => "it does not read the hub's replies".to_owned(),

@@ -1,4 +1,5 @@
-//! An application message, and its path from the publisher into the queues of sessions and other hubs.
+//! An application message, and its path from the publisher into the queues of sessions and other
+//! hubs.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -106,8 +107,8 @@ impl<C> Decode<'_, C> for Message {
 /// The source of a message, which decides the subscriptions that receive it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// A client of this hub, with the clock of a retained message. Only messages from this source go to other
-    /// hubs and to groups.
+    /// A client of this hub, with the clock of a retained message. Only messages from this source
+    /// go to other hubs and to groups.
     Client(SessionId, Option<Time>),
     /// A client of another hub, or the hub itself.
     Hub,
@@ -118,8 +119,8 @@ pub(crate) enum Source {
 }
 
 impl Broker {
-    /// Publishes a client's message or will, whose expiry counts from time 0. A message that cannot be
-    /// retained still reaches subscribers, unless the client `learns_result`.
+    /// Publishes a client's message or will, whose expiry counts from time 0. A message that cannot
+    /// be retained still reaches subscribers, unless the client `learns_result`.
     pub(crate) fn publish(
         &mut self,
         session: SessionId,

@@ -1,7 +1,8 @@
-//! The packets from clients. `mqtt-protocol-core` parses them; this module removes the differences between the versions.
+//! The packets from clients. `mqtt-protocol-core` parses them; this module removes the differences
+//! between the versions.
 //!
-//! The library's `Connection` is not used: it keeps unacknowledged messages to itself, while the broker must store
-//! them, expire them and move them between the members of a shared subscription.
+//! The library's `Connection` is not used: it keeps unacknowledged messages to itself, while the
+//! broker must store them, expire them and move them between the members of a shared subscription.
 
 use mqtt_protocol_core::mqtt::packet::prelude::PropertyValueAccess;
 use mqtt_protocol_core::mqtt::packet::{
@@ -85,7 +86,8 @@ pub(crate) enum Version {
     V5,
 }
 
-/// The bit of the protocol level with which mosquitto announces a bridge (`try_private` in mosquitto.conf(5)).
+/// The bit of the protocol level with which mosquitto announces a bridge (`try_private` in
+/// mosquitto.conf(5)).
 const BRIDGE: u8 = 0x80;
 /// The position of the flags in a CONNECT of MQTT 3.1.1 or 5, and two of them.
 const FLAGS: usize = 7;
@@ -258,7 +260,8 @@ fn parse_connect(body: &[u8]) -> Result<Packet, MqttError> {
     // The library knows neither bridges nor MQTT 3.1, whose fields are those of 3.1.1.
     let mut body = [b"\0\x04MQTT", &[parsed_level][..], rest].concat();
     let is_v5 = version == Version::V5;
-    // It also refuses a password without a user name, which MQTT 5 allows. Such a password is read as the name.
+    // It also refuses a password without a user name, which MQTT 5 allows. Such a password is read
+    // as the name.
     if is_v5 && body[FLAGS] & (USER_NAME | PASSWORD) == PASSWORD {
         body[FLAGS] ^= USER_NAME | PASSWORD;
     }

@@ -95,7 +95,8 @@ pub(crate) struct Link {
     pub generation: Option<Generation>,
     /// Our highest barrier that the peer has confirmed.
     pub confirmed: u64,
-    /// The barrier after our last `Hello` or request for a copy. Earlier confirmations do not count.
+    /// The barrier after our last `Hello` or request for a copy. Earlier confirmations do not
+    /// count.
     pub awaited: u64,
     /// Whether the peer's answer to our `Hello` is incomplete.
     pub is_greeting: bool,
@@ -125,7 +126,8 @@ pub(crate) enum Generation {
 }
 
 impl Link {
-    /// Counts a message that costs a pass over all retained messages or wills. Returns false if there are too many.
+    /// Counts a message that costs a pass over all retained messages or wills. Returns false if
+    /// there are too many.
     pub(crate) fn admits_greeting(&mut self, now: Time) -> bool {
         self.greetings_until = self.greetings_until.max(now) + GREETING_INTERVAL;
         self.greetings_until <= now + GREETING_BURST * GREETING_INTERVAL
@@ -161,7 +163,8 @@ impl Peer {
             record.own_epoch = random / 2;
             record.reserved = record.own_epoch;
         }
-        // After a backup was restored, this jump keeps new items from repeating numbers that the peer has seen.
+        // After a backup was restored, this jump keeps new items from repeating numbers that the
+        // peer has seen.
         let sequence = record.reserved + u64::from(random as u32);
         let absence = Some((now, Absence::Short));
         let wills = HeldWills::new(now);

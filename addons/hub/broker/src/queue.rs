@@ -1,5 +1,6 @@
-//! The items for another hub. A reliable item is stored with its sequence number before it is sent, and deleted when
-//! the other hub has it on disk. A restart of either hub therefore neither loses nor repeats it.
+//! The items for another hub. A reliable item is stored with its sequence number before it is sent,
+//! and deleted when the other hub has it on disk. A restart of either hub therefore neither loses
+//! nor repeats it.
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -52,7 +53,8 @@ impl Queue {
 }
 
 impl Peer {
-    /// Queues a message for sessions with this expiry interval. Returns false if it is dropped and counted.
+    /// Queues a message for sessions with this expiry interval. Returns false if it is dropped and
+    /// counted.
     pub(crate) fn queue_message(
         &mut self,
         item: Item,
@@ -243,7 +245,8 @@ impl Peer {
         );
     }
 
-    /// Drops the unsent items for which `judge` returns a reason, and counts the messages among them.
+    /// Drops the unsent items for which `judge` returns a reason, and counts the messages among
+    /// them.
     pub(crate) fn give_up(
         &mut self,
         judge: impl Fn(&Queued) -> Option<Loss>,
@@ -270,7 +273,8 @@ impl Peer {
         !self.queue.unsent.is_empty()
     }
 
-    /// An item that a crash brings back is resent and ignored. A job stays in the store until it is recalled.
+    /// An item that a crash brings back is resent and ignored. A job stays in the store until it is
+    /// recalled.
     fn release(&mut self, queued: &Queued, context: &mut Context) {
         self.backlog.remove(queued.item.size(), context);
         if queued.item.publication().is_none() {

@@ -1,11 +1,14 @@
-//! Gives every hub a copy of each retained message that it may receive, whether or not it has a subscriber.
+//! Gives every hub a copy of each retained message that it may receive, whether or not it has a
+//! subscriber.
 //!
 //! 1. The publisher's hub sends a new message to all linked hubs at once.
-//! 2. A hub that receives a newer message offers it to the others a little later. They request it only if they lack it,
-//!    like the lazy push of Plumtree (Leitão, Pereira and Rodrigues, 2007).
-//! 3. A new link starts with offers for all topics, which repairs whatever a partition or a crash has lost.
+//! 2. A hub that receives a newer message offers it to the others a little later. They request it
+//!    only if they lack it, like the lazy push of Plumtree (Leitão, Pereira and Rodrigues, 2007).
+//! 3. A new link starts with offers for all topics, which repairs whatever a partition or a crash
+//!    has lost.
 //!
-//! An old hub takes no offers. For each of its filters, it gets the matching messages that were published here.
+//! An old hub takes no offers. For each of its filters, it gets the matching messages that were
+//! published here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -65,7 +68,8 @@ impl Replication {
 }
 
 impl Peer {
-    /// Sends the value that a topic has when the link has room. Without a link, the next one will offer it.
+    /// Sends the value that a topic has when the link has room. Without a link, the next one will
+    /// offer it.
     pub(crate) fn send_copy(&mut self, topic: &str, context: &mut Context) {
         let Some(link) = &mut self.link else { return };
         match link.generation {
@@ -124,8 +128,9 @@ impl Peer {
         }
     }
 
-    /// Queues a batch of items once the previous batch has been sent, and confirms the peer's barrier after the last
-    /// one. Using the queue keeps retained messages from overtaking older values.
+    /// Queues a batch of items once the previous batch has been sent, and confirms the peer's
+    /// barrier after the last one. Using the queue keeps retained messages from overtaking older
+    /// values.
     pub(crate) fn replicate(&mut self, retained: &Retained, context: &mut Context) {
         let next = self.queue.next().unwrap_or(u64::MAX);
         let Some(link) = self
@@ -263,7 +268,8 @@ impl Broker {
         }
     }
 
-    /// Sends the newest values again to subscribers that have just received outdated ones from a peer.
+    /// Sends the newest values again to subscribers that have just received outdated ones from a
+    /// peer.
     pub(crate) fn correct_outdated(&mut self, id: PeerId) {
         let Some(link) = &mut self.peer(id).0.link else {
             return;
@@ -283,7 +289,8 @@ impl Broker {
         version: Time,
         sent: Time,
     ) {
-        // The mesh clock may have jumped since this message was published. That must not make it newer.
+        // The mesh clock may have jumped since this message was published. That must not make it
+        // newer.
         let entry = self.entry_of(
             id,
             message,
@@ -305,7 +312,8 @@ impl Broker {
     /// The entry for a message that was published at a peer, whose clock is behind ours by `lag`.
     fn entry_of(&mut self, id: PeerId, message: Message, version: Time, lag: Time) -> Entry {
         let (peer, context) = self.peer(id);
-        // An old hub does not follow the mesh clock. If its own clock is far behind, only the message's age counts.
+        // An old hub does not follow the mesh clock. If its own clock is far behind, only the
+        // message's age counts.
         let is_behind = !peer.is_current() && lag > CLOCK_SKEW_MAX;
         let clock = if is_behind {
             version.saturating_add(lag)
@@ -349,8 +357,8 @@ impl Broker {
         );
     }
 
-    /// Keeps an entry if it is the newest, and offers it to all hubs but `sender`. If it was fetched, subscribers get
-    /// it now.
+    /// Keeps an entry if it is the newest, and offers it to all hubs but `sender`. If it was
+    /// fetched, subscribers get it now.
     pub(crate) fn merge(&mut self, entry: Entry, sender: PeerId) {
         let held = self.retained.get(&entry.message.topic);
         let beats = |held: Option<&Entry>| held.is_none_or(|held| entry.compare(held).is_gt());

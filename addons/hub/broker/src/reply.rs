@@ -1,4 +1,5 @@
-//! The packets to clients. They are written straight into the connection's buffer, so a delivery allocates nothing.
+//! The packets to clients. They are written straight into the connection's buffer, so a delivery
+//! allocates nothing.
 
 use mqtt_protocol_core::mqtt::packet::{FixedHeader, PropertyId, VariableByteInteger};
 use mqtt_protocol_core::mqtt::result_code::{

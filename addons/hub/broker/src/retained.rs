@@ -1,4 +1,5 @@
-//! The retained messages of all hubs. For each topic, the highest [rank](Entry::rank) wins; an empty payload is a tombstone.
+//! The retained messages of all hubs. For each topic, the highest [rank](Entry::rank) wins; an
+//! empty payload is a tombstone.
 
 mod entry;
 mod presumed;
@@ -106,7 +107,8 @@ impl Retained {
     ) -> Option<Time> {
         let held = self.get(&message.topic);
         let after_held = held.map_or(0, |held| held.clock + 1);
-        // A will from the last run follows the values of that run. It must not replace any that has arrived since.
+        // A will from the last run follows the values of that run. It must not replace any that has
+        // arrived since.
         let earlier_will = message
             .will
             .filter(|number| *number <= context.clock.at_start);
@@ -120,7 +122,8 @@ impl Retained {
         let clock = earlier_will
             .unwrap_or_else(|| context.clock.tick(context.now))
             .max(after_held);
-        // The will would lose against a value that other hubs have, and that a crash has taken from this one.
+        // The will would lose against a value that other hubs have, and that a crash has taken from
+        // this one.
         context.needs_sync |= client
             .will
             .as_ref()
@@ -136,8 +139,8 @@ impl Retained {
         Some(clock)
     }
 
-    /// Retains a newer entry from another hub. If there is no room, it still removes the outdated one, and returns
-    /// false.
+    /// Retains a newer entry from another hub. If there is no room, it still removes the outdated
+    /// one, and returns false.
     pub(crate) fn replace(
         &mut self,
         entry: Entry,
@@ -177,7 +180,8 @@ impl Retained {
         }
         entry.serial = context.next_serial();
         let key = Key::Retained(&entry.message.topic);
-        // A sensor's readings with QoS 0 are not acknowledged. A write for each of them would wear out an SD card.
+        // A sensor's readings with QoS 0 are not acknowledged. A write for each of them would wear
+        // out an SD card.
         if entry.message.qos == 0 {
             context.store_later(key, &entry)
         } else {
@@ -187,8 +191,9 @@ impl Retained {
         true
     }
 
-    /// Removes the older half of the tombstones and expired messages that share the full quota of an entry. The newer
-    /// ones are more likely to be needed against a hub that returns with an outdated value.
+    /// Removes the older half of the tombstones and expired messages that share the full quota of
+    /// an entry. The newer ones are more likely to be needed against a hub that returns with an
+    /// outdated value.
     fn evict(&mut self, new: &Entry, context: &mut Context) {
         let fits_owner = self.fits_owner(new);
         let shares_quota = |held: &&Entry| {
@@ -209,8 +214,8 @@ impl Retained {
             .for_each(|(_, message)| self.remove(&message.topic, context));
     }
 
-    /// Whether there is room for an entry. Our own messages keep their share regardless of other hubs'
-    /// messages.
+    /// Whether there is room for an entry. Our own messages keep their share regardless of other
+    /// hubs' messages.
     fn fits(&self, entry: &Entry) -> bool {
         let replaced = self
             .entries

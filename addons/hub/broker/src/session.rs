@@ -36,8 +36,8 @@ pub(crate) struct Session {
     /// The size of `queue` and `in_flight`.
     pub backlog: Backlog,
     pub queue: VecDeque<Delivery>,
-    /// Whether the session survives a restart. If it has started without an expiry interval, only its will and its
-    /// jobs are stored.
+    /// Whether the session survives a restart. If it has started without an expiry interval, only
+    /// its will and its jobs are stored.
     pub is_persistent: bool,
     /// Whether the client has retained a message since our last acknowledgement.
     pub has_unsynced_retained: bool,
@@ -125,7 +125,8 @@ impl Session {
     }
 
     pub(crate) fn enqueue(&mut self, mut delivery: Delivery, context: &mut Context) {
-        // A client that returns after its will must not stay "offline" only because "online" has QoS 0.
+        // A client that returns after its will must not stay "offline" only because "online" has
+        // QoS 0.
         delivery.is_correction |=
             self.connection.is_none() && self.will_topics.remove(&delivery.message.topic);
         if self.connection.is_none() && !delivery.is_kept_while_offline() {
@@ -173,8 +174,8 @@ impl Session {
         }
     }
 
-    /// Sends as much as the client and its socket accept. Returns the tickets of the jobs that this call has
-    /// finished.
+    /// Sends as much as the client and its socket accept. Returns the tickets of the jobs that this
+    /// call has finished.
     pub(crate) fn flush(&mut self, retained: &Retained, context: &mut Context) -> Vec<Ticket> {
         let mut finished = vec![];
         let Some((connection, dialect)) = self.connection else {
@@ -194,7 +195,8 @@ impl Session {
                 Err(loss) => context.lose(&delivery.message, loss, &self.record),
             }
             if result.is_err() && is_bound {
-                // The client may hold this packet ID, and would take the next message with it for a repetition.
+                // The client may hold this packet ID, and would take the next message with it for a
+                // repetition.
                 delivery.is_received = true;
                 self.queue.push_front(delivery);
             } else if result.is_ok() && delivery.qos > 0 {
@@ -263,8 +265,8 @@ impl Session {
         if is_sent { Ok(()) } else { Err(Loss::TooLarge) }
     }
 
-    /// Returns the ticket of another hub's job that is now finished. Ignores an unknown ID, which a client may repeat
-    /// after it has reconnected.
+    /// Returns the ticket of another hub's job that is now finished. Ignores an unknown ID, which a
+    /// client may repeat after it has reconnected.
     pub(crate) fn handle_acknowledgement(
         &mut self,
         kind: Acknowledgement,
@@ -334,7 +336,8 @@ impl Session {
         selected
     }
 
-    /// Whether a delivery is in the store. A job always is, because it must find another member after a crash.
+    /// Whether a delivery is in the store. A job always is, because it must find another member
+    /// after a crash.
     fn stores(&self, delivery: &Delivery) -> bool {
         (self.is_persistent && delivery.is_kept_while_offline())
             || (delivery.job.is_some() && delivery.message.qos > 0)
@@ -342,7 +345,8 @@ impl Session {
 
     fn store_progress(&self, delivery: &Delivery, context: &mut Context) {
         if self.stores(delivery) {
-            // A client recognises a repeated QoS 2 message only by its packet ID. With QoS 1, a new ID does no harm.
+            // A client recognises a repeated QoS 2 message only by its packet ID. With QoS 1, a new
+            // ID does no harm.
             context.needs_sync |= delivery.qos == 2;
             context.store_later(
                 Key::Progress(self.id, delivery.serial),

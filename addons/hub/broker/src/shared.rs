@@ -1,8 +1,9 @@
-//! Shared subscriptions. A message for a group is a job, which one member in the whole mesh receives.
+//! Shared subscriptions. A message for a group is a job, which one member in the whole mesh
+//! receives.
 //!
-//! The publisher's hub selects the member. If the member is on another hub, the publisher's hub keeps the job
-//! until that hub reports an [`Outcome`]. Jobs never travel via a third hub, so the receiver can always check
-//! the publisher's grants.
+//! The publisher's hub selects the member. If the member is on another hub, the publisher's hub
+//! keeps the job until that hub reports an [`Outcome`]. Jobs never travel via a third hub, so the
+//! receiver can always check the publisher's grants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,16 +25,18 @@ pub(crate) struct Job {
     /// `None` at the publisher's hub.
     #[n(1)]
     pub ticket: Option<Ticket>,
-    /// Whether a disconnected member may get the job. False if the publisher's hub expected a connected one here.
+    /// Whether a disconnected member may get the job. False if the publisher's hub expected a
+    /// connected one here.
     #[n(2)]
     pub may_wait: bool,
-    /// Refusals by hub since the job last waited. After one, skip that hub's connected members; after two, skip the hub.
+    /// Refusals by hub since the job last waited. After one, skip that hub's connected members;
+    /// after two, skip the hub.
     #[cbor(skip)]
     pub refusals: BTreeMap<PeerId, u64>,
 }
 
-/// The hub that a job came from, and the job's sequence number. A job with QoS 0 has no number, because its
-/// hub does not keep it.
+/// The hub that a job came from, and the job's sequence number. A job with QoS 0 has no number,
+/// because its hub does not keep it.
 #[derive(Clone, Copy, Encode, Decode)]
 pub(crate) struct Ticket(#[n(0)] pub PeerId, #[n(1)] pub Option<u64>);
 
@@ -260,8 +263,8 @@ impl Broker {
         self.dispatch(&message, job);
     }
 
-    /// Takes jobs back from a hub that will never report their outcome. `select` gets the sequence number and the
-    /// group of each job.
+    /// Takes jobs back from a hub that will never report their outcome. `select` gets the sequence
+    /// number and the group of each job.
     pub(crate) fn abandon_jobs(&mut self, id: PeerId, select: impl Fn(u64, &str) -> bool) {
         let jobs = self.peers[&id]
             .jobs
@@ -282,8 +285,8 @@ impl Broker {
     }
 }
 
-/// Whether the member may have received the message with QoS 2. If so, no other member may receive it (MQTT
-/// 5, section 4.8.2).
+/// Whether the member may have received the message with QoS 2. If so, no other member may receive
+/// it (MQTT 5, section 4.8.2).
 pub(crate) fn is_bound(delivery: &Delivery) -> bool {
     delivery.qos == 2 && delivery.packet_id != 0
 }

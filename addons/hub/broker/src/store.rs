@@ -14,7 +14,8 @@ use crate::retained::Entry;
 use crate::session::{self, Session, SessionId};
 use crate::{Broker, system};
 
-/// Encoded keys sort by their variant's number, so sessions and peers are restored before their parts.
+/// Encoded keys sort by their variant's number, so sessions and peers are restored before their
+/// parts.
 #[derive(Clone, Copy, Encode, Decode)]
 pub(crate) enum Key<'a> {
     #[n(0)]
@@ -27,7 +28,8 @@ pub(crate) enum Key<'a> {
     Unreleased(#[n(0)] SessionId, #[n(1)] u16),
     #[n(4)]
     Peer(#[n(0)] PeerId),
-    /// A peer's filter. Storing it lets the broker queue messages for the peer before its link is back.
+    /// A peer's filter. Storing it lets the broker queue messages for the peer before its link is
+    /// back.
     #[n(5)]
     Interest(#[n(0)] PeerId, #[b(1)] &'a str),
     #[n(6)]
@@ -47,8 +49,8 @@ pub(crate) enum Key<'a> {
     /// The [`Readings`] of the clocks.
     #[n(11)]
     Clock,
-    /// The current `packet_id` and `is_received` of a delivery. Storing the whole message again would make a queue
-    /// need more disk space while it drains.
+    /// The current `packet_id` and `is_received` of a delivery. Storing the whole message again
+    /// would make a queue need more disk space while it drains.
     #[n(12)]
     Progress(#[n(0)] SessionId, #[n(1)] u64),
 }
@@ -63,7 +65,8 @@ impl Broker {
         for (key, value) in stored {
             if self.restore_value(&key, &value).is_none() {
                 self.context.count("dropped_unreadable");
-                let text = "deleted a stored entry that this version cannot read: update hopmesh-hub if it was downgraded";
+                let text = "deleted a stored entry that this version cannot read: update \
+                    hopmesh-hub if it was downgraded";
                 self.context.warn(
                     text.into(),
                     format!("key {:02x?}", &key[..key.len().min(size_of::<u128>())]),
@@ -96,7 +99,8 @@ impl Broker {
                     .as_mut()
                     .filter(|_| record.disconnected.is_none())
                 {
-                    // The connection ended with the last run, so the delay has been running since then.
+                    // The connection ended with the last run, so the delay has been running since
+                    // then.
                     let last_alive = self.context.clock.stored_at() + CLOCK_STORE_INTERVAL;
                     let downtime_s = self.context.now.saturating_sub(last_alive) / SECOND;
                     will.delay_s = will
@@ -115,7 +119,8 @@ impl Broker {
             }
             Key::Delivery(id, _) => {
                 let delivery = decode::<Delivery>(value).ok()?;
-                // A job may belong to a session that has ended with the last run. This stand-in passes it on.
+                // A job may belong to a session that has ended with the last run. This stand-in
+                // passes it on.
                 let ended = || Session::new(id, session::Record::default(), true);
                 let session = self.sessions.entry(id).or_insert_with(ended);
                 session.backlog.add(delivery.size(), &mut self.context);

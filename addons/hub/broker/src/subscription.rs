@@ -1,9 +1,10 @@
 //! SUBSCRIBE and UNSUBSCRIBE.
 //!
 //! 1. The subscription enters the index and receives new messages at once.
-//! 2. The other hubs receive the filter and a barrier. They store the filter, bring our retained messages up to
-//!    date, and confirm the barrier.
-//! 3. After all confirmations or a timeout, the client receives SUBACK and then a replay of the retained messages.
+//! 2. The other hubs receive the filter and a barrier. They store the filter, bring our retained
+//!    messages up to date, and confirm the barrier.
+//! 3. After all confirmations or a timeout, the client receives SUBACK and then a replay of the
+//!    retained messages.
 
 use hub_engine::{Action, ConnectionId};
 use minicbor::{Decode, Encode};
@@ -224,7 +225,8 @@ impl Broker {
             ..
         }) = self.requests.front()
         {
-            // A hub that has just started may hold outdated retained messages until its links are back.
+            // A hub that has just started may hold outdated retained messages until its links are
+            // back.
             let awaits_links = !replays.is_empty()
                 && self.peers.values().any(|peer| peer.link.is_none())
                 && !self.context.is_due(self.started.1 + SUBSCRIBE_TIMEOUT);
@@ -295,8 +297,8 @@ impl Broker {
         UnsubackReasonCode::Success
     }
 
-    /// Advertises the shared subscriptions of a session that has connected or disconnected. If its expiry interval is
-    /// no longer `earlier_expiry_s`, advertises all of them.
+    /// Advertises the shared subscriptions of a session that has connected or disconnected. If its
+    /// expiry interval is no longer `earlier_expiry_s`, advertises all of them.
     pub(crate) fn advertise_session(&mut self, id: SessionId, earlier_expiry_s: u32) {
         let session = &self.sessions[&id];
         let has_changed = session.record.expiry_s != earlier_expiry_s;

@@ -1,4 +1,5 @@
-//! The topics below `$SYS`, with mosquitto's names. Each hub describes only itself, and only to its own clients.
+//! The topics below `$SYS`, with mosquitto's names. Each hub describes only itself, and only to its
+//! own clients.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +24,8 @@ pub(crate) fn is_system(name: &str) -> bool {
     name.split('/').next() == Some("$SYS")
 }
 
-/// Whether this is the topic for which a mosquitto bridge sends a will and a message by default. The hub discards both,
-/// because a refusal would end the bridge.
+/// Whether this is the topic for which a mosquitto bridge sends a will and a message by default.
+/// The hub discards both, because a refusal would end the bridge.
 pub(crate) fn is_bridge_state(topic: &str) -> bool {
     is_system(topic) && covers("$SYS/broker/connection/+/state", topic)
 }

@@ -1,8 +1,10 @@
-//! Wills. A client's own hub stores its will, and publishes it when the connection ends or when the hub starts again.
+//! Wills. A client's own hub stores its will, and publishes it when the connection ends or when the
+//! hub starts again.
 //!
-//! The other hubs hold a copy. If that hub falls silent, each of them *presumes* that its clients are dead, and
-//! publishes their wills to its own subscribers. When the hub is heard again, the presumed retained messages are
-//! withdrawn. Subscribers that got a presumed will do not get the real one as well.
+//! The other hubs hold a copy. If that hub falls silent, each of them *presumes* that its clients
+//! are dead, and publishes their wills to its own subscribers. When the hub is heard again, the
+//! presumed retained messages are withdrawn. Subscribers that got a presumed will do not get the
+//! real one as well.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -37,7 +39,8 @@ pub(crate) struct HeldWills {
     /// The time of the hub's last message, or of our start.
     pub heard: Time,
     waiting: BTreeMap<u64, Will>,
-    /// The wills that we have published, as long as they are the last message of their hub on their topic.
+    /// The wills that we have published, as long as they are the last message of their hub on their
+    /// topic.
     published: BTreeMap<u64, Will>,
     size: usize,
 }
@@ -129,7 +132,8 @@ impl Broker {
             .for_each(|peer| peer.send_will(&will, &mut self.context));
     }
 
-    /// Records that the hub is still running, as long as a will would need to know when it has stopped.
+    /// Records that the hub is still running, as long as a will would need to know when it has
+    /// stopped.
     pub(crate) fn record_uptime(&mut self) {
         let has_delay = |session: &Session| {
             session
@@ -246,7 +250,8 @@ impl Broker {
             .for_each(|number| self.release_will(id, number));
     }
 
-    /// Handles a message that a peer has published. Returns whether it is a will that our subscribers already have.
+    /// Handles a message that a peer has published. Returns whether it is a will that our
+    /// subscribers already have.
     pub(crate) fn note_publication(&mut self, id: PeerId, message: &Message) -> bool {
         let published = &self.peers[&id].wills.published;
         let is_repeated = message
@@ -300,8 +305,8 @@ impl Broker {
         let message = message.rebase(0, self.context.now);
         let record = &self.peers[&id].record;
         let held = self.retained.get(&message.topic).filter(|_| message.retain);
-        // The will follows all that its hub has published. It precedes whatever others have published since then,
-        // such as the same client at another hub.
+        // The will follows all that its hub has published. It precedes whatever others have
+        // published since then, such as the same client at another hub.
         let own_clock = held
             .filter(|held| held.origin == record.node)
             .map_or(0, |held| held.clock);
@@ -329,8 +334,8 @@ impl Broker {
         }
     }
 
-    /// Removes the retained wills that were published for a peer, which has now sent its real values. Subscribers get
-    /// those that differ.
+    /// Removes the retained wills that were published for a peer, which has now sent its real
+    /// values. Subscribers get those that differ.
     pub(crate) fn withdraw_presumed_wills(&mut self, id: PeerId) {
         for will in self
             .retained

@@ -1,5 +1,5 @@
-//! Group commits. While the disk works on one commit, the changes for the next one accumulate, and so do the messages
-//! that must not leave before those changes are on disk.
+//! Group commits. While the disk works on one commit, the changes for the next one accumulate, and
+//! so do the messages that must not leave before those changes are on disk.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -7,9 +7,11 @@ use std::time::{Duration, Instant};
 
 use crate::{Bytes, Output};
 
-/// Shortest interval of commits that no message waits for. A commit for each such change would wear out an SD card.
+/// Shortest interval of commits that no message waits for. A commit for each such change would wear
+/// out an SD card.
 const LAZY_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-/// Bytes that are read from sockets during one commit. This keeps a slow disk busy, and fits into any queue.
+/// Bytes that are read from sockets during one commit. This keeps a slow disk busy, and fits into
+/// any queue.
 const UNCOMMITTED_INPUT_MAX: usize = 256 << 10;
 
 /// The last change of each key. `None` deletes it.
@@ -59,7 +61,8 @@ impl Commits {
         }
     }
 
-    /// Whether sockets should wait for the disk. Queues cannot drain meanwhile, so they would overflow.
+    /// Whether sockets should wait for the disk. Queues cannot drain meanwhile, so they would
+    /// overflow.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.input >= UNCOMMITTED_INPUT_MAX

@@ -11,7 +11,8 @@ pub enum Action {
     Channel,
 }
 
-/// Actions, each with the names that it is allowed for, as an MQTT topic filter. The default allows nothing.
+/// Actions, each with the names that it is allowed for, as an MQTT topic filter. The default allows
+/// nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Grants(pub Vec<(Action, String)>);
 
@@ -52,8 +53,9 @@ impl Grants {
     }
 }
 
-/// Whether `pattern` matches a name, or every name that a filter matches. `+` stands for one level and `#` for all
-/// remaining ones (MQTT 5, section 4.7.1). A leading `$` has no special meaning here.
+/// Whether `pattern` matches a name, or every name that a filter matches. `+` stands for one level
+/// and `#` for all remaining ones (MQTT 5, section 4.7.1). A leading `$` has no special meaning
+/// here.
 #[must_use]
 pub fn covers(pattern: &str, name: &str) -> bool {
     let mut levels = name.split('/');

@@ -1,7 +1,8 @@
-//! The interface between the hub's sockets and its two state machines: the MQTT broker and the webmesh switch.
+//! The interface between the hub's sockets and its two state machines: the MQTT broker and the
+//! webmesh switch.
 //!
-//! Both are an [`Engine`]. They see only connections, to programs and to the same engine of other hubs, so the same
-//! code runs in `hopmesh-hub` and in the simulator.
+//! Both are an [`Engine`]. They see only connections, to programs and to the same engine of other
+//! hubs, so the same code runs in `hopmesh-hub` and in the simulator.
 
 mod commits;
 mod grants;
@@ -12,25 +13,30 @@ pub use grants::{Action, Grants, covers};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Maximum size of a message on a channel, in bytes. Camera stills fit; files belong on a TCP connection.
+/// Maximum size of a message on a channel, in bytes. Camera stills fit; files belong on a TCP
+/// connection.
 pub const MESSAGE_MAX: usize = 1 << 20;
-/// The highest setting for the size of an MQTT packet, in bytes. A larger one would block a slow link for minutes.
+/// The highest setting for the size of an MQTT packet, in bytes. A larger one would block a slow
+/// link for minutes.
 pub const PACKET_MAX: usize = 10 << 20;
 /// Maximum size of a message between hubs, in bytes: a program's message and an envelope.
 pub const LINK_MESSAGE_MAX: usize = PACKET_MAX + (64 << 10);
 
-/// A state machine of the hub. After each `handle_*`, call [`Engine::poll_output`] until it returns [`Output::Wait`].
+/// A state machine of the hub. After each `handle_*`, call [`Engine::poll_output`] until it returns
+/// [`Output::Wait`].
 ///
 /// Calls for an unknown or closed connection have no effect.
 pub trait Engine {
-    /// A connection has opened. There is at most one connection to each hub: an earlier one is closed first. A hub
-    /// has the grants of all users of its machine.
+    /// A connection has opened. There is at most one connection to each hub: an earlier one is
+    /// closed first. A hub has the grants of all users of its machine.
     fn handle_open(&mut self, id: ConnectionId, remote: Identity, grants: Grants, now: Instant);
 
-    /// One message has arrived. From an MQTT client, these are the next bytes of its stream instead.
+    /// One message has arrived. From an MQTT client, these are the next bytes of its stream
+    /// instead.
     fn handle_message(&mut self, id: ConnectionId, message: Bytes, now: Instant);
 
-    /// The socket has accepted this many more bytes of [`Output::Send`]. The engine limits the bytes that wait.
+    /// The socket has accepted this many more bytes of [`Output::Send`]. The engine limits the
+    /// bytes that wait.
     fn handle_sent(&mut self, id: ConnectionId, bytes: usize, now: Instant);
 
     /// The access policy has changed the grants of a connection's remote end.
@@ -48,7 +54,8 @@ pub trait Engine {
     /// A commit of all changes so far has started. This causes no output.
     fn handle_commit_start(&mut self) {}
 
-    /// Reports how many bytes of messages fit on the disk beside those of the last commit. This causes no output.
+    /// Reports how many bytes of messages fit on the disk beside those of the last commit. This
+    /// causes no output.
     fn set_disk_room(&mut self, _bytes: usize) {}
 
     /// The next action.
@@ -63,21 +70,24 @@ pub trait Engine {
 pub enum Output {
     /// Send one message. Messages of a connection arrive in order.
     Send(ConnectionId, Bytes),
-    /// Stop reading, so that the sender sees back-pressure. Messages that were already read still arrive.
+    /// Stop reading, so that the sender sees back-pressure. Messages that were already read still
+    /// arrive.
     Pause(ConnectionId),
     /// Read again.
     Resume(ConnectionId),
     /// Send the waiting messages and close. The engine has already forgotten the connection.
     Close(ConnectionId),
-    /// Store a value for [`Start::stored`], or delete it. Changes reach the disk in order, and those of a round
-    /// (between two `Wait`s) atomically. Without [`Output::Sync`], a crash may lose those of the last second.
+    /// Store a value for [`Start::stored`], or delete it. Changes reach the disk in order, and
+    /// those of a round (between two `Wait`s) atomically. Without [`Output::Sync`], a crash may
+    /// lose those of the last second.
     Store {
         /// Chosen by the engine.
         key: Bytes,
         /// `None` deletes the key.
         value: Option<Bytes>,
     },
-    /// Delay the `Send`s and `Close`s of this round and of later ones until this round's changes are on disk.
+    /// Delay the `Send`s and `Close`s of this round and of later ones until this round's changes
+    /// are on disk.
     Sync,
     /// Tell the operator. The hub combines repetitions.
     Report(Report),

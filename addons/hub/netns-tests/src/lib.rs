@@ -3,7 +3,8 @@
 use netns_tests::{AddOn, DEADLINE, Machine, Process, wait_until};
 use serde_json::Value;
 
-/// Unpacks mosquitto from the folder `$1` into a new folder in `$0`, and runs it with the settings `$2`.
+/// Unpacks mosquitto from the folder `$1` into a new folder in `$0`, and runs it with the settings
+/// `$2`.
 const MOSQUITTO: &str = r#"cd "$(mktemp -d -p "$0")"
 dpkg-deb --extract "$(ls "$1"/mosquitto_*.deb | tail -n 1)" .
 printf 'user root\nallow_anonymous true\n%s\n' "$2" >mosquitto.conf

@@ -1,7 +1,9 @@
-//! Runs one [`Engine`] of several hubs in virtual time, with delay, partitions, crashes and lost writes.
+//! Runs one [`Engine`] of several hubs in virtual time, with delay, partitions, crashes and lost
+//! writes.
 //!
-//! Links behave like TCP: messages arrive in order, and those in flight are lost when a link fails. Tests act as the
-//! programs. The disk runs the hub's real group commits. A seed always gives the same result.
+//! Links behave like TCP: messages arrive in order, and those in flight are lost when a link fails.
+//! Tests act as the programs. The disk runs the hub's real group commits. A seed always gives the
+//! same result.
 
 mod hub;
 
@@ -63,7 +65,8 @@ pub fn node(hub: usize) -> NodeId {
 }
 
 impl<E: Engine> Mesh<E> {
-    /// Starts `count` hubs that may do everything, and links all of them. `create` also runs at each restart.
+    /// Starts `count` hubs that may do everything, and links all of them. `create` also runs at
+    /// each restart.
     pub fn new(
         count: usize,
         seed: u64,
@@ -139,7 +142,8 @@ impl<E: Engine> Mesh<E> {
         id
     }
 
-    /// Sends a message from a program. The hub handles it at once, unless it has paused the connection.
+    /// Sends a message from a program. The hub handles it at once, unless it has paused the
+    /// connection.
     pub fn send(&mut self, id: ConnectionId, message: impl Into<Bytes>) {
         let now = self.now;
         self.end(id).inbound.push_back((now, message.into()));
@@ -180,7 +184,8 @@ impl<E: Engine> Mesh<E> {
         self.ends[&id].is_paused
     }
 
-    /// The end at `hub` of its link to `other`. Pass it to [`Mesh::send`] to forge a message from `other`.
+    /// The end at `hub` of its link to `other`. Pass it to [`Mesh::send`] to forge a message from
+    /// `other`.
     #[must_use]
     pub fn link(&self, hub: usize, other: usize) -> Option<ConnectionId> {
         let mut open = self
@@ -243,8 +248,8 @@ impl<E: Engine> Mesh<E> {
         self.power_on(hub);
     }
 
-    /// Cuts the power of a hub and of its programs. A commit that is under way may or may not reach the disk. The other
-    /// hubs notice nothing.
+    /// Cuts the power of a hub and of its programs. A commit that is under way may or may not reach
+    /// the disk. The other hubs notice nothing.
     pub fn power_off(&mut self, hub: usize) {
         let is_written = self.below(2) == 0;
         let state = &mut self.hubs[hub];
@@ -289,7 +294,8 @@ impl<E: Engine> Mesh<E> {
         &mut self.hubs[hub].stored
     }
 
-    /// Makes a hub's wall clock run as if it had shown `unix` at the start, when the right time was [`UNIX`].
+    /// Makes a hub's wall clock run as if it had shown `unix` at the start, when the right time was
+    /// [`UNIX`].
     pub fn set_clock(&mut self, hub: usize, unix: Duration) {
         self.hubs[hub].unix = unix;
         let unix = unix + (self.now - self.start);

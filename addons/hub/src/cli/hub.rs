@@ -19,9 +19,10 @@ use crate::settings::Settings;
 /// Channels and topics between programs on different machines
 #[derive(Debug, Parser)]
 #[command(bin_name = "hopmesh hub", version)]
-#[command(
-    after_help = "Examples:\n  hopmesh hub device add plug\n  hopmesh hub token dashboard\n\nSee also `hopmesh topic`."
-)]
+#[command(after_help = "Examples:\n  \
+        hopmesh hub device add plug\n  \
+        hopmesh hub token dashboard\n\n\
+        See also `hopmesh topic`.")]
 pub struct HubCommand {
     #[command(subcommand)]
     action: Action,

@@ -45,7 +45,8 @@ impl Client {
         Ok(client)
     }
 
-    /// Subscribes with QoS 1 in a persistent session. The next message arrives only after [`Client::acknowledge`].
+    /// Subscribes with QoS 1 in a persistent session. The next message arrives only after
+    /// [`Client::acknowledge`].
     pub async fn consume(
         options: &Options,
         session: &str,
@@ -216,11 +217,13 @@ fn require_success(code: u8, action: &str, topic: &str) -> Result<()> {
     match code {
         ..FAILURE => Ok(()),
         NOT_AUTHORIZED => bail!(
-            "the access policy does not allow this: an admin can add \"{action}:{topic}\" with `hopmesh policy edit`"
+            "the access policy does not allow this: an admin can add \"{action}:{topic}\" with \
+             `hopmesh policy edit`"
         ),
         FILTER_INVALID => {
             bail!(
-                "{topic:?} is not a topic filter: + replaces a whole level, and # must be the last one"
+                "{topic:?} is not a topic filter: + replaces a whole level, and # must be the \
+                 last one"
             )
         }
         QUOTA_EXCEEDED => bail!("the hub has reached a limit: see `hopmesh hub status`"),
@@ -231,7 +234,8 @@ fn require_success(code: u8, action: &str, topic: &str) -> Result<()> {
 fn explain(error: MqttError) -> anyhow::Error {
     if error == MqttError::PacketTooLarge {
         return anyhow!(
-            "the message is larger than the size limit: raise HOPMESH_HUB_SIZE_LIMIT (see `hopmesh hub run --help`)"
+            "the message is larger than the size limit: raise HOPMESH_HUB_SIZE_LIMIT (see \
+             `hopmesh hub run --help`)"
         );
     }
     anyhow!("this is not valid in MQTT ({error}): check the topic")

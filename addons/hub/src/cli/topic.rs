@@ -21,9 +21,9 @@ use crate::commands::Request;
 /// Publish and receive MQTT messages in shell scripts
 #[derive(Debug, Parser)]
 #[command(bin_name = "hopmesh topic", version)]
-#[command(
-    after_help = "Example:\n  hopmesh topic subscribe 'garden/#'\n  hopmesh topic publish garden/temperature 21.5"
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh topic subscribe 'garden/#'\n  \
+        hopmesh topic publish garden/temperature 21.5")]
 pub struct TopicCommand {
     #[command(subcommand)]
     action: Action,
@@ -153,7 +153,8 @@ impl Subscribe {
     }
 }
 
-/// The hub fetches retained messages only for a subscription. Subscribers are counted before ours exists.
+/// The hub fetches retained messages only for a subscription. Subscribers are counted before ours
+/// exists.
 async fn list(mut client: Client, options: &Options, filter: &str) -> Result<()> {
     let request = Request::Topics {
         filter: filter.to_owned(),

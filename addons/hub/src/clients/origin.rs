@@ -3,8 +3,9 @@
 use hyper::header::{HOST, HeaderValue, ORIGIN, USER_AGENT};
 use hyper::{HeaderMap, Uri};
 
-/// The origin of the web page that has sent a request, if a page has. Libraries such as paho name the server itself as
-/// their origin. So does a page after DNS rebinding, but it cannot hide its browser's `User-Agent`.
+/// The origin of the web page that has sent a request, if a page has. Libraries such as paho name
+/// the server itself as their origin. So does a page after DNS rebinding, but it cannot hide its
+/// browser's `User-Agent`.
 pub(super) fn page_origin(headers: &HeaderMap) -> Option<&HeaderValue> {
     let host = |name| {
         Some(
@@ -37,8 +38,8 @@ pub(crate) fn parse_origin(text: &str) -> Result<String, String> {
     .to_lowercase())
 }
 
-/// Whether the page comes from the browser's own machine, or from one of the `allowed` origins. Any page in a local
-/// browser can open a WebSocket to this machine.
+/// Whether the page comes from the browser's own machine, or from one of the `allowed` origins. Any
+/// page in a local browser can open a WebSocket to this machine.
 pub(super) fn is_allowed(origin: &[u8], allowed: &[String]) -> bool {
     let is_local = |uri: Uri| matches!(uri.host(), Some("127.0.0.1" | "[::1]" | "localhost"));
     Uri::try_from(origin).is_ok_and(is_local)

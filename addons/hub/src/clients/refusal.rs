@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Refusal {
     #[error(
-        "the client cannot be identified: it must be local, a node or a guest, and wait for CONNACK before it closes"
+        "the client cannot be identified: it must be local, a node or a guest, and wait for \
+         CONNACK before it closes"
     )]
     Unidentified,
     #[error("this user or machine has too many connections: close some")]
@@ -30,7 +31,8 @@ pub(crate) enum Refusal {
     #[error("it has sent no user name: enter the settings from `hopmesh hub device add NAME`")]
     NoUserName,
     #[error(
-        "the TLS handshake has failed: give the device the certificate from `hopmesh hub device add NAME`"
+        "the TLS handshake has failed: give the device the certificate from `hopmesh hub device \
+         add NAME`"
     )]
     Tls,
     #[error("the first packet is no MQTT CONNECT: check the device's port and its setting for TLS")]

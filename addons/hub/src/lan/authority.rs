@@ -1,5 +1,6 @@
-//! The certificate authority that devices with TLS trust. It outlasts the machine's addresses, for each of which it
-//! issues a certificate. Certificates do not expire, because many devices have no clock and are hard to reach.
+//! The certificate authority that devices with TLS trust. It outlasts the machine's addresses, for
+//! each of which it issues a certificate. Certificates do not expire, because many devices have no
+//! clock and are hard to reach.
 
 use std::net::IpAddr;
 use std::path::Path;

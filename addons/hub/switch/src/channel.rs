@@ -4,8 +4,8 @@
 //! 2. A hub that receives `Open` invites its program with a request of its own.
 //! 3. A hub that has both the program's packet and the peer's `Open` responds to the program.
 //!
-//! The hub responds only to a packet that has just arrived. A late response would break a channel that the
-//! program has recreated in the meantime.
+//! The hub responds only to a packet that has just arrived. A late response would break a channel
+//! that the program has recreated in the meantime.
 
 mod inbound;
 mod outbound;
@@ -177,7 +177,8 @@ impl Channel {
                 .as_ref()
                 .is_some_and(|peer| peer.program != *program)
         {
-            // Another program or machine now has this name. It must not get the messages for the earlier one.
+            // Another program or machine now has this name. It must not get the messages for the
+            // earlier one.
             self.discard_queue(ports);
             self.update(ports, |record| {
                 record.peer = None;
@@ -260,8 +261,8 @@ impl Channel {
         }
     }
 
-    /// Handles evidence that the local end exists. A worker cannot answer an invitation, so this stands in
-    /// for its answer.
+    /// Handles evidence that the local end exists. A worker cannot answer an invitation, so this
+    /// stands in for its answer.
     pub(crate) fn handle_presence(&mut self, ports: &mut Ports) {
         if self.belongs_to_worker() && self.is_allowed(ports) {
             self.confirm(&self.record.candidate.clone(), None, ports);
@@ -326,8 +327,8 @@ impl Channel {
             .is_some_and(|peer| own.is_granted || (peer.is_granted && is_credible()))
     }
 
-    /// Whether the local end is a worker. The package drops a worker's responses and acknowledgements at the
-    /// first hop.
+    /// Whether the local end is a worker. The package drops a worker's responses and
+    /// acknowledgements at the first hop.
     fn belongs_to_worker(&self) -> bool {
         self.address.local != self.program()
     }

@@ -1,7 +1,7 @@
 //! Finds the program and the hub of a name.
 //!
-//! Registered names come from signed records. The names of workers are learned: the first program to use one holds
-//! it until it disconnects. A learned name never replaces another name.
+//! Registered names come from signed records. The names of workers are learned: the first program
+//! to use one holds it until it disconnects. A learned name never replaces another name.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use crate::link::Names;
 #[derive(Default)]
 pub(crate) struct Directory {
     pub(crate) owners: BTreeMap<String, NodeId>,
-    /// The names that each hub reports, unverified. They outlast a link, so that an outage frees no name.
+    /// The names that each hub reports, unverified. They outlast a link, so that an outage frees no
+    /// name.
     pub(crate) claims: BTreeMap<NodeId, Names>,
     learned: Names,
 }
@@ -34,7 +35,8 @@ impl Directory {
             .map(|(program, _)| program)
     }
 
-    /// Adds a name of a local program, if it is free and within the limits. Returns whether it was added.
+    /// Adds a name of a local program, if it is free and within the limits. Returns whether it was
+    /// added.
     pub(crate) fn claim(&mut self, node: &str, program: &str, name: &str) -> bool {
         if name != program && self.resolve(name).is_some() {
             return false;

@@ -1,5 +1,5 @@
-//! The WebSocket messages of `@livestore/webmesh` 0.4.0. The switch builds every frame that it sends; it copies
-//! only validated payloads.
+//! The WebSocket messages of `@livestore/webmesh` 0.4.0. The switch builds every frame that it
+//! sends; it copies only validated payloads.
 
 use hub_engine::Bytes;
 
@@ -12,8 +12,8 @@ use crate::msgpack::{Fields, UNDEFINED, Value};
 pub(crate) const HUB: &str = "ws";
 /// The target of packets for all nodes.
 pub(crate) const EVERYONE: &str = "-";
-/// The hub's half of every channel ID. It is constant, so a restart elsewhere never invalidates a program's
-/// ID.
+/// The hub's half of every channel ID. It is constant, so a restart elsewhere never invalidates a
+/// program's ID.
 const CANDIDATE: &str = "hopmesh";
 
 /// A message from a program.
@@ -144,8 +144,8 @@ pub(crate) fn edge_added(id: &str) -> Bytes {
     packet("NetworkEdgeAdded", id, HUB, HUB, &[])
 }
 
-/// A ping that the program's JavaScript answers, unlike a WebSocket ping. It asks for a direct channel to the
-/// hub, which the package refuses at once and without keeping state.
+/// A ping that the program's JavaScript answers, unlike a WebSocket ping. It asks for a direct
+/// channel to the hub, which the package refuses at once and without keeping state.
 pub(crate) fn probe(id: &str) -> Bytes {
     let fields = [
         ("channelName", Text("")),
@@ -242,7 +242,8 @@ pub(crate) struct Reply<'a> {
 impl<'a> Reply<'a> {
     fn new(request: &'a str, source: &str, mut hops: Vec<String>) -> Self {
         let is_returned = hops.iter().any(|hop| hop == HUB);
-        // The last hop is the program itself. An empty route would crash the program if its worker has ended.
+        // The last hop is the program itself. An empty route would crash the program if its worker
+        // has ended.
         hops.pop();
         hops.insert(0, source.into());
         Self {

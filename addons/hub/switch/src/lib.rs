@@ -1,14 +1,18 @@
 //! A switch for the channels of the npm package `@livestore/webmesh`, without I/O.
 //!
-//! The package expects answers within 100 ms and breaks on an outdated channel ID, so its protocol ends at the local
-//! hub. Each program has a channel with its hub, which acts as the peer. Hubs exchange numbered messages:
+//! The package expects answers within 100 ms and breaks on an outdated channel ID, so its protocol
+//! ends at the local hub. Each program has a channel with its hub, which acts as the peer. Hubs
+//! exchange numbered messages:
 //!
 //! 1. `frame` parses a program's packet, and `program` checks its source.
-//! 2. `resend` filters the package's retries. `channel::outbound` stores the message and acknowledges it.
-//! 3. `link` checks the message at the other hub, and `channel::inbound` sends it to the program there.
+//! 2. `resend` filters the package's retries. `channel::outbound` stores the message and
+//!    acknowledges it.
+//! 3. `link` checks the message at the other hub, and `channel::inbound` sends it to the program
+//!    there.
 //! 4. That program's acknowledgement deletes the stored message.
 //!
-//! Must never: acknowledge a message without storing it, or send a program bytes that it cannot decode.
+//! Must never: acknowledge a message without storing it, or send a program bytes that it cannot
+//! decode.
 
 mod channel;
 mod directory;
@@ -64,8 +68,9 @@ impl Switch {
         }
     }
 
-    /// Sets the registered names and the node that owns each. Call it before the first connection and after each
-    /// change. A program whose name this node no longer owns loses its connection and its channels.
+    /// Sets the registered names and the node that owns each. Call it before the first connection
+    /// and after each change. A program whose name this node no longer owns loses its connection
+    /// and its channels.
     pub fn handle_owners(&mut self, owners: BTreeMap<String, NodeId>, now: Instant) {
         if owners == self.directory.owners {
             return;

@@ -1,7 +1,7 @@
 //! The messages between the switches of two hubs, in CBOR, and their handling.
 //!
-//! Other hubs may be hostile. A hub may use only the names of its own programs. It cannot create a channel here: only
-//! a local program can.
+//! Other hubs may be hostile. A hub may use only the names of its own programs. It cannot create a
+//! channel here: only a local program can.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -14,8 +14,8 @@ use crate::channel::{Party, invite};
 use crate::limits::{HUB_NAMES_MAX, TEXT_MAX};
 use crate::{Switch, frame, msgpack, topic};
 
-/// Maps each name to the registered name of the program that it belongs to. A program's own name maps to
-/// itself.
+/// Maps each name to the registered name of the program that it belongs to. A program's own name
+/// maps to itself.
 pub(crate) type Names = BTreeMap<String, String>;
 
 /// A channel, as one of its ends sees it.
@@ -31,7 +31,8 @@ pub(crate) struct Address {
 
 #[derive(Encode, Decode)]
 pub(crate) enum Message<'a> {
-    /// All names that are connected to the sender. The receiver answers with an `Open` for each shared channel.
+    /// All names that are connected to the sender. The receiver answers with an `Open` for each
+    /// shared channel.
     #[n(0)]
     Names(#[n(0)] Names),
     #[n(1)]
@@ -48,7 +49,8 @@ pub(crate) enum Message<'a> {
         /// The channel, from the receiver's point of view.
         #[n(0)]
         address: Address,
-        /// Whether the policy allows the sending program to open the channel. Only its hub knows its user.
+        /// Whether the policy allows the sending program to open the channel. Only its hub knows
+        /// its user.
         #[n(1)]
         is_granted: bool,
         #[b(2)]
@@ -118,7 +120,8 @@ impl<'a> Message<'a> {
     }
 }
 
-/// FNV-1a, which is the same in every release. A program that crafts a collision loses only its own message.
+/// FNV-1a, which is the same in every release. A program that crafts a collision loses only its own
+/// message.
 pub(crate) fn digest(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)

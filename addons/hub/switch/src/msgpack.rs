@@ -1,6 +1,7 @@
 //! The subset of MessagePack that the package's codec, msgpackr, writes and reads without throwing.
 //!
-//! Values stay in their encoded form, so a payload is forwarded byte for byte and costs no allocation.
+//! Values stay in their encoded form, so a payload is forwarded byte for byte and costs no
+//! allocation.
 
 use crate::limits::{DEPTH_MAX, FIELDS_MAX, TEXT_MAX};
 
@@ -147,7 +148,8 @@ fn head<'a>(input: &mut &'a [u8]) -> Option<Head<'a>> {
             .map(Head::Text),
         0xdc | 0xdd => take(2 << (marker & 1)).map(number).map(Head::Array),
         0xde | 0xdf => take(2 << (marker & 1)).map(number).map(Head::Map),
-        // Of the extensions, only `undefined` and dates are safe. Others throw or change the decoder's state.
+        // Of the extensions, only `undefined` and dates are safe. Others throw or change the
+        // decoder's state.
         0xd4 => matches!(take(2)?, [0, 0] | [0xff, 0xff]).then_some(Head::Object),
         0xd6 | 0xd7 => matches!(take(1 + (4 << (marker & 1)))?, [0xff, ..]).then_some(Head::Object),
         0xc7 => matches!(take(14)?, [12, 0xff, ..]).then_some(Head::Object),

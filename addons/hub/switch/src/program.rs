@@ -31,7 +31,8 @@ impl Switch {
             _ if !is_admitted => self.ports.count("dropped_malformed"),
             Frame::Init(_) => self.ports.count("dropped_malformed"),
             Frame::EdgeAdded => {
-                // The first packet recovers requests from before the edge existed. The second one finds workers.
+                // The first packet recovers requests from before the edge existed. The second one
+                // finds workers.
                 self.ports.send_frame(program, frame::edge_added);
                 self.ports.send_frame(program, frame::topology_request);
             }
@@ -68,8 +69,8 @@ impl Switch {
     }
 
     fn admit(&mut self, id: ConnectionId, program: &str, name: &str, now: Instant) {
-        // The package reconnects, without a pause, only after it has received this answer. Reconnecting would
-        // not fix a wrong name.
+        // The package reconnects, without a pause, only after it has received this answer.
+        // Reconnecting would not fix a wrong name.
         if name != program {
             self.ports.count("refused_wrong_name");
             return self.close(id, now);

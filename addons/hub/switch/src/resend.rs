@@ -1,14 +1,15 @@
 //! Distinguishes the package's resends from new messages with the same content.
 //!
-//! The package resends under a new ID if it has not handled the acknowledgement within 100 ms. Nothing in the
-//! packet marks it as a resend, so only timing can tell. Probes give reliable bounds on that timing, even on
-//! a busy machine:
+//! The package resends under a new ID if it has not handled the acknowledgement within 100 ms.
+//! Nothing in the packet marks it as a resend, so only timing can tell. Probes give reliable bounds
+//! on that timing, even on a busy machine:
 //!
 //! 1. A copy that arrives before the package's timer can have fired is new.
 //! 2. A copy that was sent before the program read the acknowledgement is a resend.
-//! 3. If the program answers a probe after its timer would have fired, no resend follows. The message is forgotten.
-//! 4. Any other copy gets a trial: the switch withholds the acknowledgement and measures the package's exponential
-//!    backoff, which reveals whether the copy was a first attempt.
+//! 3. If the program answers a probe after its timer would have fired, no resend follows. The
+//!    message is forgotten.
+//! 4. Any other copy gets a trial: the switch withholds the acknowledgement and measures the
+//!    package's exponential backoff, which reveals whether the copy was a first attempt.
 
 use std::time::{Duration, Instant};
 
@@ -20,8 +21,8 @@ use crate::limits::{
 #[derive(Clone, Copy)]
 pub(crate) struct Probes {
     pub(crate) latest: Instant,
-    /// The send time of the latest answered probe. Every frame that arrives from now on was sent after this
-    /// time.
+    /// The send time of the latest answered probe. Every frame that arrives from now on was sent
+    /// after this time.
     pub(crate) answered: Instant,
 }
 
@@ -29,7 +30,8 @@ pub(crate) struct Probes {
 pub(crate) struct Recent {
     pub(crate) seen: Instant,
     attempts: u32,
-    /// The probes at the last acknowledgement. `None` if attempts may have been missed, which leaves only rule 4.
+    /// The probes at the last acknowledgement. `None` if attempts may have been missed, which
+    /// leaves only rule 4.
     probes: Option<Probes>,
     /// The time by which the timer for a resend is due.
     due: Option<Instant>,
@@ -41,7 +43,8 @@ struct Trial {
     attempts: u32,
     /// The time of the latest attempt according to that schedule.
     expected: Instant,
-    /// The largest amount by which an attempt was early. The first attempt was delayed by at least this much.
+    /// The largest amount by which an attempt was early. The first attempt was delayed by at least
+    /// this much.
     lead: Duration,
 }
 

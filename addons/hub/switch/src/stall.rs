@@ -1,5 +1,6 @@
-//! Explains channels that never open. The usual cause is `mode: 'direct'`, which passes a `MessagePort` and therefore
-//! cannot cross a WebSocket. The package does not fail in that case: it waits for another edge.
+//! Explains channels that never open. The usual cause is `mode: 'direct'`, which passes a
+//! `MessagePort` and therefore cannot cross a WebSocket. The package does not fail in that case: it
+//! waits for another edge.
 //!
 //! | the program with the direct channel | the hub sees |
 //! |---|---|
@@ -83,7 +84,8 @@ impl Switch {
             } in invitations
             {
                 let text = format!(
-                    "{local:?} has not created the channel {name:?} that {remote:?} waits for: {ADVICE}"
+                    "{local:?} has not created the channel {name:?} that {remote:?} waits for: \
+                     {ADVICE}"
                 );
                 self.ports.report(text, String::new(), true);
             }

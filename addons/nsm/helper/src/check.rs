@@ -1,7 +1,7 @@
 //! The checks that precede any change to a namespace.
 //!
-//! Any local user chooses the descriptor, the names and the content of the namespace. A program on another machine
-//! chooses addresses, routes and rules.
+//! Any local user chooses the descriptor, the names and the content of the namespace. A program on
+//! another machine chooses addresses, routes and rules.
 
 use std::fs::File;
 use std::os::fd::{AsFd, AsRawFd};
@@ -14,11 +14,12 @@ use socket2::{Domain, Socket, Type};
 use crate::Plan;
 use crate::limits::{NAME_MAX, RULES_MAX};
 
-/// The kernel refuses `.` and `..`. In `/proc/sys/net/ipv6/conf`, `all` and `default` hold the settings of all devices.
+/// The kernel refuses `.` and `..`. In `/proc/sys/net/ipv6/conf`, `all` and `default` hold the
+/// settings of all devices.
 const RESERVED_NAMES: [&str; 4] = [".", "..", "all", "default"];
 
-/// Opens the namespace behind a descriptor, which may be an `O_PATH` one. Opening any other file as root could have
-/// effects, or block.
+/// Opens the namespace behind a descriptor, which may be an `O_PATH` one. Opening any other file as
+/// root could have effects, or block.
 pub(crate) fn open_namespace(descriptor: impl AsFd) -> Result<File> {
     let own = File::open("/proc/self/ns/net")?;
     ensure!(
@@ -42,8 +43,8 @@ fn file_system(file: impl AsFd) -> Result<(u32, u32)> {
     Ok((status.stx_dev_major, status.stx_dev_minor))
 }
 
-/// Permanently gives this thread a user's rights, and tries an operation that needs a capability in its namespace.
-/// Call it with [`crate::inside`].
+/// Permanently gives this thread a user's rights, and tries an operation that needs a capability in
+/// its namespace. Call it with [`crate::inside`].
 ///
 /// # Errors
 /// If the user does not own the namespace. Root owns all.
@@ -53,7 +54,8 @@ pub fn require_owner(uid: u32) -> Result<()> {
     if uid == 0 {
         return Ok(());
     }
-    // A user can signal any thread with that user's real or saved ID, and SIGSTOP would stop the whole helper.
+    // A user can signal any thread with that user's real or saved ID, and SIGSTOP would stop the
+    // whole helper.
     set_thread_res_uid(None, Uid::from_raw(uid), None)?;
     // With SECBIT_NO_SETUID_FIXUP, the change of the ID leaves the capabilities.
     let none = CapabilitySet::empty();
@@ -107,8 +109,9 @@ pub(crate) fn plan(plan: &Plan) -> Result<()> {
     Ok(())
 }
 
-/// Whether the other end may configure a device with IPv6 router advertisements. Only a client on a LAN needs them.
-/// Elsewhere they would add addresses and routes that the plan has left out, even at an endpoint.
+/// Whether the other end may configure a device with IPv6 router advertisements. Only a client on a
+/// LAN needs them. Elsewhere they would add addresses and routes that the plan has left out, even
+/// at an endpoint.
 pub(crate) fn accepts_advertisements(plan: &Plan) -> bool {
     plan.is_bare() && !plan.ignores_advertisements
 }

@@ -1,7 +1,7 @@
 //! Creates a device here, moves it into the namespace, and configures it there.
 //!
-//! A TUN descriptor keeps alive the namespace in which it was opened. If that were the workload's namespace,
-//! a container that has ended would keep its wire.
+//! A TUN descriptor keeps alive the namespace in which it was opened. If that were the workload's
+//! namespace, a container that has ended would keep its wire.
 
 use std::fs::{self, File};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -19,10 +19,12 @@ use crate::{NAME_IN_USE, Plan, check, routes};
 
 const PING_GROUPS: &str = "/proc/sys/net/ipv4/ping_group_range";
 const IPV6_OFF: &str = "/proc/sys/net/ipv6/conf/default/disable_ipv6";
-/// The highest first byte of a unicast address. A bridge takes the lowest address of its ports, and must keep its own.
+/// The highest first byte of a unicast address. A bridge takes the lowest address of its ports, and
+/// must keep its own.
 const PORT_MAC_START: u8 = 0xfe;
 
-/// Creates a device without the helper's socket, in place of any that has its name. This needs root.
+/// Creates a device without the helper's socket, in place of any that has its name. This needs
+/// root.
 ///
 /// # Errors
 /// A sentence for the user.
@@ -47,7 +49,8 @@ pub(crate) async fn remove_rules(namespace: &OwnedFd, uid: u32) -> Result<()> {
 pub(crate) async fn create(namespace: &OwnedFd, plan: &Plan) -> Result<OwnedFd> {
     check::plan(plan)?;
     let namespace = open_as(namespace, plan.uid)?;
-    // A netlink socket keeps its namespace alive too. These tasks own the sockets, and end with this function.
+    // A netlink socket keeps its namespace alive too. These tasks own the sockets, and end with
+    // this function.
     let mut tasks = JoinSet::new();
     let there = inside(&namespace, || connect(&mut tasks))?;
     let name = &plan.name;
@@ -108,7 +111,8 @@ pub(crate) async fn create(namespace: &OwnedFd, plan: &Plan) -> Result<OwnedFd> 
         .await
         .context("cannot move the device")?;
     if !check::accepts_advertisements(plan) {
-        // Only this file has the setting. It is missing without IPv6, and read-only if the helper runs in a container.
+        // Only this file has the setting. It is missing without IPv6, and read-only if the helper
+        // runs in a container.
         let path = format!("/proc/sys/net/ipv6/conf/{name}/accept_ra");
         let _unavailable = inside(&namespace, || Ok(fs::write(path, "0")?));
     }
@@ -196,7 +200,8 @@ async fn index(netlink: &Handle, name: &str) -> Option<u32> {
     Some(find(netlink, name).await?.header.index)
 }
 
-/// Other controllers do not count: a port of a bond would receive a share of the machine's own packets.
+/// Other controllers do not count: a port of a bond would receive a share of the machine's own
+/// packets.
 async fn bridge_index(netlink: &Handle, name: &str) -> Option<u32> {
     let link = find(netlink, name).await?;
     let is_bridge = |attribute: &LinkAttribute| matches!(attribute, LinkAttribute::LinkInfo(all) if all.contains(&LinkInfo::Kind(InfoKind::Bridge)));
@@ -217,8 +222,8 @@ async fn find(netlink: &Handle, name: &str) -> Option<LinkMessage> {
         .ok()?
 }
 
-/// Allows ping sockets. NSM's client checks its wire with them, and a new namespace denies them to all
-/// groups.
+/// Allows ping sockets. NSM's client checks its wire with them, and a new namespace denies them to
+/// all groups.
 fn allow_ping() -> Result<()> {
     if fs::read_to_string(PING_GROUPS)?
         .split_whitespace()

@@ -1,7 +1,8 @@
 //! The root helper that creates the device of a wire in another network namespace, and its client.
 //!
-//! The client connects, sends a namespace descriptor and a [`Plan`] as JSON, and closes its direction. The helper replies
-//! with the device's descriptor and a `Result` as JSON. It keeps no state, runs no program, and never sees a packet.
+//! The client connects, sends a namespace descriptor and a [`Plan`] as JSON, and closes its
+//! direction. The helper replies with the device's descriptor and a `Result` as JSON. It keeps no
+//! state, runs no program, and never sees a packet.
 
 mod check;
 mod device;
@@ -45,12 +46,13 @@ struct Cleanup {
     uid: u32,
 }
 
-/// A device and its configuration. The helper also brings up `lo`, and allows ping without root if no group may use it.
+/// A device and its configuration. The helper also brings up `lo`, and allows ping without root if
+/// no group may use it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// The requesting user, or 0 for an operator. Any other user must own the namespace, as with a rootless
-    /// container.
+    /// The requesting user, or 0 for an operator. Any other user must own the namespace, as with a
+    /// rootless container.
     pub uid: u32,
     /// Name of the interface, of at most 15 bytes. It must be free.
     pub name: String,
@@ -70,13 +72,15 @@ pub struct Plan {
     pub neighbours: Vec<(IpAddr, [u8; 6])>,
     /// At most 64 routing rules.
     pub rules: Vec<Rule>,
-    /// Ignore IPv6 router advertisements even if the device [is bare](Self::is_bare). All other devices ignore them.
+    /// Ignore IPv6 router advertisements even if the device [is bare](Self::is_bare). All other
+    /// devices ignore them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ignores_advertisements: bool,
 }
 
 impl Plan {
-    /// Whether this is a TAP device without addresses and bridge, such as that of a client on a LAN.
+    /// Whether this is a TAP device without addresses and bridge, such as that of a client on a
+    /// LAN.
     #[must_use]
     pub fn is_bare(&self) -> bool {
         self.is_ethernet && self.addresses.is_empty() && self.bridge.is_none()
@@ -109,7 +113,8 @@ pub struct Rule {
     pub routes: Vec<Route>,
 }
 
-/// The helper's socket: that of its unit, or one in the state directory of a daemon that does not run as a service.
+/// The helper's socket: that of its unit, or one in the state directory of a daemon that does not
+/// run as a service.
 #[must_use]
 pub fn socket(state_dir: Option<&Path>) -> PathBuf {
     state_dir.map_or("/run/hopmesh-wire-helper.socket".into(), |directory| {
@@ -117,8 +122,8 @@ pub fn socket(state_dir: Option<&Path>) -> PathBuf {
     })
 }
 
-/// Creates a device with offload in a namespace, whose descriptor may be an `O_PATH` one. The device disappears with its
-/// last descriptor, or with the namespace, which it does not keep alive.
+/// Creates a device with offload in a namespace, whose descriptor may be an `O_PATH` one. The
+/// device disappears with its last descriptor, or with the namespace, which it does not keep alive.
 ///
 /// # Errors
 /// A sentence for the user. The device does not exist then.
@@ -135,8 +140,8 @@ pub fn is_name_in_use(error: &anyhow::Error) -> bool {
     error.to_string().starts_with(NAME_IN_USE)
 }
 
-/// Removes the [`Rule`]s of devices that no longer exist. The kernel removes everything else with the device.
-/// `uid` is the requesting user, as in a [`Plan`].
+/// Removes the [`Rule`]s of devices that no longer exist. The kernel removes everything else with
+/// the device. `uid` is the requesting user, as in a [`Plan`].
 ///
 /// # Errors
 /// A sentence for the user.
@@ -158,7 +163,8 @@ async fn call(
     };
     let silent = || {
         format!(
-            "the wire helper at {} does not answer; check `systemctl status hopmesh-wire-helper.socket`",
+            "the wire helper at {} does not answer; check \
+             `systemctl status hopmesh-wire-helper.socket`",
             socket.display()
         )
     };

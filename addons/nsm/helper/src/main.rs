@@ -1,4 +1,5 @@
-//! `hopmesh-wire-helper`, which runs as root. systemd passes its listening socket as standard input.
+//! `hopmesh-wire-helper`, which runs as root. systemd passes its listening socket as standard
+//! input.
 
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixListener;
@@ -10,12 +11,12 @@ use rustix::fs::Mode;
 
 /// Create the devices of virtual wires; normally started by hopmesh-wire-helper.socket
 ///
-/// Neither the node nor hopmesh-nsm(1) may enter other network namespaces. This helper runs as root, creates a device in
-/// the namespace that the manager passes, sets its addresses and routes, and returns the device. It keeps no state, runs
-/// no program, and never sees a packet.
+/// Neither the node nor hopmesh-nsm(1) may enter other network namespaces. This helper runs as
+/// root, creates a device in the namespace that the manager passes, sets its addresses and routes,
+/// and returns the device. It keeps no state, runs no program, and never sees a packet.
 ///
-/// It serves the listening socket on its standard input. Without one, it listens at /run/hopmesh-wire-helper.socket, or
-/// at wire-helper.sock in the directory of --state-dir.
+/// It serves the listening socket on its standard input. Without one, it listens at
+/// /run/hopmesh-wire-helper.socket, or at wire-helper.sock in the directory of --state-dir.
 #[derive(Parser)]
 #[command(name = "hopmesh-wire-helper", version)]
 struct Command {

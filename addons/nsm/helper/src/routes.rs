@@ -1,7 +1,7 @@
 //! The routes and rules of a device.
 //!
-//! Rules outlive their device. The number of a rule's table contains the index of the device, so that old rules can be
-//! found without any state.
+//! Rules outlive their device. The number of a rule's table contains the index of the device, so
+//! that old rules can be found without any state.
 
 use std::future::ready;
 use std::net::IpAddr;
@@ -19,8 +19,8 @@ use crate::{Plan, Route, Rule};
 const MAIN_TABLE: u32 = 254;
 /// The first number of our tables: far above the numbers that people and other programs choose.
 const FIRST_TABLE: u32 = 0x6800_0000;
-/// The lowest metric of our routes. It exceeds those of the kernel and of DHCP clients, so an equal route
-/// that the namespace already has stays in use.
+/// The lowest metric of our routes. It exceeds those of the kernel and of DHCP clients, so an equal
+/// route that the namespace already has stays in use.
 const FIRST_METRIC: u32 = 2000;
 /// The priority of our rules: shortly before the main table.
 const PRIORITY: u32 = 32_668;
@@ -68,7 +68,8 @@ pub(crate) async fn remove_rules(netlink: &Handle) -> Result<()> {
     Ok(())
 }
 
-/// The owner of a namespace can choose the index of a device, so the number must not wrap around to another table.
+/// The owner of a namespace can choose the index of a device, so the number must not wrap around to
+/// another table.
 fn table_of(device: u32, position: u32) -> Option<u32> {
     device
         .checked_mul(RULES_MAX)?

@@ -19,8 +19,8 @@ use crate::{Cleanup, Request, device, receive, send};
 #[derive(Default)]
 struct Queues(RefCell<BTreeMap<u32, Weak<Mutex<()>>>>);
 
-/// Answers one request of each user at a time. The content of a namespace can make its owner's requests slow, so
-/// other users do not wait for them.
+/// Answers one request of each user at a time. The content of a namespace can make its owner's
+/// requests slow, so other users do not wait for them.
 ///
 /// # Errors
 /// If the listener fails.

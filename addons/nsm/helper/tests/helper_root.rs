@@ -1,4 +1,5 @@
-//! The check of a namespace's owner, which needs root. addons/nsm/netns-tests/tests/netns/helper.rs covers whole requests.
+//! The check of a namespace's owner, which needs root. addons/nsm/netns-tests/tests/netns/helper.rs
+//! covers whole requests.
 
 use std::fs::File;
 use std::io::Write;

@@ -1,7 +1,7 @@
 //! The certificate authority of one machine, which issues a SPIFFE identity (SVID) to each user.
 //!
-//! Only keys are stored. They never change, because a token is verified with the certificate that its sender
-//! presented when it connected, possibly before a renewal.
+//! Only keys are stored. They never change, because a token is verified with the certificate that
+//! its sender presented when it connected, possibly before a renewal.
 
 use std::fs;
 use std::io::ErrorKind;

@@ -36,7 +36,8 @@ pub fn receive(descriptors: &Descriptors, wanted: &str) -> Result<OwnedFd, Statu
 /// # Errors
 /// If the file's status cannot be read.
 pub fn url(file: impl AsFd) -> io::Result<String> {
-    // Read only cached attributes: the file may be on a hostile FUSE file system that never answers.
+    // Read only cached attributes: the file may be on a hostile FUSE file system that never
+    // answers.
     let flags = rustix::fs::AtFlags::EMPTY_PATH | rustix::fs::AtFlags::STATX_DONT_SYNC;
     let status = rustix::fs::statx(file, "", flags, rustix::fs::StatxFlags::INO)?;
     let device = rustix::fs::makedev(status.stx_dev_major, status.stx_dev_minor);

@@ -1,9 +1,10 @@
 //! The messages, identities and transport of Network Service Mesh (NSM).
 //!
-//! [`serve`] and [`dial`] carry gRPC over unix sockets, with mutual TLS or in plaintext, and identify the other process
-//! as a [`Peer`]. [`inode`] passes descriptors, and [`path`] creates and checks tokens. The [`Authority`] issues the
-//! certificates, which programs fetch from [`serve_workloads`]. This crate knows nothing about devices or other machines.
-//! The manager and the commands also share the descriptions in [`permanent`].
+//! [`serve`] and [`dial`] carry gRPC over unix sockets, with mutual TLS or in plaintext, and
+//! identify the other process as a [`Peer`]. [`inode`] passes descriptors, and [`path`] creates and
+//! checks tokens. The [`Authority`] issues the certificates, which programs fetch from
+//! [`serve_workloads`]. This crate knows nothing about devices or other machines. The manager and
+//! the commands also share the descriptions in [`permanent`].
 //!
 //! After a change to the files in `proto`, run `UPDATE=1 cargo test -p hopmesh-nsm-protocol`.
 

@@ -4,20 +4,24 @@ use std::time::Duration;
 
 /// The lifetime of our tokens, and so the longest lease. It is NSM's default.
 pub const TOKEN_LIFETIME: Duration = Duration::from_mins(10);
-/// The lifetime of a certificate. It is renewed at half of this, so the manager can be stopped for a night.
+/// The lifetime of a certificate. It is renewed at half of this, so the manager can be stopped for
+/// a night.
 pub(crate) const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(24);
 /// Certificates are backdated by this much, in case the clock is corrected.
 pub(crate) const BACKDATING: Duration = Duration::from_hours(1);
-/// How often a certificate's age is checked. One long timer would miss a suspend or a change of the clock.
+/// How often a certificate's age is checked. One long timer would miss a suspend or a change of the
+/// clock.
 pub(crate) const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// The time for a local process to complete TLS. It is NSM's dial timeout.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed accept, which usually means that no descriptor is free.
 pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// Keys on disk. One user can have 65,536 subordinate IDs; further users get keys that are not stored.
+/// Keys on disk. One user can have 65,536 subordinate IDs; further users get keys that are not
+/// stored.
 pub(crate) const STORED_KEYS_MAX: usize = 1024;
-/// Bytes of a health check or a call to the Workload API. With tonic's 4 MiB, any user could exhaust our memory.
+/// Bytes of a health check or a call to the Workload API. With tonic's 4 MiB, any user could
+/// exhaust our memory.
 pub(crate) const CALL_MAX: usize = 8 << 10;
 /// Segments in a caller's path. Each service in a chain adds two at most.
 pub(crate) const SEGMENTS_MAX: usize = 32;

@@ -1,7 +1,8 @@
 //! The path of a connection: a segment with a token for each program that the request has passed.
 //!
-//! A server calls [`enter`] on a request and [`leave`] on its reply. A client calls [`prepare`] on a request and
-//! [`verify`] on the reply. Paths end at the manager, so no token crosses the mesh. Plaintext peers need no tokens.
+//! A server calls [`enter`] on a request and [`leave`] on its reply. A client calls [`prepare`] on
+//! a request and [`verify`] on the reply. Paths end at the manager, so no token crosses the mesh.
+//! Plaintext peers need no tokens.
 
 use std::time::SystemTime;
 
@@ -16,11 +17,12 @@ use crate::{Peer, denied};
 
 const TOKEN_HEADER: &str = "nsm-client-token";
 
-/// Checks a caller's path, and makes our segment its current and last one. Returns the end of the lease.
+/// Checks a caller's path, and makes our segment its current and last one. Returns the end of the
+/// lease.
 ///
-/// The connection takes the ID of our segment. A caller repeats that ID in a refresh and can forge it, so
-/// check the owner of any state that the ID selects. A plaintext caller may omit the path, or set `expires`
-/// for a shorter lease.
+/// The connection takes the ID of our segment. A caller repeats that ID in a refresh and can forge
+/// it, so check the owner of any state that the ID selects. A plaintext caller may omit the path,
+/// or set `expires` for a shorter lease.
 ///
 /// # Errors
 /// If the path is malformed, or [`denied`] for a wrong token.
@@ -76,7 +78,8 @@ pub fn enter(
     Ok(expiry(connection))
 }
 
-/// Restores the caller's index and connection ID after [`enter`]. Monitors get the connection without this step.
+/// Restores the caller's index and connection ID after [`enter`]. Monitors get the connection
+/// without this step.
 pub fn leave(connection: &mut Connection) {
     let Some(path) = &mut connection.path else {
         return;
@@ -87,7 +90,8 @@ pub fn leave(connection: &mut Connection) {
     }
 }
 
-/// Starts the path of a new connection, or renews our token in the server's last reply for a refresh or a Close.
+/// Starts the path of a new connection, or renews our token in the server's last reply for a
+/// refresh or a Close.
 pub fn prepare(name: &str, server: &Peer, connection: &mut Connection) {
     start(name, connection);
     let path = connection.path.get_or_insert_default();

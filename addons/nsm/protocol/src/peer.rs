@@ -1,7 +1,7 @@
 //! The process at the other end of a unix connection, and the connection to its gRPC server.
 //!
-//! The kernel reports the process's user. A certificate must name the same user, so a stolen key alone is
-//! useless.
+//! The kernel reports the process's user. A certificate must name the same user, so a stolen key
+//! alone is useless.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
@@ -42,7 +42,8 @@ pub struct Peer {
     pub is_operator: bool,
     /// The descriptors of the connection; see [`crate::inode`].
     pub descriptors: Descriptors,
-    /// Becomes readable when the process ends. It is never read; tokio's `AsyncFd` would need unsafe code.
+    /// Becomes readable when the process ends. It is never read; tokio's `AsyncFd` would need
+    /// unsafe code.
     pidfd: Option<Arc<Receiver>>,
     authority: Option<Arc<Authority>>,
 }
@@ -156,11 +157,12 @@ pub async fn dial(path: &Path) -> io::Result<Dialled> {
     open_channel(Box::new(peer.pass_descriptors(stream)), peer).await
 }
 
-/// Connects to the socket file of an endpoint that `owner` has registered, with TLS if `owner` has used TLS.
+/// Connects to the socket file of an endpoint that `owner` has registered, with TLS if `owner` has
+/// used TLS.
 ///
 /// # Errors
-/// If no server accepts the connection, or the server runs as another user than `owner`. Otherwise a user
-/// could make us call other servers with our privileges.
+/// If no server accepts the connection, or the server runs as another user than `owner`. Otherwise
+/// a user could make us call other servers with our privileges.
 pub async fn dial_descriptor(socket_file: impl AsFd, owner: &Peer) -> Result<Dialled> {
     let stream =
         UnixStream::connect(format!("/proc/self/fd/{}", socket_file.as_fd().as_raw_fd())).await?;

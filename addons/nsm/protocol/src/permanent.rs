@@ -1,4 +1,5 @@
-//! The descriptions of permanent wires and offers. `hopmesh wire` writes them, and the manager reports those that are down.
+//! The descriptions of permanent wires and offers. `hopmesh wire` writes them, and the manager
+//! reports those that are down.
 //!
 //! Each has a unit of systemd, whose file contains the description in a line that systemd ignores.
 

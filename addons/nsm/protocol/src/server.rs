@@ -71,8 +71,8 @@ impl Services {
     }
 }
 
-/// Serves `services` and their health checks in plaintext and, with an authority, also with mutual TLS.
-/// Handlers get their caller from [`Peer::of`].
+/// Serves `services` and their health checks in plaintext and, with an authority, also with mutual
+/// TLS. Handlers get their caller from [`Peer::of`].
 pub async fn serve(
     listener: &UnixListener,
     authority: Option<Arc<Authority>>,

@@ -35,7 +35,8 @@ impl Claims {
         }
     }
 
-    /// The claims of an unexpired token that this key has signed. The token's header cannot select another algorithm.
+    /// The claims of an unexpired token that this key has signed. The token's header cannot select
+    /// another algorithm.
     pub(crate) fn verify(token: &str, public_key: &[u8]) -> Option<Self> {
         let (message, signature) = token.rsplit_once('.')?;
         let key = UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, public_key);

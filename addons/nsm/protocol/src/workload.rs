@@ -144,7 +144,8 @@ impl SpiffeWorkloadApi for Workloads {
     }
 }
 
-/// Returns the caller's user. The standard requires the header as a defence against forged requests through proxies.
+/// Returns the caller's user. The standard requires the header as a defence against forged requests
+/// through proxies.
 fn attest<T>(request: &Request<T>) -> Result<u32> {
     if request
         .metadata()

@@ -1,4 +1,5 @@
-//! Paths and descriptors between a plaintext client and server. addons/nsm/netns-tests/tests/netns/stock_programs.rs covers TLS and tokens.
+//! Paths and descriptors between a plaintext client and server.
+//! addons/nsm/netns-tests/tests/netns/stock_programs.rs covers TLS and tokens.
 
 use std::os::fd::OwnedFd;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,5 @@
-//! Request and Close. Drives a [`Client`] for each request: performs its outputs, and passes the results back.
+//! Request and Close. Drives a [`Client`] for each request: performs its outputs, and passes the
+//! results back.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -305,7 +305,8 @@ fn each_failed_candidate_is_released_and_the_next_gets_another_number() {
         .into();
     assert_eq!(
         world.run(&request("db")),
-        "authorize, read, open, open, call b, release, open, call c, configure, release, open, call d, configure, granted"
+        "authorize, read, open, open, call b, release, open, call c, configure, release, open, \
+         call d, configure, granted"
     );
     assert_ne!(world.calls[0].number, world.calls[1].number);
 }

@@ -1,4 +1,5 @@
-//! The process that keeps one wire or offer alive: its start in the background, and the file by which `close` finds it.
+//! The process that keeps one wire or offer alive: its start in the background, and the file by
+//! which `close` finds it.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{BufRead, BufReader};
@@ -42,7 +43,8 @@ impl Lifetime {
     }
 }
 
-/// Runs `agent` in this process, or runs the command again in the background and waits until that is ready.
+/// Runs `agent` in this process, or runs the command again in the background and waits until that
+/// is ready.
 pub(crate) async fn run(
     options: &Options,
     lifetime: &Lifetime,

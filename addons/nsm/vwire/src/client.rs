@@ -46,7 +46,8 @@ impl Client {
         }
     }
 
-    /// Opens the wire. If it asks for its previous addresses, it accepts others only after the endpoint's lease.
+    /// Opens the wire. If it asks for its previous addresses, it accepts others only after the
+    /// endpoint's lease.
     pub(crate) async fn open(&self) -> Result<()> {
         let previous = manager::ip_context(&self.wanted).src_ip_addrs;
         // The addresses of a guest come from this node, which has no lease to wait for.
@@ -68,7 +69,8 @@ impl Client {
         self.request(State::Up).await
     }
 
-    /// Opens or refreshes the wire. The request names no endpoint, so the manager chooses again if the wire is gone.
+    /// Opens or refreshes the wire. The request names no endpoint, so the manager chooses again if
+    /// the wire is gone.
     pub(crate) async fn request(&self, state: State) -> Result<()> {
         let (manager, mut connection) = self.prepare().await?;
         connection.set_state(state);
@@ -111,7 +113,8 @@ impl Client {
         tracing::info!("an operator has closed the wire");
     }
 
-    /// Refreshes the wire until the manager reports its end. Packets flow even while no manager runs.
+    /// Refreshes the wire until the manager reports its end. Packets flow even while no manager
+    /// runs.
     pub(crate) async fn keep(&self) -> End {
         let mut due = Instant::now() + REFRESH;
         loop {

@@ -15,7 +15,8 @@ use crate::agent::Agent;
 use crate::list::{Vwire, connections};
 use crate::{manager, permanent};
 
-/// Ends our own agents even if the manager does not run. The manager closes the wires of other programs.
+/// Ends our own agents even if the manager does not run. The manager closes the wires of other
+/// programs.
 pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
     let is_named = |id: &str, service: &str, interface: Option<&str>| {
         [Some(id), Some(service), interface].contains(&Some(name))
@@ -38,7 +39,8 @@ pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
         .map(|connection| (Vwire::from(&connection), connection))
         .collect();
     vwires.retain(|(vwire, _)| is_named(&vwire.id, &vwire.service, Some(&vwire.interface)));
-    // Other users close their own wires, and leave root's permanent ones with their ends and chains.
+    // Other users close their own wires, and leave root's permanent ones with their ends and
+    // chains.
     let spared = if geteuid().is_root() {
         vec![]
     } else {

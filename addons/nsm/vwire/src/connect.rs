@@ -24,7 +24,8 @@ use crate::{original, permanent};
 pub(crate) struct Connect {
     /// Name of the service; SERVICE@NETWORK for another network of this machine
     service: String,
-    /// A label for selecting the endpoint. The label `name` is the DNS name [default: that of the namespace or container]
+    /// A label for selecting the endpoint. The label `name` is the DNS name [default: that of the
+    /// namespace or container]
     #[arg(long, value_name = "KEY=VALUE", value_parser = crate::label)]
     label: Vec<(String, String)>,
     #[command(flatten)]
@@ -32,7 +33,8 @@ pub(crate) struct Connect {
     /// Name of the new interface [default: hw- and the ID of the wire]
     #[arg(long, value_name = "NAME")]
     interface: Option<String>,
-    /// A prefix from which the wire must not take addresses or routes; a shorter route still applies
+    /// A prefix from which the wire must not take addresses or routes; a shorter route still
+    /// applies
     #[arg(long, value_name = "PREFIX")]
     exclude: Vec<IpNet>,
     /// Write the service's DNS servers to this file, and restore it at the end
@@ -119,8 +121,8 @@ impl Connect {
 
     /// Chooses the ID of the wire, and registers this process with it.
     ///
-    /// A repeated command chooses the ID of its killed predecessor, and so continues that wire. It skips the IDs of
-    /// running agents and of permanent wires.
+    /// A repeated command chooses the ID of its killed predecessor, and so continues that wire. It
+    /// skips the IDs of running agents and of permanent wires.
     fn enter(&self, options: &Options, namespace: &Namespace) -> Result<(String, Entry)> {
         let directory = File::open(agent::directory(options)?)?;
         directory.lock()?;
@@ -138,8 +140,8 @@ impl Connect {
         Ok((id.clone(), self.agent(id).enter(options)?))
     }
 
-    /// With `--interface`, the ID does not depend on the service and the labels. A command that changes them then replaces
-    /// the killed agent's wire, whose interface still has that name.
+    /// With `--interface`, the ID does not depend on the service and the labels. A command that
+    /// changes them then replaces the killed agent's wire, whose interface still has that name.
     fn derive_id(&self, options: &Options, namespace: &Namespace, number: usize) -> String {
         let mut hasher = DefaultHasher::new();
         (

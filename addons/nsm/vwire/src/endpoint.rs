@@ -1,4 +1,5 @@
-//! Answers the manager's requests for wires. Clients may be hostile: no address or route is copied from a request.
+//! Answers the manager's requests for wires. Clients may be hostile: no address or route is copied
+//! from a request.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -140,7 +141,8 @@ impl Endpoint {
         Ok(connection)
     }
 
-    /// A killed manager sends no Close, and its wires may live on. The interface is the proof that a wire exists.
+    /// A killed manager sends no Close, and its wires may live on. The interface is the proof that
+    /// a wire exists.
     fn expire(&self, now: Instant) {
         let interfaces = self.namespace.interfaces();
         let mut ended = vec![];

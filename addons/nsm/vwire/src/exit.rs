@@ -4,8 +4,8 @@
 //! wires ──▶ router: filter, masquerade ── veth ──▶ host: filter, masquerade ──▶ interfaces with a default route
 //! ```
 //!
-//! The host never sees the clients' addresses, so they may overlap with its own. The destinations are filtered in the
-//! router, where a reload of the host's firewall cannot remove the rules.
+//! The host never sees the clients' addresses, so they may overlap with its own. The destinations
+//! are filtered in the router, where a reload of the host's firewall cannot remove the rules.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -18,8 +18,8 @@ use serde_json::Value;
 use crate::limits::UPLINK_POLL;
 use crate::namespace::{Namespace, Undo};
 
-/// The two halves of each address space. They take precedence over a client's default route, regardless of
-/// their metric.
+/// The two halves of each address space. They take precedence over a client's default route,
+/// regardless of their metric.
 pub(crate) fn routes() -> impl Iterator<Item = IpNet> {
     ["0.0.0.0/1", "128.0.0.0/1", "::/1", "8000::/1"]
         .into_iter()
@@ -79,7 +79,8 @@ impl Exit {
             router.path.display()
         ))?;
         router.ip("link set uplink up")?;
-        // A random pair in 169.254.1.0 to 169.254.127.255. Clouds have their own services above that.
+        // A random pair in 169.254.1.0 to 169.254.127.255. Clouds have their own services above
+        // that.
         let subnet = a % 127 + 1;
         let even = b & !1;
         let mut links = vec![(
@@ -91,7 +92,8 @@ impl Exit {
                 [2, 3].map(|end| format!("fd68:6d65:{a:x}:{b:x}{c:02x}::{end}")),
                 "127 nodad",
             ));
-            // Neighbour discovery for forwarded packets needs a link-local address, and the automatic one comes late.
+            // Neighbour discovery for forwarded packets needs a link-local address, and the
+            // automatic one comes late.
             host.ip(&format!("address add fe80::2/64 dev {name} nodad"))?;
             router.ip("address add fe80::3/64 dev uplink nodad")?;
         }
@@ -113,8 +115,8 @@ impl Exit {
         Ok(exit)
     }
 
-    /// Keeps the rules in step with the host's networks. An error ends it, because outdated rules may allow
-    /// too much.
+    /// Keeps the rules in step with the host's networks. An error ends it, because outdated rules
+    /// may allow too much.
     pub(crate) async fn follow(mut self) -> Result<()> {
         loop {
             tokio::time::sleep(UPLINK_POLL).await;
@@ -237,7 +239,8 @@ fn host_rules<'a>(
     let mut others = String::new();
     for Uplink { family, interface } in uplinks {
         forward += &format!(
-            "iifname {name} oifname \"{interface}\" meta nfproto {family} meta mark set {MARK} accept\n"
+            "iifname {name} oifname \"{interface}\" meta nfproto {family} meta mark set {MARK} \
+             accept\n"
         );
     }
     for Uplink { family, interface } in turned_on {

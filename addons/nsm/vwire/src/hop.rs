@@ -1,8 +1,10 @@
-//! A pass-through endpoint: for each wire, it requests another to the next hop and forwards between the two.
+//! A pass-through endpoint: for each wire, it requests another to the next hop and forwards between
+//! the two.
 //!
-//! Neither interface has an address. IP packets follow routing rules for their input interface, and Ethernet frames
-//! cross a bridge with two ports. So a packet never leaves its pair, even if pairs use the same addresses.
-//! If one wire ends, the other is closed, and the client heals the whole chain.
+//! Neither interface has an address. IP packets follow routing rules for their input interface, and
+//! Ethernet frames cross a bridge with two ports. So a packet never leaves its pair, even if pairs
+//! use the same addresses. If one wire ends, the other is closed, and the client heals the whole
+//! chain.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,14 +24,16 @@ use crate::namespace::{Namespace, Undo};
 
 /// The key in the extra context that counts the hops so far.
 const HOPS: &str = "hops";
-/// The routing table for an interface is this number plus its index. The wire helper's tables are above ours.
+/// The routing table for an interface is this number plus its index. The wire helper's tables are
+/// above ours.
 const FIRST_TABLE: u32 = 0x6000_0000;
 
 pub(crate) struct Hops {
     options: Options,
     namespace: Namespace,
     labels: Map,
-    /// The priority of our rules and the group of our bridges, by which they are removed at the end.
+    /// The priority of our rules and the group of our bridges, by which they are removed at the
+    /// end.
     tag: u16,
     /// The pairs, by the interface towards the client.
     pairs: RefCell<BTreeMap<String, Rc<Pair>>>,
@@ -77,7 +81,8 @@ impl Hops {
         })
     }
 
-    /// Requests the next wire, and returns its configuration for the client. Adds to the `parameters` of `interface`.
+    /// Requests the next wire, and returns its configuration for the client. Adds to the
+    /// `parameters` of `interface`.
     pub(crate) async fn extend(
         &self,
         request: &Connection,
@@ -151,7 +156,8 @@ impl Hops {
         Ok(pair)
     }
 
-    /// Ends the pairs whose devices were replaced, because their routes have disappeared with the old ones.
+    /// Ends the pairs whose devices were replaced, because their routes have disappeared with the
+    /// old ones.
     pub(crate) fn check(&self, interfaces: &BTreeMap<String, u32>) {
         self.pairs.borrow_mut().retain(|_, pair| {
             if pair

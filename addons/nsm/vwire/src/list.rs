@@ -195,7 +195,8 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
     }
     let mut up = BTreeSet::new();
     for Permanent { id, interface, .. } in Permanent::all(options) {
-        // Other users can choose the same ID or name. With an ID, the manager shows only the caller's own wire.
+        // Other users can choose the same ID or name. With an ID, the manager shows only the
+        // caller's own wire.
         let is_up = if interface.is_none() {
             let is_roots = |(_, endpoint, owner, _): &(_, String, String, _)| {
                 *endpoint == id && owner.ends_with("/uid/0")

@@ -149,8 +149,8 @@ pub(crate) fn extra<'a>(connection: &'a Connection, key: &str) -> &'a str {
         .map_or("", String::as_str)
 }
 
-/// The identity that owns names and addresses. It starts with the verified identity, so a forged suffix
-/// cannot impersonate other clients.
+/// The identity that owns names and addresses. It starts with the verified identity, so a forged
+/// suffix cannot impersonate other clients.
 pub(crate) fn client(request: &Connection) -> String {
     format!(
         "{} {:.IDENTITY_MAX$}",
@@ -159,7 +159,8 @@ pub(crate) fn client(request: &Connection) -> String {
     )
 }
 
-/// The addresses that a client asks for. The manager moves them here, because stock endpoints accept them unchecked.
+/// The addresses that a client asks for. The manager moves them here, because stock endpoints
+/// accept them unchecked.
 pub(crate) fn previous_addresses(request: &Connection) -> impl Iterator<Item = &str> {
     extra(request, "hopmesh/addresses").split_terminator(',')
 }

@@ -1,4 +1,5 @@
-//! A network namespace, known by its path so that the agent does not keep it alive, and the programs that run in it.
+//! A network namespace, known by its path so that the agent does not keep it alive, and the
+//! programs that run in it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -40,7 +41,8 @@ impl Target {
         }
     }
 
-    /// Checks that the options select the same namespace in a unit and after a reboot. Returns its name in `ip netns`.
+    /// Checks that the options select the same namespace in a unit and after a reboot. Returns its
+    /// name in `ip netns`.
     pub(crate) fn check_permanent(&self) -> Result<Option<&str>> {
         let namespace = self.find()?;
         if let Some(path) = &self.netns {
@@ -258,8 +260,8 @@ impl Namespace {
 
 /// Shell commands that run in reverse order when this value is dropped or the agent is killed.
 ///
-/// A waiting shell collects them until its input closes. Unlike a table with nftables' `flags owner`, it can turn
-/// forwarding off before it removes the rules that restrict forwarding.
+/// A waiting shell collects them until its input closes. Unlike a table with nftables'
+/// `flags owner`, it can turn forwarding off before it removes the rules that restrict forwarding.
 pub(crate) struct Undo(Child);
 
 impl Undo {
@@ -280,8 +282,8 @@ impl Undo {
         ))
     }
 
-    /// Makes the commands also wait for all later child processes, which inherit the pipe. Otherwise an `nft` that
-    /// outlives a killed agent could repeat a change after it was undone.
+    /// Makes the commands also wait for all later child processes, which inherit the pipe.
+    /// Otherwise an `nft` that outlives a killed agent could repeat a change after it was undone.
     pub(crate) fn wait_for_children(&self) -> Result<()> {
         Ok(rustix::io::fcntl_setfd(
             self.0.stdin.as_ref().context("no pipe")?,

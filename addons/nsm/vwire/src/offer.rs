@@ -53,7 +53,8 @@ pub(crate) struct Offer {
     /// A label by which the service's matches select this endpoint
     #[arg(long, value_name = "KEY=VALUE", value_parser = crate::label)]
     label: Vec<(String, String)>,
-    /// The endpoint gets the first address of this prefix, and each client another; repeat it for IPv4 and IPv6
+    /// The endpoint gets the first address of this prefix, and each client another; repeat it for
+    /// IPv4 and IPv6
     #[arg(long, value_name = "PREFIX")]
     addresses: Vec<IpNet>,
     /// A prefix that clients route through the wire
@@ -78,7 +79,8 @@ pub(crate) struct Offer {
     /// Connect all clients in one private network, with names and stable addresses
     #[arg(long, group = "kind", conflicts_with = "namespace")]
     vl3: bool,
-    /// Lead each wire through a --pass-through endpoint with this label first; repeat it for a chain
+    /// Lead each wire through a --pass-through endpoint with this label first; repeat it for a
+    /// chain
     #[arg(long, value_name = "KEY=VALUE", value_parser = crate::label)]
     through: Vec<(String, String)>,
     /// Be a hop of the service: forward its wires through the namespace
@@ -187,7 +189,8 @@ impl Offer {
         }
         if !rustix::process::geteuid().is_root() {
             return Some(
-                "without --netns or --container, wires need the group hopmesh, and reach all addresses here",
+                "without --netns or --container, wires need the group hopmesh, and reach all \
+                 addresses here",
             );
         }
         self.bridge
@@ -269,8 +272,8 @@ impl Offer {
         }))
     }
 
-    /// The default prefixes are derived from the service's name, so that they are stable and rarely collide
-    /// with another service's.
+    /// The default prefixes are derived from the service's name, so that they are stable and rarely
+    /// collide with another service's.
     fn prefixes(&self, namespace: &Namespace) -> Vec<IpNet> {
         if !self.addresses.is_empty() {
             return self.addresses.iter().map(IpNet::trunc).collect();
@@ -381,7 +384,8 @@ struct Registration {
 }
 
 impl Registration {
-    /// Also creates the endpoint's socket. It has no path: only the manager can connect, through its descriptor.
+    /// Also creates the endpoint's socket. It has no path: only the manager can connect, through
+    /// its descriptor.
     fn new(options: &Options, name: &str, offer: &Offer) -> Result<(Self, UnixListener)> {
         let labels = NetworkServiceLabels {
             labels: offer.labels(),

@@ -1,6 +1,7 @@
 //! Restores the file of `--resolv-conf` when its wire ends.
 //!
-//! A permanent wire also keeps the original in a backup until then, because a power failure skips the restoration.
+//! A permanent wire also keeps the original in a backup until then, because a power failure skips
+//! the restoration.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -20,7 +21,8 @@ struct Original {
     had_directory: bool,
 }
 
-/// Checks that only root decides where `path` leads, because a unit writes to it as root after each boot.
+/// Checks that only root decides where `path` leads, because a unit writes to it as root after each
+/// boot.
 pub(crate) fn check_permanent(path: &Path) -> Result<()> {
     ensure!(
         path.is_absolute(),
@@ -32,7 +34,8 @@ pub(crate) fn check_permanent(path: &Path) -> Result<()> {
         };
         ensure!(
             metadata.uid() == 0 && (metadata.is_symlink() || metadata.mode() & 0o022 == 0),
-            "users other than root can change {}: with --permanent, give --resolv-conf a path below /etc/netns",
+            "users other than root can change {}: with --permanent, give --resolv-conf a path \
+             below /etc/netns",
             ancestor.display()
         );
         if metadata.is_symlink() {
@@ -46,8 +49,8 @@ pub(crate) fn check_permanent(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Ensures that the file is later restored, or removed if it does not exist yet. The file stays locked until
-/// then, because a second wire would restore the servers of the first.
+/// Ensures that the file is later restored, or removed if it does not exist yet. The file stays
+/// locked until then, because a second wire would restore the servers of the first.
 pub(crate) fn preserve(path: &Path, backup: Option<&Path>) -> Result<(Undo, File)> {
     let directory = path.parent().unwrap_or(path);
     let had_directory = directory.exists();

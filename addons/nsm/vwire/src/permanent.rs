@@ -1,6 +1,8 @@
-//! `--permanent`: a unit of systemd repeats the command after each boot, and whenever its agent ends.
+//! `--permanent`: a unit of systemd repeats the command after each boot, and whenever its agent
+//! ends.
 //!
-//! The unit's file also contains a [`Permanent`]. A wire stores its last addresses in the state directory.
+//! The unit's file also contains a [`Permanent`]. A wire stores its last addresses in the state
+//! directory.
 
 use std::fs::{self, File};
 use std::os::unix::net::UnixDatagram;
@@ -30,7 +32,8 @@ pub(crate) fn id_from_unit() -> Option<String> {
     std::env::var(ID).ok()
 }
 
-/// Makes this command permanent, and prints the first report of its agent. After a failure, nothing remains.
+/// Makes this command permanent, and prints the first report of its agent. After a failure, nothing
+/// remains.
 pub(crate) async fn create(options: &Options, agent: Agent, target: &Target) -> Result<()> {
     ensure!(
         rustix::process::geteuid().is_root(),
@@ -38,7 +41,8 @@ pub(crate) async fn create(options: &Options, agent: Agent, target: &Target) -> 
     );
     ensure!(
         options.state_dir.is_none() && Path::new("/run/systemd/system").exists(),
-        "--permanent needs systemd, and a node that runs as its service: see `hopmesh install --help`"
+        "--permanent needs systemd, and a node that runs as its service: see \
+         `hopmesh install --help`"
     );
     let namespace = target.check_permanent()?;
     let arguments = own_arguments()?;
@@ -63,8 +67,8 @@ pub(crate) async fn create(options: &Options, agent: Agent, target: &Target) -> 
         Permanent::of_machine().find(|old| are_in_conflict(old, &new))
     {
         bail!(
-            "{id} is permanent in this namespace, and after a reboot a wire would create it without an offer's \
-             filter: use another namespace, or write your own unit"
+            "{id} is permanent in this namespace, and after a reboot a wire would create it \
+             without an offer's filter: use another namespace, or write your own unit"
         );
     }
     let find_predecessor = || {
@@ -118,7 +122,8 @@ fn own_arguments() -> Result<Vec<String>> {
         .context("with --permanent, all arguments must be UTF-8")
 }
 
-/// Whether one is a wire whose unit would create the namespace for which the other, an offer, waits.
+/// Whether one is a wire whose unit would create the namespace for which the other, an offer,
+/// waits.
 fn are_in_conflict(one: &Permanent, other: &Permanent) -> bool {
     let namespace = |permanent: &Permanent| {
         let mut words = permanent
@@ -163,7 +168,8 @@ pub(crate) fn can_take_over(agent: &Agent) -> bool {
         && running.command() == own.command()
 }
 
-/// Sends an agent's report to the command that has created its unit. No command waits at later starts.
+/// Sends an agent's report to the command that has created its unit. No command waits at later
+/// starts.
 pub(crate) fn send_report(options: &Options, id: &str, report: &Report) -> Result<()> {
     let _nobody_waits =
         UnixDatagram::unbound()?.send_to(&serde_json::to_vec(report)?, report_socket(options, id)?);
@@ -184,7 +190,8 @@ pub(crate) fn load_addresses(options: &Options) -> Vec<String> {
     text.unwrap_or_default().lines().map(Into::into).collect()
 }
 
-/// Lets a permanent wire ask for the same addresses after a reboot. A full disk must not end the wire.
+/// Lets a permanent wire ask for the same addresses after a reboot. A full disk must not end the
+/// wire.
 pub(crate) fn store_addresses(options: &Options, addresses: &[String]) {
     let Some(id) = id_from_unit().filter(|_| load_addresses(options) != addresses) else {
         return;
@@ -198,7 +205,8 @@ pub(crate) fn store_addresses(options: &Options, addresses: &[String]) {
     };
     if let Err(error) = addresses_file(options, &id).and_then(write) {
         tracing::warn!(
-            "cannot store the wire's addresses, so a reboot may change them; check the disk: {error:#}"
+            "cannot store the wire's addresses, so a reboot may change them; check the disk: \
+             {error:#}"
         );
     }
 }
@@ -257,8 +265,8 @@ async fn start(
     Ok(output)
 }
 
-/// A reboot deletes the named `namespace`. The unit of a wire creates it. An offer waits for it, because an empty
-/// namespace would lack the rules that filter its clients.
+/// A reboot deletes the named `namespace`. The unit of a wire creates it. An offer waits for it,
+/// because an empty namespace would lack the rules that filter its clients.
 fn unit_file(permanent: &Permanent, program: &str, namespace: Option<&str>) -> Result<String> {
     let Permanent {
         id,

@@ -1,4 +1,5 @@
-//! The addresses of an offer. The endpoint has the first one of each prefix, and each wire leases another.
+//! The addresses of an offer. The endpoint has the first one of each prefix, and each wire leases
+//! another.
 //!
 //! An unused lease stays reserved for its client until the pool runs out.
 
@@ -93,13 +94,18 @@ impl Pool {
             .filter(|lease| lease.all().all(|one| claim.exclusion(one).is_none()));
         ensure!(
             usable.is_some_and(|lease| lease.vwire.is_some()) || self.is_within_share(claim),
-            "this machine uses too many of the service's addresses: close wires, or offer it with more --addresses"
+            "this machine uses too many of the service's addresses: close wires, or offer it with \
+             more --addresses"
         );
         let (addresses, gateways) = match usable {
             Some(lease) => (lease.addresses.clone(), lease.gateways.clone()),
-            None => self.allocate(claim, &self.taken).or_else(|| self.reclaim(claim, now)).context(
-                "the service has no free address that the client accepts: offer it with other --addresses",
-            )?,
+            None => self
+                .allocate(claim, &self.taken)
+                .or_else(|| self.reclaim(claim, now))
+                .context(
+                    "the service has no free address that the client accepts: offer it with other \
+                     --addresses",
+                )?,
         };
         let name = claim.name.map(Into::into);
         let vwire = Some(claim.vwire.into());
@@ -160,7 +166,8 @@ impl Pool {
         &self.leases
     }
 
-    /// The leases of the client's machine. They count together, because a machine can claim any user.
+    /// The leases of the client's machine. They count together, because a machine can claim any
+    /// user.
     fn of_node(&self, claim: &Claim<'_>) -> impl Iterator<Item = &Lease> {
         self.leases
             .iter()
@@ -233,7 +240,8 @@ impl Pool {
                 requested.find(|one| !taken.contains(one) && claim.exclusion(*one).is_none());
             let client =
                 requested.or_else(|| first_free(prefix, claim, |one| taken.contains(&one)))?;
-            // NSM's client excludes both addresses of its other wires, so its second wire needs another gateway.
+            // NSM's client excludes both addresses of its other wires, so its second wire needs
+            // another gateway.
             let shared = Some(address(prefix, hosts(prefix).0))
                 .filter(|one| claim.exclusion(*one).is_none());
             let is_taken = |one| one == client || taken.contains(&one);
@@ -245,7 +253,8 @@ impl Pool {
         self.prefixes.iter().map(pair).collect()
     }
 
-    /// Takes the addresses of the next unused lease. Exclusions could otherwise select another client's address.
+    /// Takes the addresses of the next unused lease. Exclusions could otherwise select another
+    /// client's address.
     fn reclaim(&self, claim: &Claim<'_>, now: Duration) -> Option<(Vec<IpAddr>, Vec<IpAddr>)> {
         let is_full = self.allocate(&Claim::default(), &self.taken).is_none();
         let lease = &self.leases[*self.unused(claim, now).first().filter(|_| is_full)?];
@@ -312,7 +321,8 @@ fn is_for_clients(prefix: &IpNet, address: IpAddr) -> bool {
     prefix.contains(&address) && first < number(address) && number(address) <= last
 }
 
-/// The first and the last usable address. A prefix of two addresses has no reserved ones (RFC 3021, RFC 6164).
+/// The first and the last usable address. A prefix of two addresses has no reserved ones (RFC 3021,
+/// RFC 6164).
 fn hosts(prefix: &IpNet) -> (u128, u128) {
     let first = number(prefix.network());
     let last = number(prefix.broadcast());

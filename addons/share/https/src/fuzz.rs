@@ -1,4 +1,5 @@
-//! Parts of the fuzz targets `token` and `share` (`tests/fuzz`). They are here because the parsers are private.
+//! Parts of the fuzz targets `token` and `share` (`tests/fuzz`). They are here because the parsers
+//! are private.
 
 use std::pin::pin;
 use std::sync::{Arc, LazyLock};
@@ -16,7 +17,8 @@ use crate::http::{Cookie, rewrite_request, rewrite_response};
 use crate::token::Token;
 use crate::tunnel::parse_browser;
 
-/// Reads the bytes as the token of a URL, a browser's cookies and a service's cookie. Returns whether they have a token.
+/// Reads the bytes as the token of a URL, a browser's cookies and a service's cookie. Returns
+/// whether they have a token.
 pub fn token(bytes: &[u8]) -> bool {
     let token = str::from_utf8(bytes).ok().and_then(Token::parse);
     if let Some(token) = token {
@@ -75,7 +77,8 @@ pub fn browser(bytes: &[u8]) -> bool {
     true
 }
 
-/// Reads the bytes as all that an owner sends to a gateway. Returns whether the gateway gets a secret.
+/// Reads the bytes as all that an owner sends to a gateway. Returns whether the gateway gets a
+/// secret.
 pub fn greeting(bytes: &[u8]) -> bool {
     static ACCEPTOR: LazyLock<TlsAcceptor> = LazyLock::new(acceptor);
     let greeting = pin!(accept_secret(

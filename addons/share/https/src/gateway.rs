@@ -1,4 +1,5 @@
-//! Accepts tunnels from owners and TLS connections from browsers, and forwards requests from the latter to the former.
+//! Accepts tunnels from owners and TLS connections from browsers, and forwards requests from the
+//! latter to the former.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -190,7 +191,8 @@ impl Proxy {
             .take()
             .filter(|old| old.cookie == cookie && old.sender.is_ready())
         {
-            // If the service has just closed its idle connection, the error closes ours, and the browser retries.
+            // If the service has just closed its idle connection, the error closes ours, and the
+            // browser retries.
             return self.forward(request, backend).await;
         }
         Ok(match self.connect(cookie, tunnel).await {

@@ -1,7 +1,9 @@
-//! The start of a tunnel: the gateway proves that it has the domain's certificate, and only then gets the secret.
+//! The start of a tunnel: the gateway proves that it has the domain's certificate, and only then
+//! gets the secret.
 //!
-//! The proof is a TLS handshake, and the tunnel stays inside that session. An impostor that passes the handshake on
-//! to the real gateway therefore sees only ciphertext. Owners of older versions send their secret without TLS.
+//! The proof is a TLS handshake, and the tunnel stays inside that session. An impostor that passes
+//! the handshake on to the real gateway therefore sees only ciphertext. Owners of older versions
+//! send their secret without TLS.
 
 use std::io;
 use std::sync::Arc;
@@ -63,7 +65,8 @@ impl Authorities {
         let is_gateway = session.get_ref().1.alpn_protocol() == Some(OWNER_ALPN);
         ensure!(
             is_gateway,
-            "it relayed the handshake to a web server, so it has not proved that it owns the certificate"
+            "it relayed the handshake to a web server, so it has not proved that it owns the \
+             certificate"
         );
         Ok(session)
     }
@@ -98,27 +101,38 @@ fn explain(error: &io::Error, host: &str, read_error: Option<&str>) -> String {
     let Some(Error::InvalidCertificate(fault)) =
         error.get_ref().and_then(|cause| cause.downcast_ref())
     else {
-        return "the TLS handshake with it has failed: try again, and read the log of hopmesh-share there"
+        return "the TLS handshake with it has failed: try again, and read the log of \
+            hopmesh-share there"
             .into();
     };
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other faults have the same remedy")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other faults have the same remedy"
+    )]
     match fault {
         Fault::UnknownIssuer | Fault::BadSignature => {
             let usual = "if yours is from a private authority, add that to this machine's list";
-            format!("it has no certificate that this machine trusts; {}", remedy(read_error, usual))
+            format!(
+                "it has no certificate that this machine trusts; {}",
+                remedy(read_error, usual)
+            )
         }
         Fault::NotValidForName | Fault::NotValidForNameContext { .. } => {
             format!("its certificate is for another name: install one for {host} there")
         }
         Fault::Expired | Fault::ExpiredContext { .. } => {
-            "its certificate has expired by this machine's clock: renew it there, or correct the clock".into()
+            "its certificate has expired by this machine's clock: renew it there, or correct the \
+             clock"
+                .into()
         }
         Fault::NotValidYet | Fault::NotValidYetContext { .. } => {
             "its certificate is not valid yet by this machine's clock: correct the clock".into()
         }
-        Fault::Other(other) if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) => {
-            "its certificate is that of an authority: create a self-signed one with `openssl req -x509 -addext \
-             basicConstraints=CA:FALSE`"
+        Fault::Other(other)
+            if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) =>
+        {
+            "its certificate is that of an authority: create a self-signed one with `openssl req \
+             -x509 -addext basicConstraints=CA:FALSE`"
                 .into()
         }
         _ => "its certificate is not valid for a TLS server: install another one there".into(),
@@ -148,7 +162,8 @@ pub async fn send_secret(
     stream.read_u8().await.map(drop)
 }
 
-/// Proves the certificate if the owner asks for it, and receives the secret. Returns the stream for the tunnel.
+/// Proves the certificate if the owner asks for it, and receives the secret. Returns the stream for
+/// the tunnel.
 ///
 /// # Errors
 /// If the connection breaks, or the owner rejects the certificate.

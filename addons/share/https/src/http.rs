@@ -17,8 +17,8 @@ use crate::token::Token;
 
 /// With this prefix, browsers accept the cookie only from this very host, over HTTPS.
 const COOKIE_NAME: &str = "__Host-hopmesh";
-/// Headers that would let one share change the domain for all later shares, or receive reports that contain
-/// their links.
+/// Headers that would let one share change the domain for all later shares, or receive reports that
+/// contain their links.
 const DOMAIN_WIDE: [&str; 4] = ["alt-svc", "nel", "report-to", "strict-transport-security"];
 
 /// The share that a browser has opened, and a random ID of that browser.
@@ -46,7 +46,8 @@ impl Cookie {
         let Self { share, browser } = self;
         let seconds = COOKIE_LIFETIME.as_secs();
         format!(
-            "{COOKIE_NAME}={share}.{browser}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Lax"
+            "{COOKIE_NAME}={share}.{browser}; Path=/; Max-Age={seconds}; Secure; HttpOnly; \
+             SameSite=Lax"
         )
     }
 }
@@ -88,7 +89,8 @@ fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
         .map(<[u8]>::trim_ascii)
 }
 
-/// A browser ignores leading spaces. It returns the cookie `=NAME=VALUE`, which has no name, as `NAME=VALUE`.
+/// A browser ignores leading spaces. It returns the cookie `=NAME=VALUE`, which has no name, as
+/// `NAME=VALUE`.
 fn is_ours(cookie: &[u8]) -> bool {
     let cookie = cookie.trim_ascii_start();
     cookie
@@ -101,10 +103,11 @@ fn is_ours(cookie: &[u8]) -> bool {
 /// A page of the gateway, or a response of the service.
 pub(crate) type Reply = Response<Either<Full<Bytes>, Incoming>>;
 
-const PAGE_START: &str = "<!doctype html><html lang=en><meta name=viewport content='width=device-width'>\
-    <title>Shared with Hopmesh</title><body style='font: 1.2em sans-serif; margin: 20vh 1em; text-align: center'>";
-const BUTTON: &str = "A web page was shared with you. Its owner will see your IP address.\
-    <form method=post><button autofocus style='font: inherit; padding: .5em 2em'>Open</button></form>";
+const PAGE_START: &str = "<!doctype html><html lang=en><meta name=viewport \
+    content='width=device-width'><title>Shared with Hopmesh</title><body style='font: 1.2em \
+    sans-serif; margin: 20vh 1em; text-align: center'>";
+const BUTTON: &str = "A web page was shared with you. Its owner will see your IP address.<form \
+    method=post><button autofocus style='font: inherit; padding: .5em 2em'>Open</button></form>";
 const PAGE_HEADERS: [(&str, &str); 6] = [
     ("content-type", "text/html; charset=utf-8"),
     ("cache-control", "no-store"),
@@ -116,8 +119,8 @@ const PAGE_HEADERS: [(&str, &str); 6] = [
     ("connection", "close"),
 ];
 
-/// Exchanges the link for a cookie. This takes a click, so that chat previews and mail scanners do not count
-/// as uses.
+/// Exchanges the link for a cookie. This takes a click, so that chat previews and mail scanners do
+/// not count as uses.
 pub(crate) fn exchange_link<B>(share: Token, request: &Request<B>) -> Reply {
     let old = Cookie::find(request.headers());
     let is_from_our_page = request
@@ -134,7 +137,8 @@ pub(crate) fn exchange_link<B>(share: Token, request: &Request<B>) -> Reply {
     append(headers, "location", "/");
     append(headers, "set-cookie", Cookie { share, browser }.to_header());
     if old.is_some_and(|old| old.share != share) {
-        // The directive "cookies" would also delete those of all other hosts in the registered domain.
+        // The directive "cookies" would also delete those of all other hosts in the registered
+        // domain.
         append(headers, "clear-site-data", r#""cache", "storage""#);
         for pair in service_cookies(request.headers()).take(COOKIES_MAX) {
             append(

@@ -4,10 +4,11 @@
 //! browser ── HTTPS ──▶ Gateway ══ tunnel, one for each share ══▶ owner ── TCP ──▶ service
 //! ```
 //!
-//! 1. The owner connects to the gateway, verifies its certificate ([`Authorities`]), sends a [`Secret`], and runs
-//!    [`serve_tunnel`].
+//! 1. The owner connects to the gateway, verifies its certificate ([`Authorities`]), sends a
+//!    [`Secret`], and runs [`serve_tunnel`].
 //! 2. A browser opens the URL that follows from the secret, and gets a cookie.
-//! 3. The gateway forwards requests with this cookie through the tunnel. The owner admits or refuses each browser.
+//! 3. The gateway forwards requests with this cookie through the tunnel. The owner admits or
+//!    refuses each browser.
 //!
 //! The gateway stores nothing about shares or browsers, and never opens a connection.
 

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 /// Connections of all browsers. Unauthenticated connections need at most 150 MB with their buffers.
 pub(crate) const CONNECTIONS_MAX: usize = 1024;
-/// Connections from one IPv4 address or IPv6 /48. A browser opens six, and a school class shares one address.
+/// Connections from one IPv4 address or IPv6 /48. A browser opens six, and a school class shares
+/// one address.
 pub(crate) const PREFIX_CONNECTIONS_MAX: usize = 128;
-/// Time for the TLS handshake, and then for the head of each request. It also ends idle connections.
+/// Time for the TLS handshake, and then for the head of each request. It also ends idle
+/// connections.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes of the head of a request or response. Common servers allow half of this.
 pub(crate) const HEAD_MAX: usize = 64 << 10;
@@ -24,5 +26,6 @@ pub(crate) const STREAM_WINDOW: u32 = 256 << 10;
 pub(crate) const TUNNEL_WINDOW: u32 = STREAMS_MAX * STREAM_WINDOW;
 /// Time between pings in an idle tunnel. They detect a machine that has vanished.
 pub(crate) const TUNNEL_PING: Duration = Duration::from_secs(25);
-/// Time for the owner to admit a browser and connect to the service. After it, the browser gets an explanation.
+/// Time for the owner to admit a browser and connect to the service. After it, the browser gets an
+/// explanation.
 pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(15);

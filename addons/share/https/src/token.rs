@@ -1,4 +1,5 @@
-//! The secrets of a share. Each one is a hash of the previous one: owner's secret, token in the URL, host name.
+//! The secrets of a share. Each one is a hash of the previous one: owner's secret, token in the
+//! URL, host name.
 
 use std::fmt;
 
@@ -7,7 +8,8 @@ use ring::digest::{SHA256, digest};
 /// The start of the path of a link.
 pub(crate) const LINK_PATH: &str = "/.hopmesh/";
 
-/// Proves to a gateway that a tunnel belongs to a URL. A member that knows only the URL cannot take it over.
+/// Proves to a gateway that a tunnel belongs to a URL. A member that knows only the URL cannot take
+/// it over.
 #[derive(Clone, Copy)]
 pub struct Secret(pub [u8; 16]);
 
@@ -16,7 +18,8 @@ pub struct Secret(pub [u8; 16]);
 pub(crate) struct Token(pub(crate) [u8; 16]);
 
 impl Secret {
-    /// The host name in the URL. With a wildcard certificate, each share has its own, and thus its own origin.
+    /// The host name in the URL. With a wildcard certificate, each share has its own, and thus its
+    /// own origin.
     #[must_use]
     pub fn host(self, domain: &str, is_wildcard: bool) -> String {
         self.token().host(domain, is_wildcard)

@@ -1,6 +1,8 @@
-//! The tunnel of one share: HTTP/2 with the gateway as the client, and one `CONNECT` stream for each connection.
+//! The tunnel of one share: HTTP/2 with the gateway as the client, and one `CONNECT` stream for
+//! each connection.
 //!
-//! A request names the browser, never a target. The status of the response is 200 or that of a [`Denial`].
+//! A request names the browser, never a target. The status of the response is 200 or that of a
+//! [`Denial`].
 
 use std::convert::Infallible;
 use std::io;
@@ -62,7 +64,8 @@ impl Denial {
 
 /// Runs the owner's end of a tunnel. Dropping the future ends all its connections.
 ///
-/// `admit` connects a browser to the service. It also returns a value that is kept while this connection is open.
+/// `admit` connects a browser to the service. It also returns a value that is kept while this
+/// connection is open.
 ///
 /// # Errors
 /// If the tunnel breaks.
@@ -88,7 +91,8 @@ pub async fn serve_tunnel<T: 'static>(
         .max_concurrent_streams(STREAMS_MAX)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(TUNNEL_WINDOW)
-        // Browsers cancel requests at will. That must not look like an attack and end the tunnel for everyone.
+        // Browsers cancel requests at will. That must not look like an attack and end the tunnel
+        // for everyone.
         .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .serve_connection(TokioIo::new(stream), service)
         .await
@@ -112,8 +116,8 @@ async fn accept<T: 'static>(
     Ok(())
 }
 
-/// Ends when the gateway closes the stream, even if the service ignores the close. Otherwise browsers could
-/// accumulate sockets.
+/// Ends when the gateway closes the stream, even if the service ignores the close. Otherwise
+/// browsers could accumulate sockets.
 async fn carry(request: Request<Incoming>, mut service: TcpStream) -> io::Result<u64> {
     let stream = TokioIo::new(upgrade::on(request).await.map_err(io::Error::other)?);
     let (mut from_gateway, mut to_gateway) = split(stream);

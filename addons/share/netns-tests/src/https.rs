@@ -41,9 +41,11 @@ impl<'m> Member<'m> {
         }
     }
 
-    /// Starts this machine's DNS server, which has one address for [`DOMAIN`] and all names below it.
+    /// Starts this machine's DNS server, which has one address for [`DOMAIN`] and all names below
+    /// it.
     pub fn dns(&self, address: Ipv4Addr) -> Process {
-        let options = "--no-daemon --conf-file=/dev/null --no-resolv --bind-interfaces --listen-address=127.0.0.1";
+        let options = "--no-daemon --conf-file=/dev/null --no-resolv --bind-interfaces \
+            --listen-address=127.0.0.1";
         let server = shell(
             self.machine,
             &format!("exec dnsmasq {options} --local=/org/ --address=/{DOMAIN}/{address}"),
@@ -81,7 +83,8 @@ impl<'m> Member<'m> {
             .done(3 * DEADLINE)
     }
 
-    /// Repeats [`Member::share`] until the gateway's records have arrived, and returns the link for browsers.
+    /// Repeats [`Member::share`] until the gateway's records have arrived, and returns the link for
+    /// browsers.
     pub fn url(&self, words: &str) -> String {
         wait_until(words, DEADLINE, || {
             let done = self.share(words);
@@ -104,14 +107,16 @@ impl<'m> Member<'m> {
         })
     }
 
-    /// Writes a self-signed certificate for `name` to `etc/trusted.pem`, with the clock `days` in the past.
+    /// Writes a self-signed certificate for `name` to `etc/trusted.pem`, with the clock `days` in
+    /// the past.
     pub fn sign(&self, name: &str, days: u32) {
-        // faketime fails if a killed one with the same process ID has left its semaphore in /dev/shm.
+        // faketime fails if a killed one with the same process ID has left its semaphore in
+        // /dev/shm.
         let own_shm = r#"unshare --mount sh -ec 'mount -t tmpfs shm /dev/shm; exec "$0" "$@"'"#;
         let script = format!(
-            "{own_shm} faketime -f -{days}d openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test \
-             -addext basicConstraints=CA:FALSE -addext 'subjectAltName=DNS:{name}' \
-             -out etc/trusted.pem -keyout etc/key.pem"
+            "{own_shm} faketime -f -{days}d openssl req -x509 -newkey ec -pkeyopt \
+             ec_paramgen_curve:P-256 -nodes -subj /CN=test -addext basicConstraints=CA:FALSE \
+             -addext 'subjectAltName=DNS:{name}' -out etc/trusted.pem -keyout etc/key.pem"
         );
         let _ = shell(self.machine, &script).done(DEADLINE).ok();
     }

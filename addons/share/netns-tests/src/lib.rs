@@ -69,8 +69,8 @@ impl<'m> Visitor<'m> {
         Self::adopt(machine, Self::launch(machine, link, bootstrap))
     }
 
-    /// Starts `open` as the user `nobody` without a home, so each process is a new visitor. Without bootstrap nodes, it
-    /// knows only the DHT nodes in the link.
+    /// Starts `open` as the user `nobody` without a home, so each process is a new visitor. Without
+    /// bootstrap nodes, it knows only the DHT nodes in the link.
     #[must_use]
     pub fn launch(machine: &Machine, link: &str, bootstrap: &[String]) -> Process {
         let bootstrap = if bootstrap.is_empty() {

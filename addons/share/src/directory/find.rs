@@ -1,4 +1,5 @@
-//! `hopmesh find`: searches a topic, measures the latency to each owner, and compares the keys with known ones.
+//! `hopmesh find`: searches a topic, measures the latency to each owner, and compares the keys with
+//! known ones.
 
 use std::time::Duration;
 
@@ -20,9 +21,9 @@ use crate::visitor::probe;
 /// Find services and open networks in the public directory
 #[derive(Debug, Parser)]
 #[command(bin_name = "hopmesh find", version, arg_required_else_help = true)]
-#[command(
-    after_help = "Example:\n  hopmesh find chess\n\nOwners add entries with `hopmesh share NAME --public TITLE --topic TOPIC`."
-)]
+#[command(after_help = "Example:\n  \
+        hopmesh find chess\n\n\
+        Owners add entries with `hopmesh share NAME --public TITLE --topic TOPIC`.")]
 pub struct FindCommand {
     /// One word, like chess
     #[arg(value_parser = topic, required_unless_present = "forget")]
@@ -30,7 +31,8 @@ pub struct FindCommand {
     /// Do not measure latencies, which shows your IP address to the owners
     #[arg(long)]
     no_probe: bool,
-    /// Print only the network link of the entry with this key, for `hopmesh join`, and remember the key
+    /// Print only the network link of the entry with this key, for `hopmesh join`, and remember the
+    /// key
     #[arg(long, value_name = "KEY")]
     join: Option<String>,
     /// Forget a key that you have used, so that another key can take its title
@@ -111,7 +113,8 @@ impl FindCommand {
             .collect();
         if found.is_empty() {
             text.push(format!(
-                "Nothing is listed under {topic}. If you expected entries, check this machine's clock."
+                "Nothing is listed under {topic}. If you expected entries, check this machine's \
+                 clock."
             ));
         }
         Ok((
@@ -193,7 +196,8 @@ async fn search(network: &Network, topic: &str) -> Result<Vec<Found>> {
     };
     if timeout(FIND_TIMEOUT, collect).await.is_err() {
         eprintln!(
-            "warning: the search took too long, so entries may be missing; search again to see others"
+            "warning: the search took too long, so entries may be missing; search again to see \
+             others"
         );
     }
     ensure!(

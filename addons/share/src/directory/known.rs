@@ -1,5 +1,5 @@
-//! The directory keys that a user knows. As with SSH's known hosts, a title belongs to the first key that the
-//! user opened.
+//! The directory keys that a user knows. As with SSH's known hosts, a title belongs to the first
+//! key that the user opened.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,14 +17,16 @@ use crate::limits::{KNOWN_NODES_MAX, KNOWN_TITLES_MAX};
 use crate::visitor::state_directory;
 
 const FILE: &str = "directory.json";
-/// An empty directory that writers lock. With `--state-dir`, a running node holds the lock of its parent.
+/// An empty directory that writers lock. With `--state-dir`, a running node holds the lock of its
+/// parent.
 const LOCK: &str = "directory.lock";
 
 #[derive(Default, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Known {
     /// The fingerprint for each normalised title.
     used: BTreeMap<String, String>,
-    /// The fingerprints and titles of recent results, newest first. `open` needs them, because a link has no title.
+    /// The fingerprints and titles of recent results, newest first. `open` needs them, because a
+    /// link has no title.
     seen: Vec<(String, String)>,
     /// DHT nodes from recent searches and their entries, newest first.
     nodes: Vec<SocketAddrV4>,
@@ -61,7 +63,8 @@ impl Known {
         known.nodes
     }
 
-    /// Changes the file and returns its content. A failure is only a warning, because the commands work without it.
+    /// Changes the file and returns its content. A failure is only a warning, because the commands
+    /// work without it.
     pub(super) fn update(options: &Options, change: impl FnOnce(&mut Self)) -> Self {
         let mut known = Self::default();
         let directory = state_directory(options)
@@ -123,8 +126,9 @@ impl Known {
             .get(&normalise(title))
             .filter(|first| *first != key)?;
         Some(format!(
-            "\"{title}\" has another key than the one that you used before, so it may be an impostor. \
-             If its owner confirms the new key {key}, run `hopmesh find --forget {first}`."
+            "\"{title}\" has another key than the one that you used before, so it may be an \
+             impostor. If its owner confirms the new key {key}, run \
+             `hopmesh find --forget {first}`."
         ))
     }
 
@@ -170,7 +174,8 @@ fn normalise(title: &str) -> String {
 mod tests {
     use super::*;
 
-    /// With the same `--state-dir`, `open` and `find` waited forever for the lock of a running node.
+    /// With the same `--state-dir`, `open` and `find` waited forever for the lock of a running
+    /// node.
     #[test]
     fn an_update_leaves_the_state_directory_unlocked() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,5 +1,6 @@
-//! Uses the DHT while there is no path: follows the owner's location, and announces our address in its mailbox.
-//! An unanswered offer causes one lookup too, because the owner may have chosen other gateways.
+//! Uses the DHT while there is no path: follows the owner's location, and announces our address in
+//! its mailbox. An unanswered offer causes one lookup too, because the owner may have chosen other
+//! gateways.
 
 use std::net::{SocketAddr, SocketAddrV4};
 use std::time::{Duration, Instant};
@@ -76,7 +77,8 @@ impl Finder {
         if location.gateways.is_empty() {
             location.gateways = old.gateways;
         }
-        // The new gateways may be unreachable for us, so the working one stays until another one answers.
+        // The new gateways may be unreachable for us, so the working one stays until another one
+        // answers.
         self.retired = match self.path.map(|path| path.route) {
             Some(Route::Relayed { gateway, .. }) if !location.gateways.contains(&gateway) => {
                 Some(gateway)
@@ -98,8 +100,8 @@ impl Finder {
         self.dht.lookup = Step::Due(now + self.lookup_pause(now));
     }
 
-    /// `reflexive` is the address on which the DHT's nodes agree. Without one, our NAT has a port per destination. No
-    /// punch arrives then, but the owner's NAT may accept our probes.
+    /// `reflexive` is the address on which the DHT's nodes agree. Without one, our NAT has a port
+    /// per destination. No punch arrives then, but the owner's NAT may accept our probes.
     pub(crate) fn handle_announced(&mut self, reflexive: Option<SocketAddrV4>, now: Instant) {
         self.dht.announcement = Step::Due(now + self.lookup_pause(now));
         let first = self

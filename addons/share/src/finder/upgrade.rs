@@ -1,5 +1,5 @@
-//! The visitor's half of a negotiated attempt, which replaces a relayed path. [`Escalation`] decides when to try
-//! again, and how hard.
+//! The visitor's half of a negotiated attempt, which replaces a relayed path. [`Escalation`]
+//! decides when to try again, and how hard.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -24,9 +24,11 @@ pub(super) struct Upgrade {
     random: SplitMix64,
     escalation: Escalation,
     stage: Stage,
-    /// The pause after the next offer without an answer. The owner may be busy, or too old to know offers.
+    /// The pause after the next offer without an answer. The owner may be busy, or too old to know
+    /// offers.
     pause: Duration,
-    /// Counts probes. The escalation alone is no limit, because it restarts whenever the owner's offer changes.
+    /// Counts probes. The escalation alone is no limit, because it restarts whenever the owner's
+    /// offer changes.
     budget: TokenBucket,
     /// The socket of the last direct path.
     kept: SocketId,
@@ -66,7 +68,8 @@ impl Upgrade {
         }
     }
 
-    /// Ends the current stage, because the path has changed. Only the socket of the last direct path stays open.
+    /// Ends the current stage, because the path has changed. Only the socket of the last direct
+    /// path stays open.
     pub(super) fn handle_route(
         &mut self,
         route: Option<Route>,
@@ -209,7 +212,8 @@ impl Upgrade {
         self.escalation.handle_sides(&ours.side, &theirs, now);
         // The owner's side may be harder than the last one, and a hard attempt may not be due yet.
         let Some(strategy) = self.escalation.answer(ours.level, now) else {
-            // If the NATs seem to allow no direct path, a survey may have been wrong, or a NAT may change.
+            // If the NATs seem to allow no direct path, a survey may have been wrong, or a NAT may
+            // change.
             let next = self.escalation.next_try().unwrap_or(now + OFFER_PAUSE_MAX);
             self.stage = Stage::Idle(next.max(now + OFFER_DELAY));
             return;
@@ -218,7 +222,8 @@ impl Upgrade {
             level: ours.level,
             strategy,
         };
-        // Attempts alternate between two ranges of sockets, so that the last direct path can still recover.
+        // Attempts alternate between two ranges of sockets, so that the last direct path can still
+        // recover.
         let range = if self.kept.0 / ATTEMPT_SOCKETS == 1 {
             2
         } else {

@@ -1,4 +1,5 @@
-//! The budget for an owner's negotiated attempts. Each subscriber can use only a part of it, unless the owner is idle.
+//! The budget for an owner's negotiated attempts. Each subscriber can use only a part of it, unless
+//! the owner is idle.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,12 +23,14 @@ pub(super) struct Budget {
 #[derive(Default, Clone, Copy)]
 struct Subscriber {
     probes: TokenBucket,
-    /// Binds even an idle owner's subscribers, because others cannot make an offer during an attempt.
+    /// Binds even an idle owner's subscribers, because others cannot make an offer during an
+    /// attempt.
     time: TokenBucket,
 }
 
 impl Budget {
-    /// Charges a survey if both the owner and the subscriber can afford it. Returns whether they can.
+    /// Charges a survey if both the owner and the subscriber can afford it. Returns whether they
+    /// can.
     pub(super) fn take_survey(&mut self, subscriber: IpAddr, now: Instant) -> bool {
         self.subscribers
             .retain(|_, used| !(used.probes.is_full(now) && used.time.is_full(now)));
@@ -47,7 +50,8 @@ impl Budget {
         is_allowed
     }
 
-    /// Charges an attempt that has ended. A slow one costs its subscriber the time for which others had to wait.
+    /// Charges an attempt that has ended. A slow one costs its subscriber the time for which others
+    /// had to wait.
     pub(super) fn charge_attempt(
         &mut self,
         subscriber: IpAddr,

@@ -94,7 +94,8 @@ impl Negotiator {
             (Stage::Punching(request, attempt), Kind::Ping, Route::Direct { socket, address })
                 if message.nonce == request.header.nonce =>
             {
-                // Several paths may answer. The visitor chooses one, and repeats our token only there.
+                // Several paths may answer. The visitor chooses one, and repeats our token only
+                // there.
                 if message.token == self.run {
                     attempt.punch.handle_success(socket, address);
                 } else {
@@ -132,12 +133,14 @@ impl Negotiator {
         else {
             return None;
         };
-        // A gateway can invent the visitor's address, so only the share's own gateways may cause a search.
+        // A gateway can invent the visitor's address, so only the share's own gateways may cause a
+        // search.
         let gateways = owner.gateways(header.id);
         if !gateways.contains(&gateway) || !owner.has_visitor(header.id, route) {
             return None;
         }
-        // Most probes go to the visitor's public address, which therefore must be the one that has the cookie.
+        // Most probes go to the visitor's public address, which therefore must be the one that has
+        // the cookie.
         let is_genuine =
             |offer: &Offer| offer.side.aim().is_some_and(|aim| aim.ip() == visitor.ip());
         let theirs = Offer::decode(payload, gateway)

@@ -64,7 +64,8 @@ impl Test {
         Some(pong.address).filter(SocketAddr::is_ipv4)
     }
 
-    /// Sends the offer of a visitor with random ports. Returns the owner's Hello if it starts a survey.
+    /// Sends the offer of a visitor with random ports. Returns the owner's Hello if it starts a
+    /// survey.
     fn offer(&mut self, route: Route, claimed: SocketAddr) -> Option<Message> {
         let strict = Dependence::AddressAndPortDependent;
         let profile = NatProfile {
@@ -96,7 +97,8 @@ impl Test {
             .map(|(_, hello, _)| hello)
     }
 
-    /// Lets a visitor win an attempt on this spare socket. Returns whether the owner has accepted its offer.
+    /// Lets a visitor win an attempt on this spare socket. Returns whether the owner has accepted
+    /// its offer.
     fn win(&mut self, visitor: SocketAddr, socket: u16) -> bool {
         let Some(hello) = self.offer(relayed(visitor), visitor) else {
             return false;

@@ -20,8 +20,8 @@ use crate::link::derive;
 /// An admitted visitor. The log shows it as connected until this is dropped.
 pub(crate) struct Visit {
     pub(crate) shared: Rc<Shared>,
-    /// The visitor's address as the service sees it. A mesh address would give the visitor this node's
-    /// identity.
+    /// The visitor's address as the service sees it. A mesh address would give the visitor this
+    /// node's identity.
     pub(crate) source: Ipv4Addr,
     visitor: String,
     address: IpAddr,
@@ -48,8 +48,8 @@ pub(crate) enum Refusal {
     Unknown,
 }
 
-/// Limits the sockets to services. Without a free file descriptor, the agent could neither accept nor store a
-/// `share stop`.
+/// Limits the sockets to services. Without a free file descriptor, the agent could neither accept
+/// nor store a `share stop`.
 pub(super) struct Sockets {
     by_share: Quota<String>,
     by_source: Quota<(String, IpAddr)>,
@@ -162,8 +162,8 @@ impl Shares {
     }
 }
 
-/// Removes the oldest ended visit of the subscriber with the most visits, so that one visitor cannot erase
-/// the others.
+/// Removes the oldest ended visit of the subscriber with the most visits, so that one visitor
+/// cannot erase the others.
 fn evict_visit(visits: &mut Vec<VisitEntry>) {
     let mut by_source = BTreeMap::<_, Vec<_>>::new();
     for (index, entry) in visits

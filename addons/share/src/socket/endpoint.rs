@@ -32,7 +32,8 @@ impl quinn::AsyncUdpSocket for Socket {
         let mut buffer = ReadBuf::new(&mut buffers[0]);
         let from = ready!(self.poll_any(context, &mut buffer))?;
         let quic_part = from.and_then(|from| self.demultiplex(from, buffer.filled()));
-        // quinn skips an empty datagram but counts it as work, so a flood cannot starve other tasks.
+        // quinn skips an empty datagram but counts it as work, so a flood cannot starve other
+        // tasks.
         let (from, len) = quic_part.map_or((OWNER, 0), |(from, quic)| (from, quic.len()));
         let start = buffer.filled().len() - len;
         buffer.filled_mut().copy_within(start.., 0);

@@ -1,6 +1,8 @@
-//! The further sockets that measure a NAT and search for a way through it. They have IPv4 and any port.
+//! The further sockets that measure a NAT and search for a way through it. They have IPv4 and any
+//! port.
 //!
-//! The alias of a path on a spare socket contains the socket's number and the remote address, so no table is needed.
+//! The alias of a path on a spare socket contains the socket's number and the remote address, so no
+//! table is needed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -45,7 +47,8 @@ impl Default for Spares {
 }
 
 impl Spares {
-    /// Opens as many of these sockets as the limit of files allows. An attempt with fewer sockets can still succeed.
+    /// Opens as many of these sockets as the limit of files allows. An attempt with fewer sockets
+    /// can still succeed.
     pub(super) fn open(&mut self, first: SocketId, count: u16) {
         let room = ((files_max() / SPARE_FILE_DIVISOR) as usize).saturating_sub(self.sockets.len());
         for id in (first.0..first.0.saturating_add(count))

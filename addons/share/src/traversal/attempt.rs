@@ -24,12 +24,14 @@ pub(crate) struct Attempt {
 
 enum Basis {
     Introduction,
-    /// Both sides have exchanged offers. Only the public IP address of the other side is exempt from the budgets.
+    /// Both sides have exchanged offers. Only the public IP address of the other side is exempt
+    /// from the budgets.
     Negotiation(Option<IpAddr>),
 }
 
 impl Attempt {
-    /// An attempt that knows only the addresses of the other side. It sends openers at once, and probes from `start`.
+    /// An attempt that knows only the addresses of the other side. It sends openers at once, and
+    /// probes from `start`.
     pub(crate) fn introduction(addresses: &[SocketAddr], probe: Message, start: Instant) -> Self {
         let candidates = addresses
             .iter()

@@ -34,7 +34,8 @@ impl Offer {
         })
     }
 
-    /// Parses an offer that has arrived through `gateway`. It must not direct probes into a local network.
+    /// Parses an offer that has arrived through `gateway`. It must not direct probes into a local
+    /// network.
     pub(crate) fn decode(payload: &[u8], gateway: SocketAddr) -> Option<Self> {
         let Message::PunchRequest {
             nonce,

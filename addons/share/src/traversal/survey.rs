@@ -1,6 +1,7 @@
 //! Measures our NAT before a negotiated attempt. Each Cookie of a gateway is an observation.
 //!
-//! 1. The main socket asks the gateways, and then their other ports. That shows whether the mapping varies.
+//! 1. The main socket asks the gateways, and then their other ports. That shows whether the mapping
+//!    varies.
 //! 2. If it does, fresh sockets ask. That shows how the NAT assigns ports.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +36,8 @@ pub(crate) struct Survey {
     /// The addresses that have answered the main socket.
     answering: Vec<SocketAddr>,
     pending: BTreeSet<(SocketId, SocketAddr)>,
-    /// The answers to fresh sockets in this round, by socket and by the position of the asked address in `answering`.
+    /// The answers to fresh sockets in this round, by socket and by the position of the asked
+    /// address in `answering`.
     samples: BTreeMap<(SocketId, usize), SocketAddr>,
     /// The number of open fresh sockets.
     sockets: u16,
@@ -46,7 +48,8 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Sends `hello` to the gateway of the relayed path, and to one of the `others` if it is an independent observer.
+    /// Sends `hello` to the gateway of the relayed path, and to one of the `others` if it is an
+    /// independent observer.
     pub(crate) fn start(
         hello: Message,
         gateway: SocketAddr,
@@ -130,7 +133,8 @@ impl Survey {
         }
     }
 
-    /// Starts the next round when the last one has ended. The result is `None` if no gateway has answered.
+    /// Starts the next round when the last one has ended. The result is `None` if no gateway has
+    /// answered.
     pub(crate) fn advance(
         &mut self,
         actions: &mut Actions,
@@ -178,8 +182,8 @@ impl Survey {
         Progress::Wait(self.resend_at)
     }
 
-    /// `nat` finds a sequence of ports by their order, so it gets them as the Hellos were sent. The answers are read
-    /// from many sockets, in any order.
+    /// `nat` finds a sequence of ports by their order, so it gets them as the Hellos were sent. The
+    /// answers are read from many sockets, in any order.
     fn record_samples(&mut self, now: Instant) {
         for ((socket, position), observed) in std::mem::take(&mut self.samples) {
             let asked = self.answering[position];
@@ -209,7 +213,8 @@ impl Survey {
             .seen
             .profile(&[&self.local.public[..], &[unspecified]].concat(), now);
         if profile.mapping == Dependence::Unknown {
-            // The gateway is old, or a firewall blocks its other port. A NAT that keeps our port keeps it for all.
+            // The gateway is old, or a firewall blocks its other port. A NAT that keeps our port
+            // keeps it for all.
             let is_stable = public.socket_address().port() == self.local.port
                 || !self.seen.reflexive(now).is_empty();
             profile.mapping = if is_stable {

@@ -85,7 +85,8 @@ impl Owner for Facts {
     }
 }
 
-/// Whether members connect directly, as in `netns-tests/tests/paths/matrix.rs`. `None` if that is a matter of luck.
+/// Whether members connect directly, as in `netns-tests/tests/paths/matrix.rs`. `None` if that is a
+/// matter of luck.
 fn members_connect(kinds: [Kind; 2]) -> Option<bool> {
     match kinds {
         [Random, Random | Sequential] | [Sequential, Random] => Some(false),

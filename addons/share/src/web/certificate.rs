@@ -1,4 +1,5 @@
-//! `hopmesh share certificate`: copies a certificate from the ACME client, which runs as root, to the agent.
+//! `hopmesh share certificate`: copies a certificate from the ACME client, which runs as root, to
+//! the agent.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -19,7 +20,8 @@ use share_https::Certificate;
 use crate::PROGRAM;
 use crate::commands::Request;
 
-/// The file in the agent's directory: one line with the domain, then the chain and the key. Empty means none.
+/// The file in the agent's directory: one line with the domain, then the chain and the key. Empty
+/// means none.
 const FILE: &str = "certificate";
 /// Contains a folder for each certificate of certbot.
 const LINEAGES: &str = "/etc/letsencrypt/live";
@@ -36,7 +38,8 @@ pub(crate) struct Install {
     /// A domain that points to this machine
     #[arg(value_parser = super::domain, required_unless_present = "remove")]
     domain: Option<String>,
-    /// Use this certificate chain (PEM) of another ACME client; repeat the command after each renewal
+    /// Use this certificate chain (PEM) of another ACME client; repeat the command after each
+    /// renewal
     #[arg(long, value_name = "FILE", requires = "key")]
     chain: Option<PathBuf>,
     /// Its private key (PEM)
@@ -85,7 +88,8 @@ impl Install {
         );
         let text = if deliver(options, &format!("{domain}\n{pem}")).await? {
             format!(
-                "This machine serves {domain}. Members can now run `hopmesh share NAME --https {domain}`."
+                "This machine serves {domain}. Members can now run `hopmesh share NAME --https \
+                 {domain}`."
             )
         } else {
             format!(
@@ -130,12 +134,13 @@ async fn obtain(options: &Options, domain: &str, arguments: &[String]) -> Result
         .args(arguments)
         .stdout(io::stderr());
     let status = certbot.status().context(
-        "cannot run certbot; use `sudo apt install certbot`, or name the files of another client with --chain and --key",
+        "cannot run certbot; use `sudo apt install certbot`, or name the files of another client \
+         with --chain and --key",
     )?;
     ensure!(
         status.success(),
-        "certbot got no certificate. It needs sudo, and the internet must reach tcp/80. If a web server has that \
-         port, add `-- --webroot -w FOLDER`"
+        "certbot got no certificate. It needs sudo, and the internet must reach tcp/80. If a web \
+         server has that port, add `-- --webroot -w FOLDER`"
     );
     Ok(lineage)
 }
@@ -159,7 +164,8 @@ fn write_hook(hook: &Path, options: &Options, domain: &str) -> io::Result<()> {
     durable::write(hook, script.as_bytes(), 0o755)
 }
 
-/// Stores the file even if the agent is stopped, so that no renewal is lost. Returns whether the agent runs.
+/// Stores the file even if the agent is stopped, so that no renewal is lost. Returns whether the
+/// agent runs.
 async fn deliver(options: &Options, content: &str) -> Result<bool> {
     let directory = options.create_directory(PROGRAM)?;
     write_as_owner(&directory, content).with_context(|| {
@@ -175,8 +181,8 @@ async fn deliver(options: &Options, content: &str) -> Result<bool> {
     Ok(is_running)
 }
 
-/// Writes the file in a thread that runs as the agent's user. Root would follow links that a compromised
-/// agent has planted.
+/// Writes the file in a thread that runs as the agent's user. Root would follow links that a
+/// compromised agent has planted.
 fn write_as_owner(directory: &Path, content: &str) -> io::Result<()> {
     // The directory itself may be such a link. Only root may choose its target.
     let entry = directory.symlink_metadata()?;

@@ -1,9 +1,11 @@
-//! The owner's side: chooses the gateway for a new link, keeps the tunnel to it open, and admits its browsers.
+//! The owner's side: chooses the gateway for a new link, keeps the tunnel to it open, and admits
+//! its browsers.
 //!
-//! A gateway sees the traffic and can use the service, and any member can announce any domain. So by default
-//! the agent chooses only this machine or an admin. It chooses another member only if the user names a domain
-//! that this member alone announces. Another machine gets the secret of a new link only after a `proof` of its certificate,
-//! unless it is an admin that is too old for that.
+//! A gateway sees the traffic and can use the service, and any member can announce any domain. So
+//! by default the agent chooses only this machine or an admin. It chooses another member only if
+//! the user names a domain that this member alone announces. Another machine gets the secret of a
+//! new link only after a `proof` of its certificate, unless it is an admin that is too old for
+//! that.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -60,7 +62,8 @@ pub(crate) async fn create_link(
     if needs_proof {
         proof::demand(&host, stream).await.with_context(failure)?;
     }
-    // An impostor can pretend to be old. We trust an admin without this check, because it already controls the network.
+    // An impostor can pretend to be old. We trust an admin without this check, because it already
+    // controls the network.
     if is_remote && !offer.has_proof && agent.is_admin(&id).await != Some(true) {
         bail!(
             "{}: it is too old to prove its certificate: update hopmesh-share there",
@@ -99,13 +102,15 @@ async fn choose(agent: &Agent, wanted: Option<&str>) -> Result<Candidate> {
         ([], _) => bail!(explain_absence(agent, wanted)),
         ([only], Some(_)) => Ok(only.clone()),
         ([first, second, ..], Some(domain)) => bail!(
-            "both {} and {} claim {domain}: run `sudo hopmesh share certificate --remove` on the wrong one",
+            "both {} and {} claim {domain}: run `sudo hopmesh share certificate --remove` on the \
+             wrong one",
             first.name,
             second.name
         ),
         ([Candidate { name, domain, .. }, ..], None) => {
             bail!(
-                "{name} can serve this link, but is not an admin and would see the traffic: to agree, use `--https {domain}`"
+                "{name} can serve this link, but is not an admin and would see the traffic: to \
+                 agree, use `--https {domain}`"
             )
         }
     }
@@ -152,7 +157,8 @@ fn explain_absence(agent: &Agent, wanted: Option<&str>) -> String {
     };
     let reason = match (public, wanted) {
         (None, _) => {
-            "browsers need a member that has a public address and runs hopmesh-share, and there is none"
+            "browsers need a member that has a public address and runs hopmesh-share, and there \
+             is none"
                 .into()
         }
         (Some(name), None) => format!(
@@ -171,7 +177,8 @@ fn explain_absence(agent: &Agent, wanted: Option<&str>) -> String {
 async fn check_dns(host: &str, machine: &str, addresses: &[IpAddr]) -> Result<()> {
     let Some(expected) = addresses.first() else {
         bail!(
-            "{machine} has no public address: if a router forwards ports to it, set HOPMESH_SHARE_PUBLIC_ADDRESS there"
+            "{machine} has no public address: if a router forwards ports to it, set \
+             HOPMESH_SHARE_PUBLIC_ADDRESS there"
         );
     };
     let found = timeout(WEB_TIMEOUT, lookup_host((host, 0)))
@@ -185,7 +192,8 @@ async fn check_dns(host: &str, machine: &str, addresses: &[IpAddr]) -> Result<()
         .collect();
     let Some(actual) = found.first() else {
         bail!(
-            "{host} was not found in the DNS: add a record that points to {expected}, the address of {machine}"
+            "{host} was not found in the DNS: add a record that points to {expected}, the address \
+             of {machine}"
         );
     };
     // Debian maps a machine's own name to 127.0.1.1, which hides the answer of the DNS.
@@ -266,8 +274,8 @@ async fn register(
     Ok(stream)
 }
 
-/// Connects to the gateway with this node ID, and reads its offer. Error messages refer to the gateway as
-/// "it".
+/// Connects to the gateway with this node ID, and reads its offer. Error messages refer to the
+/// gateway as "it".
 async fn connect(agent: &Rc<Agent>, gateway: &str) -> Result<(Stream, Offer)> {
     let greet = async {
         let mut stream = if gateway == agent.node.id {

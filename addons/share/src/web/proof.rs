@@ -1,4 +1,5 @@
-//! Checks that a member really has the domain that it announces. Error messages refer to the gateway as "it".
+//! Checks that a member really has the domain that it announces. Error messages refer to the
+//! gateway as "it".
 
 use anyhow::{Context, Result};
 use share_https::Authorities;

@@ -87,7 +87,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Applies the merge key `<<`. The library leaves it in a mapping that is itself merged, so inner ones come first.
+/// Applies the merge key `<<`. The library leaves it in a mapping that is itself merged, so inner
+/// ones come first.
 fn merge(value: &mut Value) -> Result<()> {
     value
         .as_sequence_mut()

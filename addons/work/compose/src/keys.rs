@@ -9,7 +9,8 @@ use anyhow::{Result, anyhow, ensure};
 use serde::de::DeserializeOwned;
 use serde_norway::{Mapping, Value};
 
-/// The nested keys for which `docker-compose-types` expects a number or a boolean instead of a text.
+/// The nested keys for which `docker-compose-types` expects a number or a boolean instead of a
+/// text.
 const TYPED: [&str; 7] = [
     "create_host_path",
     "disable",
@@ -38,7 +39,8 @@ const ALTERNATIVES: [(&[&str], &str); 9] = [
             "userns_mode",
             "cgroup",
         ],
-        "a replica has no access to its machine: remove it, or run this service there and use `hopmesh publish`",
+        "a replica has no access to its machine: remove it, or run this service there and use \
+         `hopmesh publish`",
     ),
     (
         &["network_mode"],

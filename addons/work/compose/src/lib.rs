@@ -1,10 +1,13 @@
-//! Turns a Compose file into the objects of `hopmesh-work`. `addons/work/compose.md` describes it for users.
+//! Turns a Compose file into the objects of `hopmesh-work`. `addons/work/compose.md` describes it
+//! for users.
 //!
 //! 1. `document` parses the YAML, and replaces its `variables`.
-//! 2. `keys` gives each key to `docker-compose-types` separately, so that one mistake hides no other.
+//! 2. `keys` gives each key to `docker-compose-types` separately, so that one mistake hides no
+//!    other.
 //! 3. `service` builds a workload, with its `container`, `mounts` and `network`.
 //!
-//! **Must never** ignore a key that changes how a service behaves: a key that no module takes is a problem.
+//! **Must never** ignore a key that changes how a service behaves: a key that no module takes is a
+//! problem.
 
 mod container;
 mod document;
@@ -124,7 +127,8 @@ pub fn namespace(name: &str) -> Result<String> {
     Ok(namespace)
 }
 
-/// Whether an object comes from a Compose file of this project. kubectl may have put others into its namespace.
+/// Whether an object comes from a Compose file of this project. kubectl may have put others into
+/// its namespace.
 pub fn owns(project: &str, key: &Key, manifest: &Manifest) -> bool {
     let is_labelled = |labels: &Labels| {
         labels

@@ -1,12 +1,14 @@
 //! Every default and maximum of this crate, with its reason.
 
-/// Bytes of a file that is read, and of all files of one container. In base64, they fit a manifest of 4 MiB.
+/// Bytes of a file that is read, and of all files of one container. In base64, they fit a manifest
+/// of 4 MiB.
 pub(crate) const FILES_BYTES_MAX: usize = 2 << 20;
 /// Entries of a mounted folder. A container has at most that many files.
 pub(crate) const ENTRIES_MAX: usize = 256;
 /// Published ports of a service, as the agent allows. A range could have 65,535.
 pub(crate) const PORTS_MAX: usize = 32;
-/// Bytes of a text after interpolation: Linux's limit for one argument. Variables could otherwise grow exponentially.
+/// Bytes of a text after interpolation: Linux's limit for one argument. Variables could otherwise
+/// grow exponentially.
 pub(crate) const TEXT_BYTES_MAX: usize = 128 << 10;
 /// Levels of `${A:-${B}}`. Each is a recursive call.
 pub(crate) const NESTING_MAX: usize = 16;

@@ -1,4 +1,5 @@
-//! Volumes, secrets and configs. A replica may run on any machine, so files are copied into its manifest.
+//! Volumes, secrets and configs. A replica may run on any machine, so files are copied into its
+//! manifest.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -15,7 +16,8 @@ use crate::keys::{Keys, parse};
 use crate::limits::{ENTRIES_MAX, FILES_BYTES_MAX};
 use crate::{Project, key, label, units};
 
-/// The only files outside the project's folder that can be mounted. They give a replica the submitter's time zone.
+/// The only files outside the project's folder that can be mounted. They give a replica the
+/// submitter's time zone.
 const TIME_ZONE: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 /// The keys for files, each with the folder of relative targets.
 const FILE_KEYS: [(&str, &str); 2] = [("secrets", "/run/secrets"), ("configs", "/")];
@@ -215,7 +217,8 @@ impl<'a> Sources<'a> {
         }
         ensure!(
             is_read_only,
-            "a replica cannot write to {source} on a machine: use a named volume, or add `:ro` for a file or folder beside this file"
+            "a replica cannot write to {source} on a machine: use a named volume, or add `:ro` \
+             for a file or folder beside this file"
         );
         let mut pending = vec![(
             self.document.folder.join(source),

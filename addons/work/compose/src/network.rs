@@ -12,7 +12,8 @@ use work_model::{Content, Labels, NODE_PORTS, Port, PortOptions, Resolver, Servi
 use crate::keys::Keys;
 use crate::{Project, label};
 
-/// An item of `ports`. The library accepts neither a list with both forms, nor a variable in the long one.
+/// An item of `ports`. The library accepts neither a list with both forms, nor a variable in the
+/// long one.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum WrittenPort {
@@ -177,7 +178,9 @@ impl Network {
             .is_some_and(|address| !["", "0.0.0.0", "::", "[::]"].contains(&address))
         {
             project.notes.insert(
-                "The address before a port has no effect: the access policy decides who can connect.".into(),
+                "The address before a port has no effect: the access policy decides who can \
+                 connect."
+                    .into(),
             );
         }
         for (number, target) in published.zip(targets) {

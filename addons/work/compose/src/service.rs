@@ -1,4 +1,5 @@
-//! A service as a workload: its number of replicas, its restarts, and the services that it waits for.
+//! A service as a workload: its number of replicas, its restarts, and the services that it waits
+//! for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -155,7 +156,8 @@ pub(crate) fn connect(
     }
 }
 
-/// Services with a common volume run on one machine, which the first of them chooses. So each needs all their constraints.
+/// Services with a common volume run on one machine, which the first of them chooses. So each needs
+/// all their constraints.
 fn share_constraints(services: &mut BTreeMap<String, Service>, problems: &Problems) {
     let mut pending: Vec<_> = services.keys().cloned().collect();
     while let Some(name) = pending.pop() {
@@ -177,7 +179,8 @@ fn share_constraints(services: &mut BTreeMap<String, Service>, problems: &Proble
                     Some(_) => problems.add(
                         &format!("services.{name}.volumes"),
                         format!(
-                            "it shares a volume, and so a machine, with {}: give both the same {key}",
+                            "it shares a volume, and so a machine, with {}: give both the same \
+                             {key}",
                             other.name
                         ),
                     ),
@@ -209,7 +212,8 @@ fn resolve(
     let workload = &other.workload;
     ensure!(
         condition != Condition::Ready || workload.template.containers[0].readiness.is_some(),
-        "{name} has no `healthcheck.test`, and the check of its image does not run: copy that into this file"
+        "{name} has no `healthcheck.test`, and the check of its image does not run: copy that \
+         into this file"
     );
     ensure!(
         condition != Condition::Succeeded || workload.job().is_some(),
@@ -306,7 +310,8 @@ fn mode(keys: &mut Keys<'_>, deploy: &mut Keys<'_>, replicas: u32) -> Mode {
             attempts.filter(|count| *count > 0).unwrap_or(u32::MAX),
         )),
         _ => bail!(
-            "write no, always, unless-stopped or on-failure; only the last can have a number of attempts"
+            "write no, always, unless-stopped or on-failure; only the last can have a number of \
+             attempts"
         ),
     };
     let short = keys.scalar("restart", |text| match text.split_once(':') {

@@ -1,4 +1,5 @@
-//! Interpolation, and files such as `.env`. Both follow Compose's rules, which differ from those of a shell.
+//! Interpolation, and files such as `.env`. Both follow Compose's rules, which differ from those of
+//! a shell.
 
 use std::path::Path;
 
@@ -108,7 +109,8 @@ impl Variables {
         }
     }
 
-    /// Consumes a comment or an assignment, which may have several lines. A name alone passes its variable on.
+    /// Consumes a comment or an assignment, which may have several lines. A name alone passes its
+    /// variable on.
     fn assignment<'a>(&self, text: &mut &'a str) -> Result<Option<(&'a str, String)>> {
         let whole = *text;
         let (line, rest) = whole.split_once('\n').unwrap_or((whole, ""));

@@ -8,7 +8,8 @@ use work_model::{
     Condition, Container, Content, Handler, Job, Key, Kind, Manifest, Mode, Port, Restart, Workload,
 };
 
-/// Loads `compose.yaml` from a folder `My_Shop` with these other files. The shell has `FROM_SHELL` and an empty `EMPTY`.
+/// Loads `compose.yaml` from a folder `My_Shop` with these other files. The shell has `FROM_SHELL`
+/// and an empty `EMPTY`.
 fn try_load(yaml: &str, others: &[(&str, &str)]) -> Result<Project> {
     let root = tempfile::tempdir()?;
     let folder = root.path().join("My_Shop");
@@ -165,7 +166,8 @@ fn environment_overrides_the_files_in_their_order() {
         ),
         ("two", "B=2$A\nC=2"),
     ];
-    let keys = "env_file: [one, {path: two}, {path: three, required: false}], environment: {C: 3, F: true, UNSET: }";
+    let keys = "env_file: [one, {path: two}, {path: three, required: false}], environment: {C: 3, \
+        F: true, UNSET: }";
     let environment = container(&try_load(&one(keys), &files).unwrap()).environment;
     let expected = [
         ("A", "1"),
@@ -330,7 +332,8 @@ fn a_file_drops_only_the_old_names_of_its_own_services() {
 
 #[test]
 fn volumes_become_claims_and_read_only_mounts_become_files() {
-    let keys = "volumes: ['data:/data', 'old:/old:ro,nocopy', './site:/site:ro'], secrets: [key], tmpfs: /run/a";
+    let keys = "volumes: ['data:/data', 'old:/old:ro,nocopy', './site:/site:ro'], secrets: [key], \
+        tmpfs: /run/a";
     let yaml = one(keys)
         + "\nvolumes: {data: , old: {external: true}}\nsecrets: {key: {environment: FROM_SHELL}}";
     let project = try_load(&yaml, &[("site/index", "hi")]).unwrap();

@@ -1,4 +1,5 @@
-//! A client of etcd's JSON gateway. The gateway sends 64-bit numbers as strings, and omits those that are zero.
+//! A client of etcd's JSON gateway. The gateway sends 64-bit numbers as strings, and omits those
+//! that are zero.
 
 use std::net::IpAddr;
 
@@ -38,7 +39,8 @@ pub(crate) struct Entry {
 }
 
 impl Client {
-    /// Connects to the first member that proves to have a quorum. Its etcd must belong to the workload with this `uid`.
+    /// Connects to the first member that proves to have a quorum. Its etcd must belong to the
+    /// workload with this `uid`.
     pub(crate) async fn connect(addresses: &[IpAddr], uid: u64) -> Result<Self> {
         ensure!(!addresses.is_empty(), SILENT);
         let attempts = addresses.iter().map(|&address| {
@@ -67,7 +69,8 @@ impl Client {
 
     /// The current members.
     pub(crate) async fn members(&mut self) -> Result<Vec<Entry>> {
-        // etcd 3.4 answers from the member's local state. A quorum read brings that state up to date first.
+        // etcd 3.4 answers from the member's local state. A quorum read brings that state up to
+        // date first.
         self.read("/hopmesh").await?;
         Ok(Vec::deserialize(
             &self.call("cluster/member/list", json!({})).await?["members"],
@@ -102,7 +105,8 @@ impl Client {
     }
 }
 
-/// A key in etcd that belongs to at most one machine: the requests behind a [`work_placement::Lock`].
+/// A key in etcd that belongs to at most one machine: the requests behind a
+/// [`work_placement::Lock`].
 pub(crate) struct Lock {
     key: String,
     /// The key's value, in base64. A restarted agent recognises its lock by this value.
@@ -174,7 +178,8 @@ impl Lock {
         Ok(client.call("kv/txn", transaction).await?["succeeded"] == true)
     }
 
-    /// Frees the lock before its lease expires. That lease is never used again, so a late request is harmless.
+    /// Frees the lock before its lease expires. That lease is never used again, so a late request
+    /// is harmless.
     pub(crate) async fn release(&mut self, client: &mut Client) {
         self.state = work_placement::Lock::default();
         if let Some(id) = self.lease.take() {

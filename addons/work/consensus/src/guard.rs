@@ -1,4 +1,5 @@
-//! The conditions under which a pod may run: `admit`, start, `hold`, stop, `release`. Every call can be cancelled.
+//! The conditions under which a pod may run: `admit`, start, `hold`, stop, `release`. Every call
+//! can be cancelled.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -33,7 +34,8 @@ pub struct Assignment {
     pub domain: String,
     /// The state directory in which [`Founder::disk`] is stored.
     pub directory: PathBuf,
-    /// Lists the members with their addresses. A member that needs a successor is in the phase `Stopping`.
+    /// Lists the members with their addresses. A member that needs a successor is in the phase
+    /// `Stopping`.
     pub state: watch::Receiver<State>,
 }
 
@@ -56,7 +58,8 @@ impl Guard {
         }
     }
 
-    /// Waits until the pod may start, and completes its environment and its fence. `report` gets each new reason for waiting.
+    /// Waits until the pod may start, and completes its environment and its fence. `report` gets
+    /// each new reason for waiting.
     pub async fn admit(&mut self, pod: &mut Pod, report: impl Fn(&str)) {
         let mut repair = Repair::new(&self.assignment);
         let mut logged = String::new();
@@ -70,7 +73,8 @@ impl Guard {
         }
     }
 
-    /// Keeps the pod's right to run, and passes each new fence to `extend`. Returns the reason when the pod must be stopped and admitted again.
+    /// Keeps the pod's right to run, and passes each new fence to `extend`. Returns the reason when
+    /// the pod must be stopped and admitted again.
     pub async fn hold(&mut self, mut extend: impl AsyncFnMut(u64) -> Result<()>) -> String {
         if self.assignment.is_member() {
             return member::supervise(&self.assignment).await;
@@ -94,8 +98,8 @@ impl Guard {
         }
     }
 
-    /// Releases the lock, so that a successor can start at once. Call this only after the pod's processes
-    /// have ended.
+    /// Releases the lock, so that a successor can start at once. Call this only after the pod's
+    /// processes have ended.
     pub async fn release(&mut self) {
         if let Some(mut client) = self.client.take() {
             self.lock.release(&mut client).await;
@@ -154,7 +158,8 @@ impl Assignment {
         )
     }
 
-    /// The peer URL of a member. It names a pod on one machine, regardless of the pod's address and health.
+    /// The peer URL of a member. It names a pod on one machine, regardless of the pod's address and
+    /// health.
     pub(crate) fn peer_url(&self, ordinal: u32, node_name: &str) -> String {
         format!(
             "http://{}-{ordinal}.{node_name}.{}:{PEER_PORT}",

@@ -1,7 +1,7 @@
 //! The life of one member. Three rules prevent a second etcd:
 //!
-//! 1. Only the founders listed in the head start a new etcd, and only with their original disk. A majority of
-//!    them must take part.
+//! 1. Only the founders listed in the head start a new etcd, and only with their original disk. A
+//!    majority of them must take part.
 //! 2. Once a member has answered, it never starts without its data. The agent stores that fact, and
 //!    `member.sh` enforces it.
 //! 3. Every other member is added by a quorum ([`Repair`]), with a new ID and a new data directory.
@@ -102,8 +102,8 @@ pub(crate) async fn admit(assignment: &Assignment, repair: &mut Repair) -> Resul
         .into())
 }
 
-/// Returns when a quorum no longer lists the member. Removes the member if it stays silent while the others
-/// have a quorum.
+/// Returns when a quorum no longer lists the member. Removes the member if it stays silent while
+/// the others have a quorum.
 pub(crate) async fn supervise(assignment: &Assignment) -> String {
     let url = assignment.own_url();
     let mut repair = Repair::new(assignment);
@@ -167,7 +167,8 @@ impl Membership {
         }
     }
 
-    /// The file outlives the workload, because it is the only proof that this machine has founded the etcd.
+    /// The file outlives the workload, because it is the only proof that this machine has founded
+    /// the etcd.
     fn path(assignment: &Assignment) -> PathBuf {
         assignment.directory.join(format!(
             "etcd-{:x}-{}.json",
@@ -192,13 +193,16 @@ impl Membership {
     }
 }
 
-/// Replaces the member of one slot through a quorum: first remove, then add, so that the quorum never depends on the newcomer.
+/// Replaces the member of one slot through a quorum: first remove, then add, so that the quorum
+/// never depends on the newcomer.
 ///
-/// Only a successor removes a member, so an etcd never shrinks merely because members are silent. A lock orders the changes, and etcd
-/// itself refuses an addition until all its members are connected.
+/// Only a successor removes a member, so an etcd never shrinks merely because members are silent. A
+/// lock orders the changes, and etcd itself refuses an addition until all its members are
+/// connected.
 pub(crate) struct Repair {
     lock: Lock,
-    /// The ID of the predecessor, and the time since which it has been silent while a quorum has answered.
+    /// The ID of the predecessor, and the time since which it has been silent while a quorum has
+    /// answered.
     silent: Option<(String, u64)>,
 }
 
@@ -329,7 +333,8 @@ mod tests {
 
     use super::*;
 
-    /// The environment of a founder that reaches no other member, or `None` if the founder must not start.
+    /// The environment of a founder that reaches no other member, or `None` if the founder must not
+    /// start.
     async fn start(assignment: &Assignment) -> Option<Labels> {
         admit(assignment, &mut Repair::new(assignment)).await.ok()
     }

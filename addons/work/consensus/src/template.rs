@@ -36,7 +36,8 @@ const SETTINGS: [(&str, &str); 13] = [
     ("ETCD_UNSUPPORTED_ARCH", "arm64"),
 ];
 
-/// The name and definition of the workload that runs the etcd of `workload`, if it has one. It inherits the selector.
+/// The name and definition of the workload that runs the etcd of `workload`, if it has one. It
+/// inherits the selector.
 pub fn members(name: &str, workload: &Workload) -> Option<(String, Workload)> {
     if workload.etcd_members == 0 {
         return None;
@@ -87,8 +88,8 @@ pub fn members(name: &str, workload: &Workload) -> Option<(String, Workload)> {
     Some((format!("{name}{SUFFIX}"), members))
 }
 
-/// Records the founders of a new workload's etcd in its head. Every version of a workload passes through here
-/// before it is published.
+/// Records the founders of a new workload's etcd in its head. Every version of a workload passes
+/// through here before it is published.
 pub fn found(
     head: &mut Head,
     workload: &Workload,
@@ -127,8 +128,14 @@ pub fn found(
     };
     head.founders = work_placement::founders(view, &spec).map_err(|unable| {
         let able = view.machines.len() - unable.len();
-        let reasons: String = unable.iter().map(|(name, obstacle)| format!("\n  {name} {obstacle}")).collect();
-        Error::Unavailable(format!("its etcd needs {replicas} machines with an offer and the package etcd-server, but found {able}{reasons}"))
+        let reasons: String = unable
+            .iter()
+            .map(|(name, obstacle)| format!("\n  {name} {obstacle}"))
+            .collect();
+        Error::Unavailable(format!(
+            "its etcd needs {replicas} machines with an offer and the \
+            package etcd-server, but found {able}{reasons}"
+        ))
     })?;
     Ok(())
 }

@@ -126,7 +126,8 @@ pub(crate) fn check_immutable(
     );
 }
 
-/// Refuses an anti-affinity between two workloads, because placement separates only the replicas of one.
+/// Refuses an anti-affinity between two workloads, because placement separates only the replicas of
+/// one.
 pub(crate) fn check_anti_affinity(
     id: &Id,
     object: &Value,
@@ -157,14 +158,16 @@ pub(crate) fn check_anti_affinity(
             report.require(
                 !must_be_apart,
                 format_args!(
-                    "a required podAntiAffinity cannot keep it away from {other_id}: use nodeSelector"
+                    "a required podAntiAffinity cannot keep it away from {other_id}: use \
+                     nodeSelector"
                 ),
             );
         }
     }
 }
 
-/// Keeps the settings that the Kubernetes object does not show, and drops the warnings that are not new.
+/// Keeps the settings that the Kubernetes object does not show, and drops the warnings that are not
+/// new.
 pub(crate) fn keep_hidden(
     key: &Key,
     previous: &Manifest,
@@ -209,7 +212,8 @@ pub(crate) fn keep_hidden(
         }
         kept.template.annotations.remove(content::FILES);
         history::restore_files(&id, object, previous, kept);
-        // The first agent stored applied files without these settings. They arrive when the replicas are replaced anyway.
+        // The first agent stored applied files without these settings. They arrive when the
+        // replicas are replaced anyway.
         if matches!(&previous.content, Content::Workload(first) if first.template.stop_grace_s.is_none() && first.template != kept.template)
             && object.at("metadata.annotations")[LAST_APPLIED].is_string()
         {
@@ -241,8 +245,8 @@ pub(crate) fn inherit_from_account(id: &Id, object: &Value, content: &mut Conten
     }
 }
 
-/// The workloads that change with a service account, with their new manifests. kubectl may have created
-/// them first, because it applies files in alphabetical order.
+/// The workloads that change with a service account, with their new manifests. kubectl may have
+/// created them first, because it applies files in alphabetical order.
 pub(crate) fn heirs(account: &Key, state: &State) -> Vec<(Key, Manifest)> {
     let mut heirs = Vec::new();
     for (key, stored) in &state.objects {

@@ -28,8 +28,8 @@ use crate::{attach, discovery, forward, read, unsupported};
 pub(crate) struct Api<C> {
     pub(crate) cluster: Rc<C>,
     pub(crate) store: Rc<Store>,
-    /// Held between reading an object and writing it, so that concurrent requests to this node lose no
-    /// change.
+    /// Held between reading an object and writing it, so that concurrent requests to this node lose
+    /// no change.
     pub(crate) writing: Mutex<()>,
     secret: String,
     connections: Quota<()>,
@@ -93,14 +93,15 @@ impl<C: Cluster + 'static> Api<C> {
         self.route(&path, &request).await
     }
 
-    /// Returns the path after the secret. Requests from web pages are refused even with the secret, because
-    /// kubectl prints it in some errors.
+    /// Returns the path after the secret. Requests from web pages are refused even with the secret,
+    /// because kubectl prints it in some errors.
     fn authenticate<'a>(&self, request: &'a Request) -> Result<&'a str> {
         let is_local = matches!(
             request.header(HOST).split(':').next(),
             Some("127.0.0.1" | "localhost")
         );
-        // The Python client names the API itself as the origin of a WebSocket. The API serves no web page.
+        // The Python client names the API itself as the origin of a WebSocket. The API serves no
+        // web page.
         let is_own = request.header(ORIGIN).strip_prefix("http://") == Some(request.header(HOST));
         if !is_local || request.head.headers.contains_key(ORIGIN) && !is_own {
             return Err(Status::forbidden(
@@ -131,7 +132,8 @@ impl<C: Cluster + 'static> Api<C> {
                 .iter()
                 .find(|kind| split_path(path, kind.root, &kind.plural()).is_some())
             {
-                // Clients look for an object before they create it, and after a failure they delete it.
+                // Clients look for an object before they create it, and after a failure they delete
+                // it.
                 let is_lookup = matches!(method, "GET" | "DELETE");
                 return Err(if is_lookup {
                     Status::not_found(kind.message())
@@ -192,7 +194,8 @@ impl<C: Cluster + 'static> Api<C> {
         }
     }
 
-    /// `kubectl auth can-i`. The holder of the secret may read all that this machine knows, and has its grants.
+    /// `kubectl auth can-i`. The holder of the secret may read all that this machine knows, and has
+    /// its grants.
     async fn review(&self, mut review: Value) -> Result<Response> {
         let asked = review.at("spec.resourceAttributes");
         let resource = Resource::ALL

@@ -17,7 +17,8 @@ use work_model::{Attach, Cluster, FRAME_MAX, Frame, Replica, Stream};
 use crate::http::{self, Request, Response, Result, Status};
 use crate::limits::{BODY_MAX, CLIENT_TIMEOUT};
 
-/// The first byte of each message is one of the channels below. Version 4, which the Python client uses, lacks [`CLOSE`].
+/// The first byte of each message is one of the channels below. Version 4, which the Python client
+/// uses, lacks [`CLOSE`].
 const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
 const STDIN: u8 = 0;
 const STDOUT: u8 = 1;
@@ -99,13 +100,15 @@ pub(crate) async fn process(
             .max_frame_size(Some(BODY_MAX));
         let mut socket =
             Socket::from_raw_socket(TokioIo::new(connection), Role::Server, Some(config)).await;
-        // A failure is reported in the WebSocket. After a refused upgrade, kubectl would try SPDY and print that error.
+        // A failure is reported in the WebSocket. After a refused upgrade, kubectl would try SPDY
+        // and print that error.
         let status = match process {
             Ok(process) => relay(&mut socket, process, closes_input).await,
             Err(error) => Some(Status::from(error).to_json()),
         };
         if let Some(mut status) = status {
-            // kubectl reads the exit code of a main process from the pod. After a failure here, it would print the log again.
+            // kubectl reads the exit code of a main process from the pod. After a failure here, it
+            // would print the log again.
             if !is_command && status["reason"] == "NonZeroExitCode" {
                 status = json!({"status": "Success"});
             }
@@ -193,7 +196,8 @@ async fn finish(mut socket: Socket, status: &Value) {
             reason: "".into(),
         };
         let _left = socket.close(Some(normal)).await;
-        // Closing with unread input would reset the connection, and the client could lose the end of the output.
+        // Closing with unread input would reset the connection, and the client could lose the end
+        // of the output.
         let _late = timeout(CLIENT_TIMEOUT, async {
             while let Some(Ok(_)) = socket.next().await {}
         })

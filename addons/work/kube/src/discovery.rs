@@ -28,7 +28,8 @@ pub(crate) fn document(path: &str) -> Option<Response> {
         "apis" => {
             json!({"apiVersion": "v1", "kind": "APIGroupList", "groups": named_groups(groups.keys())})
         }
-        // kubectl validates a `List` itself, against this protobuf message. An empty one accepts everything.
+        // kubectl validates a `List` itself, against this protobuf message. An empty one accepts
+        // everything.
         "openapi/v2" => return Some(http::empty()),
         "openapi/v3" => {
             let link = |root| {
@@ -113,14 +114,15 @@ fn with_subresources(resource: Resource) -> Vec<Value> {
             &["get", "patch", "update"],
         ));
     } else if resource == Resource::Pod {
-        // Without this subresource, `kubectl drain` would restart the pods on the same machine and report
-        // success.
+        // Without this subresource, `kubectl drain` would restart the pods on the same machine and
+        // report success.
         entries.push(subresource("policy", "Eviction", &["create"]));
     }
     entries
 }
 
-/// The parameter `fieldValidation` makes kubectl leave validation to the server. The schemas are for `kubectl explain`.
+/// The parameter `fieldValidation` makes kubectl leave validation to the server. The schemas are
+/// for `kubectl explain`.
 fn openapi(root: &str, resources: &[Value]) -> Value {
     const KIND: &str = "x-kubernetes-group-version-kind";
     let (group, version) = root

@@ -14,8 +14,8 @@ use crate::limits::GRACE_DEFAULT_S;
 use crate::resource::{Id, Resource};
 use crate::{patch, schema};
 
-/// Returns the object that kubectl sent only if it matches the manifest's content. Otherwise a member could
-/// show one program and run another.
+/// Returns the object that kubectl sent only if it matches the manifest's content. Otherwise a
+/// member could show one program and run another.
 pub(crate) fn object(
     key: &Key,
     Manifest {
@@ -42,7 +42,8 @@ pub(crate) fn object(
     let mut derived = sent.clone();
     overwrite(&mut derived, &id, content);
     let derived = normalise(&id, derived);
-    // The content may have settings that no object shows. Then it is enough that `sent` adds nothing false.
+    // The content may have settings that no object shows. Then it is enough that `sent` adds
+    // nothing false.
     let is_true =
         claimed
             .zip(content::parse(&id, &derived).ok())

@@ -1,4 +1,5 @@
-//! The checks that `tests/fuzz` runs on the private parsers. Each returns whether the input was accepted.
+//! The checks that `tests/fuzz` runs on the private parsers. Each returns whether the input was
+//! accepted.
 
 use serde_json::{Value, json};
 use work_model::Manifest;

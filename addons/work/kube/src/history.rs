@@ -1,6 +1,7 @@
 //! The earlier templates of a workload, for `kubectl rollout history` and `undo`.
 //!
-//! They are in the field `history` of `Manifest::kubernetes`, oldest first. Other members write it, so nothing in it is trusted.
+//! They are in the field `history` of `Manifest::kubernetes`, oldest first. Other members write it,
+//! so nothing in it is trusted.
 
 use serde_json::{Value, json};
 use work_model::{Content, Key, Manifest, Workload};
@@ -133,7 +134,8 @@ fn current(id: &Id, object: &Value, manifest: &Manifest, number: u32) -> Option<
     })
 }
 
-/// kubectl rewrites a template when it sends it back, for example its quantities. So the hash covers its meaning.
+/// kubectl rewrites a template when it sends it back, for example its quantities. So the hash
+/// covers its meaning.
 fn hash(id: &Id, object: &Value) -> Option<String> {
     let Content::Workload(workload) = content::convert(id, object, &mut Default::default()) else {
         return None;

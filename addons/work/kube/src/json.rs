@@ -1,4 +1,5 @@
-//! Access to JSON of any shape. Objects come from other members, and assigning to an index panics on the wrong type.
+//! Access to JSON of any shape. Objects come from other members, and assigning to an index panics
+//! on the wrong type.
 
 use serde_json::{Value, json};
 use work_model::Labels;

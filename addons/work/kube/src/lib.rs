@@ -8,8 +8,8 @@
 //! pod_api ─▶ credentials, rbac ─▶ discovery, read
 //! ```
 //!
-//! All persistent state is in the manifests, so every node gives the same answers. Only resource versions are
-//! local.
+//! All persistent state is in the manifests, so every node gives the same answers. Only resource
+//! versions are local.
 
 mod admission;
 mod api;
@@ -53,8 +53,8 @@ pub use crate::history::with_history;
 pub use crate::pod_api::PodApi;
 pub use crate::store::Store;
 
-/// Answers requests whose path starts with `secret`, for ever. `listener` must be on the loopback interface, and
-/// `store` must follow the cluster's state.
+/// Answers requests whose path starts with `secret`, for ever. `listener` must be on the loopback
+/// interface, and `store` must follow the cluster's state.
 pub async fn serve(
     cluster: Rc<impl Cluster + 'static>,
     store: Rc<Store>,
@@ -65,7 +65,8 @@ pub async fn serve(
     sdk::accept(listener, async move |stream| api.serve(stream).await).await;
 }
 
-/// A configuration file for kubectl. The secret is in the URL, because kubectl sends no token without TLS.
+/// A configuration file for kubectl. The secret is in the URL, because kubectl sends no token
+/// without TLS.
 #[must_use]
 pub fn kubeconfig(network: &str, port: u16, secret: &str) -> String {
     let name = json!(format!("hopmesh-{network}"));

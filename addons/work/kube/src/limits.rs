@@ -6,7 +6,8 @@ use std::time::Duration;
 pub(crate) const CONNECTIONS_MAX: usize = 128;
 /// Open connections of one pod. A program that watches every kind needs about 30.
 pub(crate) const POD_CONNECTIONS_MAX: usize = 48;
-/// Time between two connections of one pod, and between two of its requests. The agent's work is outside the offer.
+/// Time between two connections of one pod, and between two of its requests. The agent's work is
+/// outside the offer.
 pub(crate) const POD_PAUSE: Duration = Duration::from_millis(20);
 /// Bytes in the head of a request, which includes the command line of `kubectl exec`.
 pub(crate) const HEAD_MAX: usize = 64 << 10;
@@ -16,12 +17,13 @@ pub(crate) const BODY_MAX: usize = 1 << 20;
 pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time until the head of a response. kubectl itself would wait for ever.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Changes by which a watch may lag: a few for each replica of a large workload. A client that lags further
-/// must list again.
+/// Changes by which a watch may lag: a few for each replica of a large workload. A client that lags
+/// further must list again.
 pub(crate) const HISTORY_MAX: usize = 1024;
 /// Field managers of one object. The manifest holds a configuration for each.
 pub(crate) const MANAGERS_MAX: usize = 8;
-/// Nesting of a stored object. Other machines must be able to parse it, and `serde_json` stops at 128.
+/// Nesting of a stored object. Other machines must be able to parse it, and `serde_json` stops
+/// at 128.
 pub(crate) const DEPTH_MAX: usize = 32;
 /// Bytes in the name of an object, as in Kubernetes. The agent allows less for most kinds.
 pub(crate) const NAME_MAX: usize = 253;
@@ -35,7 +37,8 @@ pub(crate) const REVISIONS_BYTES_MAX: usize = 256 << 10;
 pub(crate) const PROGRESS_DEADLINE_S: u32 = 600;
 /// Seconds between SIGTERM and SIGKILL, as by default in Kubernetes.
 pub(crate) const STOP_GRACE_DEFAULT_S: u32 = 30;
-/// Connections of one `kubectl port-forward`. Each is a call to the pod's machine, which allows 256.
+/// Connections of one `kubectl port-forward`. Each is a call to the pod's machine, which
+/// allows 256.
 pub(crate) const FORWARDS_MAX: usize = 64;
 /// Frames that wait in each direction of a forwarded connection.
 pub(crate) const FORWARD_QUEUE: usize = 4;

@@ -1,4 +1,5 @@
-//! The four kinds of patches: JSON patch (RFC 6902), merge patch (RFC 7386), strategic merge, and server-side apply.
+//! The four kinds of patches: JSON patch (RFC 6902), merge patch (RFC 7386), strategic merge, and
+//! server-side apply.
 
 use anyhow::{bail, ensure};
 use json_patch::merge;
@@ -33,7 +34,8 @@ pub(crate) fn patch(mut object: Value, patch: &Value, media_type: &str) -> anyho
     Ok(object)
 }
 
-/// Returns whether the operation has succeeded. Each `copy` can double the object, so the limits apply after every one.
+/// Returns whether the operation has succeeded. Each `copy` can double the object, so the limits
+/// apply after every one.
 fn operate(object: &mut Value, operation: &Value) -> bool {
     let Ok(operation) = serde_json::from_value(operation.clone()) else {
         return false;
@@ -122,7 +124,8 @@ fn counterpart<'a>(list: &'a Value, wanted: &Value, field: &str) -> &'a Value {
     position(list.items(), wanted, field).map_or(&Value::Null, |index| &list[index])
 }
 
-/// Server-side apply. A manager owns the fields that it has applied, as long as they keep those values.
+/// Server-side apply. A manager owns the fields that it has applied, as long as they keep those
+/// values.
 pub(crate) fn apply(
     object: &mut Value,
     managers: &mut Managers,
@@ -178,8 +181,8 @@ fn conflict(live: &Value, theirs: &Value, ours: &Value, field: &str) -> Option<S
     }
 }
 
-/// Removes from `live` the fields of `previous` that no entry of `wanted` has. Returns whether `live` itself
-/// stays.
+/// Removes from `live` the fields of `previous` that no entry of `wanted` has. Returns whether
+/// `live` itself stays.
 fn prune(live: &mut Value, previous: &Value, wanted: &[&Value], field: &str) -> bool {
     let is_wanted = |wanted: &[&Value]| wanted.iter().any(|value| !value.is_null());
     if previous.is_null() {

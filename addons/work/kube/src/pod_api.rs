@@ -1,4 +1,5 @@
-//! The API as pods see it. It has the state but no [`work_model::Cluster`], so it can never change anything.
+//! The API as pods see it. It has the state but no [`work_model::Cluster`], so it can never change
+//! anything.
 
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -156,7 +157,8 @@ impl Server {
         ))
     }
 
-    /// Returns the objects that the request may read. As in Kubernetes, a field selector can narrow them to one name.
+    /// Returns the objects that the request may read. As in Kubernetes, a field selector can narrow
+    /// them to one name.
     fn authorize(&self, verb: &str, mut target: Id, request: &Request) -> Result<Id> {
         let selector = request.parameter("fieldSelector").unwrap_or_default();
         let selected = selector

@@ -1,4 +1,5 @@
-//! Converts the protobuf bodies of clients in Go to JSON. The schema has no cycles, which bounds the recursion.
+//! Converts the protobuf bodies of clients in Go to JSON. The schema has no cycles, which bounds
+//! the recursion.
 
 use anyhow::{Context, Result, bail};
 use data_encoding::BASE64;
@@ -10,9 +11,9 @@ use crate::schema;
 
 pub(crate) const MAGIC: &[u8] = b"k8s\0";
 /// Go encodes these fields even if they are 0 or false, and omits them from JSON then.
-const OMITTED_IF_ZERO: &str = "failureThreshold hostIPC hostNetwork hostPID hostPort initialDelaySeconds \
-    minReadySeconds nodePort paused periodSeconds publishNotReadyAddresses readOnly stdin stdinOnce \
-    successThreshold timeoutSeconds tty";
+const OMITTED_IF_ZERO: &str = "failureThreshold hostIPC hostNetwork hostPID hostPort \
+    initialDelaySeconds minReadySeconds nodePort paused periodSeconds publishNotReadyAddresses \
+    readOnly stdin stdinOnce successThreshold timeoutSeconds tty";
 const MALFORMED: &str = "the protobuf body is malformed";
 
 /// The value of a field. Kubernetes uses no other wire types.

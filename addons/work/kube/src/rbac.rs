@@ -1,6 +1,8 @@
-//! Roles and their bindings, as in Kubernetes' "Using RBAC Authorization". They let pods read, and nothing else.
+//! Roles and their bindings, as in Kubernetes' "Using RBAC Authorization". They let pods read, and
+//! nothing else.
 //!
-//! Two machines can accept conflicting changes, so a pod that elected a leader through this API could be misled.
+//! Two machines can accept conflicting changes, so a pod that elected a leader through this API
+//! could be misled.
 
 use serde_json::Value;
 use work_model::{Key, Kind, State};
@@ -13,7 +15,8 @@ use crate::resource::{Id, Resource};
 const READING: [&str; 3] = ["get", "list", "watch"];
 /// A client opens these with `get`, although they are no objects.
 const STREAMS: [&str; 4] = ["pods/attach", "pods/exec", "pods/log", "pods/portforward"];
-/// Programs work without the right to change these. Kubernetes may drop events too, and no longer has the policies.
+/// Programs work without the right to change these. Kubernetes may drop events too, and no longer
+/// has the policies.
 const DISPENSABLE: [&str; 2] = ["events", "podsecuritypolicies"];
 const BUILT_IN: [&str; 4] = ["admin", "cluster-admin", "edit", "view"];
 
@@ -57,7 +60,8 @@ pub(crate) fn check_binding(binding: &Value, report: &mut Report) {
 
 /// Whether a service account may apply a verb to the objects at `target`.
 ///
-/// It reads only roles and bindings, so a pod without rights cannot make the agent build its view of all objects.
+/// It reads only roles and bindings, so a pod without rights cannot make the agent build its view
+/// of all objects.
 pub(crate) fn allows(state: &State, account: &Id, verb: &str, target: &Id) -> bool {
     let read = |key: &Key| Some(export::object(key, &state.objects.get(key)?.manifest));
     let keys = state.objects.keys().filter(|key| {

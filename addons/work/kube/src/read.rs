@@ -47,7 +47,8 @@ pub(crate) fn list(store: &Store, scope: Id, request: &Request) -> Result<Respon
         list.set(VERSION, version.to_string());
         return Ok(http::json(&list));
     }
-    // Each item is encoded when the client reads it, so a client that stalls holds no copy of the list.
+    // Each item is encoded when the client reads it, so a client that stalls holds no copy of the
+    // list.
     let start = format!(
         r#"{{"apiVersion":"{}","kind":"{}List","metadata":{{"resourceVersion":"{version}"}},"items":["#,
         resource.api_version(),

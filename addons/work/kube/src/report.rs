@@ -1,4 +1,5 @@
-//! Collects everything that is wrong with an object, so that its author needs only one attempt to see it.
+//! Collects everything that is wrong with an object, so that its author needs only one attempt to
+//! see it.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

@@ -1,4 +1,5 @@
-//! Validates objects against `schema.txt`, which also drives the protobuf decoder and `kubectl explain`.
+//! Validates objects against `schema.txt`, which also drives the protobuf decoder and
+//! `kubectl explain`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -47,7 +48,8 @@ pub(crate) fn fields(shape: &str) -> Vec<&'static Field> {
     flatten(shape, |_| true)
 }
 
-/// The fields of a shape, as in protobuf, where an included message with a number is a field of its own.
+/// The fields of a shape, as in protobuf, where an included message with a number is a field of its
+/// own.
 pub(crate) fn numbered_fields(shape: &str) -> Vec<&'static Field> {
     flatten(shape, |field| field.number.is_none())
 }

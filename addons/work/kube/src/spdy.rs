@@ -1,4 +1,5 @@
-//! The part of SPDY/3.1 that `kubectl port-forward` uses. Its library has no flow control, and only the client opens streams.
+//! The part of SPDY/3.1 that `kubectl port-forward` uses. Its library has no flow control, and only
+//! the client opens streams.
 
 use std::collections::BTreeMap;
 
@@ -20,21 +21,16 @@ const FIN: u8 = 1;
 /// The header of a zlib stream, and the checksum of its dictionary.
 const ZLIB_HEAD_LENGTH: usize = 6;
 
-/// The dictionary of header compression (section 2.6.10.1 of the specification) is these words, each after its length,
-/// and then [`DICTIONARY_END`].
-const DICTIONARY_WORDS: &str = "options,head,post,put,delete,trace,accept,accept-charset,accept-encoding,\
-    accept-language,accept-ranges,age,allow,authorization,cache-control,connection,content-base,content-encoding,\
-    content-language,content-length,content-location,content-md5,content-range,content-type,date,etag,expect,expires,\
-    from,host,if-match,if-modified-since,if-none-match,if-range,if-unmodified-since,last-modified,location,\
-    max-forwards,pragma,proxy-authenticate,proxy-authorization,range,referer,retry-after,server,te,trailer,\
-    transfer-encoding,upgrade,user-agent,vary,via,warning,www-authenticate,method,get,status,200 OK,version,HTTP/1.1,\
-    url,public,set-cookie,keep-alive,origin";
-const DICTIONARY_END: &str = "100101201202205206300302303304305306307402405406407408409410411412413414415416417502\
-    504505203 Non-Authoritative Information204 No Content301 Moved Permanently400 Bad Request401 Unauthorized\
-    403 Forbidden404 Not Found500 Internal Server Error501 Not Implemented503 Service UnavailableJan Feb Mar Apr May \
-    Jun Jul Aug Sept Oct Nov Dec 00:00:00 Mon, Tue, Wed, Thu, Fri, Sat, Sun, GMTchunked,text/html,image/png,image/jpg,\
-    image/gif,application/xml,application/xhtml+xml,text/plain,text/javascript,publicprivatemax-age=gzip,deflate,sdch\
-    charset=utf-8charset=iso-8859-1,utf-,*,enq=0.";
+/// The dictionary of header compression (section 2.6.10.1 of the specification) is these words,
+/// each after its length, and then [`DICTIONARY_END`].
+const DICTIONARY_WORDS: &str = "options,head,post,put,delete,trace,accept,accept-charset,accept-encoding,accept-language,accept-ranges,age,allow,authorization,cache-control,connection,content-base,content-encoding,content-language,content-length,content-location,content-md5,content-range,content-type,date,etag,expect,expires,from,host,if-match,if-modified-since,if-none-match,if-range,if-unmodified-since,last-modified,location,max-forwards,pragma,proxy-authenticate,proxy-authorization,range,referer,retry-after,server,te,trailer,transfer-encoding,upgrade,user-agent,vary,via,warning,www-authenticate,method,get,status,200 \
+    OK,version,HTTP/1.1,url,public,set-cookie,keep-alive,origin";
+const DICTIONARY_END: &str = "100101201202205206300302303304305306307402405406407408409410411412413414415416417502504505203 \
+    Non-Authoritative Information204 No Content301 Moved Permanently400 Bad Request401 \
+    Unauthorized403 Forbidden404 Not Found500 Internal Server Error501 Not Implemented503 Service \
+    UnavailableJan Feb Mar Apr May Jun Jul Aug Sept Oct Nov Dec 00:00:00 Mon, Tue, Wed, Thu, Fri, \
+    Sat, Sun, \
+    GMTchunked,text/html,image/png,image/jpg,image/gif,application/xml,application/xhtml+xml,text/plain,text/javascript,publicprivatemax-age=gzip,deflate,sdchcharset=utf-8charset=iso-8859-1,utf-,*,enq=0.";
 
 /// A frame from the client.
 pub(crate) enum Inbound<'a> {

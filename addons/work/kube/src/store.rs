@@ -19,8 +19,8 @@ use crate::view::{self, Entry};
 
 pub(crate) const VERSION: &str = "metadata.resourceVersion";
 
-/// The objects that kubectl and pods see. The store catches up with the cluster when it is read, so it costs nothing
-/// while the API is not in use.
+/// The objects that kubectl and pods see. The store catches up with the cluster when it is read, so
+/// it costs nothing while the API is not in use.
 pub struct Store(RefCell<Cache>);
 
 struct Cache {
@@ -29,8 +29,8 @@ struct Cache {
     /// Versions are consecutive, and the last change has `version`.
     history: VecDeque<Change>,
     version: u64,
-    /// The status of each rollout, and the time at which it stalls without a change. The clock starts when this node
-    /// first sees that status.
+    /// The status of each rollout, and the time at which it stalls without a change. The clock
+    /// starts when this node first sees that status.
     rollouts: BTreeMap<Id, (Value, Instant)>,
     /// The earliest of these times that had not passed at the last refresh.
     next_stall: Option<Instant>,

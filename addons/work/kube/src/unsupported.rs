@@ -1,6 +1,7 @@
 //! What Hopmesh lacks, with the alternatives.
 //!
-//! Discovery lists these kinds. Otherwise kubectl and helm would stop before their request, and blame a missing CRD.
+//! Discovery lists these kinds. Otherwise kubectl and helm would stop before their request, and
+//! blame a missing CRD.
 
 /// A kind of object that cannot be created.
 pub(crate) struct Unsupported {

@@ -174,8 +174,8 @@ pub(crate) fn entries(state: &State) -> BTreeMap<Id, Entry> {
         .collect()
 }
 
-/// The labels of a machine that kubectl cannot change. The machine's offer also lists the labels that kubectl
-/// has added.
+/// The labels of a machine that kubectl cannot change. The machine's offer also lists the labels
+/// that kubectl has added.
 pub(crate) fn own_labels(machine: &Machine, state: &State) -> Labels {
     let mut own = machine.offer.clone().unwrap_or_default().labels;
     let settings = state.objects.get(&Key {

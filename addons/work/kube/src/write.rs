@@ -1,6 +1,7 @@
 //! Create, replace, patch, scale and delete.
 //!
-//! `Manifest::kubernetes` holds `object`, as kubectl has sent it, `managers` for server-side apply, and the [`history`].
+//! `Manifest::kubernetes` holds `object`, as kubectl has sent it, `managers` for server-side apply,
+//! and the [`history`].
 
 use anyhow::ensure;
 use hyper::header::{CONTENT_TYPE, WARNING};
@@ -141,8 +142,8 @@ impl<C: Cluster> Api<C> {
         Ok(http::json(&entry.object))
     }
 
-    /// Restarts a pod and waits for its replacement. kubectl would wait for ever if the replacement appeared
-    /// between two of its requests.
+    /// Restarts a pod and waits for its replacement. kubectl would wait for ever if the replacement
+    /// appeared between two of its requests.
     async fn restart(&self, pod: &Entry) -> Result<()> {
         let mut state = self.cluster.state();
         self.cluster.restart(pod.placed()?).await?;
@@ -362,7 +363,8 @@ fn require_own(Entry { id, source, .. }: &Entry) -> Result<()> {
     source.as_ref().map(refusal).map_or(Ok(()), Err)
 }
 
-/// The result of a dry run. It keeps the server's fields, so that `kubectl diff` shows only the change.
+/// The result of a dry run. It keeps the server's fields, so that `kubectl diff` shows only the
+/// change.
 fn preview(key: &Key, manifest: &Manifest, current: Option<&Entry>) -> Value {
     let (_, mut object) = export::object(key, manifest);
     let shown = current.map_or(&Value::Null, |current| &current.object);

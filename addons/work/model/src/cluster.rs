@@ -14,10 +14,12 @@ pub trait Cluster {
     /// The current state and its changes.
     fn state(&self) -> watch::Receiver<State>;
 
-    /// Checks that this machine may change an object, and that the content is valid. An empty name stands for any name.
+    /// Checks that this machine may change an object, and that the content is valid. An empty name
+    /// stands for any name.
     async fn check(&self, key: &Key, content: Option<&Content>) -> Result<(), Error>;
 
-    /// Replaces an object, or deletes it with `None`. [`Cluster::state`] shows the change when this returns.
+    /// Replaces an object, or deletes it with `None`. [`Cluster::state`] shows the change when this
+    /// returns.
     async fn put(&self, key: &Key, manifest: Option<Manifest>) -> Result<(), Error>;
 
     /// Makes the holder of a slot replace its replica.
@@ -46,8 +48,8 @@ pub enum Error {
 pub struct State {
     /// The objects that are not deleted, and whose manifests have arrived.
     pub objects: BTreeMap<Key, Object>,
-    /// Sorted by workload and ordinal. A vacant slot has one replica without a node. A slot may briefly have
-    /// two replicas.
+    /// Sorted by workload and ordinal. A vacant slot has one replica without a node. A slot may
+    /// briefly have two replicas.
     pub replicas: Vec<Replica>,
     /// The machines that run an agent, by name.
     pub machines: Vec<Machine>,
@@ -93,8 +95,8 @@ pub struct Replica {
     pub problem: Option<String>,
     /// The [`crate::Workload::revision`] that it runs.
     pub revision: u64,
-    /// The digest of each container's image, as `sha256:…`, or an empty text if it has none. It may be shorter than the
-    /// list of containers.
+    /// The digest of each container's image, as `sha256:…`, or an empty text if it has none. It may
+    /// be shorter than the list of containers.
     pub digests: Vec<String>,
     /// The exit code of a job's replica that has ended.
     pub exit_code: Option<u8>,
@@ -102,7 +104,8 @@ pub struct Replica {
     pub finished_unix: u64,
 }
 
-/// The UID of a replica in the Kubernetes API. A replacement has the same name, so clients recognise it by its UID.
+/// The UID of a replica in the Kubernetes API. A replacement has the same name, so clients
+/// recognise it by its UID.
 pub fn pod_uid(workload_uid: u64, ordinal: u32, started_unix: u64) -> String {
     let mut uid = format!(
         "{workload_uid:016x}{:016x}",
@@ -150,7 +153,8 @@ pub struct Machine {
     pub offer: Option<Offer>,
     /// Whether the machine renews its lease.
     pub is_alive: bool,
-    /// Its processor as Kubernetes names it, such as `amd64`. It is empty without an offer, or with an older agent.
+    /// Its processor as Kubernetes names it, such as `amd64`. It is empty without an offer, or with
+    /// an older agent.
     pub architecture: String,
     /// The [`crate::claim_id`] of each [`crate::Kind::Claim`] whose volume is on this machine.
     pub claims: Vec<u64>,
@@ -163,13 +167,15 @@ pub struct Offer {
     pub memory_bytes: u64,
     /// CPU time for all replicas together, in thousandths of a core.
     pub millicpus: u32,
-    /// Disk space for all volumes, temporary files and pulled images. Older offers have 0, which means all
-    /// but the last GiB of the disk. The value is not published, so it is also 0 for other machines.
+    /// Disk space for all volumes, temporary files and pulled images. Older offers have 0, which
+    /// means all but the last GiB of the disk. The value is not published, so it is also 0 for
+    /// other machines.
     #[serde(default)]
     pub disk_bytes: u64,
     /// The labels that the selectors of workloads match.
     pub labels: Labels,
-    /// How replicas reach the internet. The value is not published, so other machines have the default.
+    /// How replicas reach the internet. The value is not published, so other machines have the
+    /// default.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub internet: Internet,
 }

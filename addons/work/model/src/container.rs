@@ -26,7 +26,8 @@ pub struct Container {
     pub files: BTreeMap<String, String>,
     /// The agent adds these to `environment` and `files` before a start.
     pub imports: Vec<Import>,
-    /// Private directories, by absolute path as the process sees them. They never expose a directory of the machine.
+    /// Private directories, by absolute path as the process sees them. They never expose a
+    /// directory of the machine.
     pub volumes: BTreeMap<String, Volume>,
     /// The memory limit. With 0, only the offer's limit applies.
     pub memory_bytes: u64,
@@ -38,17 +39,19 @@ pub struct Container {
     /// The same for CPU time.
     #[serde(skip_serializing_if = "is_default")]
     pub millicpus_request: Option<u32>,
-    /// When the container runs. Containers that are not [`Role::Main`] start in the order of the list.
+    /// When the container runs. Containers that are not [`Role::Main`] start in the order of the
+    /// list.
     #[serde(skip_serializing_if = "is_default")]
     pub role: Role,
     /// When the image is pulled.
     #[serde(skip_serializing_if = "is_default")]
     pub pull: Pull,
-    /// Facts about the replica, by the name of a variable or the absolute path of a file. The agent adds them to
-    /// `environment` and `files`.
+    /// Facts about the replica, by the name of a variable or the absolute path of a file. The agent
+    /// adds them to `environment` and `files`.
     #[serde(skip_serializing_if = "is_default")]
     pub facts: BTreeMap<String, Fact>,
-    /// Variables whose values contain `$(NAME)` or `$$`. The agent expands them in this order, after imports and facts.
+    /// Variables whose values contain `$(NAME)` or `$$`. The agent expands them in this order,
+    /// after imports and facts.
     #[serde(skip_serializing_if = "is_default")]
     pub expansions: Vec<(String, String)>,
     /// Whether the agent also expands `command` and `arguments`.
@@ -57,7 +60,8 @@ pub struct Container {
     /// Read-only directories that contain only their `files`, and so hide the content of the image.
     #[serde(skip_serializing_if = "is_default")]
     pub directories: BTreeSet<String>,
-    /// Permission bits for `files`, by the path of a file or of its directory. The longest match applies.
+    /// Permission bits for `files`, by the path of a file or of its directory. The longest match
+    /// applies.
     #[serde(skip_serializing_if = "is_default")]
     pub modes: BTreeMap<String, u32>,
     /// The user and the rights of the processes.
@@ -107,8 +111,9 @@ pub struct Volume {
     pub name: String,
     /// Whether the volume outlives the replica. If so, the slot stays on that machine.
     pub is_persistent: bool,
-    /// In a manifest, the name of a [`crate::Kind::Claim`] whose directory is used. `name` and `is_persistent` are then
-    /// ignored. For the runtime, the agent replaces it with the DNS label under which that directory is stored.
+    /// In a manifest, the name of a [`crate::Kind::Claim`] whose directory is used. `name` and
+    /// `is_persistent` are then ignored. For the runtime, the agent replaces it with the DNS label
+    /// under which that directory is stored.
     #[serde(default, skip_serializing_if = "is_default")]
     pub claim: Option<String>,
     /// A relative path in the volume. Only that directory is mounted.
@@ -134,7 +139,8 @@ pub enum Role {
     Main,
     /// It must succeed before the next one starts.
     Init,
-    /// It must have started before the next one starts, and runs until the main containers have ended.
+    /// It must have started before the next one starts, and runs until the main containers have
+    /// ended.
     Sidecar,
 }
 
@@ -198,7 +204,8 @@ pub struct Security {
     pub is_read_only: bool,
     /// Capabilities without `CAP_`, or `ALL`, that the container loses.
     pub dropped: BTreeSet<String>,
-    /// Capabilities that it keeps although they are dropped. The runtime refuses those that no container may have.
+    /// Capabilities that it keeps although they are dropped. The runtime refuses those that no
+    /// container may have.
     pub added: BTreeSet<String>,
 }
 

@@ -1,4 +1,5 @@
-//! The data of `hopmesh-work`, and the interfaces between its parts. `addons/work/README.md` describes it for users.
+//! The data of `hopmesh-work`, and the interfaces between its parts. `addons/work/README.md`
+//! describes it for users.
 //!
 //! ```text
 //! hopmesh work ─┐             ┌─▶ placement   decides which slots this machine holds
@@ -23,7 +24,8 @@ pub type Labels = std::collections::BTreeMap<String, String>;
 /// The ID of a node in base32, as the daemon's API prints it.
 pub type NodeId = String;
 
-/// A field that the first version lacks is left out while it has its default, so that revisions stay the same.
+/// A field that the first version lacks is left out while it has its default, so that revisions
+/// stay the same.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -1,4 +1,5 @@
-//! The objects that people submit. A record names each by its digest, and machines fetch the content from each other.
+//! The objects that people submit. A record names each by its digest, and machines fetch the
+//! content from each other.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -13,7 +14,8 @@ use crate::{Labels, Workload, is_default};
 pub struct Key {
     /// Each kind has its own names.
     pub kind: Kind,
-    /// For a workload or service, its name in DNS. Outside the Kubernetes namespace `default`, it is `NAME--NAMESPACE`.
+    /// For a workload or service, its name in DNS. Outside the Kubernetes namespace `default`, it
+    /// is `NAME--NAMESPACE`.
     pub name: String,
 }
 
@@ -56,12 +58,14 @@ pub enum Kind {
 pub struct Manifest {
     /// The part that Hopmesh acts on.
     pub content: Content,
-    /// State of the Kubernetes API, such as the object as kubectl has sent it. Where they differ, `content` applies.
+    /// State of the Kubernetes API, such as the object as kubectl has sent it. Where they differ,
+    /// `content` applies.
     pub kubernetes: Option<serde_json::Value>,
 }
 
 impl Manifest {
-    /// Its JSON. A workload with later fields gets another tag, because the first agent would ignore some of them.
+    /// Its JSON. A workload with later fields gets another tag, because the first agent would
+    /// ignore some of them.
     pub fn encode(&self) -> String {
         let text = serde_json::to_string(self).expect("all our maps have text keys");
         if self.has_later_fields() {
@@ -74,7 +78,8 @@ impl Manifest {
     /// The reverse of [`Self::encode`].
     ///
     /// # Errors
-    /// Also if later fields have the first tag. The first agent stores those without checking the author's grants for them.
+    /// Also if later fields have the first tag. The first agent stores those without checking the
+    /// author's grants for them.
     pub fn decode(text: &str) -> serde_json::Result<Self> {
         let manifest: Self = serde_json::from_str(text)?;
         if manifest.has_later_fields() && !text.starts_with(r#"{"content":{"workload2":"#) {
@@ -107,7 +112,8 @@ pub enum Content {
         #[serde(default, skip_serializing_if = "is_default")]
         options: ServiceOptions,
     },
-    /// A Kubernetes network policy. A replica that any policy selects is open only at the ports of these policies.
+    /// A Kubernetes network policy. A replica that any policy selects is open only at the ports of
+    /// these policies.
     Policy {
         /// It selects the replicas of the same namespace that have all these labels.
         selector: Labels,
@@ -149,14 +155,18 @@ pub struct ServiceOptions {
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
 /// The [`Key::name`] under which replicas reach the Kubernetes API.
 pub const API_SERVICE: &str = "kubernetes";
-/// The prefix of all cluster addresses, and its length. It is reserved (RFC 1112), so no mesh or subnet uses it.
+/// The prefix of all cluster addresses, and its length. It is reserved (RFC 1112), so no mesh or
+/// subnet uses it.
 pub const CLUSTER_RANGE: (Ipv4Addr, u32) = (Ipv4Addr::new(240, 0, 0, 0), 5);
-/// The values of [`PortOptions::node_port`], as in Kubernetes. A deployer cannot take the ports of a machine's own servers.
+/// The values of [`PortOptions::node_port`], as in Kubernetes. A deployer cannot take the ports of
+/// a machine's own servers.
 pub const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
 
-/// The cluster address of the service with this [`Key::name`]. All versions of the agent must get the same result.
+/// The cluster address of the service with this [`Key::name`]. All versions of the agent must get
+/// the same result.
 ///
-/// Two names have the same address with a chance of 1 in 134 million. The agent refuses the second one.
+/// Two names have the same address with a chance of 1 in 134 million. The agent refuses the second
+/// one.
 pub fn cluster_address(name: &str) -> Ipv4Addr {
     let (prefix, length) = CLUSTER_RANGE;
     let hash = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
@@ -164,7 +174,8 @@ pub fn cluster_address(name: &str) -> Ipv4Addr {
     Ipv4Addr::from_bits(prefix.to_bits() | bits >> length)
 }
 
-/// Identifies a volume claim by its [`Key::name`] and [`crate::Object::uid`]. An author could copy another claim's `uid`.
+/// Identifies a volume claim by its [`Key::name`] and [`crate::Object::uid`]. An author could copy
+/// another claim's `uid`.
 pub fn claim_id(name: &str, uid: u64) -> u64 {
     let hash = ring::digest::digest(&ring::digest::SHA256, format!("{name} {uid}").as_bytes());
     u64::from_be_bytes(*hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes"))

@@ -22,8 +22,8 @@ pub struct Pod {
     pub dns: Vec<IpAddr>,
     /// The search domain.
     pub domain: String,
-    /// If set, the processes are killed at this time on `CLOCK_BOOTTIME`, even if the agent hangs. The agent
-    /// can extend the time.
+    /// If set, the processes are killed at this time on `CLOCK_BOOTTIME`, even if the agent hangs.
+    /// The agent can extend the time.
     pub fence_ms: Option<u64>,
     /// Data that the runtime stores for the agent, which has no other record of its pods.
     pub context: String,
@@ -39,7 +39,8 @@ pub struct Pod {
     pub restart: Restart,
     /// [`crate::Template::stop_grace_s`].
     pub stop_grace_s: Option<u32>,
-    /// A pod without a readiness probe becomes ready when this TCP port accepts a connection, or else after a few seconds.
+    /// A pod without a readiness probe becomes ready when this TCP port accepts a connection, or
+    /// else after a few seconds.
     pub awaited_port: Option<u16>,
     /// The contents of [`crate::Template::pull_secrets`], as JSON.
     pub logins: Vec<String>,
@@ -57,7 +58,8 @@ pub struct PodStatus {
     /// Why a running pod is not ready: a probe has not passed yet, or fails.
     #[serde(default)]
     pub unready: Option<String>,
-    /// Set once the pod has ended for good: 0, or the exit code of the first container that has failed.
+    /// Set once the pod has ended for good: 0, or the exit code of the first container that has
+    /// failed.
     #[serde(default)]
     pub exit_code: Option<u8>,
     /// How often the pod's processes have ended.
@@ -92,7 +94,8 @@ pub enum Attach {
         #[serde(default)]
         timestamps: bool,
     },
-    /// A command with the container's user, files, network and limits. It is killed when the stream closes.
+    /// A command with the container's user, files, network and limits. It is killed when the stream
+    /// closes.
     Exec {
         /// The container.
         container: Option<String>,
@@ -106,7 +109,8 @@ pub enum Attach {
         /// The container.
         container: Option<String>,
     },
-    /// A TCP connection to this port on the replica's loopback interface, as [`Frame::Input`] and [`Frame::Output`].
+    /// A TCP connection to this port on the replica's loopback interface, as [`Frame::Input`] and
+    /// [`Frame::Output`].
     Port(u16),
 }
 

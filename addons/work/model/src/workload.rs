@@ -10,11 +10,13 @@ use crate::{Container, Key, Labels, Port, is_default};
 /// A program, its number of replicas, and the rules for placing them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Workload {
-    /// The number of slots. For a job, it is the number of completions. Daemons and scheduled jobs ignore it.
+    /// The number of slots. For a job, it is the number of completions. Daemons and scheduled jobs
+    /// ignore it.
     pub replicas: u32,
     /// Changing the template replaces the replicas.
     pub template: Template,
-    /// Labels that a machine must have. Every machine has the label `node`, whose value is its name.
+    /// Labels that a machine must have. Every machine has the label `node`, whose value is its
+    /// name.
     pub selector: Labels,
     /// Time for which a silent machine keeps its slots.
     pub grace_s: u32,
@@ -25,7 +27,8 @@ pub struct Workload {
     /// How many replicas there are, and whether they end.
     #[serde(default, skip_serializing_if = "is_default")]
     pub mode: Mode,
-    /// How a new template replaces the replicas. The default starts new replicas first if a machine has room for them.
+    /// How a new template replaces the replicas. The default starts new replicas first if a machine
+    /// has room for them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub strategy: Option<Strategy>,
     /// Time for which a new replica must be ready before a rollout continues.
@@ -46,7 +49,8 @@ pub struct Workload {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Template {
-    /// At least one container. The first has [`crate::Role::Main`]. All containers share the replica's network namespace.
+    /// At least one container. The first has [`crate::Role::Main`]. All containers share the
+    /// replica's network namespace.
     pub containers: Vec<Container>,
     /// The first port is published under the workload's name.
     pub ports: Vec<Port>,
@@ -54,9 +58,11 @@ pub struct Template {
     pub health: String,
     /// The labels that the selectors of services match.
     pub labels: Labels,
-    /// Changing an annotation restarts the replicas. Only `networkservicemesh.io` has another effect: it asks for wires.
+    /// Changing an annotation restarts the replicas. Only `networkservicemesh.io` has another
+    /// effect: it asks for wires.
     pub annotations: Labels,
-    /// If set, the first container's command runs once for each message that matches this MQTT filter.
+    /// If set, the first container's command runs once for each message that matches this MQTT
+    /// filter.
     pub topic: Option<String>,
     /// The ports that services can refer to by name.
     #[serde(skip_serializing_if = "is_default")]
@@ -70,7 +76,8 @@ pub struct Template {
     /// Additions to `/etc/resolv.conf` and `/etc/hosts`.
     #[serde(skip_serializing_if = "is_default")]
     pub resolver: Resolver,
-    /// Secrets with logins for registries, in the key `.dockerconfigjson` or `.dockercfg`. They may be missing.
+    /// Secrets with logins for registries, in the key `.dockerconfigjson` or `.dockercfg`. They may
+    /// be missing.
     #[serde(skip_serializing_if = "is_default")]
     pub pull_secrets: Vec<Key>,
     /// The [`Key::name`] of its Kubernetes service account.
@@ -82,7 +89,8 @@ pub struct Template {
     /// Time between the request to stop and SIGKILL. The default is 10 s.
     #[serde(skip_serializing_if = "is_default")]
     pub stop_grace_s: Option<u32>,
-    /// Whether the containers get variables such as `REDIS_SERVICE_HOST` for the services of their namespace.
+    /// Whether the containers get variables such as `REDIS_SERVICE_HOST` for the services of their
+    /// namespace.
     #[serde(skip_serializing_if = "is_default")]
     pub has_service_links: bool,
 }
@@ -98,7 +106,8 @@ pub enum Mode {
     Daemon,
     /// Each slot runs until it has succeeded.
     Job(Job),
-    /// A job with one replica for each time of a schedule. The ordinal is that time, in minutes since 1970.
+    /// A job with one replica for each time of a schedule. The ordinal is that time, in minutes
+    /// since 1970.
     Scheduled(Job, Schedule),
 }
 
@@ -107,7 +116,8 @@ pub enum Mode {
 pub struct Job {
     /// Replicas that run at a time. With 0, the job is suspended.
     pub parallelism: u32,
-    /// [`Restart::OnFailure`] restarts a failed container. With [`Restart::Never`], the whole replica starts again.
+    /// [`Restart::OnFailure`] restarts a failed container. With [`Restart::Never`], the whole
+    /// replica starts again.
     pub restart: Restart,
     /// The job fails when its replicas have failed more often than this.
     pub failures_max: u32,
@@ -162,13 +172,16 @@ pub enum Concurrency {
     Replace,
 }
 
-/// How a new template replaces the replicas. A ready replica stops only when its machine has the new images.
+/// How a new template replaces the replicas. A ready replica stops only when its machine has the
+/// new images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Strategy {
-    /// Several at a time. Daemons, exclusive work and replicas with persistent volumes have no surge.
+    /// Several at a time. Daemons, exclusive work and replicas with persistent volumes have no
+    /// surge.
     Rolling {
-        /// Additional replicas during the rollout, with the next ordinals. A percentage is rounded up.
+        /// Additional replicas during the rollout, with the next ordinals. A percentage is rounded
+        /// up.
         surge: Amount,
         /// Replicas that may be missing. A percentage is rounded down.
         unavailable: Amount,
@@ -238,9 +251,11 @@ impl Workload {
     /// The latest result of [`Self::version`].
     pub const VERSION: u32 = 1;
 
-    /// The first format of manifests that can express this workload. Format 0 is that of the first agent.
+    /// The first format of manifests that can express this workload. Format 0 is that of the first
+    /// agent.
     pub fn version(&self) -> u32 {
-        // Later fields are left out while they have their defaults, so counting the fields is enough.
+        // Later fields are left out while they have their defaults, so counting the fields is
+        // enough.
         fn has_fields(value: &impl Serialize, count: usize) -> bool {
             serde_json::json!(value)
                 .as_object()
@@ -256,7 +271,8 @@ impl Workload {
         .into()
     }
 
-    /// A hash of everything whose change replaces the replicas. All versions of the agent must get the same result.
+    /// A hash of everything whose change replaces the replicas. All versions of the agent must get
+    /// the same result.
     pub fn revision(&self) -> u64 {
         let content = serde_json::to_vec(&(&self.template, self.is_exclusive, self.etcd_members));
         let content = content.expect("all our maps have text keys");

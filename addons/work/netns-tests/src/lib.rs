@@ -14,8 +14,8 @@ const POLICY: &str = "default = 'allow'\n[[allow]]\nfrom = 'node:*'\nto = ['depl
 /// Does the work of the maintainer scripts, and permits settings in network namespaces.
 const SETUP: &str = "systemd-sysusers; systemd-tmpfiles --create --prefix=/run --prefix=/var/lib
 mount --bind /proc/sys/net /proc/sys/net && mount -o remount,bind,rw /proc/sys/net";
-/// nspawn mounts the controllers read-only, forbids keyrings and higher limits, and covers parts of `/proc`. A user namespace may
-/// mount `/proc` only if a complete one exists. Overlays do not nest.
+/// nspawn mounts the controllers read-only, forbids keyrings and higher limits, and covers parts of
+/// `/proc`. A user namespace may mount `/proc` only if a complete one exists. Overlays do not nest.
 const NESTED: &str = r#"set -e; findmnt --list --noheadings --types cgroup --output TARGET | xargs -r -n1 mount -o remount,bind,rw
 mount --mkdir -t proc proc /run/proc; mount --mkdir -t tmpfs images /var/lib/containers
 printf '[containers]\nkeyring=false\ndefault_ulimits=["nofile=1024:1024","nproc=1024:1024"]' >/etc/containers/containers.conf
@@ -26,13 +26,15 @@ Environment=CONTAINERS_CONF=/run/nested.conf
 END
 systemctl daemon-reexec"#;
 
-/// Sets up such machines, in a [`netns_tests::Lab`] or behind the routers of an [`netns_tests::Internet`].
+/// Sets up such machines, in a [`netns_tests::Lab`] or behind the routers of an
+/// [`netns_tests::Internet`].
 ///
 /// All functions panic on failure. The [`Machine`]s must outlive the result.
 pub struct Work;
 
 impl Work {
-    /// [`Self::boot`], [`Self::join`] and [`Self::offer`] on all machines. The first is the admin, and must be reachable.
+    /// [`Self::boot`], [`Self::join`] and [`Self::offer`] on all machines. The first is the admin,
+    /// and must be reachable.
     #[must_use]
     pub fn start<const N: usize>(machines: [&Machine; N]) -> [Booted; N] {
         let booted = Self::boot(machines, &["hopmesh", "hopmesh-work"]);
@@ -79,8 +81,8 @@ impl Work {
         booted
     }
 
-    /// Joins the network of `admin`, or one that the first machine creates. Lets all machines deploy and host, and enables
-    /// the agents, and the hubs if installed.
+    /// Joins the network of `admin`, or one that the first machine creates. Lets all machines
+    /// deploy and host, and enables the agents, and the hubs if installed.
     pub fn join(machines: &[Booted], admin: Option<&Machine>) {
         for (index, machine) in machines.iter().enumerate() {
             let command = match admin {
@@ -134,7 +136,8 @@ impl Work {
         machine.shell(&format!("hopmesh work offer {options}"));
     }
 
-    /// Sends a signal such as `KILL` or `STOP` to the units that match. A pod's are `hopmesh_work-home-POD.*.service`.
+    /// Sends a signal such as `KILL` or `STOP` to the units that match. A pod's are
+    /// `hopmesh_work-home-POD.*.service`.
     pub fn signal(machine: &Booted, units: &str, signal: &str) {
         machine.shell(&format!("systemctl kill --signal {signal} '{units}'"));
     }

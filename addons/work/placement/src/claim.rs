@@ -1,5 +1,5 @@
-//! Decides when a machine claims a vacant slot. A better suited machine waits less, so machines need not
-//! agree on scores.
+//! Decides when a machine claims a vacant slot. A better suited machine waits less, so machines
+//! need not agree on scores.
 
 use crate::holder::hash;
 use crate::limits::{
@@ -18,7 +18,8 @@ struct LocalAllocation {
     position: usize,
     /// The number of replicas that this machine may take before it leaves slots to others.
     replicas: usize,
-    /// How many more replicas of all workloads this machine has than the emptiest machine that can take one.
+    /// How many more replicas of all workloads this machine has than the emptiest machine that can
+    /// take one.
     excess: usize,
 }
 
@@ -103,7 +104,8 @@ impl Planner {
         }
     }
 
-    /// The machines that lack a replica of a daemon take the unused ordinals in the order of their IDs.
+    /// The machines that lack a replica of a daemon take the unused ordinals in the order of their
+    /// IDs.
     fn daemon_ordinal(&self, round: &Round<'_>, name: &str, spec: &Spec) -> Option<u32> {
         if active(&self.slots, name, spec).next().is_some() {
             return None;

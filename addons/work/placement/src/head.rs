@@ -18,7 +18,8 @@ pub struct Head {
     pub author: NodeId,
     /// The object's creation time, for display only.
     pub created_unix: u64,
-    /// The first members of the workload's etcd, from [`crate::founders`]. Once set, they never change for this `uid`.
+    /// The first members of the workload's etcd, from [`crate::founders`]. Once set, they never
+    /// change for this `uid`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub founders: Vec<Founder>,
 }
@@ -30,8 +31,8 @@ pub struct Founder {
     pub node: NodeId,
     /// Its name in DNS.
     pub name: String,
-    /// The founder's [`crate::Offer::disk`]. With another disk, the founder cannot know whether it has voted
-    /// before.
+    /// The founder's [`crate::Offer::disk`]. With another disk, the founder cannot know whether it
+    /// has voted before.
     pub disk: u64,
 }
 
@@ -79,11 +80,12 @@ impl Head {
     }
 }
 
-/// The current version among the heads of one object. The highest generation wins, and a deletion wins a tie.
+/// The current version among the heads of one object. The highest generation wins, and a deletion
+/// wins a tie.
 ///
-/// Pass the heads of all nodes that may deploy the object, and the last winner, which each machine keeps on
-/// disk. If the winner is a deletion, every machine that may deploy the object republishes it as its own
-/// head, so that the deletion outlives its author.
+/// Pass the heads of all nodes that may deploy the object, and the last winner, which each machine
+/// keeps on disk. If the winner is a deletion, every machine that may deploy the object republishes
+/// it as its own head, so that the deletion outlives its author.
 pub fn winner<'a>(heads: impl IntoIterator<Item = &'a Head>) -> Option<&'a Head> {
     heads
         .into_iter()

@@ -1,4 +1,5 @@
-//! The rule that gives a slot to one machine. Machines that see the same records get the same result.
+//! The rule that gives a slot to one machine. Machines that see the same records get the same
+//! result.
 
 use std::cmp::Reverse;
 
@@ -18,14 +19,16 @@ pub(crate) struct Candidate<'a> {
 pub enum Presence {
     /// The machine renews its lease.
     Alive,
-    /// The machine is silent, but keeps its slots: its grace period has not ended, or it has their volumes.
+    /// The machine is silent, but keeps its slots: its grace period has not ended, or it has their
+    /// volumes.
     Silent,
     /// The machine has lost its slots.
     Expired,
 }
 
-/// The holder among the candidates for one slot. In this order: finished beats running, staying beats leaving,
-/// started beats claimed, alive beats silent, healthy beats unhealthy, and the current revision beats others. The lowest hash breaks a tie.
+/// The holder among the candidates for one slot. In this order: finished beats running, staying
+/// beats leaving, started beats claimed, alive beats silent, healthy beats unhealthy, and the
+/// current revision beats others. The lowest hash breaks a tie.
 pub(crate) fn holder<'a>(
     spec: &Spec,
     candidates: impl IntoIterator<Item = Candidate<'a>>,
@@ -77,7 +80,8 @@ impl Candidate<'_> {
     }
 }
 
-/// A hash that is part of the protocol, so it must never change. It need not resist attacks: a hostile host can simply claim to be healthy.
+/// A hash that is part of the protocol, so it must never change. It need not resist attacks: a
+/// hostile host can simply claim to be healthy.
 pub(crate) fn hash(seed: u64, text: &str) -> u64 {
     text.bytes().chain([0; 2]).fold(seed, |state, byte| {
         let product = (state ^ u64::from(byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -101,7 +101,8 @@ impl Planner {
         (!has_happened && !is_blocked).then_some(due)
     }
 
-    /// Whether a run without a pod has been overtaken, as after an outage. A run between two attempts has not.
+    /// Whether a run without a pod has been overtaken, as after an outage. A run between two
+    /// attempts has not.
     pub(crate) fn is_overtaken(&self, round: &Round<'_>, spec: &Spec, slot: &Slot) -> bool {
         let Mode::Scheduled(_, runs) = &spec.mode else {
             return false;
@@ -113,8 +114,8 @@ impl Planner {
             && self.all_slots(round, &slot.workload, spec).any(is_later)
     }
 
-    /// Notes the results of other machines. If such a machine is revoked, the next holder publishes the result again
-    /// instead of repeating the work.
+    /// Notes the results of other machines. If such a machine is revoked, the next holder publishes
+    /// the result again instead of repeating the work.
     pub(crate) fn remember_results(&mut self, view: &View) {
         let is_relevant = |slot: &Slot| {
             let spec = view
@@ -179,7 +180,8 @@ impl Planner {
         is_failure(job, slot.ordinal, &holders)
     }
 
-    /// Returns the slot if the machine keeps it. A pod that has ended by itself stays too, for its log.
+    /// Returns the slot if the machine keeps it. A pod that has ended by itself stays too, for its
+    /// log.
     pub(crate) fn review_finished(
         &self,
         round: &mut Round<'_>,

@@ -2,14 +2,18 @@
 //!
 //! Machines publish three kinds of records:
 //!
-//! 1. A [`Head`] names one version of an object. It is permanent, and [`winner`] picks the current one.
+//! 1. A [`Head`] names one version of an object. It is permanent, and [`winner`] picks the current
+//!    one.
 //! 2. An [`Offer`] is the machine's only lease. While it is renewed, the machine counts as alive.
-//! 3. A [`Slot`] claims one replica. It is permanent, so that it is known during the grace period and can pin a volume.
+//! 3. A [`Slot`] claims one replica. It is permanent, so that it is known during the grace period
+//!    and can pin a volume.
 //!
-//! The agent collects them in a [`View`]. `holder.rs` gives each slot to one machine, and the [`Planner`] of each machine acts on that.
-//! Each replica that it starts has a [`Life`]. Views differ during a partition, so a slot can run twice. Exclusive work also needs a [`Lock`].
+//! The agent collects them in a [`View`]. `holder.rs` gives each slot to one machine, and the
+//! [`Planner`] of each machine acts on that. Each replica that it starts has a [`Life`]. Views
+//! differ during a partition, so a slot can run twice. Exclusive work also needs a [`Lock`].
 //!
-//! All times are milliseconds on `CLOCK_BOOTTIME`, which continues while the machine sleeps. They are never compared between machines.
+//! All times are milliseconds on `CLOCK_BOOTTIME`, which continues while the machine sleeps. They
+//! are never compared between machines.
 
 mod claim;
 mod head;

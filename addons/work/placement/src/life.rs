@@ -5,15 +5,16 @@
 //!                                           └─▶ Ended (a job) ─────▲
 //! ```
 //!
-//! Each state needs some [`Step`]s, which the agent performs. A step that fails is repeated after a growing pause. If the
-//! slot remains when the replica is gone, the planner starts a new one.
+//! Each state needs some [`Step`]s, which the agent performs. A step that fails is repeated after a
+//! growing pause. If the slot remains when the replica is gone, the planner starts a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::SlotState;
 use crate::limits::{BACKOFF_MS, BACKOFF_MS_MAX, DRAIN_MS, RETRY_MS, RETRY_MS_MAX, STABLE_MS};
 
-/// One replica. Call a `handle_` method, and then [`Life::poll_output`] until it returns `Wait` or `Gone`.
+/// One replica. Call a `handle_` method, and then [`Life::poll_output`] until it returns `Wait` or
+/// `Gone`.
 #[derive(Debug)]
 pub struct Life {
     state: State,
@@ -35,7 +36,8 @@ enum State {
     Admitting,
     Starting,
     Running,
-    /// The job has ended. The pod stays for its log, until the time of the next attempt if there is one.
+    /// The job has ended. The pod stays for its log, until the time of the next attempt if there is
+    /// one.
     Ended {
         retry_ms: Option<u64>,
         is_connected: bool,
@@ -147,7 +149,8 @@ pub enum Exposure {
 }
 
 impl Life {
-    /// A replica that has no pod yet. `failures_max` is set for a job, and `failures` are those of its slot.
+    /// A replica that has no pod yet. `failures_max` is set for a job, and `failures` are those of
+    /// its slot.
     pub fn new(failures_max: Option<u32>, failures: u32) -> Self {
         Self {
             state: State::Connecting,
@@ -186,7 +189,8 @@ impl Life {
         }
     }
 
-    /// Passes the pod's entry in the runtime's list, which may lag behind a start. Repeat it after each other input.
+    /// Passes the pod's entry in the runtime's list, which may lag behind a start. Repeat it after
+    /// each other input.
     pub fn handle_status(&mut self, status: Option<Status>, now_ms: u64) {
         if self.state != State::Running {
             return;

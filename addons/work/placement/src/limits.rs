@@ -15,25 +15,28 @@ pub const WAIT_UNPROVEN_MS: u64 = 400;
 pub const PROVEN_MS: u64 = 12 * 3_600_000;
 /// The longest random wait, which separates equal machines.
 pub const WAIT_RANDOM_MS: u64 = 200;
-/// The extra wait of a machine that already has its share of a workload. Other machines have claimed by then,
-/// even after a collision.
+/// The extra wait of a machine that already has its share of a workload. Other machines have
+/// claimed by then, even after a collision.
 pub const WAIT_SPREAD_MS: u64 = 6000;
-/// The extra wait for each replica that a machine has more than the emptiest one. It outlasts the head start of the
-/// submitter, which has the manifest first.
+/// The extra wait for each replica that a machine has more than the emptiest one. It outlasts the
+/// head start of the submitter, which has the manifest first.
 pub const WAIT_BUSY_MS: u64 = 1500;
 /// The longest such wait, in case the emptiest machine does not claim.
 pub const WAIT_BUSY_MS_MAX: u64 = 3 * WAIT_BUSY_MS;
-/// The extra wait for a slot with a volume. It gives the machine that still has the volume time to receive
-/// the workload and claim the slot.
+/// The extra wait for a slot with a volume. It gives the machine that still has the volume time to
+/// receive the workload and claim the slot.
 pub const WAIT_VOLUME_MS: u64 = 4000;
 
-/// The time between a claim and the start, and between finding a duplicate and stopping it. 99 % of records spread in 1.7 s.
+/// The time between a claim and the start, and between finding a duplicate and stopping it. 99 % of
+/// records spread in 1.7 s.
 pub const SETTLE_MS: u64 = 3000;
-/// After a start or a sleep, the planner makes no changes for this long, while the registry catches up.
+/// After a start or a sleep, the planner makes no changes for this long, while the registry catches
+/// up.
 pub const CATCH_UP_MS: u64 = 5000;
 /// The longest time between two plans, so that a longer gap reveals a sleep.
 pub const PLAN_INTERVAL_MS: u64 = 5000;
-/// A gap between plans that counts as a sleep, because the machine's lease expires within that time.
+/// A gap between plans that counts as a sleep, because the machine's lease expires within that
+/// time.
 pub const SLEEP_MS: u64 = LEASE_S as u64 * 1000;
 
 /// Replicas of one workload. It bounds the work that a hostile manifest causes.
@@ -44,19 +47,24 @@ pub const SLOTS_MAX: usize = 110;
 pub const CLAIMS_MAX: usize = 100;
 /// The highest generation. JSON clients count exactly up to here.
 pub const GENERATION_MAX: u64 = 1 << 53;
-/// A deletion skips this many generations, so that it also beats changes that were made on the other side of a partition.
+/// A deletion skips this many generations, so that it also beats changes that were made on the
+/// other side of a partition.
 pub const DELETION_LEAD: u64 = 1000;
 
 /// The lease of a lock in etcd. It outlasts an election and a change of path.
 pub const LOCK_TTL_MS: u64 = 20_000;
-/// A replica is killed this long before its lease can expire. It covers a late timer, the kill, and clocks of different speed.
+/// A replica is killed this long before its lease can expire. It covers a late timer, the kill, and
+/// clocks of different speed.
 pub const FENCE_MARGIN_MS: u64 = 5000;
-/// The interval between attempts to take or renew a lock. Several may fail before the fence is reached.
+/// The interval between attempts to take or renew a lock. Several may fail before the fence is
+/// reached.
 pub const LOCK_INTERVAL_MS: u64 = 2000;
 
-/// A replica is ready only after running this long, so that a program that fails at once stops a rollout.
+/// A replica is ready only after running this long, so that a program that fails at once stops a
+/// rollout.
 pub const STABLE_MS: u64 = 1000;
-/// Time between withdrawing a replica's names and stopping it: the withdrawal spreads, and DNS answers last 5 s.
+/// Time between withdrawing a replica's names and stopping it: the withdrawal spreads, and DNS
+/// answers last 5 s.
 pub const DRAIN_MS: u64 = SETTLE_MS + 5000;
 /// The first pause after a step of a replica has failed. A daemon restarts within a second.
 pub const RETRY_MS: u64 = 500;

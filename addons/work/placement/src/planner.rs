@@ -30,7 +30,8 @@ pub struct Planner {
 pub struct Plan {
     /// All claims of this machine. Publish them as permanent records when they change.
     pub slots: Vec<Slot>,
-    /// Pods to start with the current template, or with [`Spec::fallback`]. List them in the next call, even if their start is slow or fails.
+    /// Pods to start with the current template, or with [`Spec::fallback`]. List them in the next
+    /// call, even if their start is slow or fails.
     pub start: Vec<Slot>,
     /// Pods to stop. Plan again when a pod is gone: its next revision starts only then.
     pub stop: Vec<Slot>,
@@ -49,8 +50,8 @@ pub(crate) enum Timer {
     Ready(u32),
 }
 
-/// The start time of each condition, by workload. A timer is dropped by the first plan that does not query
-/// it.
+/// The start time of each condition, by workload. A timer is dropped by the first plan that does
+/// not query it.
 type Timers = BTreeMap<(String, Timer), u64>;
 
 /// The state of one call of [`Planner::plan`].
@@ -80,8 +81,8 @@ impl Planner {
         }
     }
 
-    /// `pods` lists each pod of this machine until it is gone: its entry from [`Plan::start`], with the state
-    /// and the failures of its [`crate::Report`]. A pod that disappears is started again.
+    /// `pods` lists each pod of this machine until it is gone: its entry from [`Plan::start`], with
+    /// the state and the failures of its [`crate::Report`]. A pod that disappears is started again.
     pub fn plan(&mut self, view: &View, pods: &[Slot], now_ms: u64) -> Plan {
         self.observe(view, now_ms);
         self.remember_results(view);
@@ -214,7 +215,8 @@ impl Planner {
             .find(|slot| slot.ordinal == ordinal && slot.workload == workload)
     }
 
-    /// The holders of all slots of a workload, by ordinal. `reviewed` is the slot that `self.slots` lacks.
+    /// The holders of all slots of a workload, by ordinal. `reviewed` is the slot that `self.slots`
+    /// lacks.
     pub(crate) fn holders(
         &self,
         round: &mut Round<'_>,
@@ -262,8 +264,8 @@ impl Planner {
         round.others_of(name, spec).map(|(_, slot)| slot).chain(own)
     }
 
-    /// The holder among the other machines and `own`. If the holder is silent, the next plan is due when its
-    /// grace period ends.
+    /// The holder among the other machines and `own`. If the holder is silent, the next plan is due
+    /// when its grace period ends.
     pub(crate) fn holder<'a, 'v: 'a>(
         &'a self,
         round: &mut Round<'v>,
@@ -327,7 +329,8 @@ impl Round<'_> {
             .filter(move |(_, slot)| slot.workload == name)
     }
 
-    /// Whether a condition has held in all plans for `duration_ms`. If not, schedules a plan for that time.
+    /// Whether a condition has held in all plans for `duration_ms`. If not, schedules a plan for
+    /// that time.
     pub(crate) fn has_lasted(&mut self, workload: &str, timer: Timer, duration_ms: u64) -> bool {
         let key = (workload.to_owned(), timer);
         let since_ms = *self.earlier.get(&key).unwrap_or(&self.now_ms);

@@ -22,7 +22,8 @@ pub enum Hold {
 }
 
 impl Planner {
-    /// Returns the slot if the machine keeps it. During the call, `self.slots` holds only the other slots.
+    /// Returns the slot if the machine keeps it. During the call, `self.slots` holds only the other
+    /// slots.
     pub(crate) fn review(
         &self,
         round: &mut Round<'_>,
@@ -165,8 +166,8 @@ impl Planner {
         }
     }
 
-    /// Order and dependencies apply only to the first start on a machine. After a power failure, replicas may need each
-    /// other to become ready.
+    /// Order and dependencies apply only to the first start on a machine. After a power failure,
+    /// replicas may need each other to become ready.
     fn hold(&self, round: &mut Round<'_>, spec: &Spec, slot: &Slot) -> Option<Hold> {
         let name = &slot.workload;
         if spec.rollout == Rollout::Recreate {
@@ -226,12 +227,12 @@ fn has_volume(spec: &Spec, slot: &Slot) -> bool {
     spec.is_pinned && slot.uid == spec.uid && slot.state != SlotState::Claimed
 }
 
-/// Whether a pod must stop in favour of the holder of its slot. A healthy pod serves until the holder is
-/// healthy, unless the holder needs the pod's lock.
+/// Whether a pod must stop in favour of the holder of its slot. A healthy pod serves until the
+/// holder is healthy, unless the holder needs the pod's lock.
 fn yields(spec: &Spec, slot: &Slot, holder: &Candidate<'_>) -> bool {
     let needed = match slot.state {
-        // Only etcd knows its members. A healthy pod is still a member, and any other pod may be one until
-        // its rival is healthy.
+        // Only etcd knows its members. A healthy pod is still a member, and any other pod may be
+        // one until its rival is healthy.
         SlotState::Ready if spec.is_etcd() => return false,
         SlotState::Waiting | SlotState::Starting if spec.is_etcd() => SlotState::Ready,
         SlotState::Ready if !spec.is_exclusive => SlotState::Ready,

@@ -1,7 +1,9 @@
-//! Decides when an outdated replica is replaced. Each machine applies the same rule to its own view.
+//! Decides when an outdated replica is replaced. Each machine applies the same rule to its own
+//! view.
 //!
-//! A slot has one pod, which stops before the next one starts. So that the workload stays available, a rollout first adds
-//! slots after the last ordinal: the surge. It removes them when all other slots are ready again.
+//! A slot has one pod, which stops before the next one starts. So that the workload stays
+//! available, a rollout first adds slots after the last ordinal: the surge. It removes them when
+//! all other slots are ready again.
 
 use std::ops::Range;
 
@@ -26,7 +28,8 @@ pub enum Rollout {
         /// The replicas that may be missing.
         unavailable: u32,
     },
-    /// With this surge and no replica missing, or [`Self::Ascending`] if no machine has room for the surge.
+    /// With this surge and no replica missing, or [`Self::Ascending`] if no machine has room for
+    /// the surge.
     SurgeIfRoom(u32),
     /// All outdated replicas stop before a new one starts.
     Recreate,
@@ -81,7 +84,8 @@ impl Planner {
             || (is_short && (slot.state == SlotState::Ready || spec.is_proven(slot)))
     }
 
-    /// Whether the rollout has reached this outdated slot. If only room is missing, the plan gets that reason.
+    /// Whether the rollout has reached this outdated slot. If only room is missing, the plan gets
+    /// that reason.
     pub(crate) fn is_due(&self, round: &mut Round<'_>, spec: &Spec, slot: &Slot) -> bool {
         if matches!(spec.mode, Mode::Scheduled(..)) {
             return false;
@@ -95,7 +99,8 @@ impl Planner {
         let follows = |mut earlier: Range<u32>| {
             let is_done = |held: &Held| held.is_current && available.contains(&held.ordinal);
             let is_stuck = holders.iter().any(|held| held.is_current && !held.serves());
-            // A replica that is down makes way at once, unless it may recover and the new revision is down too.
+            // A replica that is down makes way at once, unless it may recover and the new revision
+            // is down too.
             (slot.state != SlotState::Ready && !(is_stuck && spec.is_proven(slot)))
                 || earlier.all(|ordinal| {
                     holders
@@ -146,7 +151,8 @@ fn available(round: &mut Round<'_>, name: &str, spec: &Spec, holders: &[Held]) -
         .collect()
 }
 
-/// The rule of Kubernetes' Deployment controller. Machines take turns in the same order, so a view that lags allows less.
+/// The rule of Kubernetes' Deployment controller. Machines take turns in the same order, so a view
+/// that lags allows less.
 fn is_within_budget(
     spec: &Spec,
     slot: &Slot,
@@ -169,7 +175,8 @@ fn is_within_budget(
         });
         return count(holders, is_available) > required + ahead;
     }
-    // An outdated replica may only be restarting, so it does not make way for a revision that has never been ready.
+    // An outdated replica may only be restarting, so it does not make way for a revision that has
+    // never been ready.
     let ahead = count(holders, |held| {
         is_outdated(held) && !held.serves() && held.ordinal > slot.ordinal
     });

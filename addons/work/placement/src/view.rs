@@ -38,8 +38,9 @@ pub struct Spec {
     pub selector: Labels,
     /// Whether the workload needs podman.
     pub needs_images: bool,
-    /// Machines that the access policy does not allow to host the workload. Their slots are ignored unless a
-    /// volume pins them, so the view must list only the slots that they claimed while they had the grant.
+    /// Machines that the access policy does not allow to host the workload. Their slots are ignored
+    /// unless a volume pins them, so the view must list only the slots that they claimed while they
+    /// had the grant.
     pub forbidden: BTreeSet<NodeId>,
     /// Machines whose runtime cannot start this revision. They keep an earlier revision running.
     pub unable: BTreeSet<NodeId>,
@@ -51,7 +52,8 @@ pub struct Spec {
     pub is_pinned: bool,
     /// Whether a replica must stop before its successor can run.
     pub is_exclusive: bool,
-    /// Only for the members of an etcd: the first machine of each slot. Members never share a machine, and are never pinned.
+    /// Only for the members of an etcd: the first machine of each slot. Members never share a
+    /// machine, and are never pinned.
     pub founders: Vec<Founder>,
     /// Which slots exist.
     pub mode: Mode,
@@ -67,9 +69,11 @@ pub struct Spec {
     pub starts_in_order: bool,
     /// Whether a machine runs at most one replica.
     pub is_one_per_machine: bool,
-    /// Other workloads, each with the state that one of its slots must have reached before a replica first starts.
+    /// Other workloads, each with the state that one of its slots must have reached before a
+    /// replica first starts.
     pub dependencies: Vec<(String, SlotState)>,
-    /// The volume claims by name, each with its `uid` if it exists. All users of a claim run on the machine that has it.
+    /// The volume claims by name, each with its `uid` if it exists. All users of a claim run on the
+    /// machine that has it.
     pub claims: BTreeMap<String, Option<u64>>,
     /// The lowest [`Offer::version`] that understands the manifest.
     pub version: u32,
@@ -113,7 +117,8 @@ pub struct Machine {
     pub is_drained: bool,
     /// The machine's last [`crate::Plan::slots`], even if it is silent.
     pub slots: Vec<Slot>,
-    /// The `uid` of each volume claim whose data is on this machine, with the Unix time of its first use.
+    /// The `uid` of each volume claim whose data is on this machine, with the Unix time of its
+    /// first use.
     pub claims: BTreeMap<u64, u64>,
 }
 
@@ -195,7 +200,8 @@ fn is_zero(count: &u32) -> bool {
 }
 
 impl View {
-    /// Whether clients can move to another replica if this one stops. If so, it should serve until they have.
+    /// Whether clients can move to another replica if this one stops. If so, it should serve until
+    /// they have.
     pub fn is_served_elsewhere(&self, node: &str, slot: &Slot) -> bool {
         let may_linger = |spec: &Spec| {
             let is_scaled_to_zero = spec.mode == Mode::Replicated && spec.replicas == 0;
@@ -219,8 +225,8 @@ impl View {
             && self.machines.iter().any(serves)
     }
 
-    /// The machine of a volume claim: the one that has its data, or else one that is about to use it. After a partition,
-    /// several may have data. Then the one that uses it counts.
+    /// The machine of a volume claim: the one that has its data, or else one that is about to use
+    /// it. After a partition, several may have data. Then the one that uses it counts.
     pub(crate) fn home(&self, claim: u64) -> Option<(&NodeId, &Machine)> {
         let candidates = self.machines.iter().filter(|(_, machine)| {
             machine.claims.contains_key(&claim)
@@ -240,7 +246,8 @@ impl View {
         })
     }
 
-    /// Whether several machines have data of a volume claim, and none uses it. Only a person knows which is right.
+    /// Whether several machines have data of a volume claim, and none uses it. Only a person knows
+    /// which is right.
     pub(crate) fn is_contested(&self, claim: u64) -> bool {
         let mut owners = self
             .machines
@@ -294,7 +301,8 @@ impl Spec {
         self.fallback == Some(slot.revision)
     }
 
-    /// Whether a slot without processes may return to its earlier revision until the rollout reaches it.
+    /// Whether a slot without processes may return to its earlier revision until the rollout
+    /// reaches it.
     pub(crate) fn may_fall_back(&self, slot: &Slot) -> bool {
         slot.state == SlotState::Waiting
             && slot.revision != self.revision

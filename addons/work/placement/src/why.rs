@@ -1,4 +1,5 @@
-//! Determines which machines can run a workload. The planner and `hopmesh work why` use the same rules.
+//! Determines which machines can run a workload. The planner and `hopmesh work why` use the same
+//! rules.
 
 use std::fmt;
 
@@ -19,7 +20,8 @@ pub struct Verdict {
     pub obstacle: Option<Obstacle>,
 }
 
-/// A reason why a machine cannot take a replica. It prints as a phrase that follows the machine's name.
+/// A reason why a machine cannot take a replica. It prints as a phrase that follows the machine's
+/// name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Obstacle {
     /// The machine's lease has expired.
@@ -242,7 +244,8 @@ impl fmt::Display for Obstacle {
             Self::Contested(claim) => {
                 write!(
                     f,
-                    "needs {claim}, which several machines have: keep one, with `hopmesh work volumes`"
+                    "needs {claim}, which several machines have: keep one, with \
+                     `hopmesh work volumes`"
                 )
             }
             Self::Claims => write!(f, "has the maximum of {CLAIMS_MAX} volume claims"),

@@ -91,7 +91,8 @@ pub(crate) async fn relay(
 
 async fn main(pods: &Pods, task: &Task, client: &mut Client) -> Result<u8> {
     let container = &task.container;
-    // The supervisor removes an ended container, so only it knows the code. It is awaited before a restart hides it.
+    // The supervisor removes an ended container, so only it knows the code. It is awaited before a
+    // restart hides it.
     let code = std::cell::Cell::new(None);
     let ended = || {
         pods.until(&task.name, |containers| {
@@ -132,7 +133,8 @@ async fn main(pods: &Pods, task: &Task, client: &mut Client) -> Result<u8> {
     code.get().context("the replica was stopped")
 }
 
-/// Opens the writing end of a process's input. The process may have replaced it, so only an anonymous pipe is accepted.
+/// Opens the writing end of a process's input. The process may have replaced it, so only an
+/// anonymous pipe is accepted.
 fn open_input(pid: i32) -> Result<Sender> {
     let handle = File::from(open(
         format!("/proc/{pid}/fd/0"),

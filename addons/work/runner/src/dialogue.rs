@@ -1,4 +1,5 @@
-//! The protocols of probes. Each error continues a sentence that starts with a port, and never quotes the pod.
+//! The protocols of probes. Each error continues a sentence that starts with a port, and never
+//! quotes the pod.
 
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ const SERVING: u32 = 1;
 /// Bytes before a gRPC message: a flag and the length.
 const GRPC_PREFIX: usize = 5;
 
-/// The main function of the child. Standard input has the handler, and standard output is the connection.
+/// The main function of the child. Standard input has the handler, and standard output is the
+/// connection.
 pub(crate) async fn run() -> Result<()> {
     let handler = serde_json::from_reader(std::io::stdin())?;
     let stream = TcpStream::from_std(std::io::stdout().as_fd().try_clone_to_owned()?.into())?;
@@ -103,7 +105,8 @@ pub(crate) async fn http(
     Ok(())
 }
 
-/// The request and the reply each have one field, like protobuf's wrappers of a string and a number.
+/// The request and the reply each have one field, like protobuf's wrappers of a string and a
+/// number.
 async fn grpc(stream: TcpStream, host: &str, service: &str) -> Option<u32> {
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(sdk::LocalExecutor, TokioIo::new(stream))

@@ -1,8 +1,8 @@
 //! Kills a pod at a time on `CLOCK_BOOTTIME`, which also advances during a suspend.
 //!
-//! The time is stored in a file. A separate unit waits for it, outside the pod's limits, and depends on
-//! neither the agent, the runner nor the bus. A timer unit would not work: it cannot be rescheduled, and uses
-//! that clock only if it may wake the machine.
+//! The time is stored in a file. A separate unit waits for it, outside the pod's limits, and
+//! depends on neither the agent, the runner nor the bus. A timer unit would not work: it cannot be
+//! rescheduled, and uses that clock only if it may wake the machine.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! The rules of a pod's life, without I/O: the order of its containers, their restarts, the thresholds of probes, and the
-//! status that the agent sees.
+//! The rules of a pod's life, without I/O: the order of its containers, their restarts, the
+//! thresholds of probes, and the status that the agent sees.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use work_model::{PodStatus, Probe, Restart, Role};
 
 use crate::limits::{RESTART_FIRST, RESTART_MAX};
 
-/// The state of a container. It is stored, so that the next runner continues from it. Each text is a sentence.
+/// The state of a container. It is stored, so that the next runner continues from it. Each text is
+/// a sentence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Health {
     /// An earlier container must succeed or start first.

@@ -1,7 +1,7 @@
 //! Finds, pulls and deletes images.
 //!
-//! Each image that was pulled for a network has a [`Record`], and counts towards the offer. All other images in the
-//! store belong to the machine's owner, and are never deleted.
+//! Each image that was pulled for a network has a [`Record`], and counts towards the offer. All
+//! other images in the store belong to the machine's owner, and are never deleted.
 
 use std::cell::Cell;
 use std::fs;
@@ -184,8 +184,9 @@ async fn watch(network: &str, has_answered: &Cell<bool>) -> Result<()> {
     )
 }
 
-/// The digest of the index that podman has stored for an image since `began`, or else that of the manifest. podman's
-/// API only lists all digests that the image has ever had, in any registry and without their types.
+/// The digest of the index that podman has stored for an image since `began`, or else that of the
+/// manifest. podman's API only lists all digests that the image has ever had, in any registry and
+/// without their types.
 fn received_digest(store: &Value, id: &str, began: SystemTime) -> Option<String> {
     let root = store["graphRoot"].as_str()?;
     let directory = PathBuf::from(format!(
@@ -222,8 +223,8 @@ pub(crate) fn bytes(network: &str) -> u64 {
         .sum()
 }
 
-/// Deletes the pulled image that no container uses and that was requested longest ago, at least `age_min`. Returns
-/// whether there was one.
+/// Deletes the pulled image that no container uses and that was requested longest ago, at least
+/// `age_min`. Returns whether there was one.
 pub(crate) async fn remove_oldest(network: &str, age_min: Duration) -> bool {
     let age = |id: &String| {
         Some(
@@ -254,7 +255,8 @@ pub(crate) async fn remove_oldest(network: &str, age_min: Duration) -> bool {
         if image["Containers"].as_u64() > Some(0) {
             continue;
         }
-        // podman deletes an image with several names only by force, which would also delete a new container.
+        // podman deletes an image with several names only by force, which would also delete a new
+        // container.
         for name in image["Names"]
             .as_array()
             .into_iter()

@@ -1,5 +1,6 @@
-//! The first program in a sandbox, which already runs as the pod's user. It reads the command and the variables from a
-//! file, because every user of the machine can read a unit's properties, and systemd expands `$` and `%` in them.
+//! The first program in a sandbox, which already runs as the pod's user. It reads the command and
+//! the variables from a file, because every user of the machine can read a unit's properties, and
+//! systemd expands `$` and `%` in them.
 
 use std::convert::Infallible;
 use std::fs;
@@ -19,8 +20,8 @@ const DEFAULT_ENVIRONMENT: [(&str, &str); 4] = [
     ("USER", "work"),
     ("LANG", "C.UTF-8"),
 ];
-/// The link targets of `/etc/passwd` and `/etc/group`. A dynamic user's ID is not known before the start, and
-/// PostgreSQL needs the user's name.
+/// The link targets of `/etc/passwd` and `/etc/group`. A dynamic user's ID is not known before the
+/// start, and PostgreSQL needs the user's name.
 pub(crate) const ACCOUNTS: [&str; 2] = ["/dev/shm/.passwd", "/dev/shm/.group"];
 /// The exit code that a shell uses for a missing command.
 pub(crate) const NOT_FOUND: u8 = 127;

@@ -22,8 +22,8 @@ const SOCKET: &str = "/run/hopmesh-work-podman.socket";
 pub(crate) const SILENT: &str =
     "podman does not answer; see `journalctl --unit hopmesh-work-podman`";
 
-/// The reply, or `None` if the object does not exist. Each request has its own connection, so that dropping it
-/// cancels it.
+/// The reply, or `None` if the object does not exist. Each request has its own connection, so that
+/// dropping it cancels it.
 pub(crate) async fn call(method: &str, path: &str, body: Value) -> Result<Option<Value>> {
     timeout(CALL_TIMEOUT, call_slow(method, path, body))
         .await
@@ -39,7 +39,8 @@ pub(crate) async fn call_slow(method: &str, path: &str, body: Value) -> Result<O
     .await
 }
 
-/// Pulls an image, and returns the last report. Calls `answered` when the registry has sent the manifest.
+/// Pulls an image, and returns the last report. Calls `answered` when the registry has sent the
+/// manifest.
 pub(crate) async fn pull(
     reference: &str,
     login: Option<&str>,
@@ -86,8 +87,8 @@ async fn send(stream: UnixStream, request: Builder, body: Value) -> Result<Respo
         .context(SILENT)
 }
 
-/// Posts a request that turns its connection into the output and the input of a process. Dropping the input closes it.
-/// Returns `None` if podman refuses.
+/// Posts a request that turns its connection into the output and the input of a process. Dropping
+/// the input closes it. Returns `None` if podman refuses.
 pub(crate) async fn attach(
     stream: UnixStream,
     path: &str,
@@ -156,7 +157,8 @@ mod tests {
     use serde_json::Value::Null;
     use tokio::io::AsyncWriteExt;
 
-    /// A connection to a server that answers with `reply`, and then repeats its input until that ends.
+    /// A connection to a server that answers with `reply`, and then repeats its input until that
+    /// ends.
     fn podman(reply: &'static str) -> UnixStream {
         let (ours, mut theirs) = UnixStream::pair().unwrap();
         tokio::spawn(async move {
@@ -174,7 +176,8 @@ mod tests {
     #[tokio::test]
     async fn returns_the_last_value_of_a_chunked_reply() {
         let stream = podman(
-            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n1\n\r\n2\r\n2\n\r\n0\r\n\r\n",
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: \
+             chunked\r\n\r\n2\r\n1\n\r\n2\r\n2\n\r\n0\r\n\r\n",
         );
         let response = send(stream, request("GET", "info"), Null).await.unwrap();
         assert_eq!(read_reply(response, || ()).await.unwrap(), Some(2.into()));

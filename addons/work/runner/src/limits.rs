@@ -4,14 +4,15 @@ use std::time::Duration;
 
 /// Pods on one machine. systemd has about 4,000 dynamic users.
 pub(crate) const PODS_MAX: usize = 1024;
-/// Directories of `PATH` in which a check looks for a program. A long search would delay the fences, which
-/// the same thread extends.
+/// Directories of `PATH` in which a check looks for a program. A long search would delay the
+/// fences, which the same thread extends.
 pub(crate) const SEARCH_MAX: usize = 32;
 /// Threads of a container, against fork bombs.
 pub(crate) const TASKS_MAX: u64 = 4096;
 /// Open logs and commands. Each costs a process.
 pub(crate) const STREAMS_MAX: usize = 256;
-/// Open requests: one for each pod and stream, and as many again so that fences can still be extended.
+/// Open requests: one for each pod and stream, and as many again so that fences can still be
+/// extended.
 pub(crate) const REQUESTS_MAX: usize = 2 * (PODS_MAX + STREAMS_MAX);
 /// Unanswered calls. The system bus allows 128.
 pub(crate) const CALLS_MAX: usize = 32;
@@ -26,8 +27,8 @@ pub(crate) const REASON_MAX: usize = 80;
 pub(crate) const DIALOGUES_MAX: usize = 64;
 /// Levels of directories whose group is changed. Each holds two descriptors.
 pub(crate) const DEPTH_MAX: usize = 128;
-/// Volumes that an image may declare whatever its size. podman fills them before the disk use is measured, but ordinary
-/// ones are nearly empty.
+/// Volumes that an image may declare whatever its size. podman fills them before the disk use is
+/// measured, but ordinary ones are nearly empty.
 pub(crate) const IMAGE_VOLUMES_UNCHECKED: u64 = 4;
 /// Logins that are tried for one pull.
 pub(crate) const LOGINS_MAX: usize = 4;
@@ -42,14 +43,16 @@ pub(crate) const RUN_RESERVE_BYTES: u64 = 32 << 20;
 pub(crate) const DISK_RESERVE_BYTES: u64 = 1 << 30;
 /// The minimum size that is charged for a file or directory, because inodes run out too.
 pub(crate) const INODE_BYTES: u64 = 4096;
-/// A process may open one file per this many bytes of offered memory. That covers the kernel's structures.
+/// A process may open one file per this many bytes of offered memory. That covers the kernel's
+/// structures.
 pub(crate) const BYTES_PER_OPEN_FILE: u64 = 16 << 10;
 /// The lowest limit on open files: the number that programs expect.
 pub(crate) const OPEN_FILES_MIN: u64 = 1024;
-/// Interval for reading the free disk space. Replicas can exceed the offer by the amount that they write in
-/// one interval.
+/// Interval for reading the free disk space. Replicas can exceed the offer by the amount that they
+/// write in one interval.
 pub(crate) const FREE_SPACE_INTERVAL: Duration = Duration::from_millis(250);
-/// The longest time between two measurements of the disk use, in case other programs free as much as replicas write.
+/// The longest time between two measurements of the disk use, in case other programs free as much
+/// as replicas write.
 pub(crate) const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest time between two measurements while replicas wait for disk space.
 pub(crate) const MEASURE_INTERVAL_FULL: Duration = Duration::from_secs(2);
@@ -68,13 +71,15 @@ pub(crate) const NOT_STARTED: u8 = 128;
 
 /// The least time between SIGTERM and SIGKILL after a slow hook, as in Kubernetes.
 pub(crate) const AFTER_HOOK_MIN: Duration = Duration::from_secs(2);
-/// The longest grace period when the machine shuts down or the package is removed. The owner is waiting.
+/// The longest grace period when the machine shuts down or the package is removed. The owner is
+/// waiting.
 pub(crate) const SHUTDOWN_GRACE_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for the port of a pod without a readiness probe. It may never open the port.
 pub(crate) const PORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval for trying that port.
 pub(crate) const PORT_INTERVAL: Duration = Duration::from_millis(200);
-/// For this long after its first check, a readiness probe that fails is repeated early, so that rollouts are quick.
+/// For this long after its first check, a readiness probe that fails is repeated early, so that
+/// rollouts are quick.
 pub(crate) const EAGER_PERIOD: Duration = Duration::from_secs(20);
 /// Interval of those checks.
 pub(crate) const EAGER_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,11 +89,14 @@ pub(crate) const STOP_S: u64 = 10;
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time to pull an image over a home's connection.
 pub(crate) const PULL_TIMEOUT: Duration = Duration::from_secs(600);
-/// Time for a registry to send a manifest. podman itself waits for minutes, during which a stored image could run.
+/// Time for a registry to send a manifest. podman itself waits for minutes, during which a stored
+/// image could run.
 pub(crate) const MANIFEST_TIMEOUT: Duration = Duration::from_secs(20);
-/// A pull does not displace an image that was requested this recently, because its pod is about to start.
+/// A pull does not displace an image that was requested this recently, because its pod is about to
+/// start.
 pub(crate) const PREFETCH_KEPT: Duration = PULL_TIMEOUT;
-/// Interval for checking a start or stop in progress. A subscription would deliver the changes of all units of the machine.
+/// Interval for checking a start or stop in progress. A subscription would deliver the changes of
+/// all units of the machine.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 /// Pause before the first restart. It doubles each time.
 pub(crate) const RESTART_FIRST: Duration = Duration::from_millis(500);
@@ -96,6 +104,6 @@ pub(crate) const RESTART_FIRST: Duration = Duration::from_millis(500);
 pub(crate) const RESTART_MAX: Duration = Duration::from_secs(30);
 /// Pause between the kills of a fence while a start may still be in progress.
 pub(crate) const KILL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time for which podman keeps the exit code of a command, which costs one process. podman's default is five
-/// minutes.
+/// Time for which podman keeps the exit code of a command, which costs one process. podman's
+/// default is five minutes.
 pub(crate) const EXIT_CODE_S: u64 = 15;

@@ -102,7 +102,8 @@ pub(crate) async fn redirect(name: &Name, ports: &[Redirect]) -> Result<()> {
         .filter(|(from, to)| from.number != *to)
         .map(rule)
         .collect();
-    // The name of a service may resolve to the pod's own address. Probes, which have a mark, name the real port.
+    // The name of a service may resolve to the pod's own address. Probes, which have a mark, name
+    // the real port.
     let exempt = "meta mark 1 accept\nip daddr 127.0.0.0/8 accept\nip6 daddr ::1 accept\n";
     let chains = format!(
         "chain prerouting {{ type nat hook prerouting priority -100\n{rules}}}
@@ -143,7 +144,8 @@ pub(crate) async fn route(name: &Name, routes: &[Route]) -> Result<()> {
         translations += &format!(
             "{packets} dnat ip addr . port to numgen random mod {count} map {{ {map} }}\n"
         );
-        // The kernel would send a busy UDP flow to a stopped replica forever. In another zone, it is a new flow.
+        // The kernel would send a busy UDP flow to a stopped replica forever. In another zone, it
+        // is a new flow.
         if route.port.is_udp {
             let hash = ring::digest::digest(&ring::digest::SHA256, map.as_bytes());
             let zone = u16::from_be_bytes([hash.as_ref()[0], hash.as_ref()[1]]);
@@ -201,7 +203,8 @@ fn destination(port: Port) -> String {
 async fn replace_table(name: &Name, file: &str, table: &str, chains: &str) -> Result<()> {
     let file = name.path(file);
     let namespace = File::open(name.path(NAMESPACE))?;
-    // The kernel stops translating open connections when the last rule that needs their state is gone.
+    // The kernel stops translating open connections when the last rule that needs their state is
+    // gone.
     let tracking = "chain tracking { ct state new; }";
     fs::write(
         &file,

@@ -1,8 +1,8 @@
 //! Keeps the replicas of a network within the owner's offer.
 //!
-//! The kernel limits their memory and CPU time, and the size of each file. Few file systems have a quota for directories,
-//! so the total disk space is measured, as Kubernetes does it. While it exceeds the offer, no process starts, and a
-//! replica that grows is killed.
+//! The kernel limits their memory and CPU time, and the size of each file. Few file systems have a
+//! quota for directories, so the total disk space is measured, as Kubernetes does it. While it
+//! exceeds the offer, no process starts, and a replica that grows is killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -57,14 +57,16 @@ pub(crate) struct ProcessLimits {
 pub(crate) async fn set(pods: &Pods, network: &str, offer: &Offer) -> Result<()> {
     fs::create_dir_all(Path::new(PODS).join(network))?;
     write(network, OFFER, offer)?;
-    // Weights apply among siblings, so they belong on the top slice, next to the system and user slices.
+    // Weights apply among siblings, so they belong on the top slice, next to the system and user
+    // slices.
     let weights = vec![("CPUWeight", WEIGHT.into()), ("IOWeight", WEIGHT.into())];
     pods.bus.set(&format!("{SLICE}.slice"), weights).await?;
     pods.all.send_modify(|_| {});
     limit_slice(&pods.bus, network).await
 }
 
-/// The kernel charges the files of pods to the runner, which writes them, so the slice gets that much less.
+/// The kernel charges the files of pods to the runner, which writes them, so the slice gets that
+/// much less.
 async fn limit_slice(bus: &Bus, network: &str) -> Result<()> {
     let Some(offer) = read::<Offer>(network, OFFER) else {
         return Ok(());
@@ -102,7 +104,8 @@ pub(crate) fn reserve_files(name: &Name, pod: &Pod) -> Result<()> {
     ensure!(
         files_bytes(&name.network) + bytes <= share
             && bytes + RUN_RESERVE_BYTES <= free_bytes(PODS),
-        "its files and secrets do not fit into the memory that this machine offers: put large files into an image"
+        "its files and secrets do not fit into the memory that this machine offers: put large \
+         files into an image"
     );
     fs::create_dir_all(name.path("started"))?;
     Ok(name.write(FILES, bytes.to_string())?)
@@ -134,15 +137,16 @@ pub(crate) fn require_room(network: &str) -> Result<u64> {
     };
     ensure!(
         used_bytes <= limit_bytes,
-        "replicas use {} MiB of disk, and this machine offers {}: raise `work offer --disk`, or delete old volumes",
+        "replicas use {} MiB of disk, and this machine offers {}: raise `work offer --disk`, or \
+         delete old volumes",
         used_bytes.div_ceil(1 << 20),
         limit_bytes >> 20
     );
     Ok(limit_bytes - used_bytes)
 }
 
-/// Measures disk use after each change of the pods, and whenever free space has dropped by as much as an
-/// offer had left.
+/// Measures disk use after each change of the pods, and whenever free space has dropped by as much
+/// as an offer had left.
 pub(crate) async fn enforce(pods: Rc<Pods>) {
     let mut changes = pods.all.subscribe();
     let mut reviews = BTreeMap::<String, PreviousUsage>::new();
@@ -304,7 +308,8 @@ impl FreeSpace {
         Self(WRITABLE_PATHS.map(free_bytes))
     }
 
-    /// The largest drop in free space on any file system since this reading, whichever program caused it.
+    /// The largest drop in free space on any file system since this reading, whichever program
+    /// caused it.
     pub(crate) fn consumed(&self) -> u64 {
         self.0
             .iter()
@@ -320,8 +325,8 @@ fn free_bytes(path: &str) -> u64 {
     statvfs(path).map_or(0, |space| space.f_bavail * space.f_frsize)
 }
 
-/// The disk use of each pod in bytes: its directories, and the deleted files that it keeps open. This call blocks.
-/// Nothing here follows a link that a pod can change.
+/// The disk use of each pod in bytes: its directories, and the deleted files that it keeps open.
+/// This call blocks. Nothing here follows a link that a pod can change.
 fn measure(directories: &BTreeMap<PathBuf, Name>) -> Result<BTreeMap<Name, u64>> {
     let mut usage: BTreeMap<Name, u64> =
         directories.values().map(|name| (name.clone(), 0)).collect();

@@ -1,7 +1,7 @@
 //! Runs an image with podman, in a user namespace.
 //!
-//! This module creates each container itself: `play kube` cannot put a pod into a slice, which the offer and
-//! the fence need.
+//! This module creates each container itself: `play kube` cannot put a pod into a slice, which the
+//! offer and the fence need.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,8 @@ use crate::stream::{Client, Outbound};
 use crate::task::Task;
 use crate::{images, offer, vetting, volumes};
 
-/// The host UID of root in a container. It lies above the range of systemd-nspawn (systemd.io/UIDS-GIDS).
+/// The host UID of root in a container. It lies above the range of systemd-nspawn
+/// (systemd.io/UIDS-GIDS).
 pub(crate) const ROOT: u32 = 0x7000_0000;
 const GONE: &str = "podman no longer has the container or its image";
 
@@ -123,7 +124,8 @@ impl Runtime for Podman {
     }
 
     async fn run(&self, task: &Task, command: &[String], limit: Duration) -> Result<Option<u8>> {
-        // podman works outside the offer, so all probes together may keep only one of its threads busy.
+        // podman works outside the offer, so all probes together may keep only one of its threads
+        // busy.
         static STARTING: Mutex<()> = Mutex::const_new(());
         let starting = STARTING.lock().await;
         // podman reports the end of a command promptly only if it is attached.
@@ -140,8 +142,8 @@ impl Runtime for Podman {
     }
 }
 
-/// Fetches and pins the container's image, if it has one, so that a restart runs the same one even if its tag has moved.
-/// This may be cancelled.
+/// Fetches and pins the container's image, if it has one, so that a restart runs the same one even
+/// if its tag has moved. This may be cancelled.
 pub(crate) async fn prepare(task: &Task) -> Result<()> {
     let Some(image) = &task.container.image else {
         return Ok(());
@@ -188,7 +190,8 @@ pub(crate) async fn attach_main(task: &Task, client: &mut Client) -> Result<()> 
     }
 }
 
-/// Deletes the containers of replicas that `is_wanted` rejects by their name. A power failure leaves them behind.
+/// Deletes the containers of replicas that `is_wanted` rejects by their name. A power failure
+/// leaves them behind.
 pub(crate) async fn remove_dead(is_wanted: impl Fn(&str) -> bool) -> Result<()> {
     let all = call("GET", "containers/json?all=true&external=true", Null)
         .await?
@@ -288,8 +291,8 @@ async fn start_created(task: &Task) -> Result<()> {
         .map(drop)
 }
 
-/// Records where the container writes outside the pod's volumes: its layer, and the volumes that its image
-/// declares.
+/// Records where the container writes outside the pod's volumes: its layer, and the volumes that
+/// its image declares.
 fn record_directories(task: &Task, reply: &Value) -> Result<()> {
     let volumes = reply["Mounts"]
         .as_array()
@@ -317,8 +320,8 @@ pub(crate) fn directories(task: &Task) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Writes the settings of `hopmesh-work-podman.service`. runc 1.1 cannot run commands in a container whose user namespace
-/// does not own its network namespace.
+/// Writes the settings of `hopmesh-work-podman.service`. runc 1.1 cannot run commands in a
+/// container whose user namespace does not own its network namespace.
 pub(crate) fn configure() -> Result<()> {
     let settings = format!("[engine]\nruntime = 'crun'\nexit_command_delay = {EXIT_CODE_S}\n");
     Ok(fs::write(format!("{PODS}/containers.conf"), settings)?)

@@ -1,5 +1,5 @@
-//! The pods of this machine. Their directories record which pods should run, and the runtimes report which
-//! do.
+//! The pods of this machine. Their directories record which pods should run, and the runtimes
+//! report which do.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -33,7 +33,8 @@ pub(crate) struct Pods {
     pub(crate) bus: Bus,
     pub(crate) all: watch::Sender<BTreeMap<Name, Entry>>,
     locks: RefCell<BTreeMap<Name, Weak<Mutex<()>>>>,
-    /// Held while a pod begins to use a claim, or persistent volumes are deleted. Take it after the pod's lock.
+    /// Held while a pod begins to use a claim, or persistent volumes are deleted. Take it after the
+    /// pod's lock.
     claims: Mutex<()>,
 }
 
@@ -206,8 +207,8 @@ impl Pods {
     /// Removes a pod. Its grace period is cut to `grace_max`.
     pub(crate) async fn stop_pod(self: &Rc<Self>, name: &Name, grace_max: Duration) -> Result<()> {
         let at_once = grace_max.is_zero();
-        // The first kill interrupts a stop that holds the lock. The second ends the processes of a start that
-        // held it.
+        // The first kill interrupts a stop that holds the lock. The second ends the processes of a
+        // start that held it.
         if at_once {
             self.bus.kill(&name.slice()).await;
         }
@@ -234,8 +235,8 @@ impl Pods {
         self.all.borrow().get(name).is_some_and(runs)
     }
 
-    /// Kills the processes of a pod, which frees its temporary files. The processes restart when there is
-    /// room.
+    /// Kills the processes of a pod, which frees its temporary files. The processes restart when
+    /// there is room.
     pub(crate) async fn evict(self: &Rc<Self>, name: &Name, reason: String) -> Result<()> {
         tracing::warn!("killing {}: {reason}", name.pod);
         self.bus.kill(&name.slice()).await;

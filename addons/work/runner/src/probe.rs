@@ -1,7 +1,8 @@
 //! The probes and hooks of a running container.
 //!
-//! Root reads only the start of an HTTP status line from a pod. The output of commands is discarded, and a child without
-//! privileges speaks TLS and gRPC (`dialogue.rs`). Reasons never quote a pod, because every member can read them.
+//! Root reads only the start of an HTTP status line from a pod. The output of commands is
+//! discarded, and a child without privileges speaks TLS and gRPC (`dialogue.rs`). Reasons never
+//! quote a pod, because every member can read them.
 
 use std::fs::{self, File};
 use std::future::pending;
@@ -105,7 +106,8 @@ pub(crate) fn record_address(name: &Name, link: &Link) -> Result<()> {
     Ok(name.write(ADDRESS, serde_json::to_vec(&address)?)?)
 }
 
-/// Connects to a port of the pod. Uses the loopback interface if the pod lacks the address, as while the daemon restarts.
+/// Connects to a port of the pod. Uses the loopback interface if the pod lacks the address, as
+/// while the daemon restarts.
 pub(crate) async fn connect(
     name: &Name,
     address: IpAddr,
@@ -184,7 +186,8 @@ async fn follow_readiness(mut checks: Checks<'_>) {
     }
 }
 
-/// Makes a container without a readiness probe ready. The first one may wait for [`work_model::Pod::awaited_port`].
+/// Makes a container without a readiness probe ready. The first one may wait for
+/// [`work_model::Pod::awaited_port`].
 async fn await_port(pods: &Rc<Pods>, task: &Rc<Task>) {
     let has_no_probe = || {
         tasks(&task.name)
@@ -220,7 +223,8 @@ struct Checks<'a> {
 }
 
 impl Checks<'_> {
-    /// Runs the next check when it is due. Also returns whether its result has reached the threshold.
+    /// Runs the next check when it is due. Also returns whether its result has reached the
+    /// threshold.
     async fn next(&mut self) -> (Verdict, bool) {
         sleep_until(self.due).await;
         self.due = Instant::now() + seconds(self.probe.period_s);

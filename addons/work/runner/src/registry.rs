@@ -1,5 +1,6 @@
-//! Decides which registries may be asked, and with which logins. podman connects as root from the machine's own network,
-//! so a deployer must not be able to direct it to a local address or to read the response.
+//! Decides which registries may be asked, and with which logins. podman connects as root from the
+//! machine's own network, so a deployer must not be able to direct it to a local address or to read
+//! the response.
 
 use std::fs::File;
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
@@ -54,12 +55,14 @@ pub(crate) async fn require_public(reference: &str) -> Result<()> {
     let host = reference.split('/').next().unwrap_or_default();
     ensure!(
         host == DOCKER_HUB || is_public(host).await?,
-        "{host} has no public address: the machine's owner can list it in /etc/containers/registries.conf"
+        "{host} has no public address: the machine's owner can list it in \
+         /etc/containers/registries.conf"
     );
     Ok(())
 }
 
-/// The logins for a repository from files such as Docker's `config.json`, as values of podman's header.
+/// The logins for a repository from files such as Docker's `config.json`, as values of podman's
+/// header.
 pub(crate) fn logins(repository: &str, files: &[String]) -> Vec<String> {
     let files: Vec<Value> = files.iter().filter_map(|file| file.parse().ok()).collect();
     let entries = files
@@ -73,7 +76,8 @@ pub(crate) fn logins(repository: &str, files: &[String]) -> Vec<String> {
         .collect()
 }
 
-/// Whether a key such as `https://index.docker.io/v1/`, `*.example.org` or `ghcr.io/team` covers a repository.
+/// Whether a key such as `https://index.docker.io/v1/`, `*.example.org` or `ghcr.io/team` covers a
+/// repository.
 fn serves(server: &str, repository: &str) -> bool {
     let server = server
         .split_once("://")
@@ -107,18 +111,19 @@ fn header(entry: &Value) -> Option<String> {
     Some(BASE64URL.encode(login.to_string().as_bytes()))
 }
 
-/// Why a pull has failed, without any text from the registry. A registry can redirect podman to a local address, and the
-/// error would quote the answer.
+/// Why a pull has failed, without any text from the registry. A registry can redirect podman to a
+/// local address, and the error would quote the answer.
 pub(crate) fn reason(error: &str) -> &'static str {
     let known = REASONS
         .iter()
         .find(|(phrases, _)| phrases.iter().any(|phrase| error.contains(phrase)));
-    let other = "its registry is unreachable or has failed; see `journalctl --unit hopmesh-work-runner` on that machine";
+    let other = "its registry is unreachable or has failed; see \
+        `journalctl --unit hopmesh-work-runner` on that machine";
     known.map_or(other, |(_, reason)| reason)
 }
 
-/// Whether `registries.conf` names the registry of an image. `registries` is podman's summary of that file: an entry for
-/// each prefix, and the list `search`.
+/// Whether `registries.conf` names the registry of an image. `registries` is podman's summary of
+/// that file: an entry for each prefix, and the list `search`.
 pub(crate) fn is_listed(reference: &str, registries: &Value) -> bool {
     let host = reference.split('/').next().unwrap_or_default();
     let matches = |prefix: &str| match prefix.strip_prefix('*') {
@@ -161,7 +166,8 @@ async fn is_public(host: &str) -> Result<bool> {
     tokio::task::spawn_blocking(move || nsm_helper::inside(&machine, resolve)).await?
 }
 
-/// Whether an address is on the internet, directly or through the well-known prefix of NAT64 (RFC 6052).
+/// Whether an address is on the internet, directly or through the well-known prefix of NAT64 (RFC
+/// 6052).
 fn is_global(address: IpAddr) -> bool {
     let is_nat64 =
         matches!(address, IpAddr::V6(v6) if matches!(v6.segments(), [0x64, 0xff9b, 0, ..]));

@@ -20,7 +20,8 @@ pub(crate) fn files(pod: &Pod, addresses: &[IpAddr]) -> [(&'static str, String);
         format!("svc.{CLUSTER_DOMAIN}"),
         CLUSTER_DOMAIN.into(),
     ];
-    // The mesh has the short names of the default namespace. Pods of other namespaces must not fall back to them.
+    // The mesh has the short names of the default namespace. Pods of other namespaces must not fall
+    // back to them.
     searches.extend((namespace == DEFAULT_NAMESPACE).then(|| pod.domain.clone()));
     searches.extend(pod.resolver.searches.iter().cloned());
     let mut options = pod.resolver.options.clone();

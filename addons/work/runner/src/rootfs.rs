@@ -1,4 +1,5 @@
-//! The root file system of a container that has not started. Its files have the IDs of its user namespace.
+//! The root file system of a container that has not started. Its files have the IDs of its user
+//! namespace.
 
 use std::fs::{self, File};
 use std::os::unix::fs::lchown;
@@ -18,7 +19,8 @@ use crate::volumes::reopened;
 pub(crate) struct Rootfs(File);
 
 impl Rootfs {
-    /// Mounts it until the container is removed. The image's device nodes, which may name the machine's disk, do not open.
+    /// Mounts it until the container is removed. The image's device nodes, which may name the
+    /// machine's disk, do not open.
     pub(crate) async fn mount(task: &Task) -> Result<Self> {
         let reply = call(
             "POST",
@@ -31,7 +33,8 @@ impl Rootfs {
             .and_then(Value::as_str)
             .context("podman cannot mount the image")?;
         match mount_remount(path, MountFlags::BIND | MountFlags::NODEV, "") {
-            // The storage drivers vfs and btrfs mount nothing. There, only the container's cgroup denies devices.
+            // The storage drivers vfs and btrfs mount nothing. There, only the container's cgroup
+            // denies devices.
             Ok(()) | Err(Errno::INVAL) => Ok(Self(File::open(path)?)),
             Err(error) => Err(error).context("cannot disable the devices of the image"),
         }

@@ -25,7 +25,8 @@ pub(crate) trait Runtime {
     async fn state(&self, task: &Task) -> Result<State>;
     /// The journal matches that select the container's output.
     fn logs(&self, task: &Task) -> Vec<String>;
-    /// Runs a command in the container, and returns the exit code. Kills the command if the client disconnects.
+    /// Runs a command in the container, and returns the exit code. Kills the command if the client
+    /// disconnects.
     async fn exec(
         &self,
         task: &Task,
@@ -33,7 +34,8 @@ pub(crate) trait Runtime {
         terminal: bool,
         client: &mut Client,
     ) -> Result<u8>;
-    /// Runs a command without input and output. Returns `None` if it was killed after `limit`. Do not cancel this.
+    /// Runs a command without input and output. Returns `None` if it was killed after `limit`. Do
+    /// not cancel this.
     async fn run(&self, task: &Task, command: &[String], limit: Duration) -> Result<Option<u8>>;
 }
 
@@ -108,7 +110,8 @@ pub(crate) async fn wait(state: impl AsyncFn() -> Result<State>) -> Result<Optio
     wait_at_most(Duration::MAX, state).await
 }
 
-/// Like [`wait`], but also returns `None` if the process still runs after `limit`. A slow runtime does not cause that.
+/// Like [`wait`], but also returns `None` if the process still runs after `limit`. A slow runtime
+/// does not cause that.
 #[expect(
     deprecated,
     reason = "`AsyncFd::new` is sound with an owned descriptor"

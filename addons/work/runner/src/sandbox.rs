@@ -1,8 +1,9 @@
-//! The file system of a container without an image: an empty root with the machine's programs. Everything
-//! else, including the machine's sockets, is absent rather than forbidden.
+//! The file system of a container without an image: an empty root with the machine's programs.
+//! Everything else, including the machine's sockets, is absent rather than forbidden.
 //!
-//! A read-only bind mount would not keep a replica from connecting to a socket in it, or from opening a FIFO. The
-//! machine's directories are therefore overlays, whose sockets and FIFOs are distinct from the originals.
+//! A read-only bind mount would not keep a replica from connecting to a socket in it, or from
+//! opening a FIFO. The machine's directories are therefore overlays, whose sockets and FIFOs are
+//! distinct from the originals.
 
 use std::ffi::CString;
 use std::fs;
@@ -39,7 +40,8 @@ const LINKS: [(&str, &str); 6] = [
 ];
 /// OVERLAYFS_SUPER_MAGIC (statfs(2)).
 const OVERLAY: rustix::fs::FsWord = 0x794c_7630;
-/// `DynamicUser` implies a read-only root, a private `/tmp`, `NoNewPrivileges` and `RestrictSUIDSGID`.
+/// `DynamicUser` implies a read-only root, a private `/tmp`, `NoNewPrivileges` and
+/// `RestrictSUIDSGID`.
 const ENABLED_PROPERTIES: [&str; 11] = [
     "DynamicUser",
     "MountAPIVFS",
@@ -55,7 +57,8 @@ const ENABLED_PROPERTIES: [&str; 11] = [
     "RemainAfterExit",
 ];
 
-/// Fails if the sandbox would not have the container's program. It reveals nothing about other files of the machine.
+/// Fails if the sandbox would not have the container's program. It reveals nothing about other
+/// files of the machine.
 pub(crate) fn require_program(container: &Container) -> Result<()> {
     let program = container
         .command
@@ -184,7 +187,8 @@ pub(crate) fn properties(task: &Task) -> Properties {
         ("SyslogLevelPrefix", false.into()),
         ("Slice", task.name.slice().into()),
         ("User", task.user.clone().into()),
-        // With different groups, pods that share a user cannot trace each other or read each other's secrets.
+        // With different groups, pods that share a user cannot trace each other or read each
+        // other's secrets.
         ("Group", task.name.user().into()),
         ("RootDirectory", task.file("").into()),
         (

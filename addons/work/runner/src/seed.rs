@@ -19,7 +19,8 @@ use crate::specification::specification;
 use crate::task::Task;
 use crate::{name, volumes};
 
-/// Fills the volumes of a container that are seeded and still empty. `image` is podman's description of it.
+/// Fills the volumes of a container that are seeded and still empty. `image` is podman's
+/// description of it.
 pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
     let is_new = |(_, volume, top): &(&str, &work_model::Volume, std::path::PathBuf)| {
         volume.is_seeded
@@ -37,7 +38,8 @@ pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
     call("POST", "containers/create", unmounted).await?;
     let copied = async {
         let root = Rootfs::mount(task).await?;
-        // The offer's measurement stops only running replicas, and each volume can be a copy of the whole image.
+        // The offer's measurement stops only running replicas, and each volume can be a copy of the
+        // whole image.
         let room = offer::require_room(&task.name.network)?;
         let free = FreeSpace::now();
         for (path, _, top) in new {
@@ -50,7 +52,8 @@ pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
     copied.await.and(remove(&task.id()).await)
 }
 
-/// Copies to a place that no pod sees, because another pod of the same claim could put links in the way.
+/// Copies to a place that no pod sees, because another pod of the same claim could put links in the
+/// way.
 async fn copy(
     root: &Rootfs,
     path: &str,
@@ -93,7 +96,8 @@ async fn copy(
     Ok(())
 }
 
-/// Moves the copy into the volume, and replaces nothing. Another pod may already have mounted the empty volume.
+/// Moves the copy into the volume, and replaces nothing. Another pod may already have mounted the
+/// empty volume.
 fn publish(partial: &Path, top: &Path) -> Result<()> {
     rustix::fs::syncfs(File::open(partial)?)?;
     if rename_new(partial, top).is_err() && is_empty(top) {

@@ -1,4 +1,5 @@
-//! Describes a container to podman. Nothing in a container's settings adds a right to those of the default container.
+//! Describes a container to podman. Nothing in a container's settings adds a right to those of the
+//! default container.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -71,7 +72,8 @@ pub(crate) fn specification(task: &Task, image: &Value) -> Result<Value> {
             "memory": (memory > 0).then(|| json!({"limit": memory, "swap": memory})),
             "cpu": (cpu > 0).then(|| json!({"quota": cpu * 100, "period": 100_000})),
             "pids": {"limit": TASKS_MAX},
-            // podman omits this rule in a user namespace. crun then allows null, zero and the terminals again.
+            // podman omits this rule in a user namespace. crun then allows null, zero and the
+            // terminals again.
             "devices": [{"allow": false, "access": "rwm"}],
         },
         "r_limits": [rlimit("fsize", limits.file_bytes), rlimit("nofile", limits.open_files), rlimit("nproc", processes)],
@@ -82,7 +84,8 @@ pub(crate) fn specification(task: &Task, image: &Value) -> Result<Value> {
     }))
 }
 
-/// Read-only files, with their contents, that replace podman's. Those are writable, and could fill the machine's /run.
+/// Read-only files, with their contents, that replace podman's. Those are writable, and could fill
+/// the machine's /run.
 pub(crate) fn replacements(task: &Task) -> impl Iterator<Item = (&'static str, String)> {
     let files = [
         ("/etc/hostname", format!("{}\n", task.hostname())),
@@ -93,7 +96,8 @@ pub(crate) fn replacements(task: &Task) -> impl Iterator<Item = (&'static str, S
         .filter(|(path, _)| !task.container.volumes.contains_key(*path))
 }
 
-/// Whether the image declares a volume inside one of the container's. Its data would end with the container.
+/// Whether the image declares a volume inside one of the container's. Its data would end with the
+/// container.
 fn hides_a_volume(container: &Container, image: &Value) -> bool {
     let mut declared = image["Config"]["Volumes"]
         .as_object()

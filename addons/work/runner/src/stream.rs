@@ -40,7 +40,8 @@ impl Client {
         }
     }
 
-    /// Sends entries of the journal, and copies the client's input. With `until`, it also waits for entries until then.
+    /// Sends entries of the journal, and copies the client's input. With `until`, it also waits for
+    /// entries until then.
     pub(crate) async fn journal(
         &mut self,
         mut journal: Journal,

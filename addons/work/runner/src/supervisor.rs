@@ -1,5 +1,5 @@
-//! Runs one container by the rules in `health.rs`. Neither systemd 252 nor podman can restart with a growing pause, or knows
-//! about fences.
+//! Runs one container by the rules in `health.rs`. Neither systemd 252 nor podman can restart with
+//! a growing pause, or knows about fences.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -22,7 +22,8 @@ struct End {
     cause: Option<String>,
 }
 
-/// Adopts or starts the container, and restarts it until its end or the fence. The holder of the pod's lock may cancel this.
+/// Adopts or starts the container, and restarts it until its end or the fence. The holder of the
+/// pod's lock may cancel this.
 pub(crate) async fn supervise(pods: Rc<Pods>, task: Rc<Task>) {
     if task.container.role != Role::Sidecar {
         return repeat(&pods, &task).await;

@@ -232,7 +232,8 @@ fn unit(task: &Task) -> String {
 }
 
 pub(crate) type Properties = Vec<(&'static str, Variant<'static>)>;
-/// The name, description, three states, alias and path of a unit, and the ID, type and path of its job.
+/// The name, description, three states, alias and path of a unit, and the ID, type and path of its
+/// job.
 type ListedUnit = (
     String,
     String,

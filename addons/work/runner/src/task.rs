@@ -19,7 +19,8 @@ use crate::podman::ROOT;
 /// The files that describe a started pod. The first runner wrote only the containers.
 pub(crate) const CONTAINERS: &str = "started/.containers";
 pub(crate) const SETTINGS: &str = "started/.settings";
-/// A random number that distinguishes the pod's log from the logs of earlier pods with the same name.
+/// A random number that distinguishes the pod's log from the logs of earlier pods with the same
+/// name.
 pub(crate) const INSTANCE: &str = "started/.instance";
 
 /// A container of a pod, after [`work_runtime::check`].
@@ -59,7 +60,8 @@ pub(crate) fn claims(container: &Container) -> impl Iterator<Item = &String> {
 
 impl Task {
     pub(crate) fn all(name: &Name, pod: Pod, containers: Vec<Container>) -> Vec<Self> {
-        // systemd gives a volume to the user of each unit, so programs that share a claim must share the user.
+        // systemd gives a volume to the user of each unit, so programs that share a claim must
+        // share the user.
         let owner = containers
             .iter()
             .flat_map(claims)
@@ -107,8 +109,8 @@ impl Task {
         Duration::from_secs(self.pod.stop_grace_s.map_or(STOP_S, Into::into))
     }
 
-    /// A container of the first runner has no stored health. It counts as ready until its runtime answers, so that an
-    /// upgrade does not make healthy replicas flap.
+    /// A container of the first runner has no stored health. It counts as ready until its runtime
+    /// answers, so that an upgrade does not make healthy replicas flap.
     pub(crate) fn stored_health(&self) -> Health {
         self.name.read(&self.health_file()).unwrap_or(Health::Ready)
     }
@@ -183,7 +185,8 @@ impl Task {
         let (_, &mode) = matches.max_by_key(|(prefix, _)| prefix.len())?;
         Some(
             match (&self.container.image, self.container.security.volume_group) {
-                // The ID of a dynamic user is not known yet, so it gets the owner's rights as one of the others.
+                // The ID of a dynamic user is not known yet, so it gets the owner's rights as one
+                // of the others.
                 (None, _) => mode | mode >> 6,
                 (Some(_), Some(_)) => mode | 0o440,
                 (Some(_), None) => mode,

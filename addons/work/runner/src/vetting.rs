@@ -1,12 +1,14 @@
-//! Refuses images that would give orders to podman or crun, which run as root and outside the offer.
+//! Refuses images that would give orders to podman or crun, which run as root and outside the
+//! offer.
 
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 
 use crate::limits::IMAGE_VOLUMES_UNCHECKED;
 
-/// The prefixes of the annotations that crun and podman's hooks act on. They can load a library of the machine, replace
-/// the seccomp filter, connect to a socket, and move the container out of its slice.
+/// The prefixes of the annotations that crun and podman's hooks act on. They can load a library of
+/// the machine, replace the seccomp filter, connect to a socket, and move the container out of its
+/// slice.
 const ORDERS: [&str; 5] = [
     "run.oci.",
     "org.systemd.",
@@ -20,7 +22,8 @@ const OWN: [&str; 2] = [
     "org.systemd.property.KillSignal",
 ];
 
-/// Checks podman's description of an image. `room` is the number of bytes that are left of the offer's disk.
+/// Checks podman's description of an image. `room` is the number of bytes that are left of the
+/// offer's disk.
 pub(crate) fn image(image: &Value, room: u64) -> Result<()> {
     let mut variables = image["Config"]["Env"]
         .as_array()
@@ -32,7 +35,8 @@ pub(crate) fn image(image: &Value, room: u64) -> Result<()> {
         variables.all(|variable| variable.contains('=')),
         "its image has a variable without a value: build it with `ENV NAME=VALUE`"
     );
-    // podman fills each volume with the image's files at that path, and links can lead all paths to the same files.
+    // podman fills each volume with the image's files at that path, and links can lead all paths to
+    // the same files.
     let volumes = image["Config"]["Volumes"]
         .as_object()
         .map_or(0, |all| all.len() as u64);
@@ -44,8 +48,9 @@ pub(crate) fn image(image: &Value, room: u64) -> Result<()> {
     Ok(())
 }
 
-/// Checks podman's description of a container that has not started. podman 4 copies the annotations of the image's
-/// manifest into it. A check of the image would be too early, because a pull can give an image another manifest.
+/// Checks podman's description of a container that has not started. podman 4 copies the annotations
+/// of the image's manifest into it. A check of the image would be too early, because a pull can
+/// give an image another manifest.
 pub(crate) fn container(container: &Value) -> Result<()> {
     let names = container["Config"]["Annotations"]
         .as_object()
@@ -54,7 +59,8 @@ pub(crate) fn container(container: &Value) -> Result<()> {
     for name in names.filter(|name| !OWN.contains(&name.as_str())) {
         if let Some(prefix) = ORDERS.iter().find(|prefix| name.starts_with(**prefix)) {
             bail!(
-                "its image has an annotation {prefix}*, which would change its sandbox: build it without"
+                "its image has an annotation {prefix}*, which would change its sandbox: build it \
+                 without"
             );
         }
     }

@@ -1,7 +1,7 @@
 //! The directories behind volumes.
 //!
-//! A pod controls everything inside a volume, even while this code runs. So each step opens one name without following
-//! a link, and continues with the descriptor.
+//! A pod controls everything inside a volume, even while this code runs. So each step opens one
+//! name without following a link, and continues with the descriptor.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::os::fd::AsRawFd;
@@ -38,7 +38,8 @@ pub(crate) fn stored(name: &Name, volume: &Volume) -> Option<String> {
     }
 }
 
-/// The path of each volume in the container, and the path on the host that a runtime may safely mount there.
+/// The path of each volume in the container, and the path on the host that a runtime may safely
+/// mount there.
 pub(crate) fn sources(task: &Task) -> impl Iterator<Item = (&str, &Volume, PathBuf)> {
     task.container
         .volumes
@@ -63,7 +64,8 @@ pub(crate) fn require_same_owner(task: &Task) -> Result<()> {
         {
             ensure!(
                 owner(&other) == owner(task),
-                "{} uses the same claim as another user: give both an image, or both the same claims and no image",
+                "{} uses the same claim as another user: give both an image, or both the same \
+                 claims and no image",
                 other.name.pod
             );
         }
@@ -109,7 +111,8 @@ pub(crate) async fn prepare(task: &Task) -> Result<()> {
     Ok(())
 }
 
-/// Removes the mounts of a pod. Nothing here is recursive, because a mount may show a persistent volume.
+/// Removes the mounts of a pod. Nothing here is recursive, because a mount may show a persistent
+/// volume.
 pub(crate) fn release(name: &Name) -> Result<()> {
     for entry in entries(mounts(name)) {
         remove_mount(&mounts(name).join(entry))?;
@@ -157,7 +160,8 @@ async fn give_to_image(top: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Lets a group read and write a tree, like Kubernetes' `fsGroup`. The top changes last, and marks the tree as done.
+/// Lets a group read and write a tree, like Kubernetes' `fsGroup`. The top changes last, and marks
+/// the tree as done.
 fn share(file: &File, group: u32, depth: usize) -> Result<()> {
     let metadata = file.metadata()?;
     if metadata.is_symlink() || depth == 0 && metadata.gid() == group {

@@ -1,4 +1,5 @@
-//! The wires of a pod. Each has a unit that runs `hopmesh wire connect`, and so outlives the agent and the runner.
+//! The wires of a pod. Each has a unit that runs `hopmesh wire connect`, and so outlives the agent
+//! and the runner.
 
 use std::path::Path;
 
@@ -15,7 +16,8 @@ const PROGRAM: &str = "/usr/bin/hopmesh-wire";
 /// This file marks a pod that may have wires.
 const MARK: &str = "wires";
 
-/// Starts the wires of an annotation that do not run, and waits until they are up. An empty annotation closes all.
+/// Starts the wires of an annotation that do not run, and waits until they are up. An empty
+/// annotation closes all.
 pub(crate) async fn keep(bus: &Bus, name: &Name, annotation: &str) -> Result<()> {
     let wires = wire::parse(annotation)?;
     if wires.is_empty() {

@@ -1,5 +1,5 @@
-//! Validates every field that reaches a path, a unit, a probe or podman. Only the pod's own user interprets commands and
-//! the values of variables.
+//! Validates every field that reaches a path, a unit, a probe or podman. Only the pod's own user
+//! interprets commands and the values of variables.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +12,8 @@ use crate::limits::{
     STOP_GRACE_S_MAX,
 };
 
-/// The capabilities that a container with an image can have, in its user namespace. It has all of them by default.
+/// The capabilities that a container with an image can have, in its user namespace. It has all of
+/// them by default.
 pub const CAPABILITIES: [&str; 11] = [
     "AUDIT_WRITE",
     "CHOWN",
@@ -149,8 +150,9 @@ pub fn image(image: &str) -> Result<()> {
 
 /// Checks the paths of files, directories and volumes.
 ///
-/// Without an image, nothing may lie in a volume, because the pod could put a symbolic link where systemd creates a mount
-/// point as root. crun creates mount points as the container's root, and resolves links inside the container.
+/// Without an image, nothing may lie in a volume, because the pod could put a symbolic link where
+/// systemd creates a mount point as root. crun creates mount points as the container's root, and
+/// resolves links inside the container.
 pub fn paths(container: &Container) -> Result<()> {
     let files = container.files.keys().map(|path| (path, Mount::File));
     let directories = container
@@ -227,7 +229,8 @@ fn program(container: &Container) -> Result<()> {
         user.or(*group).or(*volume_group).is_none()
             && groups.is_empty()
             && container.security.account.is_none(),
-        "a program of the machine runs as a user that systemd picks: remove the user and group IDs, or use an image"
+        "a program of the machine runs as a user that systemd picks: remove the user and group \
+         IDs, or use an image"
     );
     // Every replica may use every port.
     ensure!(
@@ -243,7 +246,8 @@ fn program(container: &Container) -> Result<()> {
 
 fn volumes(container: &Container) -> Result<()> {
     for (path, volume) in &container.volumes {
-        // podman would read passwd and group there as root, and follow the pod's links on the machine.
+        // podman would read passwd and group there as root, and follow the pod's links on the
+        // machine.
         ensure!(
             Path::new(path) != Path::new("/etc"),
             "a volume cannot replace /etc: mount it at a path below"

@@ -1,6 +1,8 @@
-//! Runs pods with systemd or podman. The agent uses [`Runner`], the client of the root program `hopmesh-work-runner`.
+//! Runs pods with systemd or podman. The agent uses [`Runner`], the client of the root program
+//! `hopmesh-work-runner`.
 //!
-//! Each connection carries one request and its reply, as JSON with a 32-bit length. Pods outlive both programs.
+//! Each connection carries one request and its reply, as JSON with a 32-bit length. Pods outlive
+//! both programs.
 
 pub mod check;
 pub mod limits;
@@ -18,7 +20,8 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::{TcpListener, UnixStream};
 use work_model::{Attach, Container, Offer, Pod, PodStatus, Port, Pull, Stream};
 
-/// The socket of the Kubernetes API in a pod. Servers and the kernel's ephemeral ports normally lie below it.
+/// The socket of the Kubernetes API in a pod. Servers and the kernel's ephemeral ports normally lie
+/// below it.
 pub const API_ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 64_439);
 
 const SOCKET: &str = "/run/hopmesh-work-runner.socket";
@@ -27,7 +30,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(900);
 /// Bytes of a message: a pod with several config maps of a MiB each.
 const MESSAGE_MAX: u32 = 16 << 20;
 
-/// The pods of one network on this machine. Calls may run concurrently, and complete even if they are dropped.
+/// The pods of one network on this machine. Calls may run concurrently, and complete even if they
+/// are dropped.
 #[derive(Debug, Clone)]
 pub struct Runner {
     /// The name of the network.
@@ -45,8 +49,8 @@ impl Runner {
         self.call(Request::Pod(pod.into(), action)).await
     }
 
-    /// Passes the pods to `update`, and again after each change, until the connection fails. The list may lag behind
-    /// the other calls.
+    /// Passes the pods to `update`, and again after each change, until the connection fails. The
+    /// list may lag behind the other calls.
     pub async fn watch(&self, update: impl Fn(Vec<PodStatus>)) -> Result<()> {
         let (pods, mut stream) = self.open(Request::Watch).await?;
         update(pods);
@@ -56,7 +60,8 @@ impl Runner {
         Ok(())
     }
 
-    /// Creates the pod's network namespace if necessary, and returns a TUN device in it, which replaces any earlier one.
+    /// Creates the pod's network namespace if necessary, and returns a TUN device in it, which
+    /// replaces any earlier one.
     pub async fn connect(&self, pod: &str, link: Link) -> Result<OwnedFd> {
         let ((), stream) = self
             .open(Request::Pod(pod.into(), Action::Connect(link)))
@@ -67,7 +72,8 @@ impl Runner {
             .context("the runner has returned no device")
     }
 
-    /// Returns a socket that listens at [`API_ADDRESS`] in the network namespace of a connected pod.
+    /// Returns a socket that listens at [`API_ADDRESS`] in the network namespace of a connected
+    /// pod.
     pub async fn listen(&self, pod: &str) -> Result<TcpListener> {
         let ((), stream) = self.open(Request::Pod(pod.into(), Action::Listen)).await?;
         let socket = stream
@@ -116,7 +122,8 @@ pub struct Link {
 
 impl From<&api::Wire> for Link {
     fn from(wire: &api::Wire) -> Self {
-        // The node decides where a packet can go, so new subnets and exits need no change in the pod.
+        // The node decides where a packet can go, so new subnets and exits need no change in the
+        // pod.
         let default = |address: &String| {
             if address.contains(':') {
                 "::/0"
@@ -163,10 +170,11 @@ pub struct Route {
 pub enum Request {
     /// Limits all pods together, until the next boot.
     Limit(Offer),
-    /// Checks that this machine can run these containers. The error names the reason, such as a missing program.
+    /// Checks that this machine can run these containers. The error names the reason, such as a
+    /// missing program.
     Check(Vec<Container>),
-    /// Puts an image into the machine's store. Returns the digest by which machines of any architecture can pull it, as
-    /// `sha256:…`, or `None` if the image is not from a registry.
+    /// Puts an image into the machine's store. Returns the digest by which machines of any
+    /// architecture can pull it, as `sha256:…`, or `None` if the image is not from a registry.
     Pull {
         /// Its name with a tag, or with `@sha256:…`.
         image: String,
@@ -175,7 +183,8 @@ pub enum Request {
         /// [`Pod::logins`].
         logins: Vec<String>,
     },
-    /// Returns the [`PodStatus`] of each pod from its `Connect` until its `Stop`. The context is empty before `Start`.
+    /// Returns the [`PodStatus`] of each pod from its `Connect` until its `Stop`. The context is
+    /// empty before `Start`.
     List,
     /// Like `List`, with another reply after each change.
     Watch,
@@ -196,13 +205,14 @@ pub enum Action {
     Connect(Link),
     /// See [`Runner::listen`].
     Listen,
-    /// Starts the processes, and replaces any earlier ones. Returns after the first attempt, which may pull an image.
-    /// If that fails, [`PodStatus::problem`] has the reason, and the runner retries. It does not wait for init containers.
+    /// Starts the processes, and replaces any earlier ones. Returns after the first attempt, which
+    /// may pull an image. If that fails, [`PodStatus::problem`] has the reason, and the runner
+    /// retries. It does not wait for init containers.
     Start(Pod),
     /// Replaces [`Pod::context`].
     Context(String),
-    /// Extends [`Pod::fence_ms`], also during a start or stop. Fails if the fence has passed: then only `Start` runs the
-    /// pod again.
+    /// Extends [`Pod::fence_ms`], also during a start or stop. Fails if the fence has passed: then
+    /// only `Start` runs the pod again.
     Extend(u64),
     /// Replaces the pod's redirects.
     Redirect(Vec<Redirect>),
@@ -210,15 +220,18 @@ pub enum Action {
     Route(Vec<Route>),
     /// Replaces the pod's isolation. With `None`, all its ports are open.
     Isolate(Option<Isolation>),
-    /// Opens the missing wires of this value of [`wire::ANNOTATION`], and returns when they are up. An empty value closes all.
+    /// Opens the missing wires of this value of [`wire::ANNOTATION`], and returns when they are up.
+    /// An empty value closes all.
     Wires(String),
     /// See [`Runner::attach`].
     Attach(Attach),
-    /// Removes a pod, if it exists, except for its persistent volumes. Returns when its processes have ended.
+    /// Removes a pod, if it exists, except for its persistent volumes. Returns when its processes
+    /// have ended.
     Stop,
     /// `Stop` without hooks and without the grace period.
     Kill,
-    /// Deletes the persistent volumes of a pod that is not started, or a claim that no started pod uses.
+    /// Deletes the persistent volumes of a pod that is not started, or a claim that no started pod
+    /// uses.
     RemoveVolumes,
 }
 

@@ -4,8 +4,8 @@
 pub const CONTAINERS_MAX: usize = 16;
 /// Files and volumes of a container. Each may need a mount.
 pub const PATHS_MAX: usize = 256;
-/// Sub-paths and volumes in memory of a pod. Each is a mount of the machine, which may have 100,000, and systemd reads
-/// them all after each change.
+/// Sub-paths and volumes in memory of a pod. Each is a mount of the machine, which may have
+/// 100,000, and systemd reads them all after each change.
 pub const MOUNTS_MAX: usize = 64;
 /// Bytes of a DNS label.
 pub const LABEL_MAX: usize = 63;
@@ -17,7 +17,8 @@ pub const STOP_GRACE_S_MAX: u32 = 3600;
 pub const IDS: u32 = 1 << 16;
 /// Supplementary groups of a container.
 pub const GROUPS_MAX: usize = 64;
-/// Targets of all routes of a pod; a route without targets counts as one. nft loads that many within seconds.
+/// Targets of all routes of a pod; a route without targets counts as one. nft loads that many
+/// within seconds.
 pub const TARGETS_MAX: usize = 20_000;
 /// Wires of a pod. Each needs a process.
 pub const WIRES_MAX: usize = 8;

@@ -4,7 +4,8 @@ use anyhow::{Context, Result, ensure};
 
 use crate::limits::{INTERFACE_BYTES_MAX, WIRE_BYTES_MAX, WIRES_MAX};
 
-/// The annotation. Its value is a list of `kernel://SERVICE/INTERFACE?KEY=VALUE&…`, separated by commas.
+/// The annotation. Its value is a list of `kernel://SERVICE/INTERFACE?KEY=VALUE&…`, separated by
+/// commas.
 pub const ANNOTATION: &str = "networkservicemesh.io";
 
 /// One wire. Each part is safe as an argument of a command.
@@ -12,7 +13,8 @@ pub const ANNOTATION: &str = "networkservicemesh.io";
 pub struct Wire<'a> {
     /// The network service.
     pub service: &'a str,
-    /// The name of the interface in the pod. The default is `nsm-` and the position in the list, from 1.
+    /// The name of the interface in the pod. The default is `nsm-` and the position in the list,
+    /// from 1.
     pub interface: String,
     /// The labels that select the endpoint, as `KEY=VALUE`.
     pub labels: Vec<&'a str>,
@@ -56,7 +58,8 @@ fn parse_url(url: &str, number: usize) -> Result<Wire<'_>> {
         !service.contains('@'),
         "a pod can only use the services of its own network: remove the `@` part"
     );
-    // That service would give the pod a guest with any name, and so its rights in the access policy.
+    // That service would give the pod a guest with any name, and so its rights in the access
+    // policy.
     ensure!(
         service != "mesh",
         "every pod is on the mesh already: remove this wire"
@@ -125,8 +128,9 @@ mod tests {
 
     #[test]
     fn refuses_wires_that_would_use_the_rights_of_the_host() {
-        let hostile = "kernel://mesh/a?name=db kernel://db@other/a kernel://--permanent/a kernel://db/mesh0 \
-            kernel://db/$A kernel://db/a?b=%n memif://db/a kernel:///a kernel://a/b,kernel://c/b";
+        let hostile = "kernel://mesh/a?name=db kernel://db@other/a kernel://--permanent/a \
+            kernel://db/mesh0 kernel://db/$A kernel://db/a?b=%n memif://db/a kernel:///a \
+            kernel://a/b,kernel://c/b";
         for annotation in hostile.split(' ') {
             assert!(parse(annotation).is_err(), "{annotation}");
         }

@@ -21,13 +21,14 @@ pub(crate) enum Record {
 pub(crate) struct Registry {
     pub(crate) view: View,
     pub(crate) heads: BTreeMap<String, Rc<(Head, Spec)>>,
-    /// The records of each machine, with the time of its last renewal and whether the view shows its lease.
+    /// The records of each machine, with the time of its last renewal and whether the view shows
+    /// its lease.
     machines: BTreeMap<usize, (Rc<Machine>, u64, bool)>,
     pub(crate) has_changed: bool,
 }
 
-/// A random delay. The median is 0.1 s, the 99th percentile is 1.7 s, and a few records take longer than a
-/// claim needs to settle.
+/// A random delay. The median is 0.1 s, the 99th percentile is 1.7 s, and a few records take longer
+/// than a claim needs to settle.
 pub(crate) fn delay_ms(random: &mut ChaCha8Rng) -> u64 {
     match random.next_u32() % 100 {
         0..50 => 100,

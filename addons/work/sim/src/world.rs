@@ -193,7 +193,8 @@ impl World {
         }
     }
 
-    /// Runs until the goal is reached, for at most `seconds`. Returns the milliseconds that it took.
+    /// Runs until the goal is reached, for at most `seconds`. Returns the milliseconds that it
+    /// took.
     #[track_caller]
     pub fn until(&mut self, seconds: u64, goal: impl Fn(&Self) -> bool) -> u64 {
         let start_ms = self.now_ms;

@@ -39,8 +39,8 @@ fn pod(workload: &str, ordinal: u32, app: &str) -> Context {
     context
 }
 
-/// The catalog after these pods have published their instances. The first has the address 10.0.0.1. All health checks
-/// fail, and the workload `dead` is on a silent machine.
+/// The catalog after these pods have published their instances. The first has the address 10.0.0.1.
+/// All health checks fail, and the workload `dead` is on a silent machine.
 fn catalog(objects: &[(Key, Content)], pods: &[(Context, Exposure)]) -> Vec<Service> {
     let objects = || objects.iter().map(|(key, content)| (key, content));
     let services = build(objects(), &Instances::new());

@@ -220,7 +220,8 @@ mod tests {
 
     #[test]
     fn options_override_the_file() {
-        let file = "command = ['/bin/db']\nmemory = '2G'\ncpus = 0.5\nport = 5432\nenv.N = 1\nfiles.'/a' = 'b'";
+        let file = "command = ['/bin/db']\nmemory = '2G'\ncpus = 0.5\nport = 5432\nenv.N = \
+            1\nfiles.'/a' = 'b'";
         let db = workload(
             "run --exclusive --volume /srv/db --memory 1G ./postgres.toml",
             file,

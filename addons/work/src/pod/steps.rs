@@ -1,4 +1,5 @@
-//! The work that the life of a replica asks for. Each step is a task, which may be cancelled at any point.
+//! The work that the life of a replica asks for. Each step is a task, which may be cancelled at any
+//! point.
 
 use std::convert::Infallible;
 use std::rc::Rc;

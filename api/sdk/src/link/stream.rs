@@ -1,4 +1,5 @@
-//! Byte streams on a link. Each has its own window, so back-pressure on one does not stop the others.
+//! Byte streams on a link. Each has its own window, so back-pressure on one does not stop the
+//! others.
 
 use std::future::ready;
 use std::time::Duration;

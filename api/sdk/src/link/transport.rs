@@ -30,7 +30,8 @@ pub struct LinkOptions {
     pub port: u16,
     /// A link fails if its data stays unacknowledged this long.
     pub ack_timeout: Duration,
-    /// With `None`, an idle link sends nothing, and so does not notice that the other machine is gone.
+    /// With `None`, an idle link sends nothing, and so does not notice that the other machine is
+    /// gone.
     pub keepalive: Option<Keepalive>,
     /// The receive window of one request or stream, in bytes. `None` for hyper's default.
     pub stream_window: Option<u32>,

@@ -81,8 +81,9 @@ fn refusal(name: &str, error: &io::Error) -> Status {
         // The inbound filter and some firewalls answer with an ICMP error.
         ErrorKind::ConnectionRefused | ErrorKind::PermissionDenied | ErrorKind::HostUnreachable => {
             format!(
-                "{name} refuses speed tests: the access policy, its [inbound] and its firewall must allow tcp/{PORT}, and it needs a current \
-            version with `speedtest.enabled = true`"
+                "{name} refuses speed tests: the access policy, its [inbound] and its firewall \
+                 must allow tcp/{PORT}, and it needs a current version with \
+                 `speedtest.enabled = true`"
             )
         }
         ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof | ErrorKind::BrokenPipe => {
@@ -92,7 +93,8 @@ fn refusal(name: &str, error: &io::Error) -> Status {
             format!("another program uses TCP port {PORT} on {name}, so it cannot run speed tests")
         }
         _ => format!(
-            "{name} does not answer at TCP port {PORT} ({error}): its firewall must allow that port in the mesh"
+            "{name} does not answer at TCP port {PORT} ({error}): its firewall must allow that \
+             port in the mesh"
         ),
     })
 }

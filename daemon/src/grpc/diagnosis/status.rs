@@ -126,7 +126,8 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
     }
 }
 
-/// The newest release in the reports of members, if it is newer than `own`. Pre-releases are no reason to upgrade.
+/// The newest release in the reports of members, if it is newer than `own`. Pre-releases are no
+/// reason to upgrade.
 fn newer_version<'a>(
     own: &str,
     reports: impl Iterator<Item = (&'a str, MachineReport)>,

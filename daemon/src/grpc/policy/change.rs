@@ -1,4 +1,5 @@
-//! Tests a change of the policy before it is signed, and lists the access that the current policy gives.
+//! Tests a change of the policy before it is signed, and lists the access that the current policy
+//! gives.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use crate::control_thread::ControlThread;
 use crate::grpc::convert::invalid;
 use crate::rego;
 
-/// Maximum number of names in the list of changes, which keeps the reply far below the 4 MiB that gRPC clients accept.
+/// Maximum number of names in the list of changes, which keeps the reply far below the 4 MiB that
+/// gRPC clients accept.
 const LISTED_NAMES_MAX: usize = 20_000;
 
 /// A change that is ready to be signed, unless its effect lists failures.

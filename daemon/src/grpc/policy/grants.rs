@@ -30,7 +30,8 @@ impl ControlThread {
         };
         let at = position(table.inventory(), &text).ok_or_else(|| {
             Status::not_found(format!(
-                "{text:?} is not a node or guest of this network: `hopmesh peers` and `hopmesh guest list` list them"
+                "{text:?} is not a node or guest of this network: `hopmesh peers` and \
+                 `hopmesh guest list` list them"
             ))
         })?;
         let machine = &table.inventory().machines[at];
@@ -40,7 +41,8 @@ impl ControlThread {
             && !policy.document.allows_all()
             && !table.has_rego_grants(at)
         {
-            // The node is still evaluating Rego. A partial answer would make the caller disconnect its clients.
+            // The node is still evaluating Rego. A partial answer would make the caller disconnect
+            // its clients.
             let alone = Inventory {
                 machines: vec![machine.clone()],
                 ..Inventory::default()
@@ -105,7 +107,8 @@ fn position(inventory: &Inventory, text: &str) -> Option<usize> {
         .or_else(|| inventory.find(text))
 }
 
-/// One message at once, and one after each change. The stream ends with an error when the daemon stops.
+/// One message at once, and one after each change. The stream ends with an error when the daemon
+/// stops.
 pub(super) fn changes(
     mut tables: watch::Receiver<Option<Arc<Table>>>,
 ) -> Replies<api::WatchPolicyReply> {

@@ -7,7 +7,8 @@ use tonic::Code;
 use super::*;
 use crate::metrics::tests::node_with_seed as node;
 
-/// A snapshot of a node on which programs have put these records: names, values, and seconds until they expire.
+/// A snapshot of a node on which programs have put these records: names, values, and seconds until
+/// they expire.
 fn snapshot(seed: u8, records: &[(&str, &str, Option<u64>)]) -> Arc<AppRecords> {
     let mut node = node(seed);
     let mut now = clock::now();

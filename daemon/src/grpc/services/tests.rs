@@ -37,8 +37,8 @@ fn instance(name: &str, number: u8, version: &str, round_trip_ms: Option<u64>) -
     }
 }
 
-/// A zone in which `web` has four instances, one of them unhealthy. `db` has no instances, and its owner is not a
-/// member.
+/// A zone in which `web` has four instances, one of them unhealthy. `db` has no instances, and its
+/// owner is not a member.
 fn zone() -> Zone {
     let mut zone = Zone::empty(name("home"), node(1));
     zone.nodes.insert(
@@ -196,7 +196,8 @@ fn resolve_distinguishes_the_reasons_for_an_empty_result() {
             "mail",
             None,
             Code::NotFound,
-            "no service is called mail: `hopmesh services` lists all services, `hopmesh publish` adds one",
+            "no service is called mail: `hopmesh services` lists all services, `hopmesh publish` \
+             adds one",
         ),
         (
             "db",
@@ -214,7 +215,8 @@ fn resolve_distinguishes_the_reasons_for_an_empty_result() {
             "web",
             Some("mars"),
             Code::FailedPrecondition,
-            "none of the 4 instances of web has this version and these labels: `hopmesh services --json` lists them",
+            "none of the 4 instances of web has this version and these labels: \
+             `hopmesh services --json` lists them",
         ),
     ] {
         let labels = label

@@ -1,7 +1,9 @@
-//! A stream of service changes: first the current services, then the differences between successive zones.
+//! A stream of service changes: first the current services, then the differences between successive
+//! zones.
 //!
-//! The control thread puts zones into a bounded ring buffer and never waits for watchers. Each watcher reads zones as
-//! fast as its caller does. If the ring buffer overtakes a watcher, changes are lost, so its stream ends with an error.
+//! The control thread puts zones into a bounded ring buffer and never waits for watchers. Each
+//! watcher reads zones as fast as its caller does. If the ring buffer overtakes a watcher, changes
+//! are lost, so its stream ends with an error.
 
 use std::collections::VecDeque;
 

@@ -104,11 +104,13 @@ impl Query {
         })
     }
 
-    /// Returns the healthy instances that match the query. If there are none, the refusal explains why.
+    /// Returns the healthy instances that match the query. If there are none, the refusal explains
+    /// why.
     pub(super) fn answer(&self, zone: &Zone) -> Result<api::ResolveReply, Status> {
         let Some(service) = zone.services.get(&self.name) else {
             let message = format!(
-                "no service is called {}: `hopmesh services` lists all services, `hopmesh publish` adds one",
+                "no service is called {}: `hopmesh services` lists all services, \
+                 `hopmesh publish` adds one",
                 self.name
             );
             return Err(Status::not_found(message));
@@ -152,10 +154,12 @@ impl Query {
         match (service.instances.len(), matching) {
             (0, _) => format!("{name} has no instances: its owner only reserves the name"),
             (all, 0) => format!(
-                "none of the {all} instances of {name} has this version and these labels: `hopmesh services --json` lists them"
+                "none of the {all} instances of {name} has this version and these labels: \
+                 `hopmesh services --json` lists them"
             ),
             _ => format!(
-                "{name} has no healthy instance: {matching} of the matching instances fail their health check"
+                "{name} has no healthy instance: {matching} of the matching instances fail their \
+                 health check"
             ),
         }
     }

@@ -4,7 +4,8 @@ use super::*;
 
 const DETOUR: Remote = Remote::Circuit(5);
 
-/// A peer with a primary path and a circuit, and the round trips of all paths that answer, in milliseconds.
+/// A peer with a primary path and a circuit, and the round trips of all paths that answer, in
+/// milliseconds.
 struct Network {
     fixture: Fixture,
     round_trips: Vec<(Remote, u64)>,
@@ -172,7 +173,8 @@ fn packets_do_not_return_to_a_stalled_path_before_it_answers() {
 
 #[test]
 fn a_short_pause_does_not_make_another_address_the_primary_path() {
-    // The pause begins at every phase of the regular probes, and the peer's datagram arrives before or after the stall.
+    // The pause begins at every phase of the regular probes, and the peer's datagram arrives before
+    // or after the stall.
     for (pause_tick, datagram_tick) in
         (1..80).flat_map(|tick| [(tick, tick + 8), (tick, tick + 12)])
     {

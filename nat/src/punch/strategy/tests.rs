@@ -49,9 +49,10 @@ fn kind(name: &str) -> NatProfile {
     }
 }
 
-/// The letter of a strategy in the matrix. A plain strategy stands for P and R, because probes from unexpected
-/// addresses always cause probes in return. A low TTL precedes plain probes wherever both sides filter by port, because
-/// the profile does not reveal a Linux host with an open INPUT chain.
+/// The letter of a strategy in the matrix. A plain strategy stands for P and R, because probes from
+/// unexpected addresses always cause probes in return. A low TTL precedes plain probes wherever
+/// both sides filter by port, because the profile does not reveal a Linux host with an open INPUT
+/// chain.
 fn letter(strategy: Strategy) -> &'static str {
     match strategy {
         Strategy::Plain => "PR",

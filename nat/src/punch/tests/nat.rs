@@ -1,5 +1,5 @@
-//! A model of common NATs, based on the behaviour of Linux. A flow consists of an inner socket, an outer port and a
-//! remote endpoint; packets from the remote endpoint of a flow reach its socket.
+//! A model of common NATs, based on the behaviour of Linux. A flow consists of an inner socket, an
+//! outer port and a remote endpoint; packets from the remote endpoint of a flow reach its socket.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -153,8 +153,9 @@ impl Nat {
         Some(inside)
     }
 
-    /// Replies to the latest inbound packet leave through the port on which it arrived. (If there is already a flow of
-    /// our own, Linux changes the inner source port instead, to the same effect.)
+    /// Replies to the latest inbound packet leave through the port on which it arrived. (If there
+    /// is already a flow of our own, Linux changes the inner source port instead, to the same
+    /// effect.)
     fn flow(&mut self, inside: u16, outside: u16, far: SocketAddr) {
         self.outward.insert((inside, far), outside);
         self.inward.insert((outside, far), inside);

@@ -1,5 +1,6 @@
-//! Two nodes, each behind a NAT, with a core network between them. Packets have latency, may be lost, and expire with
-//! their TTL. Like real nodes, these answer every probe and report it to their punch.
+//! Two nodes, each behind a NAT, with a core network between them. Packets have latency, may be
+//! lost, and expire with their TTL. Like real nodes, these answer every probe and report it to
+//! their punch.
 
 use super::nat::{Kind, Nat};
 use crate::punch::{

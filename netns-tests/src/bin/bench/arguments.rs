@@ -179,7 +179,8 @@ mod tests {
 
     #[test]
     fn arguments_override_the_defaults() {
-        let line = "--rounds 5 --peers hopmesh,veth --offload soft --mtu 1400 --veth-mtu 9000 --json x --write";
+        let line = "--rounds 5 --peers hopmesh,veth --offload soft --mtu 1400 --veth-mtu 9000 \
+            --json x --write";
         let arguments = parse(line).unwrap();
         let names: Vec<_> = arguments
             .peers

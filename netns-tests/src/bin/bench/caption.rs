@@ -43,8 +43,9 @@ pub(crate) fn describe(arguments: &Arguments, columns: &[(&Peer, &Samples)]) -> 
         format!(" Failed: {}.", failed.join(", "))
     };
     format!(
-        "{rounds} rounds, TCP streams of {seconds} s, cubic, underlay {veth_mtu} with offload {}, tunnel MTU {mtu}.{quick} \
-         Other programs used up to {foreign:.1} % of the machine (median per peer).{failed} {}\nVersions: {}.\n",
+        "{rounds} rounds, TCP streams of {seconds} s, cubic, underlay {veth_mtu} with offload {}, \
+         tunnel MTU {mtu}.{quick} Other programs used up to {foreign:.1} % of the machine (median \
+         per peer).{failed} {}\nVersions: {}.\n",
         offload.name(),
         host::machine(),
         versions.join("; "),

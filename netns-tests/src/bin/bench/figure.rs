@@ -97,8 +97,8 @@ impl Samples {
         ))
     }
 
-    /// The median of the ratios to another peer. Each ratio is taken within one round, because a disturbance affects
-    /// both peers of a round.
+    /// The median of the ratios to another peer. Each ratio is taken within one round, because a
+    /// disturbance affects both peers of a round.
     pub(crate) fn ratio(&self, figure: Figure, reference: &Self) -> Option<f64> {
         let theirs = reference.0.get(&figure)?;
         let pairs = self

@@ -1,5 +1,5 @@
-//! `bench flood`: measures how much a node and its peers suffer when an attacker replays a captured initiation at a
-//! high rate.
+//! `bench flood`: measures how much a node and its peers suffer when an attacker replays a captured
+//! initiation at a high rate.
 //!
 //! ```text
 //! b ── TCP, one stream ──▶ a ◀── new sessions ── c, which is restarted repeatedly
@@ -68,7 +68,8 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
         }
     }
     let text = format!(
-        "{}\n{} alternating rounds, each with a stream of {} s and {SESSIONS} new sessions. Other programs used at most {:.1} % of the machine. {}\n",
+        "{}\n{} alternating rounds, each with a stream of {} s and {SESSIONS} new sessions. Other \
+         programs used at most {:.1} % of the machine. {}\n",
         table(&all),
         arguments.rounds,
         arguments.seconds,
@@ -104,7 +105,8 @@ impl Scene {
         }
     }
 
-    /// Measures one flood rate. Returns the share of the machine that other processes used during the TCP stream.
+    /// Measures one flood rate. Returns the share of the machine that other processes used during
+    /// the TCP stream.
     fn turn(&self, per_second: u32, seconds: u32, found: &mut Flooded) -> f64 {
         let inside = self.target.v4.into();
         self.b.await_ping(inside, PATIENCE);
@@ -133,7 +135,9 @@ impl Scene {
 }
 
 fn table(all: &[Flooded; FLOODS.len()]) -> String {
-    let mut text = "| datagrams per second | TCP, Gbit/s | relative to no flood | new session p50, s | p99 | longest |\n|---|---|---|---|---|---|\n".to_owned();
+    let mut text = "| datagrams per second | TCP, Gbit/s | relative to no flood | new session \
+        p50, s | p99 | longest |\n|---|---|---|---|---|---|\n"
+        .to_owned();
     for flooded in all {
         let left: Vec<f64> = flooded
             .gbit_s

@@ -1,5 +1,6 @@
-//! `bench guest`: compares the throughput of a WireGuard client that is a guest of a Hopmesh node with that of a client
-//! of boringtun-cli on the same machine, with and without a flood of initiations that have a valid MAC.
+//! `bench guest`: compares the throughput of a WireGuard client that is a guest of a Hopmesh node
+//! with that of a client of boringtun-cli on the same machine, with and without a flood of
+//! initiations that have a valid MAC.
 //!
 //! ```text
 //! device (wireguard-go) ── lab ── host: Hopmesh, or boringtun-cli
@@ -51,7 +52,8 @@ struct Line<'a> {
     _kept: (Guest<'a>, Option<Process>),
 }
 
-/// The results of one run in the order of [`COLUMNS`], and the share of the machine that other processes used.
+/// The results of one run in the order of [`COLUMNS`], and the share of the machine that other
+/// processes used.
 type Sample = ([f64; COLUMNS.len()], f64);
 
 /// Measures both hosts in turn and prints the table.
@@ -131,7 +133,8 @@ fn theirs(machines: &[Machine; 3]) -> Line<'_> {
     });
     let peer = public(&other);
     let setting = format!(
-        "echo {own} | wg set {device} listen-port {PORT} private-key /dev/stdin peer {peer} allowed-ips {}/32",
+        "echo {own} | wg set {device} listen-port {PORT} private-key /dev/stdin peer {peer} \
+         allowed-ips {}/32",
         INSIDE[1]
     );
     let _set = host.run(&["sh", "-c", &setting]).ok();
@@ -140,8 +143,9 @@ fn theirs(machines: &[Machine; 3]) -> Line<'_> {
         INSIDE[0]
     ));
     let configuration = format!(
-        "[Interface]\nPrivateKey = {other}\nAddress = {}/32\nMTU = {MTU}\n\n[Peer]\nPublicKey = {}\nEndpoint = {}:{PORT}\n\
-        AllowedIPs = 10.100.0.0/24\nPersistentKeepalive = 25\n",
+        "[Interface]\nPrivateKey = {other}\nAddress = {}/32\nMTU = {MTU}\n\n[Peer]\nPublicKey = \
+         {}\nEndpoint = {}:{PORT}\n\
+         AllowedIPs = 10.100.0.0/24\nPersistentKeepalive = 25\n",
         INSIDE[1],
         public(&own),
         host.underlay4().expect("a lab has IPv4"),
@@ -227,7 +231,8 @@ impl Line<'_> {
     }
 }
 
-/// Creates the table. Ratios compare the second host with the first, and are medians of the ratios within each round.
+/// Creates the table. Ratios compare the second host with the first, and are medians of the ratios
+/// within each round.
 fn table(names: [&str; 2], samples: &[Vec<Sample>; 2], arguments: &Arguments) -> String {
     let mut text = format!(
         "| one TCP stream of a device | {} |\n|---|{}\n",

@@ -1,13 +1,13 @@
-//! `bench hop`: measures the overhead of a Hopmesh relay, compared with a plain datagram forwarder that uses the same
-//! sockets and the same loop.
+//! `bench hop`: measures the overhead of a Hopmesh relay, compared with a plain datagram forwarder
+//! that uses the same sockets and the same loop.
 //!
 //! ```text
 //! a ── internet ── hop ── internet ── b      all other paths between a and b are blocked
 //! ```
 //!
-//! Both ends are Hopmesh nodes. The machine in the middle is either a node as well, which relays a circuit, or it runs
-//! `examples/forwarder.rs`, which forwards datagrams between the ends. In that case, each end takes the forwarder's
-//! address for that of the other end.
+//! Both ends are Hopmesh nodes. The machine in the middle is either a node as well, which relays a
+//! circuit, or it runs `examples/forwarder.rs`, which forwards datagrams between the ends. In that
+//! case, each end takes the forwarder's address for that of the other end.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -177,9 +177,12 @@ impl Line {
     }
 }
 
-/// Creates the table. Ratios compare the second path with the first, and are medians of the ratios within each round.
+/// Creates the table. Ratios compare the second path with the first, and are medians of the ratios
+/// within each round.
 fn table(names: [&str; 2], samples: &[Vec<Sample>; 2], arguments: &Arguments) -> String {
-    let mut text = "| one TCP stream over | Gbit/s | CPU in the middle, s/GB | CPU of all three, s/GB |\n|---|---|---|---|\n".to_owned();
+    let mut text = "| one TCP stream over | Gbit/s | CPU in the middle, s/GB | CPU of all three, \
+        s/GB |\n|---|---|---|---|\n"
+        .to_owned();
     let columns: [fn(&Sample) -> f64; 3] = [|s| s.gbit_s, |s| s.middle_s_gb, |s| s.all_s_gb];
     let mut row = |name: &str, [rate, own, all]: [f64; 3]| {
         text += &format!("| {name} | {rate:.2} | {own:.2} | {all:.2} |\n");

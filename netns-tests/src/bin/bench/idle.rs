@@ -1,5 +1,5 @@
-//! `bench idle`: measures what the nodes on one segment send while they are idle, starting when the last node has
-//! joined.
+//! `bench idle`: measures what the nodes on one segment send while they are idle, starting when the
+//! last node has joined.
 
 use std::time::{Duration, Instant};
 
@@ -10,8 +10,8 @@ use crate::arguments::Arguments;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Bytes per second that each machine has sent during one minute, including Ethernet headers and all other traffic on
-/// its interface.
+/// Bytes per second that each machine has sent during one minute, including Ethernet headers and
+/// all other traffic on its interface.
 type Minute = Vec<f64>;
 
 /// Measures for the requested number of minutes and prints the table.
@@ -98,7 +98,9 @@ fn table(minutes: &[Minute]) -> String {
     let busiest_node = (0..minutes[0].len()).map(of_node).fold(0.0, f64::max);
     let busiest_minute = means.iter().copied().fold(0.0, f64::max);
     format!(
-        "| nodes | minutes | mean, B/s per node | busiest node | busiest minute |\n|---|---|---|---|---|\n| {} | {} | {:.0} | {busiest_node:.0} | {busiest_minute:.0} |\n",
+        "| nodes | minutes | mean, B/s per node | busiest node | busiest minute \
+         |\n|---|---|---|---|---|\n| {} | {} | {:.0} | {busiest_node:.0} | {busiest_minute:.0} \
+         |\n",
         minutes[0].len(),
         minutes.len(),
         mean(&means),
@@ -111,7 +113,8 @@ mod tests {
 
     #[test]
     fn parses_the_sent_bytes_of_an_interface() {
-        let text = "Inter-|   Receive\n    lo: 1 2 3 4 5 6 7 8 9 10\n  eth0:11 12 13 14 15 16 17 18 19 20\n";
+        let text = "Inter-|   Receive\n    lo: 1 2 3 4 5 6 7 8 9 10\n  eth0:11 12 13 14 15 16 17 \
+            18 19 20\n";
         assert_eq!(sent_by(text, "eth0"), Some(19));
         assert_eq!(sent_by(text, "eth1"), None);
     }

@@ -1,4 +1,5 @@
-//! `bench links`: one cubic stream and 20 pings a second over slow and lossy links, bare and through two tunnels.
+//! `bench links`: one cubic stream and 20 pings a second over slow and lossy links, bare and
+//! through two tunnels.
 
 mod chart;
 
@@ -255,7 +256,10 @@ fn add_paths(extra: Extra, [a, b]: &[Machine; 2], address: IpAddr) -> (Vec<Wire>
         ),
     };
     if extra == Extra::Combined {
-        a.configure("[dht]\nenabled = false\n[port_mapping]\nenabled = false\n[shaping]\ncombine = ['eth0', 'eth1']\n");
+        a.configure(
+            "[dht]\nenabled = false\n[port_mapping]\nenabled = false\n[shaping]\ncombine \
+            = ['eth0', 'eth1']\n",
+        );
         a.json(&["reload"]);
     }
     let pings = a.ping_on(address, PING_INTERVAL_MS);

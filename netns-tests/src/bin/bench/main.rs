@@ -1,8 +1,10 @@
-//! `netns-tests/bench`: compares Hopmesh with other installed tunnels and with a plain cable, between two machines and
-//! in the same run. The result is the table in `docs/internals/performance.md`.
+//! `netns-tests/bench`: compares Hopmesh with other installed tunnels and with a plain cable,
+//! between two machines and in the same run. The result is the table in
+//! `docs/internals/performance.md`.
 //!
-//! Absolute values vary between machines and over time, ratios less so. The peers take turns within each round, and
-//! each round starts with a different peer, so that other load on the machine affects all of them.
+//! Absolute values vary between machines and over time, ratios less so. The peers take turns within
+//! each round, and each round starts with a different peer, so that other load on the machine
+//! affects all of them.
 
 mod arguments;
 mod caption;

@@ -17,7 +17,8 @@ const LIGHT_PEERS: usize = 100;
 const LIGHT: [&str; 7] = ["ping", "-n", "-q", "-i", "0.5", "-s", "1000"];
 /// Maximum time until a new peer answers.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Time for the members to exchange their records and find their neighbours after the last one has joined.
+/// Time for the members to exchange their records and find their neighbours after the last one has
+/// joined.
 const SETTLES: Duration = Duration::from_secs(30);
 
 /// A peer and its mesh address.
@@ -62,7 +63,8 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     );
 
     let text = format!(
-        "| median, and ratio to one peer | TCP in total, Gbit/s | CPU of the sending node, s/GB |\n|---|---|---|\n{}{}\n\
+        "| median, and ratio to one peer | TCP in total, Gbit/s | CPU of the sending node, s/GB \
+         |\n|---|---|---|\n{}{}\n\
          {} alternating rounds of {} s, cubic. {}\n",
         row("two busy peers", &two),
         row(

@@ -31,7 +31,8 @@ impl Subject<'_> {
     }
 }
 
-/// A measurement: its name, whether to repeat it if other load disturbed it, and its function, which panics on failure.
+/// A measurement: its name, whether to repeat it if other load disturbed it, and its function,
+/// which panics on failure.
 pub(crate) type Measure = (&'static str, bool, fn(&Subject<'_>) -> Figures);
 
 /// All measurements in order: those of an idle tunnel come first.
@@ -48,7 +49,8 @@ pub(crate) const ALL: [Measure; 10] = [
     ("memory peak", false, memory::peak),
 ];
 
-/// The measurements whose first word is in a list like `ping,tcp`. `None` if the list has an unknown word.
+/// The measurements whose first word is in a list like `ping,tcp`. `None` if the list has an
+/// unknown word.
 pub(crate) fn named(list: &str) -> Option<Vec<Measure>> {
     let is_named = |measure: &Measure, word: &str| measure.0.split(' ').next() == Some(word);
     let is_valid = list

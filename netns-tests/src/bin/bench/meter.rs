@@ -1,4 +1,5 @@
-//! Measures which processes use the CPU during a measurement: the daemons, the benchmark itself, the kernel, or others.
+//! Measures which processes use the CPU during a measurement: the daemons, the benchmark itself,
+//! the kernel, or others.
 
 use std::fs::{read_dir, read_to_string};
 use std::time::Instant;
@@ -35,8 +36,9 @@ impl<'a> Meter<'a> {
         }
     }
 
-    /// The share of all cores, from 0 to 1, that other processes have used since the start. Excludes the daemons, the
-    /// network threads of the kernel, this process, and its terminated children.
+    /// The share of all cores, from 0 to 1, that other processes have used since the start.
+    /// Excludes the daemons, the network threads of the kernel, this process, and its terminated
+    /// children.
     pub(crate) fn foreign(&self) -> f64 {
         let now = Used::now(self.daemons);
         let grown = |of: fn(&Used) -> f64| of(&now) - of(&self.before);
@@ -68,8 +70,8 @@ fn machine_ticks(stat: &str) -> f64 {
         .skip(1)
         .filter_map(|n| n.parse().ok())
         .collect();
-    // The columns are user, nice, system, idle, iowait, irq, softirq and steal. The first two include the time of
-    // guests.
+    // The columns are user, nice, system, idle, iowait, irq, softirq and steal. The first two
+    // include the time of guests.
     ticks
         .iter()
         .enumerate()

@@ -1,5 +1,5 @@
-//! The programs that the benchmarks need, with their Debian packages. This module installs nothing; `cargo xtask bench`
-//! does.
+//! The programs that the benchmarks need, with their Debian packages. This module installs nothing;
+//! `cargo xtask bench` does.
 
 /// Programs that all measurements need, and their packages.
 const NEEDED: [(&str, &str); 5] = [

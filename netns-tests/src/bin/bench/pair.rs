@@ -1,11 +1,13 @@
-//! Measures two alternatives in turn within each round, so that other load on the machine affects both.
+//! Measures two alternatives in turn within each round, so that other load on the machine affects
+//! both.
 
 use netns_tests::bench::host;
 use netns_tests::median;
 
 use crate::arguments::Arguments;
 
-/// The results of `measure` for each alternative, by round. Each round starts with the other alternative.
+/// The results of `measure` for each alternative, by round. Each round starts with the other
+/// alternative.
 pub(crate) fn in_turn<T>(
     rounds: usize,
     names: [&str; 2],
@@ -38,8 +40,8 @@ pub(crate) fn ratio<T>([first, second]: &[Vec<T>; 2], of: impl Fn(&T) -> f64) ->
     )
 }
 
-/// The line below a table: the method, additional information in `more`, and the share of the machine that other
-/// processes used.
+/// The line below a table: the method, additional information in `more`, and the share of the
+/// machine that other processes used.
 pub(crate) fn foot<T>(
     arguments: &Arguments,
     more: &str,
@@ -48,7 +50,8 @@ pub(crate) fn foot<T>(
 ) -> String {
     let most = samples.iter().flatten().map(foreign).fold(0.0, f64::max) * 100.0;
     format!(
-        "\n{} alternating rounds of {} s, cubic{more}. Other programs used at most {most:.1} % of the machine. {}\n",
+        "\n{} alternating rounds of {} s, cubic{more}. Other programs used at most {most:.1} % of \
+         the machine. {}\n",
         arguments.rounds,
         arguments.seconds,
         host::machine(),

@@ -1,4 +1,5 @@
-//! The tunnels to compare, with one file for each. A tunnel connects two machines with a cable between them.
+//! The tunnels to compare, with one file for each. A tunnel connects two machines with a cable
+//! between them.
 
 mod boringtun;
 mod fastd;
@@ -21,8 +22,8 @@ use crate::needs::is_on_path;
 
 /// Maximum time until a tunnel has its interface, and until it has stopped.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Prefix of every daemon's command. Backtraces and logs that the caller's environment enables would distort the
-/// results.
+/// Prefix of every daemon's command. Backtraces and logs that the caller's environment enables
+/// would distort the results.
 pub(crate) const CLEAN: [&str; 7] = [
     "env",
     "-u",
@@ -130,8 +131,8 @@ impl Tunnel {
 }
 
 impl Drop for Tunnel {
-    /// Stops the daemons with SIGTERM, so that they remove files outside the lab, such as the control sockets of
-    /// WireGuard implementations.
+    /// Stops the daemons with SIGTERM, so that they remove files outside the lab, such as the
+    /// control sockets of WireGuard implementations.
     fn drop(&mut self) {
         for mut process in self.running.drain(..) {
             process.signal(Signal::TERM);

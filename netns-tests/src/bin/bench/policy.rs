@@ -1,5 +1,5 @@
-//! `bench policy`: measures the time from the start of `hopmesh policy set` until a connection to each other node has
-//! ended because of it.
+//! `bench policy`: measures the time from the start of `hopmesh policy set` until a connection to
+//! each other node has ended because of it.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream};
@@ -64,7 +64,8 @@ fn change(machines: &[Machine], rules: usize) -> f64 {
             n + 1000
         )
     };
-    // The admin's node still accepts everything, so each connection can only be ended by the other node.
+    // The admin's node still accepts everything, so each connection can only be ended by the other
+    // node.
     let first = "default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'node:n1'\n".to_owned();
     let text = first + &(1..rules).map(rule).collect::<String>();
     let began = Instant::now();

@@ -72,8 +72,8 @@ fn prepare(machines: &[Machine; 2], arguments: &Arguments) {
     }
 }
 
-/// Runs a measurement, and repeats it if other processes disturbed it. Returns the least disturbed result with the
-/// share of other processes.
+/// Runs a measurement, and repeats it if other processes disturbed it. Returns the least disturbed
+/// result with the share of other processes.
 fn quietest(subject: &Subject<'_>, (_, is_repeated, measure): &Measure) -> Option<Figures> {
     let tries = if *is_repeated && !subject.is_quick {
         TRIES

@@ -1,5 +1,6 @@
-//! `bench start`: measures how long a member node takes to start, and how long wireguard-go takes to create its
-//! interface. The row for `true` shows how much of each time is spent on entering the namespace.
+//! `bench start`: measures how long a member node takes to start, and how long wireguard-go takes
+//! to create its interface. The row for `true` shows how much of each time is spent on entering the
+//! namespace.
 
 use std::ffi::OsString;
 use std::fs;

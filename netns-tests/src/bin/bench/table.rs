@@ -1,4 +1,5 @@
-//! The table: a row for each figure, a column for each peer, and after each value its ratio to the reference peer.
+//! The table: a row for each figure, a column for each peer, and after each value its ratio to the
+//! reference peer.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,5 @@
-//! `bench userspace`: compares a node in userspace mode with one that has a TUN device. Both talk to a kernel peer.
+//! `bench userspace`: compares a node in userspace mode with one that has a TUN device. Both talk
+//! to a kernel peer.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
@@ -20,7 +21,8 @@ const IPERF_PORT: u16 = 5201;
 const CONNECTIONS: usize = 1000;
 /// Bytes that each of the connections carries in each direction.
 const EXCHANGED: usize = 64 << 10;
-/// The slow link is measured for this many times as long, because TCP needs a second or two to fill it.
+/// The slow link is measured for this many times as long, because TCP needs a second or two to fill
+/// it.
 const SLOW_FACTOR: u32 = 3;
 
 /// The measured node, and its peer.
@@ -72,8 +74,9 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
 
     let megabytes = fast[1].megabytes_for_connections();
     text += &format!(
-        "\nWith {CONNECTIONS} open connections, each of which has carried {} KiB in both directions, the node used at most \
-        {megabytes:.0} MB.\n{} alternating rounds of {} s, or {} s on the slow link. {}\n",
+        "\nWith {CONNECTIONS} open connections, each of which has carried {} KiB in both \
+         directions, the node used at most {megabytes:.0} MB.\n{} alternating rounds of {} s, or \
+         {} s on the slow link. {}\n",
         EXCHANGED >> 10,
         arguments.rounds,
         arguments.seconds,

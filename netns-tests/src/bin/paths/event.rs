@@ -1,5 +1,5 @@
-//! Measures how long traffic is interrupted after an event on a machine or its router, counted from the end of the
-//! event.
+//! Measures how long traffic is interrupted after an event on a machine or its router, counted from
+//! the end of the event.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use super::{PATIENCE, home};
 const DOWN: Duration = Duration::from_secs(3);
 const ASLEEP: Duration = Duration::from_secs(10);
 
-/// The title in the table, and a function that causes the event on a machine behind `port_restricted`, or on its
-/// router.
+/// The title in the table, and a function that causes the event on a machine behind
+/// `port_restricted`, or on its router.
 type Event = (&'static str, fn(&Machine, &Router));
 const EVENTS: [Event; 4] = [
     ("its interface is down for 3 s", |machine, _| {
@@ -42,7 +42,8 @@ struct Scene {
 /// Prints the table.
 pub(crate) fn measure(runs: usize) {
     println!(
-        "\n| event at a node behind port_restricted | peer | runs | resumed after p50, s | longest, s |"
+        "\n| event at a node behind port_restricted | peer | runs | resumed after p50, s | \
+         longest, s |"
     );
     println!("|---|---|---|---|---|");
     for (name, happens) in EVENTS {

@@ -1,4 +1,5 @@
-//! Measures what members and guests suffer while a stranger replays a guest's initiation to their host.
+//! Measures what members and guests suffer while a stranger replays a guest's initiation to their
+//! host.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -43,7 +44,8 @@ pub(crate) fn measure(runs: usize) {
         .map(|ping| format!("{} of {}", ping.lost().len(), ping.sent));
 
     println!(
-        "\n| initiations per second | lost pings to the host | to a guest | new guest p50, s | p95, s |"
+        "\n| initiations per second | lost pings to the host | to a guest | new guest p50, s | \
+         p95, s |"
     );
     println!("|---|---|---|---|---|");
     println!(

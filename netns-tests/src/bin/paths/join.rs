@@ -16,7 +16,8 @@ const SCENARIOS: [Scenario; 7] = [
         behind(NatKind::PortRestricted)
     }),
     (
-        "the issuer behind port_restricted, an anchor relays the enrolment; joiner behind port_restricted",
+        "the issuer behind port_restricted, an anchor relays the enrolment; joiner behind \
+         port_restricted",
         vouched,
     ),
     (

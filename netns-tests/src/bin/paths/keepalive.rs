@@ -6,8 +6,8 @@ use netns_tests::{Internet, Machine, NatKind, Up};
 
 use super::home;
 
-/// Joining causes additional traffic. Measuring the lifetime of NAT mappings takes longer than this and remains
-/// included.
+/// Joining causes additional traffic. Measuring the lifetime of NAT mappings takes longer than this
+/// and remains included.
 const SETTLED: Duration = Duration::from_secs(60);
 const IDLE: Duration = Duration::from_secs(360);
 /// Disables discovery, whose traffic does not depend on the number of peers.
@@ -34,12 +34,14 @@ pub(crate) fn measure(_runs: usize) {
     let after = [&few, &many].map(|(_, node, _)| count(node));
     let hours = start.elapsed().as_secs_f64() / 3600.0;
     println!(
-        "\nIdle for {:.0} s, starting {:.0} s after joining; IP bytes at the data port, in both directions.",
+        "\nIdle for {:.0} s, starting {:.0} s after joining; IP bytes at the data port, in both \
+         directions.",
         hours * 3600.0,
         SETTLED.as_secs_f64()
     );
     println!(
-        "\n| peers | bytes counted | per hour | per peer and hour | datagrams sent, per peer and minute | keepalive interval, s |"
+        "\n| peers | bytes counted | per hour | per peer and hour | datagrams sent, per peer and \
+         minute | keepalive interval, s |"
     );
     println!("|---|---|---|---|---|---|");
     for (((_, node, _), before), (after, peers)) in [&few, &many]

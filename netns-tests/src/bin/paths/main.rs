@@ -1,8 +1,8 @@
-//! `netns-tests/bench paths`: measures the cost of paths between machines behind NATs, for the tables in
-//! `docs/internals/paths.md`.
+//! `netns-tests/bench paths`: measures the cost of paths between machines behind NATs, for the
+//! tables in `docs/internals/paths.md`.
 //!
-//! Absolute values vary between machines and over time. Each run uses a separate lab if state could influence the next
-//! run, and the alternatives of a comparison take turns.
+//! Absolute values vary between machines and over time. Each run uses a separate lab if state could
+//! influence the next run, and the alternatives of a comparison take turns.
 
 mod event;
 mod flood;

@@ -1,4 +1,5 @@
-//! Measures packet loss when a path changes from a relay to a direct one, and when the direct path fails silently.
+//! Measures packet loss when a path changes from a relay to a direct one, and when the direct path
+//! fails silently.
 
 use netns_tests::bench::p50_p95;
 use netns_tests::{Internet, Machine, NatKind, PathKind, Ping, Router, await_path, stop_ping};
@@ -22,7 +23,8 @@ struct Pair {
 /// Prints the table.
 pub(crate) fn measure(runs: usize) {
     println!(
-        "\n| change of path, a ping every {PING_MS} ms | runs | pings | lost | most in one run | interruption p50, ms | p95, ms |"
+        "\n| change of path, a ping every {PING_MS} ms | runs | pings | lost | most in one run | \
+         interruption p50, ms | p95, ms |"
     );
     println!("|---|---|---|---|---|---|---|");
     for kinds in [[NatKind::Open; 2], [NatKind::PortRestricted; 2]] {

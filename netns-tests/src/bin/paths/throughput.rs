@@ -24,7 +24,8 @@ pub(crate) fn measure(runs: usize) {
         }
     }
     println!(
-        "\n| one TCP stream of {SECONDS} s, cubic, {runs} alternating runs | Mbit/s, median | relative to direct | CPU s/GB, all daemons |"
+        "\n| one TCP stream of {SECONDS} s, cubic, {runs} alternating runs | Mbit/s, median | \
+         relative to direct | CPU s/GB, all daemons |"
     );
     println!("|---|---|---|---|");
     let middle = |samples: &[Sample], value: fn(&Sample) -> f64| {

@@ -10,7 +10,8 @@ This page has the same text as `hopmesh COMMAND --help`. `NODE` is a name, a mes
 The exit code is 0 for success, 1 for failure and 2 for wrong usage. Scripts should use `--json`, because tables adapt to the terminal.
 Every command takes the global options, except that add-ons have no `--config`.
 ";
-/// A list in the help indents its entries by at most this many spaces, and their further lines by more.
+/// A list in the help indents its entries by at most this many spaces, and their further lines by
+/// more.
 const ENTRY_INDENT_MAX: usize = 6;
 
 pub(super) fn page() -> String {

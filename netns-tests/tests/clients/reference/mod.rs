@@ -1,4 +1,5 @@
-//! Generates the reference of commands and settings, and checks that the committed pages are current.
+//! Generates the reference of commands and settings, and checks that the committed pages are
+//! current.
 
 mod commands;
 mod settings;

@@ -1,4 +1,5 @@
-//! Turns `config/example.toml` into a page. A test of the crate `config` checks that file against the code.
+//! Turns `config/example.toml` into a page. A test of the crate `config` checks that file against
+//! the code.
 
 use std::mem::take;
 
@@ -35,7 +36,8 @@ pub(super) fn page() -> String {
         .replace(".md)", ".md))")
 }
 
-/// If a key is commented out, its value is an example, and a sentence of its comment has the default.
+/// If a key is commented out, its value is an example, and a sentence of its comment has the
+/// default.
 fn setting(line: &str, comment: &str) -> String {
     let (key, value) = line.split_once(" = ").expect("every other line sets a key");
     let Some(key) = key.strip_prefix('#') else {

@@ -11,7 +11,8 @@ use super::Old;
 use crate::{await_denied, await_open, words};
 
 const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-/// Copies OpenSSH's server from the downloads of the checkout `$1` to the tree `$2`, and admits the new key `key`.
+/// Copies OpenSSH's server from the downloads of the checkout `$1` to the tree `$2`, and admits the
+/// new key `key`.
 const COPY_SSHD: &str = r#"dpkg-deb --extract "$(ls "$1"/target/debian/openssh-server_*.deb | tail -n 1)" ssh
 programs=$(cd ssh && find usr/sbin usr/lib/openssh -type f -name 'sshd*')
 libraries=$(cd ssh && ldd $programs | grep -o '\s/[^ ]*' | sed 's,^\s*,,; s,^/lib,/usr/lib,' | sort -u)
@@ -21,11 +22,13 @@ ssh-keygen -q -t ed25519 -N '' -f "$2/root/host"
 install -D key.pub "$2/root/.ssh/authorized_keys""#;
 const START_SSHD: &str = "useradd --system sshd && systemd-run --property=RuntimeDirectory=sshd \
     /usr/sbin/sshd -D -f /dev/null -h /root/host";
-/// The admin's session. It prints all the time, so that packets are under way while the nodes restart.
-/// The lab has no Debian mirror, and apt holds back a package whose new recommendation it cannot get.
+/// The admin's session. It prints all the time, so that packets are under way while the nodes
+/// restart. The lab has no Debian mirror, and apt holds back a package whose new recommendation it
+/// cannot get.
 const SESSION: &str = "until [ -e /run/logout ]; do echo . >&2; sleep 0.1; done &
     apt upgrade --yes --no-install-recommends </dev/null 2>&1; echo apt has ended with $?; wait; echo goodbye";
-/// With this policy, the server's packets pass only as replies in a connection that a restarted node has forgotten.
+/// With this policy, the server's packets pass only as replies in a connection that a restarted
+/// node has forgotten.
 const POLICY: &str = "default = 'deny'
 [[allow]]\nfrom = 'node:laptop'\nto = 'node:server tcp/22'
 [[allow]]\nfrom = 'node:server'\nto = 'topic:#'";
@@ -117,7 +120,8 @@ fn start_session(laptop: &Machine, server: &Booted, address: &str) -> Process {
     server.shell(START_SSHD);
     await_open(laptop, address.parse().unwrap(), 22);
     let ssh = words(
-        "ssh -F none -l root -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null",
+        "ssh -F none -l root -o BatchMode=yes -o StrictHostKeyChecking=no -o \
+         UserKnownHostsFile=/dev/null",
     );
     let key = laptop.folder().join("key");
     laptop.start(&[&ssh[..], &["-i", key.to_str().unwrap(), address, SESSION]].concat())

@@ -1,4 +1,5 @@
-//! A machine with its own trust stores: its own `/etc`, `/usr/local/share` and home of a user who runs sudo.
+//! A machine with its own trust stores: its own `/etc`, `/usr/local/share` and home of a user who
+//! runs sudo.
 
 use std::fs;
 
@@ -14,8 +15,8 @@ echo ada:x:4711:4711::/srv/ada:/bin/sh >>etc/passwd
 certutil -N --empty-password -d sql:home/ada/.mozilla/firefox/main
 chown -R 4711:4711 home/ada
 chmod 755 home"#;
-/// Runs its arguments with the folders below `$0`, and without this machine's environment. The home is in `/srv`,
-/// because the checkout may be in `/home`.
+/// Runs its arguments with the folders below `$0`, and without this machine's environment. The home
+/// is in `/srv`, because the checkout may be in `/home`.
 const ENTER: &str = r#"cd "$0"
 mount --bind etc /etc; mount --bind share /usr/local/share; mount --bind home /srv
 exec env -i PATH="$PATH:/usr/sbin" HOME=/srv/ada SUDO_UID=4711 SUDO_GID=4711 "$@""#;

@@ -1,4 +1,5 @@
-//! Decides whether a packet continues a run: its headers must be equal, except for fields that change from segment to segment.
+//! Decides whether a packet continues a run: its headers must be equal, except for fields that
+//! change from segment to segment.
 
 use super::{Opened, Run};
 use crate::fastpath::header::{CWR, FIN, PSH, RST, SYN, URG};
@@ -78,13 +79,15 @@ pub(super) fn continuity(run: &Run, opened: &Opened, bytes: &[u8]) -> Continuity
     }
 }
 
-/// The increment of the IPv4 identification, which must be the same in the whole run: 1, or 0 if fragmentation is
-/// forbidden. `None` if other fields differ, except for the length, or if a header checksum is wrong.
+/// The increment of the IPv4 identification, which must be the same in the whole run: 1, or 0 if
+/// fragmentation is forbidden. `None` if other fields differ, except for the length, or if a header
+/// checksum is wrong.
 fn ipv4_step(first: &[u8], next: &[u8], run: &Run) -> Option<u16> {
     const DONT_FRAGMENT: u8 = 0x40;
     let identification = |ip: &[u8]| u16::from_be_bytes([ip[4], ip[5]]);
     let is_right = |ip: &[u8]| Sum::default().with(ip).checksum() == [0, 0];
-    // Everything except length, identification and checksum. Options are rare, and comparing them costs a call.
+    // Everything except length, identification and checksum. Options are rare, and comparing them
+    // costs a call.
     let is_same = first[..2] == next[..2]
         && first[6..10] == next[6..10]
         && first[12..20] == next[12..20]
@@ -100,8 +103,8 @@ fn ipv4_step(first: &[u8], next: &[u8], run: &Run) -> Option<u16> {
     (is_same && continues && is_right(next) && (run.count > 1 || is_right(first))).then_some(step)
 }
 
-/// Whether a TCP header continues a run with this many bytes of payload: ports, acknowledgement number, window, options
-/// and flags must be equal, except for FIN and PSH.
+/// Whether a TCP header continues a run with this many bytes of payload: ports, acknowledgement
+/// number, window, options and flags must be equal, except for FIN and PSH.
 fn tcp_continues_run(first: &[u8], next: &[u8], payload: usize) -> bool {
     let sequence = |tcp: &[u8]| u32::from_be_bytes([tcp[4], tcp[5], tcp[6], tcp[7]]);
     let flags = |tcp: &[u8]| tcp[13] & !SUPERPACKET_FLAGS;

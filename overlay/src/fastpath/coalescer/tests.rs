@@ -86,7 +86,8 @@ fn with(mut bytes: Vec<u8>, change: impl FnOnce(&mut [u8])) -> Vec<u8> {
     summed(bytes)
 }
 
-/// The packets and superpackets that are written for these packets, each with its offload information.
+/// The packets and superpackets that are written for these packets, each with its offload
+/// information.
 fn merged(packets: &[(Vec<u8>, bool)]) -> Vec<(Offload, Vec<u8>)> {
     let mut coalescer = Coalescer::with_room_for(0, Joins::TcpAndUdp);
     let mut bytes = vec![];

@@ -1,4 +1,5 @@
-//! Packets to a guest must fit its tunnel and have checksums, and the MSS in a guest's SYN must be lowered.
+//! Packets to a guest must fit its tunnel and have checksums, and the MSS in a guest's SYN must be
+//! lowered.
 
 use super::mtu::{partial, size_of, syn};
 use super::*;

@@ -45,7 +45,8 @@ impl Path {
         tables
     }
 
-    /// Sends a packet. Returns the result, and the packets that arrive at the other end, each with `is_checksum_offloaded`.
+    /// Sends a packet. Returns the result, and the packets that arrive at the other end, each with
+    /// `is_checksum_offloaded`.
     fn cross(&self, offload: Offload, packet: &[u8]) -> (Outbound, Vec<(Vec<u8>, bool)>) {
         let mut batches = SegmentBatches::new();
         let mut out = vec![];
@@ -113,7 +114,8 @@ pub(super) fn size_of(syn: &[u8]) -> u16 {
     u16::from_be_bytes(*syn.last_chunk().unwrap())
 }
 
-/// Turns a packet into one without a checksum, as the kernel delivers it: the field contains the sum of the pseudo-header.
+/// Turns a packet into one without a checksum, as the kernel delivers it: the field contains the
+/// sum of the pseudo-header.
 pub(super) fn partial(packet: &[u8]) -> Vec<u8> {
     let mut bytes = packet.to_vec();
     let parsed = Packet::parse(&bytes).unwrap();

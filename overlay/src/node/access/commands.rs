@@ -14,8 +14,8 @@ use wire::record::{Content, OWNER_POLICIES_MAX};
 use wire::{ChunkId, Kind, Name, NodeId, Record};
 
 impl AccessCommands<'_> {
-    /// Signs and publishes a version of the policy that replaces the versions `parents`. Other versions are merged with
-    /// it. Returns its id.
+    /// Signs and publishes a version of the policy that replaces the versions `parents`. Other
+    /// versions are merged with it. Returns its id.
     ///
     /// # Errors
     /// [`CommandError`]; the policy is unchanged.
@@ -31,7 +31,8 @@ impl AccessCommands<'_> {
             return Err(CommandError::PolicyMissing);
         }
 
-        // A plain count, so that no clock decides which version applies. `membership::is_ahead` limits it.
+        // A plain count, so that no clock decides which version applies. `membership::is_ahead`
+        // limits it.
         let records = self.node.directory.registry().of_kind(Kind::Policy);
         let numbers = records
             .filter(|it| !self.node.members().is_void_record(it))
@@ -100,7 +101,8 @@ impl AccessCommands<'_> {
         Ok(format!("{}@{}", guest.name, guest.host_name))
     }
 
-    /// Questions for the Rego documents. Call it after [`Node::poll_output`], and answer with [`crate::AccessCommands::handle_rego`].
+    /// Questions for the Rego documents. Call it after [`Node::poll_output`], and answer with
+    /// [`crate::AccessCommands::handle_rego`].
     pub fn poll_rego(&mut self) -> Option<RegoRequest> {
         self.node.access.poll_rego()
     }
@@ -110,8 +112,8 @@ impl AccessCommands<'_> {
         self.node.access.handle_rego(request, results);
     }
 
-    /// Publishes an admin's chunks as our own, so that neither the rules nor their history change with its revocation or
-    /// demotion.
+    /// Publishes an admin's chunks as our own, so that neither the rules nor their history change
+    /// with its revocation or demotion.
     pub(crate) fn take_over_policy(&mut self, admin: NodeId, now: Instant) {
         let records = self.node.directory.registry().of_owner(Kind::Policy, admin);
         let valid = records.filter(|record| !self.node.members().is_void_record(record));
@@ -170,8 +172,9 @@ impl<'a> AccessQueries<'a> {
         )
     }
 
-    /// The compiled policy, for [`Table::grants`]. It changes only with an [`Output::Publish`] or [`Output::Zone`]. In a
-    /// network without a policy, each call may compile a table with the default grants.
+    /// The compiled policy, for [`Table::grants`]. It changes only with an [`Output::Publish`] or
+    /// [`Output::Zone`]. In a network without a policy, each call may compile a table with the
+    /// default grants.
     #[must_use]
     pub fn policy_table(self) -> Arc<Table> {
         let compile = || {

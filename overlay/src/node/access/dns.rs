@@ -74,7 +74,8 @@ impl AccessQueries<'_> {
             .collect()
     }
 
-    /// Checks that a server is in the mesh. A machine is stored by its name, which stays when its address or keys change.
+    /// Checks that a server is in the mesh. A machine is stored by its name, which stays when its
+    /// address or keys change.
     fn name_server(self, server: &Server) -> Result<Server, CommandError> {
         if let Server::Address(address) = server
             && !self.node.members().is_inside(*address)

@@ -18,7 +18,8 @@ use wire::policy::PolicyFiles;
 use wire::service::Protocol;
 use wire::{Claims, Name, NodeId};
 
-/// All machines and subnets, without services. A node whose name belongs to another is left out until it has a new one.
+/// All machines and subnets, without services. A node whose name belongs to another is left out
+/// until it has a new one.
 pub(crate) fn inventory(
     members: &Members,
     naming: &Naming,
@@ -95,7 +96,8 @@ pub(crate) fn inventory(
     }
 }
 
-/// Adds the instances of a service to an inventory. Unhealthy ones count too: their connections stay open.
+/// Adds the instances of a service to an inventory. Unhealthy ones count too: their connections
+/// stay open.
 pub fn add_service(inventory: &mut Inventory, zone: &Zone, name: &Name) {
     if !zone.known.covers(wire::ShardKey::of_name(name.as_str())) {
         inventory.unknown_services.insert(name.clone());

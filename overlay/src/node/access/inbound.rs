@@ -1,6 +1,8 @@
-//! The inbound filter: what other members may reach at this machine's own addresses, whatever the policy allows.
+//! The inbound filter: what other members may reach at this machine's own addresses, whatever the
+//! policy allows.
 //!
-//! It **must never** depend on records, only on the owner's settings and on the services that this node publishes.
+//! It **must never** depend on records, only on the owner's settings and on the services that this
+//! node publishes.
 
 use crate::node::AccessCommands;
 use crate::node::AccessQueries;
@@ -14,7 +16,8 @@ use std::time::Instant;
 /// The traffic that the owner lets other members send to this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exposure {
-    /// Whether the ports of the services that this node publishes are open, and ping while there are any.
+    /// Whether the ports of the services that this node publishes are open, and ping while there
+    /// are any.
     pub has_published: bool,
     /// Traffic that is always open.
     pub ports: Ports,
@@ -47,8 +50,8 @@ impl InboundState {
 }
 
 impl AccessCommands<'_> {
-    /// Sets the owner's inbound filter. With `None`, a public member exposes what it publishes, and any other member
-    /// everything.
+    /// Sets the owner's inbound filter. With `None`, a public member exposes what it publishes, and
+    /// any other member everything.
     pub fn handle_exposure(&mut self, exposure: Option<Exposure>) {
         self.node.access.inbound.exposure = exposure;
         self.node.tables.outdate();

@@ -1,4 +1,5 @@
-//! Decides when Rego documents are evaluated, and keeps their answers. The Node's caller evaluates them.
+//! Decides when Rego documents are evaluated, and keeps their answers. The Node's caller evaluates
+//! them.
 
 use crate::limits::{REGO_BATCH_MAX, REGO_PAIRS_MAX};
 use policy::{Inventory, Machine, RegoResults, Table, files};
@@ -43,7 +44,8 @@ impl RegoCache {
         }
     }
 
-    /// Forgets machines that have changed. Returns whether there are new results since the last call.
+    /// Forgets machines that have changed. Returns whether there are new results since the last
+    /// call.
     pub(super) fn handle_inventory(&mut self, inventory: &Inventory) -> bool {
         let machines: BTreeSet<&Machine> = inventory.machines.iter().collect();
         self.results
@@ -52,7 +54,8 @@ impl RegoCache {
         std::mem::take(&mut self.has_new_results)
     }
 
-    /// Finds the pairs without an answer. Both directions are needed, because replies are checked too.
+    /// Finds the pairs without an answer. Both directions are needed, because replies are checked
+    /// too.
     pub(super) fn handle_sessions(
         &mut self,
         peers: impl FnOnce() -> BTreeSet<NodeId>,
@@ -69,7 +72,8 @@ impl RegoCache {
             .iter()
             .filter(|machine| machine.node == own)
             .collect();
-        // Nodes come before guests, so a member with many guests cannot use up the places of other nodes.
+        // Nodes come before guests, so a member with many guests cannot use up the places of other
+        // nodes.
         let others = machines
             .iter()
             .filter(|machine| machine.node == own || peers.contains(&machine.node));

@@ -15,14 +15,16 @@ use wire::{Claims, Kind, Name, NodeId, Record, Revision};
 pub struct MachinePolicy {
     /// The name of the machine's node.
     pub name: Name,
-    /// Its latest report. `None` if it runs an older version, or if no running node has heard from it.
+    /// Its latest report. `None` if it runs an older version, or if no running node has heard from
+    /// it.
     pub report: Option<PolicyReport>,
     /// The highest protocol revision that it supports; `None` if unknown.
     pub revision: Option<Revision>,
 }
 
 impl AccessCommands<'_> {
-    /// Notes that the caller answers [`crate::AccessCommands::poll_rego`] by evaluating the documents, and reports that to the network.
+    /// Notes that the caller answers [`crate::AccessCommands::poll_rego`] by evaluating the
+    /// documents, and reports that to the network.
     pub fn handle_rego_support(&mut self, now: Instant) {
         self.node.access.handle_rego_support();
         self.report_policy(now);
@@ -50,7 +52,8 @@ impl AccessCommands<'_> {
 }
 
 impl AccessQueries<'_> {
-    /// The policy on each invited member, including this one, ordered by name. Public members do not report theirs.
+    /// The policy on each invited member, including this one, ordered by name. Public members do
+    /// not report theirs.
     #[must_use]
     pub fn machine_policies(self) -> Vec<MachinePolicy> {
         let invited = self.node.members().invited();
@@ -87,8 +90,8 @@ impl AccessQueries<'_> {
         }
     }
 
-    /// One sentence for each group of machines that would not apply a new version with these files as it is written.
-    /// `document` contains the rules of `files`.
+    /// One sentence for each group of machines that would not apply a new version with these files
+    /// as it is written. `document` contains the rules of `files`.
     #[must_use]
     pub fn policy_warnings(
         self,
@@ -165,7 +168,8 @@ pub(crate) fn key_of_report(owner: NodeId) -> Key {
 enum Obstacle {
     NoPolicies,
     UnknownRules,
-    /// An older admin numbered a version by its fast clock, and older nodes reject numbers that are ahead of theirs.
+    /// An older admin numbered a version by its fast clock, and older nodes reject numbers that are
+    /// ahead of theirs.
     FutureNumber,
     NoRego,
     RegoUnknown,
@@ -184,33 +188,42 @@ impl Obstacle {
         match self {
             Self::NoPolicies => {
                 format!(
-                    "the older Hopmesh on {names} ignores policies and allows all traffic: upgrade it first"
+                    "the older Hopmesh on {names} ignores policies and allows all traffic: \
+                     upgrade it first"
                 )
             }
             Self::UnknownRules => {
                 format!(
-                    "the older Hopmesh on {names} cannot read these rules and would deny all traffic: upgrade it first"
+                    "the older Hopmesh on {names} cannot read these rules and would deny all \
+                     traffic: upgrade it first"
                 )
             }
             Self::FutureNumber => format!(
-                "an earlier version was signed with a fast clock, so an older Hopmesh on {names} would ignore this one: upgrade it first"
+                "an earlier version was signed with a fast clock, so an older Hopmesh on {names} \
+                 would ignore this one: upgrade it first"
             ),
             Self::NoRego => {
                 format!(
-                    "Hopmesh on {names} was built without Rego, so Rego documents would allow nothing there"
+                    "Hopmesh on {names} was built without Rego, so Rego documents would allow \
+                     nothing there"
                 )
             }
             Self::RegoUnknown => format!(
-                "Hopmesh on {names} does not report whether it evaluates Rego; if not, Rego documents allow nothing there"
+                "Hopmesh on {names} does not report whether it evaluates Rego; if not, Rego \
+                 documents allow nothing there"
             ),
             Self::OpenWorkloads => format!(
-                "the older Hopmesh on {names} ignores deploy: and host: while the default is \"allow\", so every member can run programs and read secrets there: upgrade it first"
+                "the older Hopmesh on {names} ignores deploy: and host: while the default is \
+                 \"allow\", so every member can run programs and read secrets there: upgrade it \
+                 first"
             ),
             Self::WeakWorkloads => format!(
-                "the older Hopmesh on {names} does not protect the names of workloads, or its topics from their authors: upgrade it first"
+                "the older Hopmesh on {names} does not protect the names of workloads, or its \
+                 topics from their authors: upgrade it first"
             ),
             Self::FreeNames => format!(
-                "the older Hopmesh on {names} lets any member take the name in a service: rule once its owner withdraws it: upgrade it first"
+                "the older Hopmesh on {names} lets any member take the name in a service: rule \
+                 once its owner withdraws it: upgrade it first"
             ),
         }
     }

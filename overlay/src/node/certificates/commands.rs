@@ -8,8 +8,8 @@ use std::time::Instant;
 use wire::Name;
 
 impl CertificatesCommands<'_> {
-    /// Starts to request and issue certificates for the zone `NETWORK.suffix`. Before this call, the Node ignores all
-    /// messages about them.
+    /// Starts to request and issue certificates for the zone `NETWORK.suffix`. Before this call,
+    /// the Node ignores all messages about them.
     pub fn start_certificates(&mut self, suffix: &str, saved: SavedCertificates, now: Instant) {
         let zone = format!(
             "{}.{}",
@@ -34,8 +34,9 @@ impl CertificatesCommands<'_> {
         }
     }
 
-    /// Requests the certificate of this node's name or of one of its services, and renews it for as long as the node
-    /// has that name. [`Event::Certified`] reports each new certificate. HTTPS services need no request.
+    /// Requests the certificate of this node's name or of one of its services, and renews it for as
+    /// long as the node has that name. [`Event::Certified`] reports each new certificate. HTTPS
+    /// services need no request.
     ///
     /// # Errors
     /// If this node cannot have a certificate for the name.
@@ -58,7 +59,8 @@ impl CertificatesCommands<'_> {
 }
 
 impl<'a> CertificatesQueries<'a> {
-    /// The zone of the certificates, such as `home.internal`; empty before [`crate::CertificatesCommands::start_certificates`].
+    /// The zone of the certificates, such as `home.internal`; empty before
+    /// [`crate::CertificatesCommands::start_certificates`].
     #[must_use]
     pub fn certificate_zone(self) -> &'a str {
         self.node
@@ -107,7 +109,8 @@ impl<'a> CertificatesQueries<'a> {
             .read_context(|context| certificates.why_missing(Some(name), context), now))
     }
 
-    /// The CA's certificate in DER. The root key has signed it, and it permits only [`crate::CertificatesQueries::certificate_zone`].
+    /// The CA's certificate in DER. The root key has signed it, and it permits only
+    /// [`crate::CertificatesQueries::certificate_zone`].
     ///
     /// # Errors
     /// The reason why this node does not have it.

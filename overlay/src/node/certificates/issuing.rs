@@ -1,5 +1,5 @@
-//! Answers requests for certificates: any node passes on the CA, a holder of the root key signs intermediates, and an
-//! admin signs the certificates of names.
+//! Answers requests for certificates: any node passes on the CA, a holder of the root key signs
+//! intermediates, and an admin signs the certificates of names.
 
 use super::store::intermediate_days;
 use super::{Certificates, CertificatesOutput, Context};
@@ -10,7 +10,8 @@ use wire::certificate::{CertificateMessage, PublicKey, Refusal, Signed, Subject}
 use wire::{Claims, Name, NodeId, ShardKey};
 
 impl Certificates {
-    /// The answer to a request of a peer, or of this node itself. Only admins send refusals; other nodes stay silent.
+    /// The answer to a request of a peer, or of this node itself. Only admins send refusals; other
+    /// nodes stay silent.
     pub(super) fn answer(
         &mut self,
         node: NodeId,
@@ -123,14 +124,17 @@ impl Certificates {
 }
 
 impl Context<'_> {
-    /// The first day of new certificates. They are also valid for a client whose clock is a day behind.
+    /// The first day of new certificates. They are also valid for a client whose clock is a day
+    /// behind.
     fn yesterday(&self) -> Option<u16> {
         self.today.saturating_sub(1).try_into().ok()
     }
 
-    /// Whether a node may have the certificate of a name: its own name, or one under which it may publish.
+    /// Whether a node may have the certificate of a name: its own name, or one under which it may
+    /// publish.
     fn may_certify(&self, requester: &Claims, name: &Name) -> bool {
-        // Anyone can become a public member. An admin may still refuse a provisional one, and cannot revoke a certificate.
+        // Anyone can become a public member. An admin may still refuse a provisional one, and
+        // cannot revoke a certificate.
         if requester.roles.is_public() || requester.roles.is_provisional {
             return false;
         }
@@ -140,8 +144,9 @@ impl Context<'_> {
         let Some(ownership) = self.naming.ownership(name, self.members) else {
             return requester.services.contains(name);
         };
-        // Until a claim is attested, an earlier one may still arrive. An admin never attests a reserved name, a
-        // name in a shard that it does not hold, anything while it is alone, or the claim of an ephemeral member.
+        // Until a claim is attested, an earlier one may still arrive. An admin never attests a
+        // reserved name, a name in a shard that it does not hold, anything while it is alone, or
+        // the claim of an ephemeral member.
         let is_settled = ownership.holder.basis() != registry::claim::OwnershipBasis::Claimed
             || ownership.hosts.is_some()
             || requester.node == self.own().node

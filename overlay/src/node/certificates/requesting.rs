@@ -1,5 +1,5 @@
-//! Requests certificates in rounds. Each round lists what is missing or old, and asks this node itself and then some
-//! peers. The pause between rounds grows while they fail.
+//! Requests certificates in rounds. Each round lists what is missing or old, and asks this node
+//! itself and then some peers. The pause between rounds grows while they fail.
 
 use super::store::Store;
 use super::{Certificates, CertificatesOutput, Context};

@@ -24,7 +24,8 @@ pub struct Certificate {
     pub expires_s: u64,
 }
 
-/// The content of [`crate::state::StateFile::Certificates`]. It has no secrets, because all keys are derived.
+/// The content of [`crate::state::StateFile::Certificates`]. It has no secrets, because all keys
+/// are derived.
 #[derive(Debug, Clone, Default, Encode, Decode)]
 pub struct SavedCertificates {
     #[n(0)]
@@ -126,7 +127,8 @@ impl Store {
         is_new
     }
 
-    /// Keeps a certificate if it was requested and is better than the present one. Returns whether it did.
+    /// Keeps a certificate if it was requested and is better than the present one. Returns whether
+    /// it did.
     pub(super) fn accept_leaf(&mut self, name: &Name, leaf: Leaf, today: u32) -> bool {
         let Some(present) = self.saved.names.get(name) else {
             return false;
@@ -215,13 +217,15 @@ impl Store {
     }
 }
 
-/// Whether a certificate is valid, and outlasts the present one. An issuer with a wrong clock therefore does no harm.
+/// Whether a certificate is valid, and outlasts the present one. An issuer with a wrong clock
+/// therefore does no harm.
 fn is_better(days: &Range<u32>, present: Option<Range<u32>>, today: u32) -> bool {
     days.contains(&today)
         && present.is_none_or(|present| !present.contains(&today) || present.end < days.end)
 }
 
-/// Whether a certificate is missing, invalid, or should be renewed. One that was cut short is due early.
+/// Whether a certificate is missing, invalid, or should be renewed. One that was cut short is due
+/// early.
 fn is_due(days: Option<Range<u32>>, life_days: u32, today: u32) -> bool {
     days.is_none_or(|days| {
         !days.contains(&today) || days.end - today <= life_days - CERTIFICATE_RENEWAL_DAYS

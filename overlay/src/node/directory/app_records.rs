@@ -1,4 +1,5 @@
-//! Application records: publishes those of local programs, and provides a snapshot of all that this node holds.
+//! Application records: publishes those of local programs, and provides a snapshot of all that this
+//! node holds.
 //!
 //! ```text
 //! put, delete ─▶ own permanent records, on disk ─▶ signed records, replicated like services
@@ -6,9 +7,9 @@
 //! find ─▶ nodes of the name's shard (`lookup`) ─▶ snapshot, which is then complete for this name
 //! ```
 //!
-//! The list of own permanent records decides what this node publishes, whatever old records return from other nodes. A
-//! leased record exists only as a signed record, which expires if its program does not put it again. This module must
-//! not interpret names or values.
+//! The list of own permanent records decides what this node publishes, whatever old records return
+//! from other nodes. A leased record exists only as a signed record, which expires if its program
+//! does not put it again. This module must not interpret names or values.
 
 use super::{Context, Directory, DirectoryOutput};
 use crate::app_record::{AppRecord, AppRecords, OwnAppRecord};
@@ -30,7 +31,8 @@ use zeroize::Zeroizing;
 pub enum AppRecordError {
     /// This node is a public member of an open network.
     #[error(
-        "a machine that joined with the public link cannot publish records: ask an admin for an invite"
+        "a machine that joined with the public link cannot publish records: ask an admin for an \
+         invite"
     )]
     Public,
     /// This node was revoked.
@@ -38,22 +40,26 @@ pub enum AppRecordError {
     Revoked,
     /// The record would be too long.
     #[error(
-        "name and value of a record have at most {APP_RECORD_LENGTH_MAX} bytes together: publish a digest of larger data, and serve the data at this machine's mesh address"
+        "name and value of a record have at most {APP_RECORD_LENGTH_MAX} bytes together: publish \
+         a digest of larger data, and serve the data at this machine's mesh address"
     )]
     TooLong,
     /// The time to live is out of range.
     #[error(
-        "the time to live of a record is {TTL_S_MIN} to {APP_LEASE_TTL_S_MAX} seconds: renew the record before that by putting it again, or put a permanent one"
+        "the time to live of a record is {TTL_S_MIN} to {APP_LEASE_TTL_S_MAX} seconds: renew the \
+         record before that by putting it again, or put a permanent one"
     )]
     Ttl,
     /// The namespace has too many records on this node.
     #[error(
-        "the namespace {0} has {NAMESPACE_RECORDS_MAX} records on this machine: delete some, or combine several into one"
+        "the namespace {0} has {NAMESPACE_RECORDS_MAX} records on this machine: delete some, or \
+         combine several into one"
     )]
     NamespaceFull(String),
     /// All namespaces together have used too many names on this node.
     #[error(
-        "programs on this machine have used too many record names: use earlier names again; an ended lease counts for up to two days, and a deleted permanent record for 400 days"
+        "programs on this machine have used too many record names: use earlier names again; an \
+         ended lease counts for up to two days, and a deleted permanent record for 400 days"
     )]
     TooManyNames,
     /// This node has no such record.
@@ -96,8 +102,8 @@ impl Applications {
             .get_or_insert(self.made.map_or(now, |made| now.max(made + pause)));
     }
 
-    /// Handles a record that has become the latest for its key. Returns whether nodes must remember the change across a
-    /// restart, as they need not after the renewal of a lease.
+    /// Handles a record that has become the latest for its key. Returns whether nodes must remember
+    /// the change across a restart, as they need not after the renewal of a lease.
     pub(super) fn handle_record(&mut self, record: &Record, now: Instant) -> bool {
         let is_of_application = record.body().kind.is_of_application();
         if is_of_application {
@@ -188,9 +194,9 @@ impl Directory {
         self.knows(&name) || self.is_fresh(&name, now) || self.start_name_query(&name, context, now)
     }
 
-    /// Publishes those of our permanent records that other nodes hold in another version, and withdraws those
-    /// that we no longer have. Needed after a start, and when a peer returns a record of ours from before our
-    /// state was lost.
+    /// Publishes those of our permanent records that other nodes hold in another version, and
+    /// withdraws those that we no longer have. Needed after a start, and when a peer returns a
+    /// record of ours from before our state was lost.
     pub(crate) fn publish_app_records(&mut self, context: &Context<'_>, now: Instant) {
         let published = self.registry.of_owner(Kind::AppRecord, self.own);
         let published = published.filter_map(|record| record.body().name.parse().ok());
@@ -269,8 +275,8 @@ impl Directory {
             .is_some_and(|record| !record.is_tombstone())
     }
 
-    /// Fails if a new record would exceed a quota. The namespace's quota protects the programs on this node from each
-    /// other; that of all names is the one that other nodes enforce.
+    /// Fails if a new record would exceed a quota. The namespace's quota protects the programs on
+    /// this node from each other; that of all names is the one that other nodes enforce.
     fn check_name_quotas(&self, name: &AppRecordName, key: &Key) -> Result<(), AppRecordError> {
         if self.is_live(key) {
             return Ok(());
@@ -301,7 +307,8 @@ impl Directory {
         state::encode(&records.collect::<Vec<_>>())
     }
 
-    /// Builds and publishes a new snapshot if one is due. It may equal the previous one, because callers wait for it.
+    /// Builds and publishes a new snapshot if one is due. It may equal the previous one, because
+    /// callers wait for it.
     pub(super) fn run_app_records(&mut self, context: &Context<'_>, now: Instant) {
         if self.applications.next.is_none_or(|at| now < at) {
             return;

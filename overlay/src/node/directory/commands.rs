@@ -1,4 +1,5 @@
-//! Commands of programs on this machine: application records, and lookups of names in shards of other nodes.
+//! Commands of programs on this machine: application records, and lookups of names in shards of
+//! other nodes.
 
 use crate::app_record::AppRecords;
 use crate::node::AppRecordError;
@@ -10,11 +11,13 @@ use wire::Name;
 use wire::record::AppRecordName;
 
 impl DirectoryCommands<'_> {
-    /// Publishes an application record, or replaces the one with this name. With a time to live, it ends after this time
-    /// unless it is put again. Otherwise it is permanent, and written to disk before later outputs.
+    /// Publishes an application record, or replaces the one with this name. With a time to live, it
+    /// ends after this time unless it is put again. Otherwise it is permanent, and written to disk
+    /// before later outputs.
     ///
-    /// Other nodes forward 20 changes a second of one node ([`registry::limits::GOSSIP_INTERVAL`]), including those of its
-    /// services. Further ones spread by comparison, which takes some seconds.
+    /// Other nodes forward 20 changes a second of one node ([`registry::limits::GOSSIP_INTERVAL`]),
+    /// including those of its services. Further ones spread by comparison, which takes some
+    /// seconds.
     ///
     /// # Errors
     /// [`AppRecordError`]; nothing has changed then.
@@ -31,7 +34,8 @@ impl DirectoryCommands<'_> {
         )
     }
 
-    /// Deletes an application record of this node. It ends on all nodes, including those that are offline now.
+    /// Deletes an application record of this node. It ends on all nodes, including those that are
+    /// offline now.
     ///
     /// # Errors
     /// [`AppRecordError::Revoked`] and [`AppRecordError::NotFound`].
@@ -46,10 +50,12 @@ impl DirectoryCommands<'_> {
         )
     }
 
-    /// Fetches the application records with this name from the nodes of its shard, if they are not all here. Within
-    /// about two seconds, a snapshot follows for which [`AppRecords::is_complete_for`] this name. If none follows, no
-    /// member that holds the name has answered. Gossip keeps the records up to date until 30 s after the last call. If
-    /// more than [`wire::control::FOUND_MAX`] nodes have records with this name, only some of them are found.
+    /// Fetches the application records with this name from the nodes of its shard, if they are not
+    /// all here. Within about two seconds, a snapshot follows for which
+    /// [`AppRecords::is_complete_for`] this name. If none follows, no member that holds the name
+    /// has answered. Gossip keeps the records up to date until 30 s after the last call. If more
+    /// than [`wire::control::FOUND_MAX`] nodes have records with this name, only some of them are
+    /// found.
     ///
     /// Returns false if too many lookups are in progress.
     pub fn find_record(&mut self, name: &AppRecordName, now: Instant) -> bool {
@@ -59,8 +65,9 @@ impl DirectoryCommands<'_> {
         )
     }
 
-    /// Looks up a service name, here or at members that hold its shard. The result is [`crate::Output::Found`], after at
-    /// most two seconds. Returns false if too many lookups are in progress; there is no result then.
+    /// Looks up a service name, here or at members that hold its shard. The result is
+    /// [`crate::Output::Found`], after at most two seconds. Returns false if too many lookups are
+    /// in progress; there is no result then.
     pub fn find(&mut self, name: &Name, now: Instant) -> bool {
         self.node
             .with_directory(|directory, context| directory.find(name, context, now), now)
@@ -68,13 +75,15 @@ impl DirectoryCommands<'_> {
 }
 
 impl DirectoryQueries<'_> {
-    /// The application records that this node holds. Changes arrive as [`crate::Output::AppRecords`].
+    /// The application records that this node holds. Changes arrive as
+    /// [`crate::Output::AppRecords`].
     #[must_use]
     pub fn app_records(self) -> Arc<AppRecords> {
         self.node.directory.app_records().clone()
     }
 
-    /// Whether [`crate::DirectoryQueries::app_records`] contains all changes so far. If not, [`crate::Output::AppRecords`] follows soon.
+    /// Whether [`crate::DirectoryQueries::app_records`] contains all changes so far. If not,
+    /// [`crate::Output::AppRecords`] follows soon.
     #[must_use]
     pub fn has_current_app_records(self) -> bool {
         self.node.directory.has_current_app_records()

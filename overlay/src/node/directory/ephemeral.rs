@@ -1,6 +1,7 @@
 //! The leases that keep ephemeral members: their own member records, and reissues by admins.
 //!
-//! A reissue reserves name and address until the machine has started. From then on, only its member record counts.
+//! A reissue reserves name and address until the machine has started. From then on, only its member
+//! record counts.
 
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{ENDED_EPHEMERALS_MAX, EPHEMERAL_RENEWAL, LEASES_DELAY, PERSIST_DELAY};
@@ -11,7 +12,8 @@ use wire::record::{Authority, Content, EPHEMERAL_TTL_S, Key, TTL_S_MIN};
 use wire::{Claims, Kind, NodeId, Record};
 
 impl Directory {
-    /// Lifetime in seconds of a record that we publish and cannot withdraw; 0 if it is valid until it is replaced.
+    /// Lifetime in seconds of a record that we publish and cannot withdraw; 0 if it is valid until
+    /// it is replaced.
     pub(super) fn lifetime_s(&self, content: &Content, key: &Key, context: &Context<'_>) -> u32 {
         let (Content::Member { chain, .. } | Content::Reissue { chain }) = content else {
             return 0;
@@ -29,7 +31,8 @@ impl Directory {
             };
         }
 
-        // A restriction must stay, like a revocation. Otherwise the machine could return with its earlier credential.
+        // A restriction must stay, like a revocation. Otherwise the machine could return with its
+        // earlier credential.
         let is_restricted = self
             .reissues_for(claims.node)
             .any(|held| held.ttl().is_none())
@@ -40,7 +43,8 @@ impl Directory {
         if is_restricted { 0 } else { EPHEMERAL_TTL_S }
     }
 
-    /// Whether our member record is a lease that needs a renewal: by its age, or because the clock has changed.
+    /// Whether our member record is a lease that needs a renewal: by its age, or because the clock
+    /// has changed.
     pub(crate) fn is_renewal_due(&self, unix_s: u64, now: Instant) -> bool {
         let is_due = |record: &Record| {
             let by_clock = Duration::from_secs(unix_s.abs_diff(record.body().not_before_s));
@@ -55,7 +59,8 @@ impl Directory {
                 .is_none_or(is_due)
     }
 
-    /// Gives the shortest lifetime to the member records that we publish from now on, if they are leases.
+    /// Gives the shortest lifetime to the member records that we publish from now on, if they are
+    /// leases.
     pub(crate) fn handle_close(&mut self) {
         self.is_closing = true;
     }
@@ -75,7 +80,8 @@ impl Directory {
             .filter(move |record| record.body().name == name)
     }
 
-    /// Deletes the records of an ephemeral member whose lease has ended. Every node does that without a message.
+    /// Deletes the records of an ephemeral member whose lease has ended. Every node does that
+    /// without a message.
     pub(crate) fn forget_ephemeral(&mut self, node: NodeId, now: Instant) {
         let reissues: Vec<Key> = self.reissues_for(node).map(Record::key).collect();
         for key in reissues {
@@ -98,8 +104,8 @@ impl Directory {
         });
     }
 
-    /// The age of a record from the state file, by the wall clock. Our own lease counts as ended, because it may be the
-    /// short one of our last shutdown.
+    /// The age of a record from the state file, by the wall clock. Our own lease counts as ended,
+    /// because it may be the short one of our last shutdown.
     pub(super) fn stored_age(&self, record: &Record, context: &Context<'_>) -> Duration {
         let is_our_lease = record.key() == key_of_member(self.own);
         if is_our_lease || is_postdated(record, context) {
@@ -109,7 +115,8 @@ impl Directory {
     }
 }
 
-/// Whether a record is an ephemeral member's lease with a date in the future. It would not age while nodes pass it on.
+/// Whether a record is an ephemeral member's lease with a date in the future. It would not age
+/// while nodes pass it on.
 pub(super) fn is_postdated(record: &Record, context: &Context<'_>) -> bool {
     let body = record.body();
     let is_lease = body.kind.has_credential() && record.ttl().is_some();

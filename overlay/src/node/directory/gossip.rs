@@ -1,7 +1,8 @@
-//! Gossip: the directory's side of Plumtree ([`registry::Plumtree`]), which forwards new records from neighbour to
-//! neighbour.
+//! Gossip: the directory's side of Plumtree ([`registry::Plumtree`]), which forwards new records
+//! from neighbour to neighbour.
 //!
-//! In a full mesh, all connected peers are neighbours, and any of their links can be part of the tree.
+//! In a full mesh, all connected peers are neighbours, and any of their links can be part of the
+//! tree.
 
 use super::Directory;
 use super::records::have_entry;
@@ -98,8 +99,8 @@ impl Directory {
         self.gossip.next = Some(now);
     }
 
-    /// Sends all further records to every neighbour directly. Called before a shutdown, when neighbours can no longer
-    /// request them.
+    /// Sends all further records to every neighbour directly. Called before a shutdown, when
+    /// neighbours can no longer request them.
     pub(crate) fn broadcast_to_all(&mut self) {
         self.refresh_gossip_neighbours();
         self.gossip.broadcast.send_to_all();
@@ -154,7 +155,8 @@ impl Directory {
         }
     }
 
-    /// Removes records that the peer does not hold from a gossip message; `None` if nothing is left.
+    /// Removes records that the peer does not hold from a gossip message; `None` if nothing is
+    /// left.
     pub(crate) fn known_entry(
         &self,
         node: &NodeId,

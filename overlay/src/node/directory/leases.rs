@@ -1,5 +1,5 @@
-//! Leases of all nodes: which nodes may publish them, how old they are, when they expire, and which are written to
-//! disk.
+//! Leases of all nodes: which nodes may publish them, how old they are, when they expire, and which
+//! are written to disk.
 
 use super::ephemeral::is_postdated;
 use super::{Context, Directory, DirectoryOutput};
@@ -12,8 +12,8 @@ use wire::record::{APP_RECORD_MEMORY_S, Authority, Content, Key, Lease};
 use wire::{Kind, Record};
 
 impl Directory {
-    /// Signs a lease of ours with the next sequence number and broadcasts it. Does nothing if the kind is newer than
-    /// the protocol revisions that we speak.
+    /// Signs a lease of ours with the next sequence number and broadcasts it. Does nothing if the
+    /// kind is newer than the protocol revisions that we speak.
     pub(crate) fn publish_lease(
         &mut self,
         content: &Content,
@@ -51,7 +51,8 @@ impl Directory {
         self.publish_lease(&content, key, ttl_s, BTreeMap::new(), context, now);
     }
 
-    /// Age of a record in whole seconds, rounded, to send along with it; `None` if it is not a lease.
+    /// Age of a record in whole seconds, rounded, to send along with it; `None` if it is not a
+    /// lease.
     pub(crate) fn age_s(&self, record: &Record, now: Instant) -> Option<u32> {
         let age = self.registry.age(record, now)?;
         Some(u32::try_from((age.as_millis() + 500) / 1000).unwrap_or(u32::MAX))
@@ -97,13 +98,14 @@ impl Directory {
         }
     }
 
-    /// The next expiry, delayed by [`LEASE_SLACK`] so that leases with similar expiry times expire together.
+    /// The next expiry, delayed by [`LEASE_SLACK`] so that leases with similar expiry times expire
+    /// together.
     pub(super) fn lease_deadline(&self) -> Option<Instant> {
         self.registry.deadline().map(|at| at + LEASE_SLACK)
     }
 
-    /// The stored leases and the sequences of all leases, for the state file. `system_s` is the system clock, in seconds since
-    /// 1970.
+    /// The stored leases and the sequences of all leases, for the state file. `system_s` is the
+    /// system clock, in seconds since 1970.
     pub(crate) fn stored_leases(&self, system_s: u64, now: Instant) -> Leases {
         let lease = |record: &Record| {
             (
@@ -113,7 +115,8 @@ impl Directory {
         };
         let kinds = Kind::all().filter(|kind| kind.can_be_withdrawn() && kind.rules().is_stored);
 
-        // Other nodes hold the application records that do not fit. Tombstones are short, and must not be lost.
+        // Other nodes hold the application records that do not fit. Tombstones are short, and must
+        // not be lost.
         let mut app_bytes = 0;
         let fits = |record: &&Record| {
             let is_limited = record.body().kind == Kind::AppRecord && !record.is_tombstone();
@@ -138,8 +141,8 @@ impl Directory {
         }
     }
 
-    /// Restores leases from before the restart. They have aged by the time that the wall clock shows since they were
-    /// written, even if the clock was set in between.
+    /// Restores leases from before the restart. They have aged by the time that the wall clock
+    /// shows since they were written, even if the clock was set in between.
     pub(crate) fn restore_leases(&mut self, leases: Leases, context: &Context<'_>, now: Instant) {
         let off = Duration::from_secs(context.system_s.saturating_sub(leases.written_s));
         for (record, age) in leases.claims {
@@ -166,9 +169,10 @@ impl Directory {
         }
 
         for sequence in leases.sequences {
-            // Do not raise the floor for our own leases: if a peer still has one, we want to receive it and withdraw
-            // it, because our last withdrawal before a crash may have reached no peer. The sequence numbers of this run
-            // are higher than those of all earlier runs anyway.
+            // Do not raise the floor for our own leases: if a peer still has one, we want to
+            // receive it and withdraw it, because our last withdrawal before a crash may have
+            // reached no peer. The sequence numbers of this run are higher than those of all
+            // earlier runs anyway.
             let is_of_others =
                 sequence.key.kind.can_be_withdrawn() && sequence.key.owner != self.own;
             let is_known = self.supports_kind(sequence.key.kind);
@@ -182,8 +186,8 @@ impl Directory {
     }
 }
 
-/// Whether the owner of a record may publish records of this kind, and the record is not a lease that expired long ago by
-/// the wall clock, which a peer has replayed.
+/// Whether the owner of a record may publish records of this kind, and the record is not a lease
+/// that expired long ago by the wall clock, which a peer has replayed.
 pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
     let body = record.body();
     let may_sign = match body.kind.rules().authority {
@@ -206,7 +210,8 @@ pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
                         .chain(&body.owner)
                         .is_some_and(|it| it.revision() <= record.revision())
             }),
-        // The attestations of a demoted admin have no effect, but older nodes would send them again and again.
+        // The attestations of a demoted admin have no effect, but older nodes would send them again
+        // and again.
         Authority::AnyAdmin
             if body.kind == Kind::Attestation && context.members.is_demoted(&body.owner) =>
         {

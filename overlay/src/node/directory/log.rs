@@ -1,8 +1,10 @@
-//! The entries of the event log: which are valid, and how an admin adds one. [`crate::log`] reads them.
+//! The entries of the event log: which are valid, and how an admin adds one. [`crate::log`] reads
+//! them.
 //!
-//! When an admin is revoked or demoted, the root key seals its log by naming its last entries. Only those and their
-//! ancestors stay valid. Entries arrive in any order, so a node follows the parents as far as it can, and keeps older
-//! entries until it can decide. A full quota displaces the lowest numbers, so they never block the next ancestor.
+//! When an admin is revoked or demoted, the root key seals its log by naming its last entries. Only
+//! those and their ancestors stay valid. Entries arrive in any order, so a node follows the parents
+//! as far as it can, and keeps older entries until it can decide. A full quota displaces the lowest
+//! numbers, so they never block the next ancestor.
 
 use super::{Context, Directory};
 use ed25519_dalek::SigningKey;
@@ -122,7 +124,8 @@ impl Directory {
         self.publish_record(&Content::LogSeal { seal }, &key, Some(root), context, now);
     }
 
-    /// Whether we can expect to hold an admin's whole log: we have caught up with another connected peer that holds it.
+    /// Whether we can expect to hold an admin's whole log: we have caught up with another connected
+    /// peer that holds it.
     pub(crate) fn has_whole_log(&self, admin: NodeId) -> bool {
         let mut others = self.peers.connected().filter(|peer| peer.node != admin);
         others.any(|peer| {
@@ -194,8 +197,8 @@ impl Directory {
             .map(|(admin, _)| *admin)
     }
 
-    /// Whether a record is a log entry that its owner may not sign. If the owner's credential has not arrived yet, peers
-    /// will send the entry again.
+    /// Whether a record is a log entry that its owner may not sign. If the owner's credential has
+    /// not arrived yet, peers will send the entry again.
     pub(super) fn is_outside_log(&self, record: &Record, context: &Context<'_>) -> bool {
         let owner = &record.body().owner;
         let is_permitted = || match self.sealed_logs.get(owner) {

@@ -1,14 +1,14 @@
-//! Looks up names of services and application records in shards that other nodes hold, and caches the result for a
-//! while.
+//! Looks up names of services and application records in shards that other nodes hold, and caches
+//! the result for a while.
 //!
 //! ```text
 //! find ─▶ known here?  ─▶ Found at once
 //!           └▶ Find ─▶ the two nearest members, then others if those do not answer ─▶ Found with their records
 //! ```
 //!
-//! Records in an answer are verified like any other record. The cached name is then treated as if it were in our own
-//! shard, so gossip keeps it up to date. We believe that a name has no records if two members that hold its shard say
-//! so, or one if no other answers in time.
+//! Records in an answer are verified like any other record. The cached name is then treated as if
+//! it were in our own shard, so gossip keeps it up to date. We believe that a name has no records
+//! if two members that hold its shard say so, or one if no other answers in time.
 
 mod answers;
 
@@ -33,7 +33,8 @@ pub(super) struct Lookups {
     names: BTreeMap<LookupName, Lookup>,
     nonce: u16,
     next: Option<Instant>,
-    /// When to check next whether other nodes have our records of our own names, and the last name that was checked.
+    /// When to check next whether other nodes have our records of our own names, and the last name
+    /// that was checked.
     own_names: Option<Instant>,
     last_own: Option<LookupName>,
 }
@@ -124,7 +125,8 @@ impl Lookups {
         self.own_names = self.own_names.map(|at| at.min(now + OWN_NAMES_PAUSE));
     }
 
-    /// Some of our own names may be outside our shard, because it has shrunk or because they are new.
+    /// Some of our own names may be outside our shard, because it has shrunk or because they are
+    /// new.
     pub(super) fn check_own_names(&mut self, now: Instant) {
         self.own_names.get_or_insert(now + OWN_NAMES_PAUSE);
     }
@@ -181,7 +183,8 @@ impl Directory {
             })
     }
 
-    /// Whether a member has answered a lookup of this name, or none has answered for [`CLAIM_SYNC_TIMEOUT`].
+    /// Whether a member has answered a lookup of this name, or none has answered for
+    /// [`CLAIM_SYNC_TIMEOUT`].
     pub(crate) fn was_asked(&self, name: &Name, now: Instant) -> bool {
         let was_asked =
             |lookup: &Lookup| lookup.answered.is_some() || now >= lookup.began + CLAIM_SYNC_TIMEOUT;
@@ -338,8 +341,9 @@ impl Directory {
             .min();
     }
 
-    /// Schedules a check after we have published a record of a name in another shard. The members that hold the shard
-    /// must have received it, and gossip can get lost where no nodes compare records.
+    /// Schedules a check after we have published a record of a name in another shard. The members
+    /// that hold the shard must have received it, and gossip can get lost where no nodes compare
+    /// records.
     pub(super) fn check_later(&mut self, name: &str, context: &Context<'_>, now: Instant) {
         let Ok(name) = name.parse::<LookupName>() else {
             return;
@@ -358,8 +362,8 @@ impl Directory {
         }
     }
 
-    /// Looks up our own names that are in other shards, to learn the records of other nodes and to send ours to the
-    /// members that lack them.
+    /// Looks up our own names that are in other shards, to learn the records of other nodes and to
+    /// send ours to the members that lack them.
     fn query_own_names(&mut self, context: &Context<'_>, now: Instant) {
         let own: Vec<LookupName> = self
             .own_names(context)
@@ -471,9 +475,9 @@ impl Directory {
         }
     }
 
-    /// Members to query for a name. Members that are known not to hold its shard, or not to know such names, come last,
-    /// after those that are offline. Of the others, those that have reported their shard come first, and then the
-    /// nearest in key space.
+    /// Members to query for a name. Members that are known not to hold its shard, or not to know
+    /// such names, come last, after those that are offline. Of the others, those that have reported
+    /// their shard come first, and then the nearest in key space.
     fn nearest_to(
         &self,
         name: &LookupName,
@@ -507,7 +511,8 @@ impl Directory {
             .collect()
     }
 
-    /// Ends a query: answers the waiting caller, and sends our records to queried members that lack them.
+    /// Ends a query: answers the waiting caller, and sends our records to queried members that lack
+    /// them.
     fn end_query(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
         let Some(lookup) = self.lookups.names.get_mut(name) else {
             return;
@@ -556,8 +561,8 @@ impl Directory {
                 let knows = |entry: &HaveEntry| {
                     entry.key == record.key_hash() && entry.sequence >= record.body().sequence
                 };
-                // An answer holds a limited number of records, so the member may have a record that its
-                // answer omits.
+                // An answer holds a limited number of records, so the member may have a record that
+                // its answer omits.
                 if !entries.iter().any(knows) && entries.len() < usize::from(FOUND_MAX) {
                     self.send_held(&node, record, now);
                     has_sent = true;

@@ -1,8 +1,8 @@
-//! The directory's side of HyParView ([`registry::HyParView`]): requests the sessions that it needs and carries its
-//! messages.
+//! The directory's side of HyParView ([`registry::HyParView`]): requests the sessions that it needs
+//! and carries its messages.
 //!
-//! A small network keeps sessions with all peers, so there it looks for no neighbours and only answers. In a larger
-//! network the neighbours keep the network connected.
+//! A small network keeps sessions with all peers, so there it looks for no neighbours and only
+//! answers. In a larger network the neighbours keep the network connected.
 
 use super::{Directory, DirectoryOutput};
 use crate::limits::{NEIGHBOUR_SUGGESTIONS_MAX, NEIGHBOUR_TRIES};

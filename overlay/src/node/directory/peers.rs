@@ -1,7 +1,9 @@
-//! The peers, as the directory sees them: their connections, what they have reported, and their budgets.
+//! The peers, as the directory sees them: their connections, what they have reported, and their
+//! budgets.
 //!
-//! In an open network, only listed members choose each other as neighbours. An unlisted member receives records from the
-//! listed members that it is connected to, and forwards none, so its arrival and departure never change the broadcast tree.
+//! In an open network, only listed members choose each other as neighbours. An unlisted member
+//! receives records from the listed members that it is connected to, and forwards none, so its
+//! arrival and departure never change the broadcast tree.
 
 use super::{Context, Directory};
 use crate::limits::{FULL_MESH_MAX, PUBLIC_RECORD_WEIGHT, REPLY_BURST, REPLY_BYTES_PER_SECOND};
@@ -103,7 +105,8 @@ impl DirectoryPeers {
         !self.are_we_unlisted && self.by_node.len() - self.unlisted.len() <= FULL_MESH_MAX
     }
 
-    /// Connected peers whose reports may change our shard. A stranger could make us drop nearly all services.
+    /// Connected peers whose reports may change our shard. A stranger could make us drop nearly all
+    /// services.
     pub(super) fn trusted(&self) -> impl Iterator<Item = &DirectoryPeer> {
         self.connected()
             .filter(|peer| !self.public.contains(&peer.node))
@@ -237,8 +240,9 @@ impl Directory {
         self.peers.unlisted.len()
     }
 
-    /// Applies the quota for public members to the owner of a valid record, and returns whether it exceeds their rate.
-    /// Unlike other owners' records, such a record is not even stored, because anti-entropy would spread it.
+    /// Applies the quota for public members to the owner of a valid record, and returns whether it
+    /// exceeds their rate. Unlike other owners' records, such a record is not even stored, because
+    /// anti-entropy would spread it.
     pub(super) fn apply_public_quota(
         &mut self,
         owner: NodeId,

@@ -24,8 +24,9 @@ pub(super) struct Verified {
 }
 
 impl Verified {
-    /// Verifies a record from a peer. Its age is the reported one, but at most the time since the signed date plus
-    /// [`AGE_SLACK`]. If our clock is behind the owner's, a lease lives slightly longer.
+    /// Verifies a record from a peer. Its age is the reported one, but at most the time since the
+    /// signed date plus [`AGE_SLACK`]. If our clock is behind the owner's, a lease lives slightly
+    /// longer.
     pub(super) fn parse(bytes: &[u8], age_s: Option<u32>, context: &Context<'_>) -> Option<Self> {
         let record = Record::verify(bytes).ok()?;
         let signed =
@@ -40,13 +41,15 @@ impl Verified {
 }
 
 impl Directory {
-    /// Adds a record from the state file, and checks it again: the rules may be stricter since the restart.
+    /// Adds a record from the state file, and checks it again: the rules may be stricter since the
+    /// restart.
     pub(crate) fn restore(&mut self, record: Record, context: &Context<'_>, now: Instant) {
         if let Ok(content) = record.content(&context.members.id())
             && !self.is_invalid(&record, &content, context)
         {
             let owner = record.body().owner;
-            // Apply an ended lease too: the Node then removes the other stored records of its member.
+            // Apply an ended lease too: the Node then removes the other stored records of its
+            // member.
             let age = self.stored_age(&record, context);
             self.registry.insert(record, age, now);
             self.handle_log_record(owner, &content);
@@ -74,8 +77,9 @@ impl Directory {
         }
     }
 
-    /// Key hash and sequence of a record that we hold, have forwarded or know a newer version of. Many records arrive
-    /// more than once, and verifying signatures is most of a node's work, so this comes first.
+    /// Key hash and sequence of a record that we hold, have forwarded or know a newer version of.
+    /// Many records arrive more than once, and verifying signatures is most of a node's work, so
+    /// this comes first.
     fn parse_duplicate(&self, bytes: &[u8]) -> Option<HaveEntry> {
         let (key, sequence) = Record::peek(bytes)?;
         if self.registry.is_old(&key, sequence, bytes) {
@@ -153,7 +157,8 @@ impl Directory {
         )
     }
 
-    /// Publishes our records again that are hidden from more nodes than our current credential requires.
+    /// Publishes our records again that are hidden from more nodes than our current credential
+    /// requires.
     pub(crate) fn reveal_own_records(&mut self, context: &Context<'_>, now: Instant) {
         let kinds = Kind::all().filter(|kind| kind.rules().authority == Authority::AnyMember);
         let own = kinds.flat_map(|kind| self.registry.of_owner(kind, self.own));
@@ -213,7 +218,8 @@ impl Directory {
         self.handle_log_record(key.owner, &content);
 
         let is_renewal = was_there && key.kind == Kind::Member && record.ttl().is_some();
-        // The member record shows which node a revocation refers to, so write it as promptly as the revocation.
+        // The member record shows which node a revocation refers to, so write it as promptly as the
+        // revocation.
         let is_of_revoked =
             matches!(&content, Content::Member { chain, .. } if context.members.is_revoked(chain));
         let usual_at = if is_renewal {
@@ -227,7 +233,8 @@ impl Directory {
             usual_at
         };
 
-        // A void record has no effect, so a demoted admin gains neither urgent writes nor unlimited flooding with it.
+        // A void record has no effect, so a demoted admin gains neither urgent writes nor unlimited
+        // flooding with it.
         let is_void = context.members.is_void_content(&content);
         if !is_void && let Some(at) = write_at {
             self.push(DirectoryOutput::Write {
@@ -249,8 +256,8 @@ impl Directory {
             self.broadcast(have, from, now);
         }
 
-        // In a large network, some link always changes, and a comparison costs more than the record. The digests in the
-        // regular probes find a link state that got lost.
+        // In a large network, some link always changes, and a comparison costs more than the
+        // record. The digests in the regular probes find a link state that got lost.
         let is_routine = (key.kind == Kind::LinkState || is_renewal || self.peers.are_we_unlisted)
             && was_there
             && !self.peers.is_full_mesh();
@@ -276,8 +283,8 @@ impl Directory {
         }
     }
 
-    /// Whether no node may publish this record: our revision cannot read it, its signer is no longer an
-    /// admin, or it belongs to a past epoch.
+    /// Whether no node may publish this record: our revision cannot read it, its signer is no
+    /// longer an admin, or it belongs to a past epoch.
     fn is_invalid(&mut self, record: &Record, content: &Content, context: &Context<'_>) -> bool {
         record.revision() > self.revision
             || (record.body().kind.is_private() && context.members.own().claims().roles.is_public())
@@ -295,7 +302,8 @@ impl Directory {
         kind.revision() <= self.revision
     }
 
-    /// Whether a record belongs to an epoch before `latest`. If its epoch is newer, the records of all others are deleted.
+    /// Whether a record belongs to an epoch before `latest`. If its epoch is newer, the records of
+    /// all others are deleted.
     fn is_past_epoch(&mut self, content: &Content, latest: u32) -> bool {
         let Content::Epoch { epoch, .. } = content else {
             return false;
@@ -311,8 +319,8 @@ impl Directory {
         epoch.number < latest
     }
 
-    /// Handles a record of ours that a peer sent back, from before our state was lost or rolled back: the current state
-    /// must be published again.
+    /// Handles a record of ours that a peer sent back, from before our state was lost or rolled
+    /// back: the current state must be published again.
     pub(super) fn handle_outdated(&mut self, key: Key, context: &Context<'_>, now: Instant) {
         if key.kind.is_of_application() {
             self.publish_app_records(context, now);
@@ -321,8 +329,8 @@ impl Directory {
         }
     }
 
-    /// Handles a hash collision: we hold a record whose key differs but has the same hash. Sends it to the peer,
-    /// because summaries contain only hashes and would never reveal the difference.
+    /// Handles a hash collision: we hold a record whose key differs but has the same hash. Sends it
+    /// to the peer, because summaries contain only hashes and would never reveal the difference.
     fn send_colliding_record(&mut self, key: &Key, hash: u64, from: Option<NodeId>, now: Instant) {
         let held = self.registry.by_hashes(&[hash]).first().copied().cloned();
         if let (Some(from), Some(record)) = (from, held.filter(|record| record.key() != *key)) {
@@ -330,8 +338,8 @@ impl Directory {
         }
     }
 
-    /// Sends a revocation, reissued credentials or an epoch to all connected peers. This happens before the record is
-    /// applied, so that a revoked node receives its own revocation.
+    /// Sends a revocation, reissued credentials or an epoch to all connected peers. This happens
+    /// before the record is applied, so that a revoked node receives its own revocation.
     fn flood_record(&mut self, record: &Record, from: Option<NodeId>, now: Instant) {
         let others: Vec<NodeId> = self
             .peers
@@ -344,11 +352,11 @@ impl Directory {
         }
     }
 
-    /// The sequence for our next record with this key: higher than any that an earlier run may have signed without
-    /// writing it.
+    /// The sequence for our next record with this key: higher than any that an earlier run may have
+    /// signed without writing it.
     pub(crate) fn next_sequence(&self, key: &Key, now: Instant) -> u64 {
-        // An expired lease is forgotten at some point. If we reused its sequences, nodes that still remember them would
-        // reject our record, and an old record could become valid again.
+        // An expired lease is forgotten at some point. If we reused its sequences, nodes that still
+        // remember them would reject our record, and an old record could become valid again.
         let passed = if key.kind.can_be_withdrawn() || key.kind.has_credential() {
             now.saturating_duration_since(self.started).as_secs()
         } else {
@@ -359,8 +367,9 @@ impl Directory {
             .max(self.first_sequence.saturating_add(passed))
     }
 
-    /// Signs a record with the next sequence and broadcasts it. Uses the root key if that owns the record, and our own
-    /// key otherwise. Does nothing if the kind is newer than the protocol revisions that we speak.
+    /// Signs a record with the next sequence and broadcasts it. Uses the root key if that owns the
+    /// record, and our own key otherwise. Does nothing if the kind is newer than the protocol
+    /// revisions that we speak.
     pub(crate) fn publish_record(
         &mut self,
         content: &Content,
@@ -398,25 +407,28 @@ impl Directory {
 
 /// Whether a record was signed by an admin that has been revoked or demoted.
 fn is_of_former_admin(content: &Content, members: &Members) -> bool {
-    // The policy must survive an admin that leaves by itself: no other admin may be there to take it over.
+    // The policy must survive an admin that leaves by itself: no other admin may be there to take
+    // it over.
     matches!(content, Content::Policy { by, .. } if members.is_revoked_by_others(&by.claims().node, true))
         || matches!(content, Content::Epoch { by, .. } if members.is_revoked(by))
         || matches!(content, Content::GuestRemoval { by, .. }
             if members.is_void(by) || members.is_revoked_by_others(&by.claims().node, true))
 }
 
-/// Whether only a demoted admin vouches for the owner of a record. This does not apply to stored records: the
-/// credentials that vouch for their owners are restored after them.
+/// Whether only a demoted admin vouches for the owner of a record. This does not apply to stored
+/// records: the credentials that vouch for their owners are restored after them.
 fn is_of_invented_node(content: &Content, members: &Members) -> bool {
     matches!(content, Content::Member { chain, .. } if members.is_invented(chain))
         || matches!(content, Content::Revocation { by, .. } if !by.is_of_root() && members.is_invented(by))
 }
 
-/// When a record must be on disk; `None` if it is not stored, or is a lease, which belongs to another file.
+/// When a record must be on disk; `None` if it is not stored, or is a lease, which belongs to
+/// another file.
 fn write_at(kind: Kind, from: Option<NodeId>, now: Instant) -> Option<Instant> {
     let rules = kind.rules();
-    // A revoked node must stay out, and a node that lacks the secret of an epoch must request it, even if we crash now.
-    // Reissued credentials must survive a crash if we have confirmed them to the user.
+    // A revoked node must stay out, and a node that lacks the secret of an epoch must request it,
+    // even if we crash now. Reissued credentials must survive a crash if we have confirmed them to
+    // the user.
     let is_frequent = kind == Kind::Reissue || kind.is_of_invite();
     let is_urgent = rules.propagation == Propagation::Flooding && (!is_frequent || from.is_none());
     // Our own log entries are written together with the changes that they report.

@@ -1,5 +1,5 @@
-//! Decides which shard of the published services this node holds ([`registry::Registry::shard`]), and for which shard it
-//! knows that it holds all records.
+//! Decides which shard of the published services this node holds ([`registry::Registry::shard`]),
+//! and for which shard it knows that it holds all records.
 //!
 //! ```text
 //! more records than we may hold   give up half of the shard, if enough other members hold it
@@ -8,7 +8,8 @@
 //! a peer knows the same records   our shard is known; without such a peer, assume that after a while
 //! ```
 //!
-//! For names outside the known shard, a missing record proves nothing, so the node asks others (`lookup`).
+//! For names outside the known shard, a missing record proves nothing, so the node asks others
+//! (`lookup`).
 
 use super::peers::DirectoryPeer;
 use super::{Context, Directory, DirectoryOutput};
@@ -61,8 +62,8 @@ impl Sharding {
 }
 
 impl Directory {
-    /// The shard that we compare with other nodes. Nothing if more records exist than nodes can hold, because each node
-    /// then holds different ones.
+    /// The shard that we compare with other nodes. Nothing if more records exist than nodes can
+    /// hold, because each node then holds different ones.
     pub(super) fn compared_shard(&self) -> Shard {
         if self.registry.overflows() {
             Shard::NOTHING
@@ -119,7 +120,8 @@ impl Directory {
         }
     }
 
-    /// Whether a peer, by its latest report, has the same records as we have in the shard that both hold.
+    /// Whether a peer, by its latest report, has the same records as we have in the shard that both
+    /// hold.
     pub(super) fn agrees(&self, peer: &DirectoryPeer) -> bool {
         peer.reported.is_some_and(|(digest, share)| {
             let common = self.compared_shard().common(share.shard);
@@ -136,7 +138,8 @@ impl Directory {
         self.peers.connected().any(|peer| self.agrees(peer))
     }
 
-    /// Whether the network is sharded, as far as we can see: we or a connected peer hold less than everything.
+    /// Whether the network is sharded, as far as we can see: we or a connected peer hold less than
+    /// everything.
     pub(crate) fn is_sharded(&self) -> bool {
         let is_sharded = |peer: &DirectoryPeer| {
             peer.reported
@@ -145,8 +148,8 @@ impl Directory {
         self.registry.shard() != Shard::WHOLE || self.peers.trusted().any(is_sharded)
     }
 
-    /// The shard in which a missing record means that it does not exist. Everything if the network is not sharded or no
-    /// peer is connected that we could ask.
+    /// The shard in which a missing record means that it does not exist. Everything if the network
+    /// is not sharded or no peer is connected that we could ask.
     pub(crate) fn known_shard(&self) -> Shard {
         if self.is_sharded() && !self.peers.is_alone() {
             self.sharding.known
@@ -252,7 +255,8 @@ impl Directory {
         self.leases_gone(keys, now);
     }
 
-    /// Determines how small our shard may be: every half that we give up must be held by enough other members.
+    /// Determines how small our shard may be: every half that we give up must be held by enough
+    /// other members.
     fn count_members(&mut self, context: &Context<'_>, now: Instant) {
         self.sharding.counted = Some(now);
         let members = context.members;
@@ -346,8 +350,8 @@ impl Directory {
 
         let sharding = &mut self.sharding;
         if sharding.known == shard {
-            // We were alone and assumed that our records were complete. Now there are peers with smaller shards, and
-            // none knows all of ours.
+            // We were alone and assumed that our records were complete. Now there are peers with
+            // smaller shards, and none knows all of ours.
             if !sharding.is_assumed
                 || is_known_to_peer
                 || widest.is_none_or(|depth| depth <= shard.depth())
@@ -369,8 +373,8 @@ impl Directory {
                 self.given_up(given_up, now);
                 self.sync.schedule_comparison(now);
             }
-            // No connected peer knows this shard: all nodes, or all that hold it, have just started and are waiting for
-            // each other.
+            // No connected peer knows this shard: all nodes, or all that hold it, have just started
+            // and are waiting for each other.
             _ if (widest.is_none() || self.sharding.known == Shard::NOTHING)
                 && now >= self.sharding.incomplete_since + SHARD_SYNC_TIMEOUT =>
             {

@@ -1,7 +1,8 @@
 //! Compares records with some peers after a change, until enough of them have the same records.
 //!
-//! Gossip forwards new records. The comparison finds those that got lost, and those that a node missed while it was
-//! offline. It does not need to include all peers, because a node forwards the records that it finds.
+//! Gossip forwards new records. The comparison finds those that got lost, and those that a node
+//! missed while it was offline. It does not need to include all peers, because a node forwards the
+//! records that it finds.
 
 use super::peers::DirectoryPeer;
 use super::{Directory, DirectoryOutput};
@@ -32,7 +33,8 @@ impl Sync {
         }
     }
 
-    /// Starts comparing soon, because a new record has arrived. Peers may lack it, or have others that we lack.
+    /// Starts comparing soon, because a new record has arrived. Peers may lack it, or have others
+    /// that we lack.
     pub(super) fn handle_new_record(&mut self, now: Instant) {
         self.changed = now;
         self.wait = SYNC_RETRY;
@@ -45,7 +47,8 @@ impl Sync {
         self.next.get_or_insert(now + SYNC_RETRY);
     }
 
-    /// Whether it is too early to send summaries: while many new records arrive, all nodes differ anyway.
+    /// Whether it is too early to send summaries: while many new records arrive, all nodes differ
+    /// anyway.
     fn is_early(&self, now: Instant) -> bool {
         now < self.changed + SYNC_RETRY / 2 && now < self.last_summary + SYNC_WHILE_CHANGING
     }
@@ -73,8 +76,8 @@ impl Directory {
             .map(|peer| peer.node)
             .collect();
 
-        // Records of the latest kinds are held only by peers that use the latest revision, and private ones only by
-        // invited members.
+        // Records of the latest kinds are held only by peers that use the latest revision, and
+        // private ones only by invited members.
         let rank = |peer: &DirectoryPeer| {
             let audience = self.peers.audience(&peer.node);
             (audience.revision, !audience.is_public)
@@ -134,7 +137,8 @@ impl Directory {
         }
     }
 
-    /// Compares a peer's digest with ours for the shard that both hold. If they differ, sends a summary of our records.
+    /// Compares a peer's digest with ours for the shard that both hold. If they differ, sends a
+    /// summary of our records.
     pub(crate) fn compare_digests(
         &mut self,
         node: NodeId,
@@ -163,7 +167,8 @@ impl Directory {
         }
 
         self.sync.schedule_comparison(now);
-        // With few peers, send the summary at once: a peer that could forward a record may be gone in a moment.
+        // With few peers, send the summary at once: a peer that could forward a record may be gone
+        // in a moment.
         let are_many = self.peers.connected().nth(SYNC_AGREED).is_some();
         if is_recent || (are_many && self.sync.is_early(now)) || !self.is_our_turn(&node, now) {
             return;
@@ -178,8 +183,9 @@ impl Directory {
         }
     }
 
-    /// Whether we begin a comparison with a peer. An unlisted member begins all of its own, one at a time, or it would
-    /// receive each record from every peer. No peer waits for long, so a hostile one cannot keep the others out.
+    /// Whether we begin a comparison with a peer. An unlisted member begins all of its own, one at
+    /// a time, or it would receive each record from every peer. No peer waits for long, so a
+    /// hostile one cannot keep the others out.
     fn is_our_turn(&mut self, node: &NodeId, now: Instant) -> bool {
         if !self.peers.are_we_unlisted {
             return self.peers.are_listed(node);
@@ -192,8 +198,8 @@ impl Directory {
             || self.peers.get_mut(node).is_some_and(has_waited)
     }
 
-    /// Handles a peer's summary of a range of key hashes: sends the records that it lacks, and requests those that we
-    /// lack.
+    /// Handles a peer's summary of a range of key hashes: sends the records that it lacks, and
+    /// requests those that we lack.
     pub(crate) fn handle_have(
         &mut self,
         node: NodeId,

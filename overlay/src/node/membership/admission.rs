@@ -1,4 +1,5 @@
-//! An admin's side of enrolments with the public link: decides with its [`Places`], and signs a lease.
+//! An admin's side of enrolments with the public link: decides with its [`Places`], and signs a
+//! lease.
 //!
 //! The admin publishes nothing about the new member, and does not add it to its peers.
 
@@ -37,7 +38,8 @@ struct Verified {
 }
 
 impl Membership {
-    /// The public link, with addresses of this node if it is an entry node, and of other entry nodes.
+    /// The public link, with addresses of this node if it is an entry node, and of other entry
+    /// nodes.
     pub(crate) fn link(&self, context: &Context<'_>) -> Invite {
         let own = context.identity.node();
         let mut entry_nodes: Vec<_> = self
@@ -255,7 +257,8 @@ impl Membership {
             .numbered(number)
     }
 
-    /// Finds a public member that is not our peer: by its whole id, or by its name or address if we admitted it.
+    /// Finds a public member that is not our peer: by its whole id, or by its name or address if we
+    /// admitted it.
     pub(super) fn select_unlisted(&self, selector: &str) -> Option<Selected> {
         let number = selector
             .rsplit_once('-')

@@ -1,8 +1,8 @@
-//! An admin's duties for all invites: confirms provisional members, revokes machines that an invite had no use for, and
-//! closes expired invites.
+//! An admin's duties for all invites: confirms provisional members, revokes machines that an invite
+//! had no use for, and closes expired invites.
 //!
-//! The holder of an expired invite and a hostile member can backdate a provisional chain, and a node that was off cannot
-//! tell. Closing the invite ends that.
+//! The holder of an expired invite and a hostile member can backdate a provisional chain, and a
+//! node that was off cannot tell. Closing the invite ends that.
 //!
 //! Any admin can make up the records on which these duties rest, so none of them uses the root key.
 
@@ -23,7 +23,8 @@ use wire::enrolment::Request;
 use wire::record::{Action, InviteFact, InviteStatus, OWNER_VERDICTS_MAX};
 use wire::{Chain, InviteId, Kind, NodeId};
 
-/// The work that an admin has noticed, and since when. It waits for the records that may change its decision.
+/// The work that an admin has noticed, and since when. It waits for the records that may change its
+/// decision.
 #[derive(Default)]
 pub(super) struct Duties {
     undecided: BTreeMap<(InviteId, NodeId), Instant>,
@@ -68,7 +69,8 @@ impl Membership {
         for invite in self.members.invites() {
             let own_closing_s = invite.status_of(context.identity.node()).closed_s;
             for (rank, used) in invite.uses.iter().enumerate() {
-                // Another admin can backdate its closing, so only our own counts against a recorded use.
+                // Another admin can backdate its closing, so only our own counts against a recorded
+                // use.
                 let is_late = used.is_provisional
                     || own_closing_s.is_some_and(|closed_s| used.at_s > closed_s);
                 let is_open = match invite.invalid_rank(rank) {
@@ -90,8 +92,9 @@ impl Membership {
         undecided
     }
 
-    /// Whether a node's membership rests on its use of an invite. The record of a use may name any node, so we believe it
-    /// only from the admins that have signed the node's credentials: from ourselves, or from all of them.
+    /// Whether a node's membership rests on its use of an invite. The record of a use may name any
+    /// node, so we believe it only from the admins that have signed the node's credentials: from
+    /// ourselves, or from all of them.
     fn has_joined_with(&self, invite: &KnownInvite, node: &NodeId, context: &Context<'_>) -> bool {
         let own = context.identity.node();
         let has_recorded = |admin| invite.is_recorded_by(admin, *node);
@@ -149,8 +152,8 @@ impl Membership {
         }
     }
 
-    /// Signs the credential of a provisional member, with another name or address if it has lost its own. `None` if the
-    /// network has no place for it.
+    /// Signs the credential of a provisional member, with another name or address if it has lost
+    /// its own. `None` if the network has no place for it.
     fn confirm(&mut self, chain: &Chain, context: &mut Context<'_>) -> Option<()> {
         let mut claims = chain.claims().clone();
         if self.members.is_revoked_itself(&claims) {
@@ -189,8 +192,9 @@ impl Membership {
         }
     }
 
-    /// The expired invites that could still gain a provisional member, once every honest one has had its chance: at once
-    /// if we reach all nodes that could have admitted one, and otherwise after [`CLOSING_PATIENCE_S`].
+    /// The expired invites that could still gain a provisional member, once every honest one has
+    /// had its chance: at once if we reach all nodes that could have admitted one, and otherwise
+    /// after [`CLOSING_PATIENCE_S`].
     fn expired(&self, context: &Context<'_>) -> BTreeSet<InviteId> {
         let reaches_all = || {
             let is_reached = |node: NodeId| {
@@ -239,7 +243,8 @@ impl Membership {
         self.publish_fact(*id, InviteFact::Status(status));
     }
 
-    /// States again what an admin has stated about the invites of others, before its records become invalid.
+    /// States again what an admin has stated about the invites of others, before its records become
+    /// invalid.
     pub(super) fn take_over_invites(&mut self, admin: NodeId, context: &Context<'_>) {
         let invites = self
             .members
@@ -256,8 +261,8 @@ impl Membership {
     }
 }
 
-/// Our copies of these facts of former admins, each given with its invite and its owner. The facts may be
-/// made up, so the copies must neither make us revoke a member, nor fill our quota.
+/// Our copies of these facts of former admins, each given with its invite and its owner. The facts
+/// may be made up, so the copies must neither make us revoke a member, nor fill our quota.
 pub(super) fn copies<'a>(
     facts: impl Iterator<Item = (&'a KnownInvite, NodeId, &'a InviteFact)>,
     context: &Context<'_>,
@@ -270,7 +275,8 @@ pub(super) fn copies<'a>(
         let terms = invite.terms();
         match fact {
             InviteFact::Used { node, .. } => {
-                // Beside a credential that we have signed, the copy would prove that the node has used the invite.
+                // Beside a credential that we have signed, the copy would prove that the node has
+                // used the invite.
                 let gains_weight =
                     has_signed(own, node, context) && !has_signed(owner, node, context);
                 if room > 0 && !gains_weight && invite.invalid_use(node).is_none() {

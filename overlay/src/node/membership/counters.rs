@@ -1,18 +1,21 @@
-//! Numbers that several admins share: each new epoch, policy or credential must have a higher one than the last.
+//! Numbers that several admins share: each new epoch, policy or credential must have a higher one
+//! than the last.
 //!
-//! If such a number reached its maximum, there could be no new network secret, policy or credential. Therefore it has a
-//! limit that grows by one every second: even if one admin uses all numbers up to the limit, the others get new ones.
-//! The rule needs no memory, so nodes that were offline reach the same verdict as all others.
+//! If such a number reached its maximum, there could be no new network secret, policy or
+//! credential. Therefore it has a limit that grows by one every second: even if one admin uses all
+//! numbers up to the limit, the others get new ones. The rule needs no memory, so nodes that were
+//! offline reach the same verdict as all others.
 //!
-//! The limit is so far ahead of the time that the numbers of honest admins are valid by every clock. It follows
-//! the system clock: an admin could move the network time with the votes of members that it invents.
+//! The limit is so far ahead of the time that the numbers of honest admins are valid by every
+//! clock. It follows the system clock: an admin could move the network time with the votes of
+//! members that it invents.
 
 use crate::limits::{CLOCK_ERROR_S_MAX, EPOCH_LEAD_MAX};
 use wire::record::Content;
 use wire::{Chain, Record};
 
-/// Whether a record's number is too high by this clock, in seconds since 1970. All nodes reject such a record, so that
-/// their records do not differ permanently.
+/// Whether a record's number is too high by this clock, in seconds since 1970. All nodes reject
+/// such a record, so that their records do not differ permanently.
 pub(crate) fn is_ahead(record: &Record, content: &Content, system_s: u64) -> bool {
     let number = record.body().sequence;
     if let Content::Member { chain, .. } | Content::Reissue { chain } = content {
@@ -24,7 +27,8 @@ pub(crate) fn is_ahead(record: &Record, content: &Content, system_s: u64) -> boo
     }
 }
 
-/// Whether an admin has signed a credential whose serial is too high at this time. The root key is trusted.
+/// Whether an admin has signed a credential whose serial is too high at this time. The root key is
+/// trusted.
 pub(super) fn is_issued_ahead(chain: &Chain, system_s: u64) -> bool {
     !chain.is_of_root() && chain.claims().issued_s() > number_max(system_s)
 }

@@ -1,5 +1,5 @@
-//! Credential renewal: an admin renews credentials that older nodes will soon reject, and settles names and addresses that two nodes
-//! claim.
+//! Credential renewal: an admin renews credentials that older nodes will soon reject, and settles
+//! names and addresses that two nodes claim.
 
 use super::renaming::renamed;
 use super::{Context, Membership, MembershipOutput, Step};
@@ -77,7 +77,8 @@ impl Membership {
         self.members.signs(chain).then(|| chain.claims().clone())
     }
 
-    /// Gives another name or address to a node that has lost its own, if it is our task to sign its credential.
+    /// Gives another name or address to a node that has lost its own, if it is our task to sign its
+    /// credential.
     pub(super) fn settle(&mut self, node: &NodeId, context: &mut Context<'_>) {
         let Some(mut claims) = self.claims_signed_here(node) else {
             return;

@@ -6,9 +6,10 @@
 //! joiner  ◀── enrolment datagram ── member ◀── Enrolment ── responder  at most one for each received
 //! ```
 //!
-//! A relaying member cannot read the messages: the MAC key does not decrypt anything. It stores little, only for a short
-//! time, and only for joiners that know the MAC key. It sends a joiner nothing but answers to the joiner's own datagrams.
-//! This file contains the issuer's side, `member` the member's side.
+//! A relaying member cannot read the messages: the MAC key does not decrypt anything. It stores
+//! little, only for a short time, and only for joiners that know the MAC key. It sends a joiner
+//! nothing but answers to the joiner's own datagrams. This file contains the issuer's side,
+//! `member` the member's side.
 
 mod member;
 
@@ -43,8 +44,8 @@ pub(super) enum JoinerPath {
 }
 
 impl JoinerPath {
-    /// The address that a joiner proves by using this path. It excludes the port: a joiner sends to the group of its
-    /// LAN from another socket than the one it continues with.
+    /// The address that a joiner proves by using this path. It excludes the port: a joiner sends to
+    /// the group of its LAN from another socket than the one it continues with.
     pub(super) fn bytes(&self) -> Vec<u8> {
         match self {
             Self::Direct(remote) => address_of(*remote).ip().to_string().into_bytes(),
@@ -75,7 +76,8 @@ struct RelayedJoiner {
     conversation: u32,
     remote: Remote,
     since: Instant,
-    /// Datagrams of the joiner without an answer. We never send it more datagrams than we received from it.
+    /// Datagrams of the joiner without an answer. We never send it more datagrams than we received
+    /// from it.
     unanswered: u8,
 }
 
@@ -175,13 +177,15 @@ impl Membership {
             .insert((node, invite), InviteAnnouncement { at: now, next });
     }
 
-    /// Our open invites with the seconds that they remain open: the latest ones, as many as a member accepts.
+    /// Our open invites with the seconds that they remain open: the latest ones, as many as a
+    /// member accepts.
     pub(crate) fn open_invites(&self, system_s: u64) -> Vec<(InviteId, u64)> {
         if !self.is_admin() {
             return vec![];
         }
         let open = self.invites.iter().rev().filter_map(|issued| {
-            // A joiner that has just used the invite may have to request its answer again, perhaps through a member.
+            // A joiner that has just used the invite may have to request its answer again, perhaps
+            // through a member.
             let is_asked = self
                 .relay
                 .announced
@@ -207,8 +211,9 @@ impl Membership {
         open.take(ENROLMENT_RELAYED_PER_ADMIN_MAX).collect()
     }
 
-    /// Members that relay enrolments for us: anchors first, then admins, then those that already do. Members behind NATs are chosen
-    /// only if there are no others, because a joiner would probably not reach them.
+    /// Members that relay enrolments for us: anchors first, then admins, then those that already
+    /// do. Members behind NATs are chosen only if there are no others, because a joiner would
+    /// probably not reach them.
     pub(super) fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
         let mut links = context.peers.links();
         links.retain(|(node, _)| self.members.chain(node).is_none_or(may_admit));
@@ -237,7 +242,8 @@ impl Membership {
             .collect()
     }
 
-    /// The addresses for a new invite: ours and those of the members that relay for us, public ones first.
+    /// The addresses for a new invite: ours and those of the members that relay for us, public ones
+    /// first.
     pub(super) fn invite_addresses(&self, context: &Context<'_>) -> Vec<Candidate> {
         let own = public_first(context.candidates.to_vec());
         let members: Vec<_> = self
@@ -260,9 +266,9 @@ impl Membership {
         public_first(all.copied().take(ADDRESSES_MAX).collect())
     }
 
-    /// The contacts for a new member: the member that relayed its enrolment, and those of `others` that can be dialled.
-    /// Members behind NATs are left out: datagrams that they did not ask for make hole punching harder, and the new
-    /// member meets them through the first contact.
+    /// The contacts for a new member: the member that relayed its enrolment, and those of `others`
+    /// that can be dialled. Members behind NATs are left out: datagrams that they did not ask for
+    /// make hole punching harder, and the new member meets them through the first contact.
     pub(super) fn contacts_among(
         &self,
         others: Vec<NodeId>,
@@ -273,7 +279,8 @@ impl Membership {
             JoinerPath::Through { member, .. } => Some(member),
             JoinerPath::Direct(_) => None,
         };
-        // The contact of an ephemeral member would stay for ever, if that left before the two have met.
+        // The contact of an ephemeral member would stay for ever, if that left before the two have
+        // met.
         let is_useful =
             |node: &NodeId| can_be_dialled(node, context) && !self.members.is_ephemeral(node);
         let others = others

@@ -1,4 +1,5 @@
-//! Epochs: after a revocation the network gets a new secret, which revoked nodes must never receive.
+//! Epochs: after a revocation the network gets a new secret, which revoked nodes must never
+//! receive.
 //!
 //! ```text
 //! an admin revokes ─▶ new secret, on disk ─▶ record of the epoch, to all nodes   records never contain the secret
@@ -7,9 +8,9 @@
 //! a node returns with an earlier secret ─▶ is accepted, and gets the record and the secret
 //! ```
 //!
-//! The highest epoch number wins, and among equal numbers the lowest commitment. Admins that could not reach each other
-//! therefore agree on one epoch. Records of lower numbers are deleted. A secret without a record gives way to one of
-//! the same or a higher number that has a record.
+//! The highest epoch number wins, and among equal numbers the lowest commitment. Admins that could
+//! not reach each other therefore agree on one epoch. Records of lower numbers are deleted. A
+//! secret without a record gives way to one of the same or a higher number that has a record.
 
 use super::counters::epoch_max;
 use super::{Context, Membership, MembershipOutput, Step};
@@ -33,7 +34,8 @@ use wire::{Commitment, Kind, NetworkSecret, NodeId, Record};
 pub(super) struct Epochs {
     /// The epoch of the latest record.
     pub(super) latest: Option<Epoch>,
-    /// Revoked nodes that are not covered by a new secret yet: those with the lowest ids, up to [`EPOCH_NODES_MAX`].
+    /// Revoked nodes that are not covered by a new secret yet: those with the lowest ids, up to
+    /// [`EPOCH_NODES_MAX`].
     named: BTreeSet<NodeId>,
     /// When we create a new secret, if one is needed.
     due: Option<Instant>,
@@ -149,14 +151,15 @@ impl Membership {
         self.refresh_epoch(now);
     }
 
-    /// Schedules a new secret if one is needed: after revocations that no secret covers yet, or if no peer has the
-    /// latest secret.
+    /// Schedules a new secret if one is needed: after revocations that no secret covers yet, or if
+    /// no peer has the latest secret.
     pub(super) fn refresh_epoch(&mut self, now: Instant) {
         if self.members.is_open() {
             // Anyone can get the secret of an open network, so a new one would exclude no machine.
             return;
         }
-        // Void revocations count, because they do for older nodes. But a demoted admin must not cause epochs with them.
+        // Void revocations count, because they do for older nodes. But a demoted admin must not
+        // cause epochs with them.
         let void = if self.epochs.named.is_empty() {
             self.members.void_revocation_count()
         } else {
@@ -167,8 +170,8 @@ impl Membership {
         if is_covered && self.missing_epoch().is_none() {
             self.epochs.named.clear();
         }
-        // If the latest record counts more revocations than there are, no member sends its secret, and further
-        // revocations do not cause a new one.
+        // If the latest record counts more revocations than there are, no member sends its secret,
+        // and further revocations do not cause a new one.
         let is_overstated = self.members.revocation_count() < self.epochs.covered_revocations();
         self.epochs.overstated = is_overstated.then(|| self.epochs.overstated.unwrap_or(now));
         let since = [
@@ -206,7 +209,8 @@ impl Membership {
             .min(EPOCH_STAGGER_STEPS_MAX)
     }
 
-    /// Schedules a new secret after we have revoked a node: now, or together with other recent revocations.
+    /// Schedules a new secret after we have revoked a node: now, or together with other recent
+    /// revocations.
     pub(super) fn begin_epoch_soon(&mut self, now: Instant) {
         let at = self
             .epochs
@@ -237,7 +241,8 @@ impl Membership {
         let current = self.members.network.secrets.current().epoch();
         let number = current.max(self.latest_epoch()).saturating_add(1);
         if u64::from(number) > epoch_max(context.system_s) {
-            // An admin has used the highest number that the clock allows. Another number becomes valid every second.
+            // An admin has used the highest number that the clock allows. Another number becomes
+            // valid every second.
             self.epochs.due = Some(now + PERSIST_RETRY);
             return;
         }
@@ -268,7 +273,8 @@ impl Membership {
         });
     }
 
-    /// Handles the end of a write. If it contained a new secret, we use the secret and publish its epoch.
+    /// Handles the end of a write. If it contained a new secret, we use the secret and publish its
+    /// epoch.
     pub(super) fn handle_epoch_written(
         &mut self,
         ticket: u64,
@@ -321,9 +327,9 @@ impl Membership {
         self.push(MembershipOutput::Event(Event::Epoch(number)));
     }
 
-    /// Whether a peer may have the secret: only a member in good standing that is not named in the latest epoch. If
-    /// that epoch's author knew more revocations than we do, the peer may be one of the revoked nodes, so the answer is
-    /// no.
+    /// Whether a peer may have the secret: only a member in good standing that is not named in the
+    /// latest epoch. If that epoch's author knew more revocations than we do, the peer may be one
+    /// of the revoked nodes, so the answer is no.
     fn may_have_secret(&self, node: &NodeId, context: &Context<'_>) -> bool {
         if self.members.revocation_count() < self.epochs.covered_revocations() {
             return false;
@@ -371,10 +377,11 @@ impl Membership {
         self.push(MembershipOutput::SendSecret { to: node, message });
     }
 
-    /// Handles a new session. If the peer's handshake used an earlier secret, it gets the latest record and then the
-    /// secret.
+    /// Handles a new session. If the peer's handshake used an earlier secret, it gets the latest
+    /// record and then the secret.
     pub(crate) fn handle_session(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
-        // The peer's clock may have changed the network time, which decides when invites are forgotten.
+        // The peer's clock may have changed the network time, which decides when invites are
+        // forgotten.
         self.members.needs_review = true;
         if let Some(request) = &mut self.epochs.request {
             request.next = request.next.min(now + SECRET_REQUEST_DELAY);
@@ -449,7 +456,8 @@ impl Membership {
                     self.push(MembershipOutput::Write(StateFile::Network));
                     self.handle_epoch_records(context, now);
                 } else if secret.bytes() != self.members.network.secrets.current().bytes() {
-                    // The secret is wrong, or its record has not arrived yet. In that case we request it again.
+                    // The secret is wrong, or its record has not arrived yet. In that case we
+                    // request it again.
                     self.count_drop(DropReason::Control);
                 }
             }

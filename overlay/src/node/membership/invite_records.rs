@@ -1,4 +1,5 @@
-//! Keeps the records of invites: publishes our own, applies and removes all, and lists and cancels invites.
+//! Keeps the records of invites: publishes our own, applies and removes all, and lists and cancels
+//! invites.
 
 use super::confirmation::copies;
 use super::{Context, Membership, MembershipOutput};
@@ -42,8 +43,8 @@ impl Membership {
         }
     }
 
-    /// Publishes our open invites that have no record: new ones, those of an older version, and those whose records
-    /// were lost. Call it only if their file is on disk.
+    /// Publishes our open invites that have no record: new ones, those of an older version, and
+    /// those whose records were lost. Call it only if their file is on disk.
     pub(crate) fn publish_invites(&mut self, context: &Context<'_>) {
         let lacks_record = |id| {
             self.members
@@ -80,7 +81,8 @@ impl Membership {
         }
     }
 
-    /// Publishes what the file of our invites says and their records do not, because we crashed between the two.
+    /// Publishes what the file of our invites says and their records do not, because we crashed
+    /// between the two.
     pub(crate) fn restore_facts(&mut self, context: &Context<'_>) {
         let marks = self
             .invites
@@ -155,8 +157,8 @@ impl Membership {
         }
     }
 
-    /// Publishes a use or a closing of a former admin as our own, unless the holder of the root key has. Otherwise the
-    /// invite would open again.
+    /// Publishes a use or a closing of a former admin as our own, unless the holder of the root key
+    /// has. Otherwise the invite would open again.
     fn restate(&mut self, id: InviteId, fact: InviteFact) {
         let Some(invite) = self.members.invite(&id).filter(|_| self.is_admin()) else {
             return;
@@ -180,7 +182,8 @@ impl Membership {
         }
     }
 
-    /// Cancels our invites whose uses only the forgotten records show. If a clock is wrong, they would start again.
+    /// Cancels our invites whose uses only the forgotten records show. If a clock is wrong, they
+    /// would start again.
     fn end_uncounted_invites(&mut self, forgotten: &[Key]) {
         let uses = forgotten
             .iter()
@@ -277,8 +280,9 @@ impl Membership {
     }
 }
 
-/// Whether to forget an invite. The network time decides, so that all nodes hold the same records. But a provisional
-/// membership would end with them, and peers whose wrong clocks outvote ours must not cause that.
+/// Whether to forget an invite. The network time decides, so that all nodes hold the same records.
+/// But a provisional membership would end with them, and peers whose wrong clocks outvote ours must
+/// not cause that.
 fn is_outdated(invite: &KnownInvite, context: &Context<'_>) -> bool {
     let is_outdated_at = |unix_s| !is_remembered(invite.terms(), unix_s);
     // Also after a confirmation or a cancellation, which other nodes may still have to learn.

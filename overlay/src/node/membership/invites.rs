@@ -25,7 +25,8 @@ impl IssuedInvite {
         }
     }
 
-    /// Whether the invite would outlast every valid one: the clock was set back since it was issued.
+    /// Whether the invite would outlast every valid one: the clock was set back since it was
+    /// issued.
     fn is_from_the_future(&self, system_s: u64) -> bool {
         self.expires_s.saturating_sub(system_s) > INVITE_LIFE_MAX.as_secs() + CLOCK_SKEW_S
     }
@@ -41,8 +42,9 @@ impl Membership {
             && !self.members.invite(&issued.id).is_some_and(is_over)
     }
 
-    /// Ends the invites that were issued while the clock was fast, because they would become valid when their date
-    /// approaches. If the clock is now earlier than our own credential, it is more likely to be wrong than they are.
+    /// Ends the invites that were issued while the clock was fast, because they would become valid
+    /// when their date approaches. If the clock is now earlier than our own credential, it is more
+    /// likely to be wrong than they are.
     pub(super) fn end_future_invites(&mut self, system_s: u64) {
         let mut future = self
             .invites
@@ -164,7 +166,8 @@ impl Membership {
         Ok((Some(selected.node), role))
     }
 
-    /// Checks that the tags fit into the joiner's credential, by signing a similar one for this node.
+    /// Checks that the tags fit into the joiner's credential, by signing a similar one for this
+    /// node.
     fn check_tags(
         &self,
         request: &InviteRequest,
@@ -200,7 +203,8 @@ impl Membership {
         if services.len() > SERVICES_MAX || length > DELEGATED_LENGTH_MAX {
             return Err(CommandError::TooManyServices);
         }
-        // An admin may delegate a service name that another node uses, but not the name of a node or guest.
+        // An admin may delegate a service name that another node uses, but not the name of a node
+        // or guest.
         let is_taken = |name: &&Name| {
             let is_guest = naming
                 .ownership(name, &self.members)
@@ -231,8 +235,8 @@ impl Membership {
         }
     }
 
-    /// A free address of the range: `requested` if given, else the lowest. `own` is the invite that may use the address it
-    /// reserves.
+    /// A free address of the range: `requested` if given, else the lowest. `own` is the invite that
+    /// may use the address it reserves.
     pub(crate) fn free_address(
         &self,
         requested: Option<Ipv4Addr>,
@@ -245,7 +249,8 @@ impl Membership {
         )
     }
 
-    /// A free address for a member. An ephemeral member's is rarely reused soon, so it can usually keep it if it returns.
+    /// A free address for a member. An ephemeral member's is rarely reused soon, so it can usually
+    /// keep it if it returns.
     pub(super) fn any_free_address(
         &self,
         is_ephemeral: bool,

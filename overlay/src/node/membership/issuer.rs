@@ -1,14 +1,17 @@
-//! The responder's side of an enrolment: four messages, and never more credentials than the invite allows.
+//! The responder's side of an enrolment: four messages, and never more credentials than the invite
+//! allows.
 //!
-//! The responder stores nothing for a joiner that has not proved the invite, its keys and its address. The responder's
-//! ephemeral key is derived from a local secret, the joiner's first message and the joiner's address. The joiner sends its
-//! first message again together with the third; from another address, or too late, the third does not verify. Thus an
-//! attacker cannot exhaust any table, and a forged address receives only the short second message.
+//! The responder stores nothing for a joiner that has not proved the invite, its keys and its
+//! address. The responder's ephemeral key is derived from a local secret, the joiner's first
+//! message and the joiner's address. The joiner sends its first message again together with the
+//! third; from another address, or too late, the third does not verify. Thus an attacker cannot
+//! exhaust any table, and a forged address receives only the short second message.
 //!
-//! A use counts in memory at once, so that a second joiner at the same moment is refused. The answer is sent only when the
-//! use is on disk, and the same joiner gets it again if it asks again. The issuer of an invite for one machine marks it in
-//! the file of its invites, and removes the mark if the write fails. All other uses are published at once, and written
-//! with the records. If a member relays the enrolment (`enrolment_relay`), only the address for the answers differs.
+//! A use counts in memory at once, so that a second joiner at the same moment is refused. The
+//! answer is sent only when the use is on disk, and the same joiner gets it again if it asks again.
+//! The issuer of an invite for one machine marks it in the file of its invites, and removes the
+//! mark if the write fails. All other uses are published at once, and written with the records. If
+//! a member relays the enrolment (`enrolment_relay`), only the address for the answers differs.
 
 use super::enrolment_relay::JoinerPath;
 use super::provisional::Decision;
@@ -39,8 +42,8 @@ use zeroize::Zeroizing;
 #[derive(Default)]
 pub(super) struct IssuerState {
     pub(super) used: Vec<UsedInvite>,
-    /// Secrets from which ephemeral keys are derived, latest first. Each is deleted soon, so that recorded enrolments can
-    /// no longer be decrypted.
+    /// Secrets from which ephemeral keys are derived, latest first. Each is deleted soon, so that
+    /// recorded enrolments can no longer be decrypted.
     seeds: VecDeque<(Instant, Zeroizing<[u8; 32]>)>,
 }
 
@@ -174,7 +177,8 @@ impl Membership {
         }
     }
 
-    /// The handshake after the second message, and that message. The same input always gives the same result.
+    /// The handshake after the second message, and that message. The same input always gives the
+    /// same result.
     fn respond(
         &self,
         message: &Enrolment<'_>,
@@ -317,8 +321,9 @@ impl Membership {
         Some(())
     }
 
-    /// The request in a third message, and the joiner's provisional chain if it shows one. `None` unless it proves the
-    /// joiner's keys and the invite. The handshake proves an invite of our own.
+    /// The request in a third message, and the joiner's provisional chain if it shows one. `None`
+    /// unless it proves the joiner's keys and the invite. The handshake proves an invite of our
+    /// own.
     fn verify_request(
         &self,
         terms: &Terms,
@@ -557,13 +562,14 @@ impl Membership {
         if terms.is_only_counted() && !has_used {
             self.count_use(&terms.id);
         }
-        // The others must know that the name and address are taken before the new node publishes its own records. A
-        // known credential is already published.
+        // The others must know that the name and address are taken before the new node publishes
+        // its own records. A known credential is already published.
         if !chain.is_provisional() {
             // First, so that the log can name the invite.
             self.record_use(&terms.id, claims.node, context);
             if self.members.chain(&claims.node) != Some(chain) {
-                // If the machine asks again, its claims are those of the credential that it has got before.
+                // If the machine asks again, its claims are those of the credential that it has got
+                // before.
                 let earlier = self.members.chain(&claims.node).filter(|_| has_used);
                 let signer = earlier.and_then(Chain::admin).map(|admin| admin.node);
                 let maker = self.members.invite(&terms.id).map(KnownInvite::maker);
@@ -593,7 +599,8 @@ impl Membership {
         });
     }
 
-    /// The credentials from used invites. An ephemeral member publishes its own for as long as it runs.
+    /// The credentials from used invites. An ephemeral member publishes its own for as long as it
+    /// runs.
     pub(crate) fn issued_chains(&self) -> Vec<Chain> {
         let network = self.members.id();
         let chain = |issued: &IssuedInvite| Chain::verify(issued.chain.as_deref()?, &network).ok();

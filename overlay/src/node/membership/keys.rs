@@ -1,4 +1,5 @@
-//! Key rotation: a machine gets new keys and keeps its name, addresses, subnets, service names and role.
+//! Key rotation: a machine gets new keys and keeps its name, addresses, subnets, service names and
+//! role.
 //!
 //! ```text
 //! with the root key   signs its successor itself ─▶ restarts as the successor ─▶ revokes its old id
@@ -7,7 +8,8 @@
 //!
 //! The old keys alone are not enough to obtain new ones, because a thief has them too.
 //!
-//! The network's root key can be printed, and recovered from these copies on another machine if the original is lost.
+//! The network's root key can be printed, and recovered from these copies on another machine if the
+//! original is lost.
 
 use super::{Context, Membership, MembershipOutput};
 use crate::identity::Identity;
@@ -156,7 +158,8 @@ impl Membership {
             }
         }
         self.members.network.has_root_copy = true;
-        // The key and the credentials are in one file, so after a crash there are either both or neither.
+        // The key and the credentials are in one file, so after a crash there are either both or
+        // neither.
         self.push(MembershipOutput::Write(StateFile::Network));
         Ok(selected)
     }

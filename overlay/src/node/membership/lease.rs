@@ -1,7 +1,7 @@
 //! A public member renews its lease halfway through, and when it needs a listing.
 //!
-//! A renewal is another enrolment with the link. It needs no session, so it also works after the lease has expired, and
-//! an admin needs no peer for each of its members.
+//! A renewal is another enrolment with the link. It needs no session, so it also works after the
+//! lease has expired, and an admin needs no peer for each of its members.
 
 use super::{Context, Membership, MembershipOutput};
 use crate::joiner::{JoinError, JoinOutput, Joiner, Renewal};

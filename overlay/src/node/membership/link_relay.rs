@@ -1,8 +1,8 @@
-//! Routes enrolment datagrams with the public link. Every invited member is an *entry node*: it relays them to an
-//! admin.
+//! Routes enrolment datagrams with the public link. Every invited member is an *entry node*: it
+//! relays them to an admin.
 //!
-//! The entry node's workers demand the proof of work, and its number for the joiner contains the joiner's prefix. An
-//! admin must therefore never accept a datagram that a public member relays.
+//! The entry node's workers demand the proof of work, and its number for the joiner contains the
+//! joiner's prefix. An admin must therefore never accept a datagram that a public member relays.
 
 use super::enrolment_relay::JoinerPath;
 use super::{Context, Membership, MembershipOutput};
@@ -55,7 +55,8 @@ impl Membership {
         if !self.is_entry_node() || !remote.is_direct() || bytes.len() > LENGTH_MAX {
             return None;
         }
-        // Admins relay too, so that a link with the address of one admin leads to the places of all.
+        // Admins relay too, so that a link with the address of one admin leads to the places of
+        // all.
         let own = context.identity.node();
         let is_ready = |admin: &&NodeId| {
             **admin == own || context.peers.get(admin).is_some_and(Peer::is_connected)
@@ -88,7 +89,8 @@ impl Membership {
         Some(())
     }
 
-    /// Handles a datagram from a session: a joiner's message to us, or an admin's answer to a joiner.
+    /// Handles a datagram from a session: a joiner's message to us, or an admin's answer to a
+    /// joiner.
     pub(super) fn handle_relayed_link(
         &mut self,
         from: NodeId,

@@ -130,7 +130,8 @@ impl Membership {
         Ok(Decision::Offer(offer))
     }
 
-    /// Whether we could offer the name and the address in a chain. Another member may have offered them.
+    /// Whether we could offer the name and the address in a chain. Another member may have offered
+    /// them.
     fn is_free(
         &self,
         chain: &Chain,
@@ -150,7 +151,8 @@ impl Membership {
                 .is_some()
     }
 
-    /// The requested address if it is free, or else one that a node in another partition is unlikely to choose too.
+    /// The requested address if it is free, or else one that a node in another partition is
+    /// unlikely to choose too.
     fn address_for(
         &self,
         terms: &Terms,
@@ -185,7 +187,8 @@ impl Membership {
             .copied()
     }
 
-    /// A network secret that the joiner can check: ours with the record of its epoch, or the one in the terms.
+    /// A network secret that the joiner can check: ours with the record of its epoch, or the one in
+    /// the terms.
     fn provable_secret<'a>(
         &'a self,
         terms: &Terms,

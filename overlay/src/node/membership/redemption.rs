@@ -11,7 +11,8 @@ use wire::record::{Content, InviteFact};
 use wire::{Chain, InviteId, Kind, Name, NodeId, NoisePublicKey};
 
 impl Membership {
-    /// Whether we sign the credentials of this invite's joiners. Otherwise we can only admit them provisionally.
+    /// Whether we sign the credentials of this invite's joiners. Otherwise we can only admit them
+    /// provisionally.
     pub(super) fn may_redeem(&self, id: &InviteId, context: &Context<'_>) -> bool {
         let trusts_maker = |invite: &KnownInvite| self.may_rely_on(invite.maker(), context);
         self.issued(id).is_some()
@@ -49,8 +50,9 @@ impl Membership {
         }
     }
 
-    /// Fails for an admin's claims and for a replacement, unless the invite is our own. Any admin can publish any terms,
-    /// so they must neither make the root key sign, nor make us revoke a member.
+    /// Fails for an admin's claims and for a replacement, unless the invite is our own. Any admin
+    /// can publish any terms, so they must neither make the root key sign, nor make us revoke a
+    /// member.
     fn check_role(&self, terms: &Terms, claims: &Claims) -> Result<(), EnrolmentRefusal> {
         let is_allowed =
             (!claims.roles.admin && terms.replaces.is_none()) || self.issued(&terms.id).is_some();
@@ -61,7 +63,8 @@ impl Membership {
         }
     }
 
-    /// The credential of a machine that asks again, because the answer was lost or one of us has restarted.
+    /// The credential of a machine that asks again, because the answer was lost or one of us has
+    /// restarted.
     fn earlier_credential(
         &self,
         terms: &Terms,
@@ -97,7 +100,8 @@ impl Membership {
             .is_some_and(|invite| invite.use_by(node).is_some())
     }
 
-    /// A joiner trusts a responder without the invite's secret only if that has signed its credential.
+    /// A joiner trusts a responder without the invite's secret only if that has signed its
+    /// credential.
     fn repeat_credential(
         &self,
         terms: &Terms,
@@ -289,7 +293,8 @@ impl Membership {
     }
 }
 
-/// The date of the latest use that an admin has recorded, in seconds since 1970; 0 if there is none.
+/// The date of the latest use that an admin has recorded, in seconds since 1970; 0 if there is
+/// none.
 pub(super) fn latest_use_s(invite: &KnownInvite) -> u64 {
     invite
         .uses

@@ -1,16 +1,17 @@
-//! Credentials that an admin signs without a command, on the word of another admin: for its invite, or for a member that
-//! only it has signed.
+//! Credentials that an admin signs without a command, on the word of another admin: for its invite,
+//! or for a member that only it has signed.
 //!
-//! The root key may have revoked or demoted that admin already, and our signature would outlast its own. Our log therefore
-//! notes each such *reliance*, unless that admin holds the root key:
+//! The root key may have revoked or demoted that admin already, and our signature would outlast its
+//! own. Our log therefore notes each such *reliance*, unless that admin holds the root key:
 //!
 //! ```text
 //! the holder of the root key ends the admin ─▶ it signs the nodes of all reliances that it knows
 //! we learn of that ─▶ we revoke the nodes of our later reliances, unless it has signed them
 //! ```
 //!
-//! A wrong clock therefore affects only machines that the holder of the root key did not know as members at that time, and
-//! ephemeral ones if we are away until its credential for them, a lease, has ended.
+//! A wrong clock therefore affects only machines that the holder of the root key did not know as
+//! members at that time, and ephemeral ones if we are away until its credential for them, a lease,
+//! has ended.
 
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::{INVITE_MEMORY_S, RELIANCES_MAX, RELIANCES_PER_ADMIN};
@@ -38,7 +39,8 @@ impl Membership {
         }
     }
 
-    /// Reissues a credential that no user has asked for. Does nothing if we have relied too often on its signer.
+    /// Reissues a credential that no user has asked for. Does nothing if we have relied too often
+    /// on its signer.
     pub(crate) fn reissue_unasked(
         &mut self,
         claims: Claims,
@@ -54,7 +56,8 @@ impl Membership {
         Ok(())
     }
 
-    /// The signer of a node's credential, and the present admins that have signed another one for it.
+    /// The signer of a node's credential, and the present admins that have signed another one for
+    /// it.
     pub(super) fn signers_of(&self, node: &NodeId, context: &Context<'_>) -> BTreeSet<NodeId> {
         let admins = self
             .members
@@ -85,7 +88,8 @@ impl Membership {
     /// Notes that we have signed these claims on the word of this admin.
     pub(super) fn note_reliance(&mut self, admin: NodeId, claims: &Claims, context: &Context<'_>) {
         let own = context.identity.node();
-        // With the root key we miss no end, so the note only limits the other entries in our log. Ephemeral members have none.
+        // With the root key we miss no end, so the note only limits the other entries in our log.
+        // Ephemeral members have none.
         let is_needless = claims.roles.is_ephemeral && self.holds_root_key(own, context.registry);
         if is_needless || admin == own || self.holds_root_key(admin, context.registry) {
             return;
@@ -105,7 +109,8 @@ impl Membership {
         self.reliances.push(reliance);
     }
 
-    /// The credentials that an admin has signed, and those that third admins have signed on its word.
+    /// The credentials that an admin has signed, and those that third admins have signed on its
+    /// word.
     pub(crate) fn chains_resting_on(&self, admin: NodeId, registry: &Registry) -> Vec<Chain> {
         let own = self.members.own().claims().node;
         let entries = registry
@@ -133,8 +138,8 @@ impl Membership {
             .collect()
     }
 
-    /// Returns the members for which we have relied on an admin after its end, unless they were taken over. The evidence
-    /// for that does not last, so our log notes it.
+    /// Returns the members for which we have relied on an admin after its end, unless they were
+    /// taken over. The evidence for that does not last, so our log notes it.
     pub(super) fn review_reliances(&mut self, context: &Context<'_>) -> BTreeSet<NodeId> {
         let admins: BTreeSet<NodeId> = self
             .reliances

@@ -1,5 +1,5 @@
-//! Renames a machine. An admin has to sign the new name, so a member asks the admins one after the other. The old name
-//! remains valid for a while.
+//! Renames a machine. An admin has to sign the new name, so a member asks the admins one after the
+//! other. The old name remains valid for a while.
 
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::{FORMER_NAME_LIFE_S, RENAME_PAUSE_S, RENAME_RETRY_INTERVAL, RENAME_TIMEOUT};
@@ -68,7 +68,8 @@ impl Membership {
         self.wanted_name.is_some()
     }
 
-    /// Whether a node may choose this name itself. Only an admin gives out a name to which rules grant access.
+    /// Whether a node may choose this name itself. Only an admin gives out a name to which rules
+    /// grant access.
     fn may_choose(&self, claims: &Claims, name: &Name) -> bool {
         claims.roles.admin || !self.members.policy_names.contains(name)
     }
@@ -102,8 +103,8 @@ impl Membership {
         }
     }
 
-    /// Handles a member's request for another name. If the name is not available, there is no answer: the member has
-    /// already checked that itself.
+    /// Handles a member's request for another name. If the name is not available, there is no
+    /// answer: the member has already checked that itself.
     pub(crate) fn handle_rename(&mut self, node: NodeId, name: Name, context: &mut Context<'_>) {
         let Some(claims) = self
             .members

@@ -1,8 +1,9 @@
 //! Chooses the *responder* of an enrolment: the node that decides about the joiner.
 //!
-//! Every member relays to the connected node that ranks first: the issuer, then admins, then members, each by seniority.
-//! In a connected network all joiners therefore reach the same node, which hands out each use, name and address once. A
-//! node that does not answer loses its rank for a while.
+//! Every member relays to the connected node that ranks first: the issuer, then admins, then
+//! members, each by seniority. In a connected network all joiners therefore reach the same node,
+//! which hands out each use, name and address once. A node that does not answer loses its rank for
+//! a while.
 
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::{
@@ -56,7 +57,8 @@ impl Membership {
         !self.is_revoked && may_admit(self.members.own())
     }
 
-    /// The responder for a first message with another node's invite. `None` if the joiner has to try again.
+    /// The responder for a first message with another node's invite. `None` if the joiner has to
+    /// try again.
     pub(super) fn choose_responder(
         &mut self,
         message: &Enrolment<'_>,
@@ -110,7 +112,8 @@ impl Membership {
         first
     }
 
-    /// Connects to admins: a large network keeps few sessions. Returns whether they have had the time to answer.
+    /// Connects to admins: a large network keeps few sessions. Returns whether they have had the
+    /// time to answer.
     fn has_called_admins(&mut self, context: &Context<'_>, now: Instant) -> bool {
         let is_absent = |node: &NodeId| !context.peers.get(node).is_some_and(Peer::is_connected);
         let admins = self
@@ -132,8 +135,8 @@ impl Membership {
         now >= *self.responders.admins_called.get_or_insert(now) + ADMIN_CALL_TIME
     }
 
-    /// Whether to handle a datagram that all members on a LAN receive. If all of them relayed it, they would exhaust the
-    /// responder's budget.
+    /// Whether to handle a datagram that all members on a LAN receive. If all of them relayed it,
+    /// they would exhaust the responder's budget.
     pub(crate) fn answers_on_lan(&self, invite: &InviteId, context: &mut Context<'_>) -> bool {
         if self.issued(invite).is_some() || self.members.invite(invite).is_none() {
             return true;

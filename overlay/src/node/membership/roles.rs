@@ -50,27 +50,30 @@ impl Membership {
             .next()
             .is_some()
         {
-            // Machines that are off cannot learn the current secret without a valid record of its epoch.
+            // Machines that are off cannot learn the current secret without a valid record of its
+            // epoch.
             self.push(MembershipOutput::Continue(Step::BeginEpoch));
         }
         Ok(())
     }
 
-    /// Signs again everything that an admin has signed, before its revocation or demotion invalidates that.
+    /// Signs again everything that an admin has signed, before its revocation or demotion
+    /// invalidates that.
     pub(super) fn take_over(&mut self, admin: NodeId, context: &Context<'_>) {
         self.take_over_invites(admin, context);
         self.recall_restricted(admin, context);
         for chain in self.chains_resting_on(admin, context.registry) {
             if !self.members.is_void(&chain) {
-                // A credential that no longer fits must not block the change. The command names its node.
+                // A credential that no longer fits must not block the change. The command names its
+                // node.
                 let _too_long = self.reissue(chain.claims().clone(), context);
             }
         }
         self.push(MembershipOutput::TakeOver(admin));
     }
 
-    /// Recalls the credentials of absent ephemeral members from which an admin has taken a tag, a service name or a
-    /// subnet. The next review forgets them again.
+    /// Recalls the credentials of absent ephemeral members from which an admin has taken a tag, a
+    /// service name or a subnet. The next review forgets them again.
     fn recall_restricted(&mut self, admin: NodeId, context: &Context<'_>) {
         let network = self.members.id();
         let lasting = || {
@@ -92,13 +95,15 @@ impl Membership {
         }
     }
 
-    /// Handles a demotion. Call [`Membership::review_revocation`] when the credentials that it affects are replaced.
+    /// Handles a demotion. Call [`Membership::review_revocation`] when the credentials that it
+    /// affects are replaced.
     pub(crate) fn handle_demotion(&mut self, node: NodeId, serial: u64) {
         self.members.note_demotion(node, serial);
         self.push(MembershipOutput::RoutesChanged);
     }
 
-    /// Counts a revocation by a demoted admin, because older nodes include it in their epochs. It has no other effect.
+    /// Counts a revocation by a demoted admin, because older nodes include it in their epochs. It
+    /// has no other effect.
     pub(crate) fn handle_void_revocation(&mut self, node: NodeId, by: &Claims) {
         self.members.note_void_revocation(node, by.node, by.serial);
     }

@@ -75,8 +75,8 @@ impl Membership {
             .clone())
     }
 
-    /// Like [`Membership::select`], but also finds nodes that have left, if they match `is_wanted` and no other node has
-    /// revoked them.
+    /// Like [`Membership::select`], but also finds nodes that have left, if they match `is_wanted`
+    /// and no other node has revoked them.
     pub(super) fn select_or_departed(
         &self,
         selector: &str,
@@ -96,7 +96,8 @@ impl Membership {
             .or_else(|error| only_one(departed, selector)?.ok_or(error))
     }
 
-    /// A node that we do not know, by its whole id. It may be an ephemeral member that could return.
+    /// A node that we do not know, by its whole id. It may be an ephemeral member that could
+    /// return.
     pub(super) fn select_unknown(&self, selector: &str) -> Option<Selected> {
         let node = NodeId::parse(selector).filter(|node| self.members.chain(node).is_none())?;
         Some(Selected {
@@ -105,8 +106,8 @@ impl Membership {
         })
     }
 
-    /// The first label of a name in the network's domain, such as `laptop.home.internal`. Returns other selectors
-    /// unchanged.
+    /// The first label of a name in the network's domain, such as `laptop.home.internal`. Returns
+    /// other selectors unchanged.
     fn label_of<'a>(&self, selector: &'a str) -> &'a str {
         let mut labels = selector.splitn(3, '.');
         let label = labels.next();

@@ -46,8 +46,8 @@ impl Membership {
         }
     }
 
-    /// The date for credentials that we sign. An earlier date gives precedence for names and addresses, so a slow clock
-    /// must not put it before our own.
+    /// The date for credentials that we sign. An earlier date gives precedence for names and
+    /// addresses, so a slow clock must not put it before our own.
     pub(super) fn signing_time_s(&self, context: &Context<'_>) -> u64 {
         context
             .network_s
@@ -78,7 +78,8 @@ impl Membership {
                 .own()
                 .extend(claims, binding, &context.identity.signing)?
         };
-        // An admin's credential is included in each one that the admin signs, so it may use only half of the length.
+        // An admin's credential is included in each one that the admin signs, so it may use only
+        // half of the length.
         let length_max = if chain.claims().roles.admin {
             CHAIN_LENGTH_MAX / 2
         } else {
@@ -107,7 +108,8 @@ impl Membership {
         let chain = self.sign_next(claims, context)?;
         self.publish_chain(chain);
         if let Some(invite) = invite {
-            // Any credential confirms a provisional member, so no backdated one may take its use from now on.
+            // Any credential confirms a provisional member, so no backdated one may take its use
+            // from now on.
             self.record_use(&invite, node, context);
         }
         self.push(MembershipOutput::Event(event));
@@ -137,9 +139,11 @@ impl Membership {
             claims.serial = unix_s << SERIAL_BITS;
             claims.not_before_s = unix_s;
         }
-        // Do not use the time: neither a fast clock nor a malicious admin may push serials towards their maximum.
+        // Do not use the time: neither a fast clock nor a malicious admin may push serials towards
+        // their maximum.
         claims.serial = claims.serial.saturating_add(1);
-        // Keep the old date: with a fast clock, a new one would make older nodes refuse it once the clock is corrected.
+        // Keep the old date: with a fast clock, a new one would make older nodes refuse it once the
+        // clock is corrected.
         claims.not_before_s = claims.not_before_s.min(unix_s);
         // Keep a later old date: with a slow clock, the new one may already have passed.
         claims.expires_s = claims.expires_s.max(unix_s + CREDENTIAL_LIFE_S);
@@ -160,8 +164,8 @@ impl Membership {
         self.sign_claims(claims, known.binding(), context)
     }
 
-    /// Publishes a credential that we have signed. Its node needs it, and all others must know the owner of the
-    /// address.
+    /// Publishes a credential that we have signed. Its node needs it, and all others must know the
+    /// owner of the address.
     pub(super) fn publish_chain(&mut self, chain: Chain) {
         let signer = chain
             .admin()
@@ -181,7 +185,8 @@ impl Membership {
         naming: &Naming,
     ) -> Result<Selected, CommandError> {
         self.must_be_admin()?;
-        // Include admins that have left: their signatures stay valid until the root key revokes them.
+        // Include admins that have left: their signatures stay valid until the root key revokes
+        // them.
         let selected = self
             .select_or_departed(selector, naming, |claims| claims.roles.admin)
             .or_else(|error| {

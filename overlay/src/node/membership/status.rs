@@ -30,8 +30,8 @@ impl Membership {
         }
     }
 
-    /// Whether we want sessions with a member. Once we are revoked, only with members that may know that we were
-    /// reinstated.
+    /// Whether we want sessions with a member. Once we are revoked, only with members that may know
+    /// that we were reinstated.
     pub(crate) fn may_be_peer(&self, node: &NodeId) -> bool {
         !self.is_revoked
             || self
@@ -39,8 +39,8 @@ impl Membership {
                 .may_know_better(node, &self.members.own().claims().node)
     }
 
-    /// Why a node with this credential gets no session. We may know a newer credential of the node than it does.
-    /// `network_s` is the network time, and `system_s` this machine's own clock.
+    /// Why a node with this credential gets no session. We may know a newer credential of the node
+    /// than it does. `network_s` is the network time, and `system_s` this machine's own clock.
     pub(crate) fn refusal(
         &self,
         shown: &Chain,
@@ -65,7 +65,8 @@ impl Membership {
         has_lease_ended(chain.claims(), network_s).then_some(HandshakeRefusal::Expired)
     }
 
-    /// Stores a verified credential from a handshake or a record. Returns true if it takes precedence over the known one.
+    /// Stores a verified credential from a handshake or a record. Returns true if it takes
+    /// precedence over the known one.
     pub(crate) fn handle_credential(&mut self, chain: Chain) -> bool {
         self.members.note_chain(chain)
     }
@@ -75,7 +76,8 @@ impl Membership {
         self.members.note_listing(chain.claims());
     }
 
-    /// Ends the leases of public members that are due. Returns the members that are no longer listed.
+    /// Ends the leases of public members that are due. Returns the members that are no longer
+    /// listed.
     pub(crate) fn end_leases(&mut self, network_s: u64) -> Vec<NodeId> {
         self.admissions.places.expire(network_s);
         self.members.end_listings(network_s)
@@ -87,7 +89,8 @@ impl Membership {
             .forget_unlisted(|node| context.peers.contains_key(node));
     }
 
-    /// Handles a revocation by an admin, the root key or the node itself. `serial` is that of the signer's credential.
+    /// Handles a revocation by an admin, the root key or the node itself. `serial` is that of the
+    /// signer's credential.
     pub(crate) fn handle_revocation(
         &mut self,
         node: NodeId,
@@ -101,9 +104,9 @@ impl Membership {
         self.review_revocation();
     }
 
-    /// If we are revoked ourselves, our peers are dropped; if the admins that revoked us were revoked or demoted, we
-    /// connect again. Nothing changes if only the admin that signed our credentials was revoked, because new credentials
-    /// may be on their way.
+    /// If we are revoked ourselves, our peers are dropped; if the admins that revoked us were
+    /// revoked or demoted, we connect again. Nothing changes if only the admin that signed our
+    /// credentials was revoked, because new credentials may be on their way.
     pub(crate) fn review_revocation(&mut self) {
         let is_revoked = self.members.is_revoked_itself(self.members.own().claims());
         if std::mem::replace(&mut self.is_revoked, is_revoked) != is_revoked {
@@ -189,8 +192,9 @@ impl Membership {
             .is_some_and(|at| now < at + DUPLICATE_REPORT_TIME)
     }
 
-    /// Adopts new credentials for this node, with another address, name or expiry date. The range and the kind of
-    /// membership are what the owner has agreed to, so a credential that changes them is dropped.
+    /// Adopts new credentials for this node, with another address, name or expiry date. The range
+    /// and the kind of membership are what the owner has agreed to, so a credential that changes
+    /// them is dropped.
     pub(crate) fn adopt(&mut self, chain: Chain, context: &Context<'_>, now: Instant) {
         let terms = |claims: &wire::Claims| {
             (

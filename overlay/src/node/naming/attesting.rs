@@ -1,5 +1,5 @@
-//! Attestations of service and guest names: an admin signs which node claimed a name first, so that an older member
-//! cannot take it over.
+//! Attestations of service and guest names: an admin signs which node claimed a name first, so that
+//! an older member cannot take it over.
 //!
 //! ```text
 //! a claim holds its name without an attestation ─▶ waits until it is this admin's turn ─▶ attested
@@ -7,13 +7,14 @@
 //! its claim has expired, or its owner is no longer a member ─▶ the same, after a grace period
 //! ```
 //!
-//! A name in the access policy is different: every admin attests it, and only a delegation changes the attestation. The
-//! name that a program has reserved is not attested, because it belongs to all hosts alike. Nor is the claim of an ephemeral member,
-//! whose names must be free when it has gone, even if no admin is online.
+//! A name in the access policy is different: every admin attests it, and only a delegation changes
+//! the attestation. The name that a program has reserved is not attested, because it belongs to all
+//! hosts alike. Nor is the claim of an ephemeral member, whose names must be free when it has gone,
+//! even if no admin is online.
 //!
-//! There are no requests for attestations. An admin must never attest a name before a peer has the same records: a
-//! claim that the admin does not know yet would lose its name. Attestations stay valid while their admin is offline,
-//! for months if necessary.
+//! There are no requests for attestations. An admin must never attest a name before a peer has the
+//! same records: a claim that the admin does not know yet would lose its name. Attestations stay
+//! valid while their admin is offline, for months if necessary.
 
 use super::{Context, Naming, NamingInputs, NamingOutput, Step};
 use crate::limits::{
@@ -62,8 +63,8 @@ impl Naming {
         }
     }
 
-    /// Handles an attestation of ours that a peer has sent. It is from before we lost our state, or we withdrew it long
-    /// ago.
+    /// Handles an attestation of ours that a peer has sent. It is from before we lost our state, or
+    /// we withdrew it long ago.
     pub(super) fn handle_own_attestation(&mut self, key: &Key, context: Context<'_>, now: Instant) {
         if let (true, Ok(name)) = (context.is_admin(), key.name.parse()) {
             self.attestations.notified.insert(name);
@@ -71,7 +72,8 @@ impl Naming {
         }
     }
 
-    /// If a review is due, withdraws the attestations that no longer apply. New ones follow in the next step.
+    /// If a review is due, withdraws the attestations that no longer apply. New ones follow in the
+    /// next step.
     pub(super) fn refresh_attestations(
         &mut self,
         context: Context<'_>,
@@ -107,7 +109,8 @@ impl Naming {
         let mut lapsed = std::mem::take(&mut self.attestations.lapsed);
         let notified = std::mem::take(&mut self.attestations.notified);
 
-        // Skip names whose records other nodes hold: we cannot tell whether those claims still exist.
+        // Skip names whose records other nodes hold: we cannot tell whether those claims still
+        // exist.
         for (name, node) in attestations(context)
             .into_iter()
             .filter(|(name, _)| facts.knows(name))
@@ -167,7 +170,8 @@ impl Naming {
                 .get(&name)
                 .filter(|(holder, _)| *holder == node)
                 .map_or(now, |(_, since)| *since);
-            // Review again when the attestation is due. If it is due already but there was no room, review soon.
+            // Review again when the attestation is due. If it is due already but there was no room,
+            // review soon.
             self.attestations
                 .review_by((since + patience).max(now + ATTEST_PAUSE));
             if now >= since + patience && due.len() < ATTEST_AT_ONCE {
@@ -184,7 +188,8 @@ impl Naming {
         }
     }
 
-    /// Attests the current owner of a name without waiting, because an admin's command relies on it.
+    /// Attests the current owner of a name without waiting, because an admin's command relies on
+    /// it.
     pub(crate) fn attest_owner(&mut self, name: Name, context: Context<'_>) {
         let by = context.own().node;
         let key = key_of_attestation(by, &name);
@@ -195,7 +200,8 @@ impl Naming {
         }
     }
 
-    /// Claims that hold their name, lack an attestation and may get ours, as many as there is room for.
+    /// Claims that hold their name, lack an attestation and may get ours, as many as there is room
+    /// for.
     fn unattested(
         &self,
         context: Context<'_>,
@@ -238,7 +244,8 @@ impl Naming {
             }
             let node = ownership.holder.node;
 
-            // After a restart, the node that we attested may still have a claim that we have not received yet.
+            // After a restart, the node that we attested may still have a claim that we have not
+            // received yet.
             let may_return = |before: &NodeId| {
                 now < self.started + ATTESTATION_GRACE_PERIOD
                     && *before != node

@@ -18,7 +18,8 @@ use wire::{Name, NodeId};
 
 /// Services and names.
 impl NamingCommands<'_> {
-    /// Publishes an instance of a service, or changes it. It is written to disk and restored after a restart.
+    /// Publishes an instance of a service, or changes it. It is written to disk and restored after
+    /// a restart.
     ///
     /// # Errors
     /// [`PublishError`]; nothing has changed then.
@@ -37,8 +38,8 @@ impl NamingCommands<'_> {
         Ok(())
     }
 
-    /// Like [`crate::NamingCommands::publish`], for services from the configuration. They are not written to disk, and if another node
-    /// owns the name, this node waits until it becomes free.
+    /// Like [`crate::NamingCommands::publish`], for services from the configuration. They are not
+    /// written to disk, and if another node owns the name, this node waits until it becomes free.
     ///
     /// # Errors
     /// [`PublishError`]; nothing has changed then.
@@ -55,8 +56,8 @@ impl NamingCommands<'_> {
         )
     }
 
-    /// Withdraws an instance. With the last one this node gives up the name, unless other nodes publish under it
-    /// or the access policy names it.
+    /// Withdraws an instance. With the last one this node gives up the name, unless other nodes
+    /// publish under it or the access policy names it.
     ///
     /// # Errors
     /// [`PublishError::NotPublished`].
@@ -86,7 +87,8 @@ impl NamingCommands<'_> {
             .handle_health(name, version, is_healthy, now);
     }
 
-    /// Sets whether the server of an instance listens only on IPv4, so that its name gets no IPv6 address.
+    /// Sets whether the server of an instance listens only on IPv4, so that its name gets no IPv6
+    /// address.
     pub fn handle_ipv4_only_server(
         &mut self,
         name: &Name,
@@ -119,8 +121,8 @@ impl<'a> NamingQueries<'a> {
         self.node.naming.zone().clone()
     }
 
-    /// Whether this node knows the network's names: since the start, a peer has had the same records, and the zone
-    /// contains them. A node that knows no other member is settled, too.
+    /// Whether this node knows the network's names: since the start, a peer has had the same
+    /// records, and the zone contains them. A node that knows no other member is settled, too.
     #[must_use]
     pub fn is_settled(self) -> bool {
         let is_only_member = self.node.transport.peers.values().next().is_none();
@@ -131,7 +133,8 @@ impl<'a> NamingQueries<'a> {
 
 /// Guests.
 impl NamingCommands<'_> {
-    /// Adds a guest. It has no IPv4 address until an admin has granted us one for it; see [`crate::NamingQueries::hosted_guests`].
+    /// Adds a guest. It has no IPv4 address until an admin has granted us one for it; see
+    /// [`crate::NamingQueries::hosted_guests`].
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -145,7 +148,8 @@ impl NamingCommands<'_> {
             .map(drop)
     }
 
-    /// Like [`crate::NamingCommands::add_guest`], for a guest that ends with this Node. Returns its position.
+    /// Like [`crate::NamingCommands::add_guest`], for a guest that ends with this Node. Returns its
+    /// position.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -188,14 +192,15 @@ impl NamingQueries<'_> {
 
 /// Subnet routes and exits.
 impl NamingCommands<'_> {
-    /// Sets the routes that this machine advertises: at most [`wire::record::ROUTE_OFFERS_MAX`], all valid, and one for
-    /// each prefix.
+    /// Sets the routes that this machine advertises: at most [`wire::record::ROUTE_OFFERS_MAX`],
+    /// all valid, and one for each prefix.
     pub fn handle_offers(&mut self, offers: Vec<AdvertisedRoute>, now: Instant) {
         self.node
             .with_naming(|naming, context| naming.handle_offers(offers, context), now);
     }
 
-    /// Sets the advertised routes that this machine cannot forward. Other nodes then prefer another router.
+    /// Sets the advertised routes that this machine cannot forward. Other nodes then prefer another
+    /// router.
     pub fn handle_forwarding_faults(&mut self, faults: Vec<ForwardingFault>, now: Instant) {
         self.node.with_naming(
             |naming, context| naming.handle_own_faults(faults, context),
@@ -203,7 +208,8 @@ impl NamingCommands<'_> {
         );
     }
 
-    /// Sets what this machine reaches without the mesh, and `routes.accept` if its owner has set it.
+    /// Sets what this machine reaches without the mesh, and `routes.accept` if its owner has set
+    /// it.
     pub fn handle_host_networks(&mut self, networks: HostNetworks, accept: Option<Vec<IpNet>>) {
         self.node.naming.handle_consent(Consent::new(
             networks,
@@ -212,9 +218,10 @@ impl NamingCommands<'_> {
         ));
     }
 
-    /// Lets an invited member accept these prefixes by default. `None` is for the first start after an upgrade, and stands for
-    /// the network's range and the subnets that are approved now: the machine could otherwise lose its address, or send
-    /// packets unencrypted. Returns the list for the next start.
+    /// Lets an invited member accept these prefixes by default. `None` is for the first start after
+    /// an upgrade, and stands for the network's range and the subnets that are approved now: the
+    /// machine could otherwise lose its address, or send packets unencrypted. Returns the list for
+    /// the next start.
     pub fn inherit_subnets(&mut self, saved: Option<Vec<IpNet>>) -> Vec<IpNet> {
         self.node
             .naming
@@ -229,8 +236,8 @@ impl NamingCommands<'_> {
 
 /// Subnet routes and exits.
 impl NamingQueries<'_> {
-    /// The addresses that the network has on this machine. They change with [`crate::NamingCommands::handle_host_networks`] and
-    /// [`crate::Output::Addresses`].
+    /// The addresses that the network has on this machine. They change with
+    /// [`crate::NamingCommands::handle_host_networks`] and [`crate::Output::Addresses`].
     #[must_use]
     pub fn host_addresses(self) -> HostAddresses {
         self.node.naming.host_addresses(self.node.claims())

@@ -1,14 +1,15 @@
-//! Exit budgets: divide the rate of this exit among its users, separately for each direction, in bytes of packets.
+//! Exit budgets: divide the rate of this exit among its users, separately for each direction, in
+//! bytes of packets.
 //!
 //! ```text
 //! at rest  a small budget that is not refilled    ──a worker finds it used up──▶  shared
 //! shared   takes part in the refills (`budgets`)  ──unused for a second──▶        at rest
 //! ```
 //!
-//! Thus an unused exit needs no timer, and idle users take nothing from the others. The directions are independent of
-//! each other: for outgoing packets, the worker notifies the Node and forwards the packet; for incoming ones, it passes
-//! the packet to the Node as if there was no session. Without a rate limit, or while we are not an exit, there are no
-//! budgets.
+//! Thus an unused exit needs no timer, and idle users take nothing from the others. The directions
+//! are independent of each other: for outgoing packets, the worker notifies the Node and forwards
+//! the packet; for incoming ones, it passes the packet to the Node as if there was no session.
+//! Without a rate limit, or while we are not an exit, there are no budgets.
 
 use super::Naming;
 use crate::forwarding::{Budget, ExitShare};
@@ -120,8 +121,8 @@ impl Naming {
         }
     }
 
-    /// Finds budgets that are used up although no notice arrived: a worker sends only one, and its channel may have been
-    /// full.
+    /// Finds budgets that are used up although no notice arrived: a worker sends only one, and its
+    /// channel may have been full.
     pub(crate) fn find_exhausted_budgets(&mut self, now: Instant) {
         let users: Vec<NodeId> = self.exit_budgets.users.keys().copied().collect();
         users

@@ -15,13 +15,14 @@ use wire::{Kind, Name, Revision};
 pub struct GuestRevocation {
     /// The guest.
     pub guest: ZoneGuest,
-    /// The machines that the guest may still reach, because neither they nor its host know removals. The host is one of
-    /// them.
+    /// The machines that the guest may still reach, because neither they nor its host know
+    /// removals. The host is one of them.
     pub outdated: Vec<Name>,
 }
 
 impl NamingCommands<'_> {
-    /// Renames a guest of this node. It keeps its key, its addresses and its session. Returns its former name.
+    /// Renames a guest of this node. It keeps its key, its addresses and its session. Returns its
+    /// former name.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -64,7 +65,8 @@ impl NamingCommands<'_> {
         Ok(guest.name)
     }
 
-    /// Removes a guest of this node, or as an admin the guest of any host. The host need not be online.
+    /// Removes a guest of this node, or as an admin the guest of any host. The host need not be
+    /// online.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -113,7 +115,8 @@ impl NamingCommands<'_> {
             now,
         );
 
-        // All packets of a guest pass its host, so an up-to-date host also protects the older machines.
+        // All packets of a guest pass its host, so an up-to-date host also protects the older
+        // machines.
         let outdated = self.node.peering().machines_before(Revision::SIXTH);
         let outdated = if outdated.contains(&guest.host_name) {
             outdated
@@ -137,8 +140,8 @@ impl NamingCommands<'_> {
 }
 
 impl NamingQueries<'_> {
-    /// Finds a guest by its name, also as `NAME.HOST`, `NAME@HOST` or in DNS form, or by its mesh address. If several
-    /// guests have the name, it selects our own.
+    /// Finds a guest by its name, also as `NAME.HOST`, `NAME@HOST` or in DNS form, or by its mesh
+    /// address. If several guests have the name, it selects our own.
     ///
     /// # Errors
     /// [`CommandError::UnknownGuest`] and [`CommandError::AmbiguousGuest`].

@@ -1,6 +1,6 @@
-//! Guests: `WireGuard` clients that a member hosts. The host signs a record for each of them. It must never give a
-//! guest an IPv4 address outside the prefixes in its own credential. If its guests lack addresses, an admin adds
-//! prefixes.
+//! Guests: `WireGuard` clients that a member hosts. The host signs a record for each of them. It
+//! must never give a guest an IPv4 address outside the prefixes in its own credential. If its
+//! guests lack addresses, an admin adds prefixes.
 
 use super::{Context, Naming, NamingOutput, Step};
 use crate::guest::{Guest, GuestRequest, HostedGuest, HostedGuests};
@@ -28,8 +28,8 @@ pub(super) struct Hosting {
     own: BTreeMap<u32, Guest>,
     /// Positions of the guests that are not stored.
     transient: BTreeSet<u32>,
-    /// When we, as an admin, next check the guests of a host. The delay lets the responsible admin act first, and
-    /// limits retries.
+    /// When we, as an admin, next check the guests of a host. The delay lets the responsible admin
+    /// act first, and limits retries.
     pub(super) reviews: BTreeMap<NodeId, Instant>,
 }
 
@@ -156,7 +156,8 @@ impl Naming {
         Ok(())
     }
 
-    /// Deletes our guests that an admin has removed. A transient one keeps its position until its program closes it.
+    /// Deletes our guests that an admin has removed. A transient one keeps its position until its
+    /// program closes it.
     pub(super) fn drop_removed_guests(&mut self, context: Context<'_>) {
         let own = context.own().ipv6();
         let removed = self

@@ -1,8 +1,9 @@
 //! Ownership of names, whether of nodes, services or guests. A name in use never changes hands.
 //!
-//! Commands and enrolments refuse a name that is in use. If two nodes take the same name while they are disconnected
-//! from each other, all nodes resolve the conflict in the same way, through [`registry::Services::ownership`] and
-//! [`registry::Services::outranks_node`]. An admin then renames a node that has lost its name.
+//! Commands and enrolments refuse a name that is in use. If two nodes take the same name while they
+//! are disconnected from each other, all nodes resolve the conflict in the same way, through
+//! [`registry::Services::ownership`] and [`registry::Services::outranks_node`]. An admin then
+//! renames a node that has lost its name.
 
 use super::{Context, Naming};
 use crate::members::Members;
@@ -42,8 +43,8 @@ impl Naming {
         }
     }
 
-    /// The node that uses a name: as its own name or its former name, for a service, a guest or a reservation, or because
-    /// the name is delegated to it.
+    /// The node that uses a name: as its own name or its former name, for a service, a guest or a
+    /// reservation, or because the name is delegated to it.
     pub(crate) fn user_of_name(&self, name: &Name, members: &Members) -> Option<NodeId> {
         let delegated = || members.iter().find(|claims| claims.services.contains(name));
         let former = || {

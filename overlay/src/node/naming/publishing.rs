@@ -1,5 +1,5 @@
-//! Turns the services that are published here into records: claims their names, signs and renews leases, and withdraws
-//! them.
+//! Turns the services that are published here into records: claims their names, signs and renews
+//! leases, and withdraws them.
 //!
 //! ```text
 //! publish, unpublish, health, others' claims ─▶ review ─▶ for each name: who owns it?
@@ -10,8 +10,8 @@
 //!                     another, or it names a node  wait
 //! ```
 //!
-//! A node makes no new claim to a name that another node holds. After a start it therefore waits until a peer has the
-//! same records, or until it has waited long enough for a peer.
+//! A node makes no new claim to a name that another node holds. After a start it therefore waits
+//! until a peer has the same records, or until it has waited long enough for a peer.
 
 use super::services::NameStatus;
 use super::{Context, Naming, NamingInputs, NamingOutput, Step};
@@ -150,7 +150,8 @@ impl Naming {
         self.review_services(now);
     }
 
-    /// Schedules reviews and a new zone, because claims, instances or members have changed, ours or others'.
+    /// Schedules reviews and a new zone, because claims, instances or members have changed, ours or
+    /// others'.
     pub(super) fn services_changed(&mut self, context: Context<'_>, now: Instant) {
         self.outdate_zone();
         self.names_changed(context, now);
@@ -249,8 +250,8 @@ impl Naming {
         self.ownership(name, context.members).is_some_and(others)
     }
 
-    /// Publishes our instances under a name if they count, and notes the status of the name. `status` is `None` if we
-    /// claim it.
+    /// Publishes our instances under a name if they count, and notes the status of the name.
+    /// `status` is `None` if we claim it.
     pub(super) fn offer_instances(
         &mut self,
         name: &Name,
@@ -375,7 +376,8 @@ impl Naming {
             }
 
             if offered.renewal.is_none() {
-                // The filter admits only services that our zone lists, and a peer may connect as soon as it has the record.
+                // The filter admits only services that our zone lists, and a peer may connect as
+                // soon as it has the record.
                 self.zone.end_pause();
             }
             offered.renewal = Some(now + renewal_pause(ttl_s, random));

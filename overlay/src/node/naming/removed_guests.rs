@@ -1,7 +1,9 @@
-//! Guests that an admin has removed. Their host may be off, too old to know removals, or hostile, so every node
-//! enforces a removal itself: it ignores the guest's record, and routes none of its addresses.
+//! Guests that an admin has removed. Their host may be off, too old to know removals, or hostile,
+//! so every node enforces a removal itself: it ignores the guest's record, and routes none of its
+//! addresses.
 //!
-//! The guest's record stays in the registry until its host withdraws it, so that all nodes hold the same records.
+//! The guest's record stays in the registry until its host withdraws it, so that all nodes hold the
+//! same records.
 
 use super::{Context, Naming};
 use ipnet::IpNet;
@@ -29,7 +31,8 @@ impl Naming {
         self.outdate_routes();
     }
 
-    /// Whether an admin has removed the guest with this key from the host with this IPv6 mesh address.
+    /// Whether an admin has removed the guest with this key from the host with this IPv6 mesh
+    /// address.
     pub(super) fn is_removed(&self, host: Ipv6Addr, key: GuestKey) -> bool {
         self.removed_guests.contains_key(&(host, key))
     }
@@ -45,8 +48,8 @@ impl Naming {
             .is_some_and(|chain| self.is_removed(chain.claims().ipv6(), *key))
     }
 
-    /// The parts of a host's prefix that remain without the addresses of its removed guests. An address is routed again
-    /// when the host gives it to another guest.
+    /// The parts of a host's prefix that remain without the addresses of its removed guests. An
+    /// address is routed again when the host gives it to another guest.
     pub(crate) fn without_removed_guests(&self, prefix: IpNet, host: &Claims) -> Vec<IpNet> {
         let mut parts = vec![prefix];
         if self.removed_guests.is_empty() {

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use wire::{Name, NodeId};
 
-/// One node's request to reserve a name for the nodes with the grant `host:NAME`. It counts only if its publisher has the
-/// grant `deploy:NAME`, or is such a host.
+/// One node's request to reserve a name for the nodes with the grant `host:NAME`. It counts only if
+/// its publisher has the grant `deploy:NAME`, or is such a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameReservation {
     /// The name in DNS.
     pub name: Name,
-    /// Whether it names a set of replicas, so that `NAME-0`, `NAME-1` and so on are reserved too. Otherwise, the hosts of
-    /// any name may publish under it.
+    /// Whether it names a set of replicas, so that `NAME-0`, `NAME-1` and so on are reserved too.
+    /// Otherwise, the hosts of any name may publish under it.
     pub has_replicas: bool,
     /// The node that has signed it.
     pub publisher: NodeId,
@@ -48,8 +48,8 @@ impl NamingCommands<'_> {
         }
     }
 
-    /// Replaces the nodes that no longer renew the lease of their guests. The instances on their guests count as
-    /// unhealthy, long before they expire.
+    /// Replaces the nodes that no longer renew the lease of their guests. The instances on their
+    /// guests count as unhealthy, long before they expire.
     pub fn handle_silent_hosts(&mut self, hosts: BTreeSet<NodeId>) {
         self.node.naming.handle_silent_hosts(hosts);
     }

@@ -1,19 +1,19 @@
-//! Subnet routes: which nodes advertise them, which an admin has approved, which prefixes this machine accepts, and
-//! which of several routers it uses.
+//! Subnet routes: which nodes advertise them, which an admin has approved, which prefixes this
+//! machine accepts, and which of several routers it uses.
 //!
 //! ```text
 //! advertised, not approved ──an admin adds the prefix to the credential──▶ approved
 //! approved and advertised  ──no conflict on this machine──▶ active, through the nearest router that answers
 //! ```
 //!
-//! An exit is a router for everything else. It needs no approval, because only nodes that have chosen it send packets
-//! to it ([`exit`]).
+//! An exit is a router for everything else. It needs no approval, because only nodes that have
+//! chosen it send packets to it ([`exit`]).
 //!
 //! Between a subnet and a local network of this machine, the longer prefix wins.
 //!
-//! **Must never** accept a prefix only because a router advertises it, nor one that overlaps with this mesh or another.
-//! Addresses that members advertise and routes that a DHCP server offers have no influence: packets to an approved
-//! subnet go to a router or are dropped.
+//! **Must never** accept a prefix only because a router advertises it, nor one that overlaps with
+//! this mesh or another. Addresses that members advertise and routes that a DHCP server offers have
+//! no influence: packets to an approved subnet go to a router or are dropped.
 
 mod consent;
 mod exit;
@@ -130,8 +130,8 @@ pub(crate) struct RouteChanges {
 }
 
 impl Subnets {
-    /// Prefixes that this machine reaches without the mesh: those of its own networks, and those that it is a router
-    /// for.
+    /// Prefixes that this machine reaches without the mesh: those of its own networks, and those
+    /// that it is a router for.
     fn reached(&self) -> impl Iterator<Item = IpNet> {
         let offered = self
             .own
@@ -146,8 +146,9 @@ impl Subnets {
             .chain(offered)
     }
 
-    /// The networks of this machine that take precedence over a subnet, or over a part of it. A wider LAN or VPN does
-    /// not, unless the machine's own address is in the subnet. Its router always does, or the machine would lose the internet.
+    /// The networks of this machine that take precedence over a subnet, or over a part of it. A
+    /// wider LAN or VPN does not, unless the machine's own address is in the subnet. Its router
+    /// always does, or the machine would lose the internet.
     fn rivals_of(&self, subnet: IpNet) -> impl Iterator<Item = IpNet> {
         let networks = &self.consent.networks;
         let is_inside = networks
@@ -268,7 +269,8 @@ impl Naming {
         }
     }
 
-    /// Publishes our advertised routes if they have changed. A node that has never advertised any publishes no record.
+    /// Publishes our advertised routes if they have changed. A node that has never advertised any
+    /// publishes no record.
     pub(crate) fn announce_offers(&mut self, context: Context<'_>) {
         let node = context.own().node;
         let key = Key {
@@ -322,7 +324,8 @@ impl Naming {
         self.outdate_routes();
     }
 
-    /// A node has become reachable or unreachable. If it is one of several routers, another one may now be the best.
+    /// A node has become reachable or unreachable. If it is one of several routers, another one may
+    /// now be the best.
     pub(crate) fn handle_reachability(&mut self, node: &NodeId) {
         self.routes_are_old |= self
             .subnets
@@ -355,7 +358,8 @@ impl Naming {
         }
     }
 
-    /// Connects to the idle routers that could replace one with a fault. They take over only if they answer.
+    /// Connects to the idle routers that could replace one with a fault. They take over only if
+    /// they answer.
     fn wake_standbys(&mut self, context: Context<'_>) {
         let mut standbys = BTreeSet::new();
         for (prefix, state) in &self.subnets.states {
@@ -396,7 +400,8 @@ impl Naming {
         self.outdate_routes();
     }
 
-    /// Decides what to do with every approved prefix, and adds subnets and exits to the workers' new routes.
+    /// Decides what to do with every approved prefix, and adds subnets and exits to the workers'
+    /// new routes.
     pub(crate) fn refresh_routes(
         &mut self,
         routes: &mut Routes,
@@ -462,8 +467,8 @@ impl Naming {
             .map_or(RouteState::Active(nearest), RouteState::Rejected)
     }
 
-    /// The best router among those that are approved and advertise the prefix: first by how certain it is that a router
-    /// answers and forwards, then by round trip.
+    /// The best router among those that are approved and advertise the prefix: first by how certain
+    /// it is that a router answers and forwards, then by round trip.
     /// The current one stays unless another is clearly nearer.
     fn nearest(
         &self,
@@ -548,8 +553,8 @@ impl Naming {
         views.into_iter().map(view).collect()
     }
 
-    /// One problem for each subnet around this machine that it cannot reach, because the mesh takes it and no router
-    /// answers.
+    /// One problem for each subnet around this machine that it cannot reach, because the mesh takes
+    /// it and no router answers.
     pub(crate) fn lost_surroundings(&self, context: Context<'_>) -> Vec<Problem> {
         let is_silent = |node: &NodeId| {
             context.peers.get(node).is_some_and(|peer| {
@@ -604,8 +609,9 @@ impl Naming {
     }
 }
 
-/// Sort key of a router: how uncertain it is that the peer answers and forwards, and its round trip. A fault may
-/// affect only some packets, so it is better than a router that may be switched off.
+/// Sort key of a router: how uncertain it is that the peer answers and forwards, and its round
+/// trip. A fault may affect only some packets, so it is better than a router that may be switched
+/// off.
 fn nearness(peer: &Peer, has_fault: bool) -> (u8, Duration) {
     let certainty = match peer.connect_state {
         _ if peer.is_connected() && !peer.paths.is_overdue() => u8::from(has_fault),

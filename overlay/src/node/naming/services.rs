@@ -39,12 +39,14 @@ pub enum PublishError {
     GuestName(Name),
     /// The name belongs to a DNS record or its target, or is reserved for other hosts.
     #[error(
-        "{0} is the name of a DNS record, of its target, or of a workload that this machine may not host: choose another name for the service, or ask an admin to delegate it"
+        "{0} is the name of a DNS record, of its target, or of a workload that this machine may \
+         not host: choose another name for the service, or ask an admin to delegate it"
     )]
     ReservedName(Name),
     /// A public member cannot own a name.
     #[error(
-        "a machine that joined with the public link can only publish shared services, and {0} is none"
+        "a machine that joined with the public link can only publish shared services, and {0} is \
+         none"
     )]
     NotShared(Name),
     /// Port 0.
@@ -58,7 +60,8 @@ pub enum PublishError {
     Label(#[from] LabelError),
     /// The name is shared with more nodes than a claim can list.
     #[error(
-        "a name can be shared with at most {SHARED_NODES_MAX} individual machines: share it with all members instead"
+        "a name can be shared with at most {SHARED_NODES_MAX} individual machines: share it with \
+         all members instead"
     )]
     TooManyShared,
     /// The record would be too long.

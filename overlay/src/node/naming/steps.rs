@@ -1,7 +1,8 @@
 //! The work of naming that has a deadline.
 //!
-//! Some decisions depend on the effects of earlier ones. For example, a node owns a new name only when its claim has been
-//! published. The work is therefore divided into steps, and the Node carries out the outputs of each step before the next.
+//! Some decisions depend on the effects of earlier ones. For example, a node owns a new name only
+//! when its claim has been published. The work is therefore divided into steps, and the Node
+//! carries out the outputs of each step before the next.
 
 use super::services::NameStatus;
 use super::{Context, Naming, NamingInputs, NamingOutput};
@@ -26,7 +27,8 @@ pub(super) enum Step {
     Attestations,
     /// Attest the claims of other nodes.
     Attest,
-    /// Rebuild the zone, look for nearer routers, refill the exit's budgets, and begin to assign addresses.
+    /// Rebuild the zone, look for nearer routers, refill the exit's budgets, and begin to assign
+    /// addresses.
     Upkeep,
     /// Assign addresses to one host, for its guests.
     Grant(NodeId),
@@ -54,8 +56,8 @@ impl Naming {
             .min_by_key(|(at, _)| *at)
     }
 
-    /// Does the next step of the work that is due. Returns whether there is another one: carry out the outputs, then call
-    /// this again.
+    /// Does the next step of the work that is due. Returns whether there is another one: carry out
+    /// the outputs, then call this again.
     pub(crate) fn handle_timeout(
         &mut self,
         context: Context<'_>,

@@ -16,10 +16,12 @@ pub enum WhoIs {
 }
 
 impl NamingQueries<'_> {
-    /// The machine with a mesh address, or `None` if there is none. IPv4 addresses may be mapped to IPv6.
+    /// The machine with a mesh address, or `None` if there is none. IPv4 addresses may be mapped to
+    /// IPv6.
     ///
-    /// The answer follows the same rule as the source check of the packet path: the owner of the longest prefix counts.
-    /// An accepted packet with this source address is therefore from this machine.
+    /// The answer follows the same rule as the source check of the packet path: the owner of the
+    /// longest prefix counts. An accepted packet with this source address is therefore from this
+    /// machine.
     #[must_use]
     pub fn who_is(self, address: IpAddr) -> Option<WhoIs> {
         if self.node.membership.is_revoked() {

@@ -1,4 +1,5 @@
-//! Rebuilds the DNS zone when names have changed, or the order of instances because round trips have changed.
+//! Rebuilds the DNS zone when names have changed, or the order of instances because round trips
+//! have changed.
 
 use super::{Context, Naming, NamingInputs, NamingOutput};
 use crate::limits::{ROUND_TRIP_INTERVAL, ZONE_PAUSE, ZONE_PAUSE_PER_SERVICE};
@@ -17,7 +18,8 @@ pub(super) struct ZoneState {
     pub(super) current: Arc<Zone>,
     /// Whether the zone may be outdated.
     pub(super) is_old: bool,
-    /// When it was last built. The next build waits for a while after that, unless we publish a new instance.
+    /// When it was last built. The next build waits for a while after that, unless we publish a new
+    /// instance.
     made: Option<Instant>,
     /// The round trips that the zone uses. Small changes do not update them.
     round_trips: BTreeMap<NodeId, Duration>,
@@ -40,8 +42,8 @@ impl ZoneState {
         self.made = None;
     }
 
-    /// Updates the round trips to peers. Keeps the last value while a session is idle, and removes it when a peer is
-    /// offline. Returns whether any has changed.
+    /// Updates the round trips to peers. Keeps the last value while a session is idle, and removes
+    /// it when a peer is offline. Returns whether any has changed.
     fn measure_round_trips(&mut self, peers: &Peers, now: Instant) -> bool {
         let before = self.round_trips.clone();
         let answers = |node: &NodeId| {

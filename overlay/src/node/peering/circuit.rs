@@ -5,8 +5,9 @@
 //! a ◀── CircuitOpened{La, forward Fb} ── b ◀── CircuitOpened{Lb, Fc} ── c ◀── CircuitOpened{Lc, Ld} ── d
 //! ```
 //!
-//! Each node chooses the label under which it receives a circuit's datagrams. Both ends use the circuit like an
-//! address: handshakes, probes and packets travel over it, encrypted end to end. Hops must never be able to read them.
+//! Each node chooses the label under which it receives a circuit's datagrams. Both ends use the
+//! circuit like an address: handshakes, probes and packets travel over it, encrypted end to end.
+//! Hops must never be able to read them.
 //!
 //! * `search` decides when a peer needs a circuit.
 //! * `relay` handles circuits that lead through this node.
@@ -34,7 +35,8 @@ use wire::{Candidate, NodeId};
 pub(super) struct Circuits {
     /// Circuits of ours that are not open yet, by deadline.
     opening: BTreeSet<(Instant, u64)>,
-    /// Labels of circuits from unknown nodes, oldest first, with the addresses that their hops have reported.
+    /// Labels of circuits from unknown nodes, oldest first, with the addresses that their hops have
+    /// reported.
     strangers: VecDeque<(u64, Vec<Candidate>)>,
 }
 
@@ -50,8 +52,8 @@ pub(super) struct CircuitRequest {
 }
 
 impl CircuitRequest {
-    /// Whether the circuit is valid: no node occurs twice, we are not listed, `from` is the previous node, and the
-    /// length is within [`ROUTE_MAX`].
+    /// Whether the circuit is valid: no node occurs twice, we are not listed, `from` is the
+    /// previous node, and the length is within [`ROUTE_MAX`].
     fn is_valid(&self, own: NodeId, from: NodeId) -> bool {
         if self.passed.len() + self.route.len() > ROUTE_MAX {
             return false;
@@ -87,7 +89,8 @@ impl Circuits {
         };
 
         make_room(&peer, context.transport, now);
-        // A lost `CircuitOpen` is not sent again. A new circuit replaces it, sooner if the route is short.
+        // A lost `CircuitOpen` is not sent again. A new circuit replaces it, sooner if the route is
+        // short.
         let usual = Duration::from_millis(u64::from(route.cost_ms)) * 3;
         let late = now + usual.clamp(CIRCUIT_OPEN_TIME_MIN, CIRCUIT_OPEN_TIME);
         let end = End {
@@ -125,8 +128,8 @@ impl Circuits {
         );
     }
 
-    /// Handles a neighbour's request for a circuit to us or through us. `is_open_network` admits circuits from unknown
-    /// nodes.
+    /// Handles a neighbour's request for a circuit to us or through us. `is_open_network` admits
+    /// circuits from unknown nodes.
     pub(super) fn handle_open(
         &mut self,
         from: NodeId,
@@ -170,8 +173,8 @@ impl Circuits {
             ..
         } = *request;
 
-        // Accept only peers whose record we have. Other nodes can connect when their record has arrived.
-        // Unlisted members of an open network have no record.
+        // Accept only peers whose record we have. Other nodes can connect when their record has
+        // arrived. Unlisted members of an open network have no record.
         let is_stranger = !context.transport.peers.contains_key(origin);
         if (is_stranger && !is_open_network) || passed.is_empty() {
             return Err(CircuitEnd::Refused);
@@ -324,8 +327,9 @@ impl Circuits {
     }
 }
 
-/// Closes the oldest circuits to a peer, so that one more is within [`CIRCUITS_PER_PEER_MAX`]. Those that either
-/// side uses, at most four, stay open even beyond that: they may recover before the new one works.
+/// Closes the oldest circuits to a peer, so that one more is within [`CIRCUITS_PER_PEER_MAX`].
+/// Those that either side uses, at most four, stay open even beyond that: they may recover before
+/// the new one works.
 fn make_room(peer: &NodeId, transport: &mut Transport, now: Instant) {
     let to_peer = transport
         .circuits
@@ -366,7 +370,8 @@ fn use_opened(node: NodeId, label: u64, transport: &mut Transport, now: Instant)
         .back()
         .map(|attempt| attempt.initiation(peer.fresh_cookie(now).as_ref()));
     if is_over_tcp || pending.is_none() {
-        // Keep the count of attempts: if the circuit leads nowhere, the peer's addresses are tried as well.
+        // Keep the count of attempts: if the circuit leads nowhere, the peer's addresses are tried
+        // as well.
         peer.retry_now(now);
     }
     if let Some(initiation) = pending {
@@ -401,7 +406,8 @@ pub(super) fn handle_closed(
     }
 }
 
-/// Closes a circuit of ours that does not work, unless it is closed already. The next one avoids its hops.
+/// Closes a circuit of ours that does not work, unless it is closed already. The next one avoids
+/// its hops.
 fn abandon(label: u64, link_states: &mut LinkStates, transport: &mut Transport, now: Instant) {
     if let Some(end) = transport.circuits.end(label) {
         link_states.handle_failure(&end.hops, now);

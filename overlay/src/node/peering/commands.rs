@@ -1,5 +1,5 @@
-//! The public functions for everything below the mesh: addresses of this machine, packets without a session, TCP streams,
-//! and the ways to find peers.
+//! The public functions for everything below the mesh: addresses of this machine, packets without a
+//! session, TCP streams, and the ways to find peers.
 
 use crate::StreamAddress;
 use crate::drops::DropReason;
@@ -43,7 +43,8 @@ impl PeeringCommands<'_> {
         );
     }
 
-    /// Sets whether IPv6 is switched off on this host. Other nodes then do not use our IPv6 mesh address.
+    /// Sets whether IPv6 is switched off on this host. Other nodes then do not use our IPv6 mesh
+    /// address.
     pub fn handle_ipv4_only(&mut self, is_ipv4_only: bool, now: Instant) {
         self.node
             .with_prober(|prober, _| prober.handle_ipv4_only(is_ipv4_only), now);
@@ -55,8 +56,9 @@ impl PeeringCommands<'_> {
             .with_prober(|prober, _| prober.handle_stream_port(port), now);
     }
 
-    /// Replaces all sessions and renews the services of this node after the machine was suspended. The time of `now` stood
-    /// still meanwhile, but for other nodes our sessions and leases have expired.
+    /// Replaces all sessions and renews the services of this node after the machine was suspended.
+    /// The time of `now` stood still meanwhile, but for other nodes our sessions and leases have
+    /// expired.
     pub fn handle_resume(&mut self, now: Instant) {
         let connected: Vec<NodeId> = self
             .node
@@ -74,14 +76,16 @@ impl PeeringCommands<'_> {
 
 /// The addresses of this machine.
 impl PeeringQueries<'_> {
-    /// This machine's addresses on the internet, as far as they are known. Behind a NAT, they belong to its router.
+    /// This machine's addresses on the internet, as far as they are known. Behind a NAT, they
+    /// belong to its router.
     #[must_use]
     pub fn public_addresses(self, now: Instant) -> Vec<IpAddr> {
         self.node.peering.reachability().outside(now)
     }
 
-    /// Whether other machines depend on sending to our port first: this node is alone, has a public address, has an open
-    /// invite, or has guests. Other nodes work behind a closed firewall, as they do behind a NAT.
+    /// Whether other machines depend on sending to our port first: this node is alone, has a public
+    /// address, has an open invite, or has guests. Other nodes work behind a closed firewall, as
+    /// they do behind a NAT.
     #[must_use]
     pub fn expects_to_be_dialled(self, now: Instant) -> bool {
         let own = self.node.claims();
@@ -116,8 +120,8 @@ impl PeeringQueries<'_> {
 
 /// Packets and paths.
 impl PeeringCommands<'_> {
-    /// Handles a packet that a worker could not send: the peer at this position of the tables had no session, or its
-    /// budget was used up.
+    /// Handles a packet that a worker could not send: the peer at this position of the tables had
+    /// no session, or its budget was used up.
     pub fn handle_packet(&mut self, position: usize, packet: Vec<u8>, now: Instant) {
         self.node.with_peering(
             |peering, context| {
@@ -129,8 +133,8 @@ impl PeeringCommands<'_> {
         );
     }
 
-    /// A stream was opened, and `remote` is its other end. If we opened it, starts handshakes with the peers that may
-    /// be there.
+    /// A stream was opened, and `remote` is its other end. If we opened it, starts handshakes with
+    /// the peers that may be there.
     pub fn handle_stream_opened(
         &mut self,
         number: u32,
@@ -148,8 +152,8 @@ impl PeeringCommands<'_> {
         );
     }
 
-    /// Sets the URLs of the invite with which this node has joined, the most promising first. They are dialled while it
-    /// knows no member's URL.
+    /// Sets the URLs of the invite with which this node has joined, the most promising first. They
+    /// are dialled while it knows no member's URL.
     pub fn handle_invite_urls(&mut self, urls: Vec<StreamUrl>) {
         self.node.peering.streams.invite_urls = urls;
     }
@@ -178,8 +182,8 @@ impl PeeringCommands<'_> {
         );
     }
 
-    /// Sends an overlay ping. [`crate::Output::PingDone`] reports the result under the returned ticket, after `timeout` at
-    /// the latest.
+    /// Sends an overlay ping. [`crate::Output::PingDone`] reports the result under the returned
+    /// ticket, after `timeout` at the latest.
     ///
     /// # Errors
     /// [`CommandError`].
@@ -234,7 +238,8 @@ impl PeeringQueries<'_> {
 
 /// Ways to find peers.
 impl PeeringCommands<'_> {
-    /// Adds a peer whose keys are known without a record, such as a stored contact. Ignores revoked nodes.
+    /// Adds a peer whose keys are known without a record, such as a stored contact. Ignores revoked
+    /// nodes.
     pub fn learn_contact(&mut self, contact: &Contact, source: Source, now: Instant) {
         if self.node.claims().roles.is_provisional {
             // The member that admitted us may have lied about the keys of the others.
@@ -253,7 +258,8 @@ impl PeeringCommands<'_> {
         );
     }
 
-    /// Sets the carriers for address records. Without any, this node sends no records but still answers asks.
+    /// Sets the carriers for address records. Without any, this node sends no records but still
+    /// answers asks.
     pub fn handle_carriers(&mut self, carriers: Carriers, now: Instant) {
         self.node.with_peering(
             |peering, context| {
@@ -268,8 +274,8 @@ impl PeeringCommands<'_> {
         );
     }
 
-    /// Adds new addresses where members may be. We ask them until we have a session with any member, and a few times
-    /// if another one is missing.
+    /// Adds new addresses where members may be. We ask them until we have a session with any
+    /// member, and a few times if another one is missing.
     pub fn handle_seed(&mut self, addresses: &[SocketAddr], now: Instant) {
         self.node.peering.discovery.handle_seed(addresses, now);
     }
@@ -336,7 +342,8 @@ impl PeeringQueries<'_> {
         self.node.transport.peers.is_alone()
     }
 
-    /// Whether to resolve a seed again, whose name had these addresses: a peer is missing, and none is connected there.
+    /// Whether to resolve a seed again, whose name had these addresses: a peer is missing, and none
+    /// is connected there.
     #[must_use]
     pub fn needs_seed(self, addresses: &[SocketAddr]) -> bool {
         let peers = &self.node.transport.peers;
@@ -357,7 +364,8 @@ impl PeeringQueries<'_> {
 
 /// Counters and settings.
 impl PeeringCommands<'_> {
-    /// Applies the settings of shaping, which is off until then. The caller must run a [`crate::fastpath::Shaper`].
+    /// Applies the settings of shaping, which is off until then. The caller must run a
+    /// [`crate::fastpath::Shaper`].
     pub fn handle_shaping(&mut self, params: ShapingParams) {
         self.node
             .peering

@@ -7,9 +7,9 @@
 //! idle     all others: no session and no probes, until there is a packet, a ping or an initiation from the peer
 //! ```
 //!
-//! If neither end needs a session, both end it at the same time ([`Message::Rest`]). A later packet then waits for a
-//! new session, instead of being lost on a path whose NAT mapping has expired. The load on a node therefore depends on
-//! its connections and not on the size of the network.
+//! If neither end needs a session, both end it at the same time ([`Message::Rest`]). A later packet
+//! then waits for a new session, instead of being lost on a path whose NAT mapping has expired. The
+//! load on a node therefore depends on its connections and not on the size of the network.
 //!
 //! In an open network:
 //!
@@ -35,10 +35,12 @@ use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::{NodeId, Shard};
 
-/// The chosen anchors, and when to review the connections. In a full mesh there is no review until something changes.
+/// The chosen anchors, and when to review the connections. In a full mesh there is no review until
+/// something changes.
 pub(crate) struct ConnectionManager {
     next: Option<Instant>,
-    /// Peers that are kept for another reason, for example as neighbours or for a circuit, do not displace these.
+    /// Peers that are kept for another reason, for example as neighbours or for a circuit, do not
+    /// displace these.
     anchors: BTreeSet<NodeId>,
 
     /// Present in an open network, from the first review on.
@@ -147,16 +149,18 @@ impl ConnectionManager {
         kept
     }
 
-    /// Whether our link state lists this link. Sessions that last only as long as their traffic are left out.
+    /// Whether our link state lists this link. Sessions that last only as long as their traffic are
+    /// left out.
     pub(super) fn is_long_lived(&self, node: &NodeId, context: &Context<'_>) -> bool {
         (self.is_full_mesh(&context.transport.peers) && context.members.is_listed(node))
             || context.directory.neighbours().is_active(node)
             || self.anchors.contains(node)
     }
 
-    /// Keeps the chosen anchors and fills free places: first with connected anchors, then with those whose ids are
-    /// nearest to ours. Each node has its own order, so no anchor is chosen by all nodes. Anchors keep sessions with
-    /// each other, so that circuits through them lead everywhere.
+    /// Keeps the chosen anchors and fills free places: first with connected anchors, then with
+    /// those whose ids are nearest to ours. Each node has its own order, so no anchor is chosen by
+    /// all nodes. Anchors keep sessions with each other, so that circuits through them lead
+    /// everywhere.
     fn choose_anchors(
         &mut self,
         reachability: &Reachability,
@@ -205,8 +209,8 @@ impl ConnectionManager {
     }
 }
 
-/// Members of our shard to keep sessions with: the nearest ones in each half of it. Between them they hold all
-/// records that we should have.
+/// Members of our shard to keep sessions with: the nearest ones in each half of it. Between them
+/// they hold all records that we should have.
 fn wanted_replicas(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
     let shard = context.directory.registry().shard();
     if shard == Shard::WHOLE {
@@ -249,8 +253,8 @@ fn is_silent(peer: &Peer) -> bool {
         .is_some_and(|count| count > NEIGHBOUR_TRIES)
 }
 
-/// Proposes to end each session that we do not need. A session that has carried packets since the last review is
-/// needed for `life`.
+/// Proposes to end each session that we do not need. A session that has carried packets since the
+/// last review is needed for `life`.
 fn propose_rest(life: Duration, transport: &mut Transport, now: Instant) {
     let connected: Vec<NodeId> = transport.peers.connected().map(|peer| peer.node).collect();
     for node in connected {
@@ -281,7 +285,8 @@ fn propose_rest(life: Duration, transport: &mut Transport, now: Instant) {
     }
 }
 
-/// Handles a peer's proposal to end the session, or its agreement to ours. Returns whether the session ends.
+/// Handles a peer's proposal to end the session, or its agreement to ours. Returns whether the
+/// session ends.
 pub(super) fn handle_rest(
     node: NodeId,
     is_agreed: bool,
@@ -328,7 +333,8 @@ struct OpenConnections {
     /// Whether we keep sessions with all listed peers.
     is_full_mesh: bool,
     uplinks: Uplinks,
-    /// Our uplinks, and when to choose again. While records arrive, the best ones change faster than handshakes finish.
+    /// Our uplinks, and when to choose again. While records arrive, the best ones change faster
+    /// than handshakes finish.
     chosen: Vec<NodeId>,
     next_choice: Instant,
 }

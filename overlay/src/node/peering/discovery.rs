@@ -1,4 +1,5 @@
-//! Discovery: finds members through address records from the LAN, from seed addresses and from the DHT.
+//! Discovery: finds members through address records from the LAN, from seed addresses and from the
+//! DHT.
 //!
 //! ```text
 //! handle_beacon     datagrams to the LAN's group        Output::Beacon   to the LAN's group
@@ -8,8 +9,8 @@
 //!                       ────────────────────────────────▶ Received ─▶ a handshake
 //! ```
 //!
-//! An address record only provides addresses to try. It must never change a path or replace addresses from another
-//! source.
+//! An address record only provides addresses to try. It must never change a path or replace
+//! addresses from another source.
 //!
 //! * `discovered` turns received records into peers and handshakes.
 //! * `beacons` sends records to the LAN.
@@ -117,7 +118,8 @@ pub(crate) struct Discovery {
 }
 
 impl Discovery {
-    /// `seed` must be private: a member who knew it could choose an address that shares a victim's budget.
+    /// `seed` must be private: a member who knew it could choose an address that shares a victim's
+    /// budget.
     pub(super) fn new(secrets: &Secrets, seed: &[u8; 32]) -> Self {
         let table_key = wire::secret::derive(seed, b"address record limiter");
         Self {
@@ -150,13 +152,14 @@ impl Discovery {
         self.dht.last_published()
     }
 
-    /// The number of valid beacons that other nodes have sent us; `None` if discovery on the LAN is off.
+    /// The number of valid beacons that other nodes have sent us; `None` if discovery on the LAN is
+    /// off.
     pub(crate) fn beacons_received(&self) -> Option<u64> {
         self.carriers.lan.then_some(self.beacons_received)
     }
 
-    /// Applies a change of the network secret. We seal our records under the new secret and still accept those under
-    /// earlier ones.
+    /// Applies a change of the network secret. We seal our records under the new secret and still
+    /// accept those under earlier ones.
     pub(super) fn handle_secrets(&mut self, context: &mut Context<'_>) {
         let secrets = context.secrets();
         self.beacon_keys = secrets.all().map(SealKey::lan).collect();
@@ -167,7 +170,8 @@ impl Discovery {
         self.dht.handle_secrets();
     }
 
-    /// Starts discovery on these carriers. Without any, this node sends no records but still answers asks.
+    /// Starts discovery on these carriers. Without any, this node sends no records but still
+    /// answers asks.
     pub(crate) fn handle_carriers(
         &mut self,
         carriers: Carriers,
@@ -301,7 +305,8 @@ impl Discovery {
         None
     }
 
-    /// Handles a DHT node's answer. Returns that node's address and the address at which it sees us.
+    /// Handles a DHT node's answer. Returns that node's address and the address at which it sees
+    /// us.
     pub(super) fn handle_server_answer(
         &mut self,
         bytes: &[u8],

@@ -15,15 +15,16 @@ use wire::record::{Content, Key};
 use wire::{Candidate, Endpoint, HostPort, Kind, NodeId, StreamUrl};
 
 impl PeeringCommands<'_> {
-    /// Sets the DNS names and URLs under which this node can be reached, the preferred one first. Only the first
-    /// [`ENDPOINTS_MAX`] are published, and none of a public member.
+    /// Sets the DNS names and URLs under which this node can be reached, the preferred one first.
+    /// Only the first [`ENDPOINTS_MAX`] are published, and none of a public member.
     pub fn handle_endpoints(&mut self, mut endpoints: Vec<Endpoint>, now: Instant) {
         endpoints.truncate(ENDPOINTS_MAX);
         self.node.peering.own_endpoints = Some(endpoints);
         self.publish_endpoints(now);
     }
 
-    /// Sets the addresses of a member's DNS names. They get no more datagrams than any address that it announces.
+    /// Sets the addresses of a member's DNS names. They get no more datagrams than any address that
+    /// it announces.
     pub fn handle_resolved(&mut self, node: NodeId, addresses: &[SocketAddr], now: Instant) {
         let is_usable = |candidate: &Candidate| {
             let address = candidate.socket_address();
@@ -46,7 +47,8 @@ impl PeeringCommands<'_> {
             if is_isolated {
                 peer.mark_used(now);
             }
-            // A new address often lies beside the old one, whose silence has used up the budget of their network.
+            // A new address often lies beside the old one, whose silence has used up the budget of
+            // their network.
             peer.paths.handle_sign_of_life(now);
             peer.reset_backoff(now);
         }
@@ -72,7 +74,8 @@ impl PeeringCommands<'_> {
 }
 
 impl<'a> PeeringQueries<'a> {
-    /// The endpoints of the other members, each member's preferred one first. They are unverified claims.
+    /// The endpoints of the other members, each member's preferred one first. They are unverified
+    /// claims.
     pub fn endpoints(self) -> impl Iterator<Item = (NodeId, Endpoint)> + 'a {
         let others = self
             .endpoint_owners()
@@ -84,7 +87,8 @@ impl<'a> PeeringQueries<'a> {
         })
     }
 
-    /// The DNS names to resolve now: those of the members that we need and do not reach. An isolated node needs any.
+    /// The DNS names to resolve now: those of the members that we need and do not reach. An
+    /// isolated node needs any.
     #[must_use]
     pub fn names_of_missing_peers(self) -> Vec<(NodeId, HostPort)> {
         if self.node.membership.is_revoked() {
@@ -126,8 +130,8 @@ impl<'a> PeeringQueries<'a> {
         (has_url && self.node.membership.is_public()).then_some(Problem::StreamUrlNeedsInvite)
     }
 
-    /// The endpoints for an invite or a link: ours, then those of members that answer or relay enrolments. One of them
-    /// is a URL if there is any, because some networks allow nothing else.
+    /// The endpoints for an invite or a link: ours, then those of members that answer or relay
+    /// enrolments. One of them is a URL if there is any, because some networks allow nothing else.
     pub(crate) fn invite_endpoints(self) -> Vec<Endpoint> {
         let mut ranked = vec![];
         for node in self.endpoint_owners() {

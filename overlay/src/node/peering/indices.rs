@@ -1,4 +1,5 @@
-//! Receiver indices of sessions and of pending initiations. They share one table, so that an index is never ambiguous.
+//! Receiver indices of sessions and of pending initiations. They share one table, so that an index
+//! is never ambiguous.
 
 use crate::random::Random;
 use crate::session::Session;

@@ -38,7 +38,8 @@ impl Keepalive {
         }
     }
 
-    /// Advances the measurement. Returns the interval for idle paths; `None` unless we are behind a NAT.
+    /// Advances the measurement. Returns the interval for idle paths; `None` unless we are behind a
+    /// NAT.
     pub(super) fn handle_timeout(
         &mut self,
         reachability: &Reachability,
@@ -132,8 +133,9 @@ impl Keepalive {
     }
 }
 
-/// Finds a neighbour outside our NAT that accepts datagrams from unknown addresses. A neighbour behind its own NAT
-/// would not receive pings from the spare socket, and a failed measurement is only repeated after a while.
+/// Finds a neighbour outside our NAT that accepts datagrams from unknown addresses. A neighbour
+/// behind its own NAT would not receive pings from the spare socket, and a failed measurement is
+/// only repeated after a while.
 fn find_helper(
     reachability: &Reachability,
     topology: &Topology,

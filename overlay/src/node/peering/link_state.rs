@@ -1,4 +1,5 @@
-//! Link state: advertises our links, takes in other nodes' links, and computes routes over all of them.
+//! Link state: advertises our links, takes in other nodes' links, and computes routes over all of
+//! them.
 
 use super::{ConnectionManager, Context, PeeringOutput, Reachability};
 use crate::limits::{
@@ -259,10 +260,11 @@ fn differs_only_in_links(advertised: &LinkState, now: &LinkState) -> bool {
     rest(advertised) == rest(now)
 }
 
-/// Whether at least half of the advertised links still exist, and at least half of the current links are advertised. In
-/// a large network links change all the time, and each record goes to every node. A node that looks for a route tries
-/// the links in turn, so a few outdated ones do no harm. A quarter is enough for a node that rarely needs routes or offers
-/// them: one without a NAT that is not an anchor.
+/// Whether at least half of the advertised links still exist, and at least half of the current
+/// links are advertised. In a large network links change all the time, and each record goes to
+/// every node. A node that looks for a route tries the links in turn, so a few outdated ones do no
+/// harm. A quarter is enough for a node that rarely needs routes or offers them: one without a NAT
+/// that is not an anchor.
 fn is_advertisement_still_useful(advertised: &LinkState, now: &LinkState) -> bool {
     let still_exists = |link: &&Link| now.links.iter().any(|other| other.node == link.node);
     let there = advertised.links.iter().filter(still_exists).count();

@@ -1,7 +1,7 @@
 //! Peers whose protocol revision cannot read our credential ([`wire::Chain::revision`]).
 //!
-//! They drop our initiations without an answer, so only their records tell us why. We do not dial them until they are
-//! upgraded, or until we have a credential that they can read.
+//! They drop our initiations without an answer, so only their records tell us why. We do not dial
+//! them until they are upgraded, or until we have a credential that they can read.
 
 use crate::node::PeeringCommands;
 use crate::node::PeeringQueries;
@@ -74,7 +74,8 @@ impl PeeringQueries<'_> {
         if let Some(report) = self.node.access().held_report(node) {
             return Revision::new(report.revision);
         }
-        // Neither kind is stored, so an invited member with a link state has had the time to report.
+        // Neither kind is stored, so an invited member with a link state has had the time to
+        // report.
         let has_run = self
             .node
             .directory

@@ -1,8 +1,9 @@
 //! The MTU of the path to each peer (`nat::PathMtu`), and of the interface.
 //!
-//! The interface has the MTU of the widest path to a connected peer. For narrower paths, the fast path splits or
-//! rejects packets that are too long. The interface's MTU grows at once, but shrinks only after all paths have been
-//! narrower for a while, because programs read it and cope badly with frequent changes.
+//! The interface has the MTU of the widest path to a connected peer. For narrower paths, the fast
+//! path splits or rejects packets that are too long. The interface's MTU grows at once, but shrinks
+//! only after all paths have been narrower for a while, because programs read it and cope badly
+//! with frequent changes.
 
 use super::{PeeringOutput, Transport};
 use crate::limits::INTERFACE_MTU_HOLD_TIME;
@@ -103,7 +104,8 @@ pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant
     }
 }
 
-/// Changes the state of a peer's measurement, and marks the tables as outdated if its MTU has changed.
+/// Changes the state of a peer's measurement, and marks the tables as outdated if its MTU has
+/// changed.
 fn change_mtu<R>(
     node: &NodeId,
     change: impl FnOnce(&mut PathMtu) -> R,
@@ -130,8 +132,8 @@ fn overhead_of(remote: Remote, transport: &Transport) -> Option<u16> {
     let overhead = match remote {
         Remote::Udp { address, .. } => OVERHEAD + around(address),
         Remote::Stream(_) => return None,
-        // The address families of the further hops are unknown. The difference is small, and the measurement
-        // accounts for it.
+        // The address families of the further hops are unknown. The difference is small, and the
+        // measurement accounts for it.
         Remote::Circuit(label) => {
             let (hop, _) = transport.first_hop(label)?;
             OVERHEAD + LABEL_LENGTH + hop.address().map_or(IPV4_UDP, around)

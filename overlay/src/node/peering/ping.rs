@@ -25,8 +25,8 @@ struct PendingPing {
 }
 
 impl Pings {
-    /// Sends an overlay ping to a node. [`Output::PingDone`] reports the result under the returned ticket, after
-    /// `timeout` at the latest. `None` if too many pings are under way.
+    /// Sends an overlay ping to a node. [`Output::PingDone`] reports the result under the returned
+    /// ticket, after `timeout` at the latest. `None` if too many pings are under way.
     pub(crate) fn start(
         &mut self,
         node: NodeId,

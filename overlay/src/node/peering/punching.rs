@@ -4,9 +4,10 @@
 //! relayed ──escalation due──▶ PunchRequest ──▶ peer ──PunchRequest (answer)──▶ both probe at the same time ──▶ pong ──▶ direct
 //! ```
 //!
-//! Punch requests travel through the relayed session, so only the peer itself can make us send probes. Most probes go
-//! to addresses at which a hop sees the peer. Other addresses that the peer claims get only a few, because it could
-//! name a victim. A node makes at most one hard attempt at a time.
+//! Punch requests travel through the relayed session, so only the peer itself can make us send
+//! probes. Most probes go to addresses at which a hop sees the peer. Other addresses that the peer
+//! claims get only a few, because it could name a victim. A node makes at most one hard attempt at
+//! a time.
 //!
 //! `attempt` sends the probes, and opens and closes the sockets for them.
 
@@ -37,8 +38,8 @@ pub(crate) struct Punching {
     /// Bytes of packets exchanged with the peer, at the last check.
     traffic: u64,
     next_request: Option<Instant>,
-    /// When to evaluate the NATs of both sides again. This costs more than everything else that we do for a relayed
-    /// peer.
+    /// When to evaluate the NATs of both sides again. This costs more than everything else that we
+    /// do for a relayed peer.
     next_evaluation: Option<Instant>,
     /// The socket of a successful attempt, which is in use.
     held: Option<SocketId>,
@@ -107,8 +108,8 @@ impl Punching {
                 };
 
                 let at = at.max(hard).max(self.next_request.unwrap_or(hard));
-                // An attempt may be due and still have to wait for another attempt or for traffic, so check again
-                // later.
+                // An attempt may be due and still have to wait for another attempt or for traffic,
+                // so check again later.
                 let pause = if is_hard {
                     PUNCH_REQUEST_PAUSE
                 } else {
@@ -423,8 +424,8 @@ fn needs_sample(strategy: Strategy, reachability: &Reachability) -> bool {
     moves && !matches!(strategy, Strategy::Hopeless(_))
 }
 
-/// Whether a hard attempt with another peer is in progress, no matter which side requested it. Each one opens
-/// hundreds of sockets, so a node makes only one at a time.
+/// Whether a hard attempt with another peer is in progress, no matter which side requested it. Each
+/// one opens hundreds of sockets, so a node makes only one at a time.
 fn is_punching_hard(except: &NodeId, peers: &Peers) -> bool {
     peers
         .values()

@@ -1,9 +1,10 @@
 //! Finds out how other nodes can reach us.
 //!
-//! Each pong from a node with a direct path contains the address at which that node sees us. Members also test on our
-//! behalf whether a datagram from another port of theirs arrives. If this works for two members in different networks,
-//! we are an anchor. Before a hard punch, `samples` measures which ports our NAT assigns to fresh sockets, so that
-//! the peer can predict the next ones.
+//! Each pong from a node with a direct path contains the address at which that node sees us.
+//! Members also test on our behalf whether a datagram from another port of theirs arrives. If this
+//! works for two members in different networks, we are an anchor. Before a hard punch, `samples`
+//! measures which ports our NAT assigns to fresh sockets, so that the peer can predict the next
+//! ones.
 //!
 //! `prober` owns the results, and the other components only read them.
 
@@ -51,8 +52,8 @@ pub(crate) struct Reachability {
 }
 
 impl Reachability {
-    /// Addresses where we may be reachable: first those mapped by a router, then those seen from outside, then local
-    /// ones.
+    /// Addresses where we may be reachable: first those mapped by a router, then those seen from
+    /// outside, then local ones.
     pub(super) fn all_candidates(&self, context: &Context<'_>, now: Instant) -> Vec<Candidate> {
         let seen = self.seen.reflexive(now);
         let all = self.mapped.iter().chain(&seen).chain(&self.local).copied();
@@ -110,7 +111,8 @@ impl Reachability {
             .any(|local| local.socket_address() == address)
     }
 
-    /// Whether a node is on our side of the NAT. It can reach us, but that says nothing about nodes outside.
+    /// Whether a node is on our side of the NAT. It can reach us, but that says nothing about nodes
+    /// outside.
     fn is_neighbour(&self, ip: IpAddr) -> bool {
         self.local
             .iter()
@@ -118,8 +120,8 @@ impl Reachability {
     }
 }
 
-/// Whether a remote belongs to a socket that is used only for measurements. To other nodes it looks like another port
-/// of ours, and no path may use it.
+/// Whether a remote belongs to a socket that is used only for measurements. To other nodes it looks
+/// like another port of ours, and no path may use it.
 pub(super) fn is_for_tests(remote: Remote) -> bool {
     matches!(remote, Remote::Udp { socket, .. } if socket != SocketId::MAIN && socket.0 < PUNCH_FIRST)
 }

@@ -37,7 +37,8 @@ impl Roster {
         }
     }
 
-    /// Adds a peer whose keys are known without a record, such as a stored contact. Ignores revoked nodes.
+    /// Adds a peer whose keys are known without a record, such as a stored contact. Ignores revoked
+    /// nodes.
     pub(crate) fn handle_contact(
         &mut self,
         contact: &Contact,
@@ -72,8 +73,8 @@ impl Roster {
         }
     }
 
-    /// Adds a machine that we have admitted to the peers, with the address of its enrolment. Returns whether we can
-    /// dial it there.
+    /// Adds a machine that we have admitted to the peers, with the address of its enrolment.
+    /// Returns whether we can dial it there.
     pub(crate) fn handle_admitted(
         &mut self,
         node: NodeId,
@@ -90,8 +91,8 @@ impl Roster {
         true
     }
 
-    /// Returns the peer with this id and creates it if necessary. `None` for our own id, for nodes that may not be
-    /// peers, and beyond [`PEERS_MAX`].
+    /// Returns the peer with this id and creates it if necessary. `None` for our own id, for nodes
+    /// that may not be peers, and beyond [`PEERS_MAX`].
     pub(super) fn ensure_peer<'a>(
         &mut self,
         node: NodeId,

@@ -114,7 +114,8 @@ impl Peering {
         context.transport.peers.handle_local_change(now);
     }
 
-    /// Passes the prober's changes to the components that advertise them. Call it after each input of the prober.
+    /// Passes the prober's changes to the components that advertise them. Call it after each input
+    /// of the prober.
     pub(crate) fn route_changes(&mut self, context: &mut Context<'_>, now: Instant) {
         let changes = self.prober.take_changes();
         if changes.link_state {
@@ -159,8 +160,8 @@ impl Peering {
             .handle_addresses(self.prober.reachability(), context, now);
     }
 
-    /// Handles a response. If it answers one of our initiations, carry out the outputs, and then pass the result to
-    /// [`Peering::finish_handshake`].
+    /// Handles a response. If it answers one of our initiations, carry out the outputs, and then
+    /// pass the result to [`Peering::finish_handshake`].
     pub(crate) fn handle_response(
         &mut self,
         response: &Response<'_>,
@@ -194,7 +195,8 @@ impl Peering {
         }
     }
 
-    /// Handles an authenticated datagram of a session. Returns the peer that the session belongs to.
+    /// Handles an authenticated datagram of a session. Returns the peer that the session belongs
+    /// to.
     pub(crate) fn session_used(
         &mut self,
         index: u32,
@@ -299,7 +301,8 @@ impl Peering {
         self.staging.release(node, transport);
     }
 
-    /// Handles a ping: answers it, unless its answer would come from a port that is only for measurements.
+    /// Handles a ping: answers it, unless its answer would come from a port that is only for
+    /// measurements.
     pub(crate) fn handle_ping(
         &mut self,
         node: NodeId,
@@ -321,8 +324,8 @@ impl Peering {
         self.keepalive.handle_ping(token, remote, now);
     }
 
-    /// Handles a pong. Returns false if it belongs to a measurement of our NAT or to hole punching. Otherwise, carry out
-    /// the outputs, and then call [`Peering::handle_answer_on_path`].
+    /// Handles a pong. Returns false if it belongs to a measurement of our NAT or to hole punching.
+    /// Otherwise, carry out the outputs, and then call [`Peering::handle_answer_on_path`].
     pub(crate) fn handle_pong(
         &mut self,
         node: NodeId,
@@ -518,8 +521,8 @@ impl Peering {
         deadlines.into_iter().flatten().min_by_key(|(at, _)| *at)
     }
 
-    /// Does the next step of the work that is due. Returns whether there is another one: carry out the outputs, then call
-    /// this again.
+    /// Does the next step of the work that is due. Returns whether there is another one: carry out
+    /// the outputs, then call this again.
     pub(crate) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
         if self.steps.is_empty() {
             self.steps.extend(steps::ROUND.into_iter().rev());

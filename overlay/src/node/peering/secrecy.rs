@@ -1,4 +1,5 @@
-//! Post-quantum secrecy of sessions: when two nodes run ML-KEM inside a session, and which handshakes use the result.
+//! Post-quantum secrecy of sessions: when two nodes run ML-KEM inside a session, and which
+//! handshakes use the result.
 //!
 //! ```text
 //! lower id                                    higher id
@@ -9,9 +10,10 @@
 //!              session n + 1: stays secret even if it is recorded today
 //! ```
 //!
-//! Only one side starts exchanges, so there is never more than one. A handshake also works without the secret: the
-//! responder uses it only if it knows the one that the initiation names, and the initiator recognizes from the response
-//! which secret was used. So no session is lost through a restart, packet loss or simultaneous handshakes.
+//! Only one side starts exchanges, so there is never more than one. A handshake also works without
+//! the secret: the responder uses it only if it knows the one that the initiation names, and the
+//! initiator recognizes from the response which secret was used. So no session is lost through a
+//! restart, packet loss or simultaneous handshakes.
 
 use super::{Context, Transport};
 use crate::drops::DropReason;

@@ -71,8 +71,8 @@ impl SessionTable {
         context.transport.push(PeeringOutput::TablesChanged);
     }
 
-    /// Handles an authenticated datagram of a session. Returns the peer, and whether it has used the session for the first
-    /// time, so that we can encrypt with it.
+    /// Handles an authenticated datagram of a session. Returns the peer, and whether it has used
+    /// the session for the first time, so that we can encrypt with it.
     pub(super) fn handle_datagram(
         &mut self,
         index: u32,
@@ -172,8 +172,9 @@ impl SessionTable {
     }
 }
 
-/// Notes that we can encrypt with a new session. The address of the handshake becomes a path. Returns that path, unless
-/// the session replaces another one on it, and whether the peer was not connected before.
+/// Notes that we can encrypt with a new session. The address of the handshake becomes a path.
+/// Returns that path, unless the session replaces another one on it, and whether the peer was not
+/// connected before.
 pub(super) fn establish(peer: &mut Peer, remote: Remote, now: Instant) -> (Option<Remote>, bool) {
     let was_connected = peer.is_connected() && peer.last_handshake.is_some();
     let is_rekey = was_connected && peer.paths.primary() == Some(remote);

@@ -1,7 +1,8 @@
-//! Decides whether the packets to a peer are shaped, and over which paths. The workers do the shaping
-//! ([`crate::fastpath::Shaper`]).
+//! Decides whether the packets to a peer are shaped, and over which paths. The workers do the
+//! shaping ([`crate::fastpath::Shaper`]).
 //!
-//! Shaping sleeps on paths that are short and clean, and on those that carry a high rate without loss.
+//! Shaping sleeps on paths that are short and clean, and on those that carry a high rate without
+//! loss.
 
 use super::{PeeringOutput, Transport};
 use crate::limits::{
@@ -18,7 +19,8 @@ use wire::{NodeId, Revision};
 /// The settings of shaping.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShapingParams {
-    /// Whether to shape packets and to choose paths by measurement, and to let peers do so towards this node.
+    /// Whether to shape packets and to choose paths by measurement, and to let peers do so towards
+    /// this node.
     pub is_enabled: bool,
     /// The open sockets of the uplinks that the owner combines ([`SocketId::uplink`]).
     pub uplinks: Vec<SocketId>,
@@ -109,7 +111,8 @@ impl ShapingParams {
         review_rate(peer, now);
 
         let data_path = peer.paths.data_path();
-        // On a short path, shaping removes the queue that has woken it, and must continue while it does so.
+        // On a short path, shaping removes the queue that has woken it, and must continue while it
+        // does so.
         let is_saturated =
             !peer.shaping.paths.is_empty() && peer.shared.shaping.load().is_saturated;
         let is_needed = is_saturated || peer.paths.is_slow_or_lossy();

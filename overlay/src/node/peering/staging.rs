@@ -16,8 +16,8 @@ pub(crate) struct Staging {
 }
 
 impl Staging {
-    /// Handles a packet that a worker could not send: the peer at this position of the tables had no session, or its
-    /// budget was used up.
+    /// Handles a packet that a worker could not send: the peer at this position of the tables had
+    /// no session, or its budget was used up.
     pub(crate) fn handle_packet(
         &mut self,
         position: usize,

@@ -1,8 +1,8 @@
 //! The work of peering that has a deadline.
 //!
-//! Some of the work depends on the effects of earlier work. For example, the loss of a peer can change what the next ping
-//! reports about our shard. The work is therefore divided into steps, and the Node carries out the outputs of each step
-//! before the next.
+//! Some of the work depends on the effects of earlier work. For example, the loss of a peer can
+//! change what the next ping reports about our shard. The work is therefore divided into steps, and
+//! the Node carries out the outputs of each step before the next.
 
 use super::circuit::search;
 use super::{SessionTable, Transport};

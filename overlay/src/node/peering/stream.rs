@@ -1,8 +1,9 @@
 //! Streams: datagrams over TCP, for networks that block UDP.
 //!
-//! A node dials the URL of a peer that it cannot reach. While it is *cut off*, which means alone or only connected to
-//! machines that may be behind the same firewall, it dials all URLs and the addresses of all missing peers. A stream is
-//! one more path to the node at the other end. UDP is retried regularly and takes over as soon as it works.
+//! A node dials the URL of a peer that it cannot reach. While it is *cut off*, which means alone or
+//! only connected to machines that may be behind the same firewall, it dials all URLs and the
+//! addresses of all missing peers. A stream is one more path to the node at the other end. UDP is
+//! retried regularly and takes over as soon as it works.
 
 use super::Context;
 use crate::StreamAddress;
@@ -47,7 +48,8 @@ pub(crate) struct Streams {
     /// The URLs of our invite. They stand in for the records of members until we have those.
     pub(crate) invite_urls: Vec<StreamUrl>,
     next_udp: Instant,
-    /// The open streams in both directions, and when to check whether a peer uses them. The driver limits their number.
+    /// The open streams in both directions, and when to check whether a peer uses them. The driver
+    /// limits their number.
     open: BTreeMap<u32, Instant>,
 }
 
@@ -69,8 +71,8 @@ impl Streams {
         }
     }
 
-    /// A stream was opened, and `remote` is its other end. If we opened it, starts handshakes with the peers that may
-    /// be there.
+    /// A stream was opened, and `remote` is its other end. If we opened it, starts handshakes with
+    /// the peers that may be there.
     pub(crate) fn handle_opened(
         &mut self,
         number: u32,
@@ -129,7 +131,8 @@ impl Streams {
         }
     }
 
-    /// Returns the streams to close: those that no connected peer uses, including those that never authenticated.
+    /// Returns the streams to close: those that no connected peer uses, including those that never
+    /// authenticated.
     pub(super) fn take_unused(&mut self, peers: &Peers, now: Instant) -> Vec<u32> {
         let mut due = vec![];
         for (number, check) in self.open.iter_mut().filter(|(_, check)| now >= **check) {
@@ -196,7 +199,8 @@ impl Streams {
     fn urls(&self, is_cut_off: bool, context: &Context<'_>) -> Vec<StreamUrl> {
         let mut urls = endpoints::urls(context.directory, context.members);
         if urls.is_empty() && is_cut_off {
-            // One at a time, because each stream is offered to all peers, which keep only the latest.
+            // One at a time, because each stream is offered to all peers, which keep only the
+            // latest.
             return self.take_turn(self.invite_urls.clone(), 1);
         }
         let is_needed = |peer: &Peer| peer.is_missing() || (is_cut_off && !peer.is_connected());
@@ -237,7 +241,8 @@ impl Streams {
     }
 }
 
-/// Whether nothing shows that we get beyond our own network: we reach no anchor, and no peer over a stream.
+/// Whether nothing shows that we get beyond our own network: we reach no anchor, and no peer over a
+/// stream.
 pub(crate) fn is_cut_off(peers: &Peers, topology: &Topology) -> bool {
     !peers
         .connected()
@@ -248,7 +253,8 @@ fn uses_stream(peer: &Peer) -> bool {
     matches!(peer.paths.primary(), Some(Remote::Stream(_)))
 }
 
-/// The addresses at which missing peers may accept streams. Private ones are left out if UDP reaches a peer.
+/// The addresses at which missing peers may accept streams. Private ones are left out if UDP
+/// reaches a peer.
 fn addresses_to_dial(port_of: impl Fn(&NodeId) -> Option<u16>, peers: &Peers) -> Vec<SocketAddr> {
     let mut addresses = vec![];
     for peer in peers.missing() {

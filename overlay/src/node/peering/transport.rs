@@ -1,7 +1,7 @@
 //! Sends datagrams and control messages, directly or over a circuit.
 //!
-//! This is the only state that all components of peering share: sending needs the session and path of a peer, the first
-//! hop of a circuit, and the queue of outputs.
+//! This is the only state that all components of peering share: sending needs the session and path
+//! of a peer, the first hop of a circuit, and the queue of outputs.
 
 use super::PeeringOutput;
 use super::circuit::table::CircuitTable;
@@ -69,7 +69,8 @@ impl Transport {
         }
     }
 
-    /// Sends a message with the network secret to a peer. If the message is lost, the peer requests the secret.
+    /// Sends a message with the network secret to a peer. If the message is lost, the peer requests
+    /// the secret.
     pub(crate) fn send_secret(&mut self, node: &NodeId, message: &Message) {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.epoch = None;
@@ -87,7 +88,8 @@ impl Transport {
             .map(|()| bytes)
     }
 
-    /// Sends a datagram that is not a control message. On a circuit it goes to the first hop, with the label in front.
+    /// Sends a datagram that is not a control message. On a circuit it goes to the first hop, with
+    /// the label in front.
     pub(crate) fn transmit(&mut self, remote: Remote, bytes: Vec<u8>) {
         self.transmit_as(kind_of_datagram(&bytes), remote, bytes, None);
     }
@@ -100,7 +102,8 @@ impl Transport {
         bytes: Vec<u8>,
         ttl: Option<u8>,
     ) {
-        // On a circuit, a TTL would count the routers up to the first hop instead of those up to the peer.
+        // On a circuit, a TTL would count the routers up to the first hop instead of those up to
+        // the peer.
         let ttl = if matches!(remote, Remote::Circuit(_)) {
             None
         } else {
@@ -111,8 +114,8 @@ impl Transport {
         }
     }
 
-    /// Returns the address and bytes to send, with the label in front on a circuit, and counts them as sent. `None` if
-    /// the circuit does not work.
+    /// Returns the address and bytes to send, with the label in front on a circuit, and counts them
+    /// as sent. `None` if the circuit does not work.
     pub(super) fn addressed(
         &mut self,
         kind: &'static str,

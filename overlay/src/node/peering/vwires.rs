@@ -1,4 +1,5 @@
-//! The public functions for virtual wires. Paths and permissions change only with an [`crate::Output::Publish`].
+//! The public functions for virtual wires. Paths and permissions change only with an
+//! [`crate::Output::Publish`].
 
 use crate::node::PeeringCommands;
 use crate::node::PeeringQueries;
@@ -8,8 +9,8 @@ use std::time::Instant;
 use wire::{NodeId, Revision};
 
 impl PeeringCommands<'_> {
-    /// Opens an end, whose packets leave through [`crate::Port::Vwire`] with this number, and keeps a session with its
-    /// peer. Returns false if its address is in use with that peer.
+    /// Opens an end, whose packets leave through [`crate::Port::Vwire`] with this number, and keeps
+    /// a session with its peer. Returns false if its address is in use with that peer.
     pub fn open_vwire(&mut self, end: &VwireEnd, port: u32, now: Instant) -> bool {
         self.node.tables.outdate();
         if self.node.peering.vwires.ends_with(&end.peer).is_none() {
@@ -58,8 +59,8 @@ impl PeeringQueries<'_> {
         })
     }
 
-    /// Whether the access policy allows a wire. `None` while the policy, the peer's credential or an answer of a Rego
-    /// document is missing. The error is a sentence for the user.
+    /// Whether the access policy allows a wire. `None` while the policy, the peer's credential or
+    /// an answer of a Rego document is missing. The error is a sentence for the user.
     #[must_use]
     pub fn check_vwire(self, end: &VwireEnd, service: &str) -> Option<Result<(), String>> {
         let own = self.node.identity.node();
@@ -75,7 +76,8 @@ impl PeeringQueries<'_> {
                 Some(false) => {
                     let name = self.node.name_of(&node);
                     return Some(Err(format!(
-                        "the access policy does not grant {action}:{service} to {name}: add a rule with `hopmesh policy edit`"
+                        "the access policy does not grant {action}:{service} to {name}: add a \
+                         rule with `hopmesh policy edit`"
                     )));
                 }
                 None => verdict = None,
@@ -84,7 +86,8 @@ impl PeeringQueries<'_> {
         verdict
     }
 
-    /// Whether any user of a node has a grant. The program that opens wires distinguishes the users.
+    /// Whether any user of a node has a grant. The program that opens wires distinguishes the
+    /// users.
     fn is_granted(self, node: NodeId, action: &str, service: &str) -> Option<bool> {
         let files = self.node.access().policy().files.as_ref()?;
         if self.node.access().policy().document.allows_all() {

@@ -6,8 +6,9 @@
 //! a guest of ours connects or goes ─▶ we report that
 //! ```
 //!
-//! This is the suspicion of SWIM (Das, Gupta, Motivala, DSN 2002), with the sequence of the link state as the
-//! incarnation number. Nodes of every revision publish link states, so it also works for older ones.
+//! This is the suspicion of SWIM (Das, Gupta, Motivala, DSN 2002), with the sequence of the link
+//! state as the incarnation number. Nodes of every revision publish link states, so it also works
+//! for older ones.
 
 use crate::limits::{
     GUEST_ONLINE_TIME, LAST_SEEN_DELAY, LAST_SEEN_INTERVAL, OFFLINE_AFTER, REFUTATION_PAUSE,
@@ -24,15 +25,17 @@ use wire::{Kind, NodeId, Record};
 /// What this node has observed of other machines.
 #[derive(Default)]
 pub(crate) struct Sightings {
-    /// When each machine was last online, in seconds since 1970, by its IPv6 mesh address. That identifies nodes and
-    /// guests alike, and stays the same when keys are replaced.
+    /// When each machine was last online, in seconds since 1970, by its IPv6 mesh address. That
+    /// identifies nodes and guests alike, and stays the same when keys are replaced.
     pub(crate) last_seen: BTreeMap<Ipv6Addr, u64>,
     /// Peers that have just gone, and may return in a moment.
     losses: BTreeMap<NodeId, Loss>,
-    /// The absences that have not ended, whoever reported them. They outlast the records of their reporters.
+    /// The absences that have not ended, whoever reported them. They outlast the records of their
+    /// reporters.
     pub(crate) absences: BTreeMap<NodeId, Sighting>,
-    /// The absences that we have observed ourselves, each with the sequence of the node's link state. We report only
-    /// these. Otherwise a member could make all nodes publish, by withdrawing its reports again and again.
+    /// The absences that we have observed ourselves, each with the sequence of the node's link
+    /// state. We report only these. Otherwise a member could make all nodes publish, by withdrawing
+    /// its reports again and again.
     observed: BTreeMap<NodeId, u64>,
     /// Our own guests, except those that have never connected.
     pub(crate) guests: Vec<Sighting>,
@@ -62,8 +65,8 @@ impl Sightings {
 }
 
 impl PresenceCommands<'_> {
-    /// Notes which guests are connected. `handshake_age` returns the age of the session with the guest at a position.
-    /// Call it every few seconds.
+    /// Notes which guests are connected. `handshake_age` returns the age of the session with the
+    /// guest at a position. Call it every few seconds.
     pub fn handle_guest_sessions(
         &mut self,
         handshake_age: impl Fn(u32) -> Option<Duration>,
@@ -251,8 +254,9 @@ impl PresenceCommands<'_> {
         }
     }
 
-    /// Publishes our sightings if a guest has changed, or if no record contains an absence. Absences that have ended do
-    /// no harm, so they stay in our records until then, or until their node has disappeared.
+    /// Publishes our sightings if a guest has changed, or if no record contains an absence.
+    /// Absences that have ended do no harm, so they stay in our records until then, or until their
+    /// node has disappeared.
     fn publish_sightings(&mut self, reported: &[(NodeId, Sighting)], now: Instant) {
         let own = self.node.identity.node();
         let (ours, others): (Vec<_>, Vec<_>) =
@@ -352,8 +356,9 @@ impl PresenceQueries<'_> {
         sightings
     }
 
-    /// The member whose absence a sighting reports, unless it has returned since. A node without a link state needs no
-    /// report: it has not been online since the nodes that are running now were started.
+    /// The member whose absence a sighting reports, unless it has returned since. A node without a
+    /// link state needs no report: it has not been online since the nodes that are running now were
+    /// started.
     pub(crate) fn absent_node(self, sighting: &Sighting) -> Option<NodeId> {
         let Sighting::NodeGone {
             node,

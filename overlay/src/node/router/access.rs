@@ -49,13 +49,15 @@ impl Node {
 
     fn store_policy_number(&mut self, now: Instant) {
         let is_lower = self.access.required() < self.members().network.policy_number;
-        // A member that took the name of a name server, a record or an alias's target would receive its traffic.
+        // A member that took the name of a name server, a record or an alias's target would receive
+        // its traffic.
         let mut names = self.access().policy().document.node_names();
         names.extend(self.access().policy().dns.machines().cloned());
         names.extend(self.access().policy().dns.reserved_names());
         names.extend(self.access().policy().dns.alias_targets());
         if self.membership.handle_policy(self.access.required(), names) {
-            // In this order, so that a crash does not leave us waiting for a version that is not on disk.
+            // In this order, so that a crash does not leave us waiting for a version that is not on
+            // disk.
             let mut files = [StateFile::Records, StateFile::Network];
             if is_lower {
                 files.reverse();

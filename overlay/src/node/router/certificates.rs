@@ -1,4 +1,5 @@
-//! Connects certificates with the other components: provides its context, and carries out its outputs.
+//! Connects certificates with the other components: provides its context, and carries out its
+//! outputs.
 
 use crate::drops::DropReason;
 use crate::node::certificates::{Certificates, CertificatesOutput, Context};
@@ -11,7 +12,8 @@ use wire::control::Message;
 use wire::{NodeId, ShardKey};
 
 impl Node {
-    /// Starts a round of requests, because an admin has connected, or this node's services or credential have changed.
+    /// Starts a round of requests, because an admin has connected, or this node's services or
+    /// credential have changed.
     pub(in crate::node) fn review_certificates(&mut self, now: Instant) {
         if let Some(certificates) = &mut self.certificates {
             certificates.restart(now);

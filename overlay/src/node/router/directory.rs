@@ -1,4 +1,5 @@
-//! Connects the directory with the other components: passes inputs to it, and carries out its outputs.
+//! Connects the directory with the other components: passes inputs to it, and carries out its
+//! outputs.
 
 use crate::node::directory::{Context, Directory, DirectoryOutput};
 use crate::node::{Node, Output};
@@ -73,7 +74,8 @@ impl Node {
             DirectoryOutput::Outdated(key) => self.publish_again(&key, now),
             DirectoryOutput::Write { file, at } => self.files.write_by(file, at),
             DirectoryOutput::WriteAppRecords { is_changed } => {
-                // After a failed write, the caller must not be told that an unchanged record is safe.
+                // After a failed write, the caller must not be told that an unchanged record is
+                // safe.
                 if is_changed || self.files.due.contains_key(&StateFile::AppRecords) {
                     self.write_file(StateFile::AppRecords, now);
                 }

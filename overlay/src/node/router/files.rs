@@ -79,7 +79,8 @@ impl Node {
         self.persist(file, bytes);
     }
 
-    /// Handles the result of a write. Enrolments and epochs that wait for it continue, or are rolled back.
+    /// Handles the result of a write. Enrolments and epochs that wait for it continue, or are
+    /// rolled back.
     pub fn handle_persisted(&mut self, ticket: u64, written: bool, now: Instant) {
         // `None` if a later write of the same file is in progress.
         let file = self

@@ -1,4 +1,5 @@
-//! Connects membership with the other components: provides its context, and carries out its outputs.
+//! Connects membership with the other components: provides its context, and carries out its
+//! outputs.
 
 use crate::drops::DropReason;
 use crate::limits::{ENROLMENT_LIFE, PERSIST_DELAY};
@@ -205,7 +206,8 @@ impl Node {
         self.write_file(StateFile::Records, now);
     }
 
-    /// Publishes credentials and revocations again that belong to used invites, if they were lost in a restart.
+    /// Publishes credentials and revocations again that belong to used invites, if they were lost
+    /// in a restart.
     pub(in crate::node) fn restore_issued(&mut self, now: Instant) {
         for chain in self.membership.issued_chains() {
             self.with_membership(|membership, _| membership.restore_issued(chain), now);

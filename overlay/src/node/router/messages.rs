@@ -262,7 +262,8 @@ impl Node {
     }
 }
 
-/// Whether a message can cause replies that are much longer than itself. These count against the peer's budget.
+/// Whether a message can cause replies that are much longer than itself. These count against the
+/// peer's budget.
 fn may_trigger_long_replies(message: &Message) -> bool {
     matches!(
         message,

@@ -1,5 +1,5 @@
-//! Connects naming with the other components: provides its context, carries out its outputs, and forwards
-//! their queries about names.
+//! Connects naming with the other components: provides its context, carries out its outputs, and
+//! forwards their queries about names.
 
 use crate::node::directory::Directory;
 use crate::node::membership::Membership;
@@ -112,7 +112,8 @@ impl Node {
                 }
                 NamingOutput::NeedSession(node) => self.transport.peers.need_session(&node, now),
                 NamingOutput::Reissue(claims) => {
-                    // Only the root key can sign an admin's credential. Without it, we leave this to the founder.
+                    // Only the root key can sign an admin's credential. Without it, we leave this
+                    // to the founder.
                     let _ = self.with_membership(
                         |membership, context| membership.reissue_unasked(*claims, context),
                         now,

@@ -124,7 +124,8 @@ impl Node {
         }
     }
 
-    /// Refills the exit budget of a peer and publishes the tables, before a worker tries the packet again.
+    /// Refills the exit budget of a peer and publishes the tables, before a worker tries the packet
+    /// again.
     fn retry_packet(&mut self, node: NodeId, packet: Vec<u8>, now: Instant) {
         self.naming.handle_exhausted_budget(node, now);
         if self.tables_are_old() {
@@ -248,7 +249,8 @@ impl Node {
         }
     }
 
-    /// Handles an authenticated datagram of a session. Returns the peer that the session belongs to.
+    /// Handles an authenticated datagram of a session. Returns the peer that the session belongs
+    /// to.
     pub(in crate::node) fn session_used(
         &mut self,
         index: u32,

@@ -58,7 +58,8 @@ impl Node {
             Content::MachineReport { node, .. } => {
                 self.sightings.needs_review |= node == self.identity.node()
             }
-            // A peer may return a record that we have lost. Those of other nodes are read on demand.
+            // A peer may return a record that we have lost. Those of other nodes are read on
+            // demand.
             Content::Endpoints { node, .. } if node == self.identity.node() => {
                 self.peering_mut().publish_endpoints(now)
             }
@@ -81,7 +82,8 @@ impl Node {
                 }
                 if node != self.identity.node() {
                     self.learn_chain(chain);
-                    // If the node was revoked together with the admin that had signed it, it is a member again.
+                    // If the node was revoked together with the admin that had signed it, it is a
+                    // member again.
                     let candidates = self.announced_candidates(node);
                     self.refresh_peer(node, &candidates, now);
                 } else if self.members().outranks(&chain, self.members().own()) {
@@ -134,7 +136,8 @@ impl Node {
             now,
         );
         if names_changed || must_be_written {
-            // Write our own attestations at once. After a crash, the first node that we meet may claim the same name.
+            // Write our own attestations at once. After a crash, the first node that we meet may
+            // claim the same name.
             let body = record.body();
             let is_our_attestation =
                 body.kind == Kind::Attestation && body.owner == self.identity.node();
@@ -147,7 +150,8 @@ impl Node {
         }
     }
 
-    /// Publishes the current state of one of our records again, because a peer has sent an outdated one.
+    /// Publishes the current state of one of our records again, because a peer has sent an outdated
+    /// one.
     pub(in crate::node) fn publish_again(&mut self, key: &Key, now: Instant) {
         if matches!(key.kind, Kind::Member | Kind::Routes) {
             self.announce(now);
@@ -179,9 +183,9 @@ impl Node {
         );
     }
 
-    /// Applies reissued credentials again for a revoked or demoted admin and all nodes whose credentials it has signed,
-    /// because its signatures now rank lowest. We may have accepted some that it signed after its revocation, before we
-    /// received that.
+    /// Applies reissued credentials again for a revoked or demoted admin and all nodes whose
+    /// credentials it has signed, because its signatures now rank lowest. We may have accepted some
+    /// that it signed after its revocation, before we received that.
     pub(in crate::node) fn reapply_credentials_signed_by(&mut self, admin: NodeId, now: Instant) {
         let chains = self.members().chains_signed_by(admin);
         let nodes = chains
@@ -276,8 +280,8 @@ impl Node {
             return;
         }
 
-        // Its link state is no longer accepted, so drop it too. Nodes that received the revocation first never had it,
-        // and records would differ forever.
+        // Its link state is no longer accepted, so drop it too. Nodes that received the revocation
+        // first never had it, and records would differ forever.
         self.directory.forget(&Key {
             kind: Kind::LinkState,
             owner: node,

@@ -1,8 +1,8 @@
-//! Diagnosis for the user: how a peer is reached, which NATs and firewalls are in between, and why a path is not
-//! direct.
+//! Diagnosis for the user: how a peer is reached, which NATs and firewalls are in between, and why
+//! a path is not direct.
 //!
-//! This module only reads. It must never change a Node or make decisions, and it must report unknown facts as unknown:
-//! a wrong diagnosis costs the user a night.
+//! This module only reads. It must never change a Node or make decisions, and it must report
+//! unknown facts as unknown: a wrong diagnosis costs the user a night.
 
 mod advice;
 
@@ -73,7 +73,8 @@ pub struct Netcheck {
     pub anchors: Vec<AnchorView>,
     /// Whether we are an anchor.
     pub is_anchor: bool,
-    /// Beacons received from members on the local network; `None` if this node does not listen for them.
+    /// Beacons received from members on the local network; `None` if this node does not listen for
+    /// them.
     pub beacons: Option<u64>,
     /// Interval of the keepalives; `None` until the lifetime of NAT mappings is known.
     pub keepalive: Option<Duration>,
@@ -310,7 +311,8 @@ impl StatusQueries<'_> {
         nodes.iter().map(|node| self.node.name_of(node)).collect()
     }
 
-    /// Explains how a node is reached. `None` for ourselves and for nodes that have never been members.
+    /// Explains how a node is reached. `None` for ourselves and for nodes that have never been
+    /// members.
     #[must_use]
     pub fn why(self, node: &NodeId, now: Instant) -> Option<Why> {
         let view = self

@@ -1,5 +1,5 @@
-//! A view of the direct links in the network: our own links, and those that other nodes advertise in their
-//! link state.
+//! A view of the direct links in the network: our own links, and those that other nodes advertise
+//! in their link state.
 
 use crate::limits::{LINKS_ADVERTISED_MAX, MESH_SHOWN_MAX};
 use crate::node::StatusQueries;
@@ -31,8 +31,8 @@ pub struct MeshNode {
     pub is_anchor: bool,
     /// The NAT in front of it.
     pub profile: NatProfile,
-    /// Nodes in the view that it has a direct path to, with the round trip. A link counts if either end
-    /// advertises it.
+    /// Nodes in the view that it has a direct path to, with the round trip. A link counts if either
+    /// end advertises it.
     pub links: BTreeMap<NodeId, Duration>,
 }
 
@@ -128,7 +128,8 @@ impl StatusQueries<'_> {
         links
     }
 
-    /// Whether a node advertises all its links and none to the other one. The other one's link state is outdated then.
+    /// Whether a node advertises all its links and none to the other one. The other one's link
+    /// state is outdated then.
     fn denies(self, node: &NodeId, other: &NodeId) -> bool {
         let denies = |state: &LinkState| {
             state.links.len() < LINKS_ADVERTISED_MAX

@@ -66,7 +66,8 @@ impl StatusQueries<'_> {
             .then_some(Problem::ClockBeforeCredentials { early_s })
     }
 
-    /// Warns of the expiry date of our credential. It matters only to peers before [`Revision::FIFTH`].
+    /// Warns of the expiry date of our credential. It matters only to peers before
+    /// [`Revision::FIFTH`].
     fn expiry(self, peers: &[PeerView], now: Instant) -> Option<Problem> {
         let own = self.node.members().own();
         let expires_s = own
@@ -186,8 +187,8 @@ impl StatusQueries<'_> {
         }
     }
 
-    /// Names that we publish under although they belong to other nodes: one problem for each owner, and one for names
-    /// of machines.
+    /// Names that we publish under although they belong to other nodes: one problem for each owner,
+    /// and one for names of machines.
     fn names_of_others(self) -> Vec<Problem> {
         let mut holders: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
         let mut of_machines = vec![];

@@ -1,4 +1,5 @@
-//! Application records: put, replaced, deleted, expired, and seen by others, also after machines were off.
+//! Application records: put, replaced, deleted, expired, and seen by others, also after machines
+//! were off.
 
 use super::lab::{Lab, UNIX_S};
 use super::{revision, sharding};

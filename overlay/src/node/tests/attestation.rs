@@ -1,4 +1,5 @@
-//! Attestations: an older member cannot take over a name, even while nodes are offline. Unused names become free.
+//! Attestations: an older member cannot take over a name, even while nodes are offline. Unused
+//! names become free.
 
 use super::lab::Lab;
 use super::service::{name, publish, seen, web};
@@ -65,7 +66,8 @@ fn all_see(lab: &Lab, holder: usize, basis: OwnershipBasis) -> bool {
         .all(|at| held(lab, at) == Some((lab.id(holder), basis)))
 }
 
-/// The attestations that a machine holds, as signer, name and attested node. Tombstones are omitted.
+/// The attestations that a machine holds, as signer, name and attested node. Tombstones are
+/// omitted.
 fn attestations(lab: &Lab, at: usize) -> Vec<(NodeId, Name, NodeId)> {
     let node = &lab.machines[at].node;
     let said = |record: &wire::Record| match record.content(&node.membership.members().id()) {

@@ -283,8 +283,8 @@ fn invented(lab: &Lab, tags: Vec<Name>) -> Chain {
 #[test]
 fn credentials_of_maximum_length_do_not_prevent_revoking_their_signer() {
     let mut lab = Lab::with_two_admins();
-    // Make the founder's credential longer than the admin's. It is included in every credential that the
-    // founder signs.
+    // Make the founder's credential longer than the admin's. It is included in every credential
+    // that the founder signs.
     let guest = GuestRequest {
         name: "phone".parse().unwrap(),
         key: GuestKey([5; 32]),

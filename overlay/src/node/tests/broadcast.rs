@@ -1,4 +1,5 @@
-//! Broadcast and multicast: who gets a copy, which packets cross, and what a modified member can do.
+//! Broadcast and multicast: who gets a copy, which packets cross, and what a modified member can
+//! do.
 
 use super::lab::{Lab, packet};
 use super::{log, machines, open, policy, revision};
@@ -282,7 +283,8 @@ fn the_owner_filters_or_refuses_it() {
     assert_eq!(ask(&mut lab, 2, SSDP), NOBODY);
 }
 
-/// Announces a server on machine 0 with these ports, and checks that machine 1 still cannot reach it.
+/// Announces a server on machine 0 with these ports, and checks that machine 1 still cannot reach
+/// it.
 fn assert_stays_closed(lab: &mut Lab, [server, announced]: [u16; 2]) {
     let [a, b] = [0, 1].map(|at| lab.mesh(at)[0]);
     assert_eq!(send(lab, 0, &udp(a, ip(SSDP), [server, announced])), [1]);

@@ -76,8 +76,8 @@ fn send(lab: &mut Lab, from: usize, to: usize, message: CertificateMessage) {
     });
 }
 
-/// Sends a request to the founder that an honest node might not send. Returns whether the answer is long enough for a
-/// certificate.
+/// Sends a request to the founder that an honest node might not send. Returns whether the answer is
+/// long enough for a certificate.
 fn is_granted(lab: &mut Lab, from: usize, subject: Subject) -> bool {
     let zone = lab.machines[0]
         .node

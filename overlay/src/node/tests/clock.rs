@@ -25,7 +25,8 @@ const ERRORS_S: [i64; 6] = [
     10 * YEAR_S,
 ];
 
-/// Runs a test for each error on the founder and on a member, whose node has started with that clock.
+/// Runs a test for each error on the founder and on a member, whose node has started with that
+/// clock.
 fn with_each_wrong_clock(others: &[&str], test: impl Fn(&mut Lab, usize)) {
     for (ahead_s, wrong) in ERRORS_S
         .into_iter()

@@ -106,7 +106,8 @@ fn a_public_member_is_told_that_its_url_is_not_published() {
     }
 }
 
-/// The founder moves, and cannot reach the other two, which stay connected. Returns its new address.
+/// The founder moves, and cannot reach the other two, which stay connected. Returns its new
+/// address.
 fn move_founder(lab: &mut Lab) -> SocketAddr {
     lab.machines[0].is_up = false;
     lab.run(3600 * SECOND);

@@ -263,7 +263,8 @@ fn a_wrong_clock_neither_ends_nor_prolongs_the_lease() {
     }
 }
 
-/// Lets machines join in groups, each with its own name and service. Every other one crashes, and the rest shut down.
+/// Lets machines join in groups, each with its own name and service. Every other one crashes, and
+/// the rest shut down.
 fn come_and_go(lab: &mut Lab, invite: &wire::Invite, numbers: std::ops::Range<u16>) {
     const GROUP: usize = 5;
     let machines = lab.machines.len();

@@ -1,5 +1,5 @@
-//! Epochs of the network secret: members get the new secret, revoked nodes do not, and offline members catch
-//! up.
+//! Epochs of the network secret: members get the new secret, revoked nodes do not, and offline
+//! members catch up.
 
 use super::lab::{Flight, Lab, Store, UNIX_S, enter_dht};
 use crate::limits::{EARLIER_SECRETS_MAX, EPOCH_PAUSE, SECRET_LOST_AFTER};
@@ -223,8 +223,8 @@ fn a_peer_with_an_earlier_secret_receives_the_latest_at_once() {
     lab.machines[1].is_up = false;
     roll(&mut lab, "x");
     lab.restart(1);
-    // Enough for a cookie, the handshake, the session's first datagram and its answer, but not for comparing
-    // records.
+    // Enough for a cookie, the handshake, the session's first datagram and its answer, but not for
+    // comparing records.
     lab.run(SECOND / 5);
     assert_eq!(epoch(&lab, 1), 2);
 }
@@ -819,7 +819,7 @@ fn initiations_to_an_offline_peer_use_few_secrets_at_a_time() {
             )
     };
     let count = lab.sent.iter().filter(is_initiation).count();
-    // One attempt every 30 s to 37.5 s, under the latest secret, the one that the peer last used, and up to
-    // two more.
+    // One attempt every 30 s to 37.5 s, under the latest secret, the one that the peer last used,
+    // and up to two more.
     assert!((4..=16).contains(&count), "{count}");
 }

@@ -1,4 +1,5 @@
-//! Exits: any member may offer to be one, each user selects one, and no traffic passes through another.
+//! Exits: any member may offer to be one, each user selects one, and no traffic passes through
+//! another.
 
 use super::lab::{Lab, packet};
 use crate::fastpath::Outbound;

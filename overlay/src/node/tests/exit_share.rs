@@ -85,8 +85,8 @@ fn take_arrived(lab: &mut Lab, way: Way) -> Vec<u64> {
     }
 }
 
-/// Each user sends at its rate, in bytes per second, for a duration. Returns the bytes sent and the bytes
-/// delivered.
+/// Each user sends at its rate, in bytes per second, for a duration. Returns the bytes sent and the
+/// bytes delivered.
 fn load(lab: &mut Lab, way: Way, rates: &[u64], time: Duration) -> (Vec<u64>, Vec<u64>) {
     take_arrived(lab, way);
     let mut offered = vec![0; rates.len()];

@@ -38,7 +38,8 @@ fn a_flood_of_record_updates_is_rate_limited_and_converges() {
     let mut sequence = 1 << 40;
     for _ in 0..TURNS {
         lab.command(1, |node, now| {
-            // Above the sequence of its own Node, which is honest and withdraws these records when it receives them.
+            // Above the sequence of its own Node, which is honest and withdraws these records when
+            // it receives them.
             sequence += 1000;
             let lease = Lease {
                 sequence,
@@ -68,8 +69,8 @@ fn a_flood_of_record_updates_is_rate_limited_and_converges() {
         .filter(|flight| flight.from != from)
         .count();
     let evils = lab.sent[before..].len() - others;
-    // Each forwarded record goes to at most two other nodes. Forwarding all records would more than double
-    // the count.
+    // Each forwarded record goes to at most two other nodes. Forwarding all records would more than
+    // double the count.
     let passed_on =
         GOSSIP_BURST + (TURN * TURNS).as_millis() as u32 / GOSSIP_INTERVAL.as_millis() as u32;
     assert!(evils >= 10_000, "{evils}");
@@ -179,7 +180,8 @@ fn a_flood_with_a_used_invite_does_not_block_new_invites() {
     let invite = lab.invite(0, &any_member());
     lab.apply(&invite, "c");
     lab.run(ENROLMENT_LIFE + SECOND);
-    // The invite is used by now. Its holder floods the issuer with first messages and never continues.
+    // The invite is used by now. Its holder floods the issuer with first messages and never
+    // continues.
     let first = lab.sent.iter().rfind(
         |flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(e)) if e.stage == 1),
     );
@@ -253,8 +255,8 @@ fn enrolment_replies_are_at_most_half_the_size_of_requests() {
     );
 }
 
-/// A member advertises a victim's addresses and leaves. Returns the number of datagrams that the victim
-/// receives in each minute.
+/// A member advertises a victim's addresses and leaves. Returns the number of datagrams that the
+/// victim receives in each minute.
 fn aimed(others: usize, minutes: usize) -> Vec<usize> {
     let names: Vec<String> = (0..others).map(|n| format!("m{n}")).collect();
     let mut lab = Lab::new();

@@ -197,7 +197,8 @@ fn a_requested_address_is_granted_if_it_is_free() {
         lab.add_guest(1, request("tablet", 6, Some("fd00::1")))
             .is_err()
     );
-    // The new block is not next to the requested address, and its remaining addresses are assigned next.
+    // The new block is not next to the requested address, and its remaining addresses are assigned
+    // next.
     lab.add_guest(1, request("tablet", 6, None)).unwrap();
     lab.run(2 * SECOND);
     let tablet = lab.guest_address(0, "tablet");

@@ -179,7 +179,8 @@ fn a_tampered_response_leaves_the_attempt_alive() {
             ..truth.clone()
         };
         lab.arrive(&tampered);
-        // The epoch mark and the sender index are outside the Noise message: only the MACs cover them.
+        // The epoch mark and the sender index are outside the Noise message: only the MACs cover
+        // them.
         if !(3..8).contains(&at) {
             lab.arrive_unchecked(&tampered);
         }

@@ -20,10 +20,11 @@ fn an_idle_node_seldom_wakes_and_seldom_sends() {
         .filter(|f| f.from == a)
         .map(|f| f.bytes.len())
         .sum();
-    // A traffic check for each of four peers every 1.5 s, a probe every 25 s, the review every 5 s, five
-    // rekeys, and a link check every 30 s.
+    // A traffic check for each of four peers every 1.5 s, a probe every 25 s, the review every 5 s,
+    // five rekeys, and a link check every 30 s.
     assert!(wake_ups < 4 * (400 + 24 + 10) + 120 + 20 + 20, "{wake_ups}");
-    // Rekeys cause most of the traffic: an initiation has 1232 bytes, and is repeated with a cookie.
+    // Rekeys cause most of the traffic: an initiation has 1232 bytes, and is repeated with a
+    // cookie.
     assert!(
         sent < 4 * 12 * 600,
         "{sent} bytes in ten minutes to four peers"

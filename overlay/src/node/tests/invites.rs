@@ -84,7 +84,8 @@ fn chain_of(lab: &Lab, applicant: usize) -> Option<Chain> {
     Some(lab.applicants[applicant].outcome.clone()?.ok()?.0.chain)
 }
 
-/// Separates these machines from the other present ones. Each later machine is on the side that it first sends to.
+/// Separates these machines from the other present ones. Each later machine is on the side that it
+/// first sends to.
 fn partition(lab: &mut Lab, side: &[usize]) {
     let remotes = lab
         .machines

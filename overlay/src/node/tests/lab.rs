@@ -1,8 +1,8 @@
-//! An in-memory network for the tests of this crate: nodes and joiners in virtual time, with configurable
-//! loss.
+//! An in-memory network for the tests of this crate: nodes and joiners in virtual time, with
+//! configurable loss.
 //!
-//! Every machine has one underlay address, `192.0.2.N:7000`. After every poll, the lab checks that the next
-//! deadline is in the future, so that no test passes with a Node that would spin.
+//! Every machine has one underlay address, `192.0.2.N:7000`. After every poll, the lab checks that
+//! the next deadline is in the future, so that no test passes with a Node that would spin.
 
 mod dht;
 mod flight;
@@ -264,8 +264,8 @@ impl Lab {
         self.restart(at);
     }
 
-    /// Copies a machine with its keys and state files, and starts the copy at another address. Returns its
-    /// position.
+    /// Copies a machine with its keys and state files, and starts the copy at another address.
+    /// Returns its position.
     pub(crate) fn clone_machine(&mut self, at: usize) -> usize {
         let machine = &self.machines[at];
         let mut identity = machine.identity.clone();
@@ -290,8 +290,8 @@ impl Lab {
         self.restart(at);
     }
 
-    /// Moves a machine to another address. A running machine notices that; its peers still have the old
-    /// address.
+    /// Moves a machine to another address. A running machine notices that; its peers still have the
+    /// old address.
     pub(crate) fn carry(&mut self, at: usize, host: usize) {
         self.machines[at].remote = underlay(host);
         let candidates: Vec<_> = self.machines[at].remote.candidate().into_iter().collect();

@@ -57,7 +57,8 @@ fn set_guest_session(lab: &mut Lab, age: Option<Duration>) {
     lab.run(6 * SECOND);
 }
 
-/// A network that is too large for sessions between all nodes. The node at position `n` is called `mn`.
+/// A network that is too large for sessions between all nodes. The node at position `n` is called
+/// `mn`.
 pub(super) fn large() -> Lab {
     let mut lab = Lab::new();
     for at in 1..FULL_MESH_MAX + 8 {

@@ -13,7 +13,8 @@ use wire::{Name, NodeId};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Claims a name and publishes an instance like a malicious node, although another node owns the name.
+/// Claims a name and publishes an instance like a malicious node, although another node owns the
+/// name.
 fn publish_anyway(lab: &mut Lab, at: usize, name: &Name) {
     let node = lab.id(at);
     let content = Content::Claim {

@@ -40,7 +40,8 @@ pub(super) fn garden() -> (Lab, Invite) {
     (lab, link)
 }
 
-/// Lets the public member sign a record and send it to the founder. Returns whether the founder holds it.
+/// Lets the public member sign a record and send it to the founder. Returns whether the founder
+/// holds it.
 fn is_accepted(lab: &mut Lab, content: &Content, ttl_s: u32) -> bool {
     let lease = Lease {
         sequence: (1 << 60) + lab.sent.len() as u64,

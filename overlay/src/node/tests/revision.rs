@@ -175,7 +175,8 @@ fn an_older_revision_does_not_request_unknown_record_kinds() {
         before,
         "unknown kinds must not trigger a comparison"
     );
-    // A summary lists the records that a node lacks, but not kinds that the older nodes cannot accept.
+    // A summary lists the records that a node lacks, but not kinds that the older nodes cannot
+    // accept.
     let wants = sent(&lab, 1, "want");
     lab.lose = Box::new(|_| true);
     let moved = wire::Candidate::new("192.0.2.99:1".parse().unwrap()).unwrap();

@@ -1,4 +1,5 @@
-//! Promotion and demotion. A demoted admin keeps its keys and its old credential, and signs with them.
+//! Promotion and demotion. A demoted admin keeps its keys and its old credential, and signs with
+//! them.
 
 use super::guest::request;
 use super::lab::{Lab, UNIX_S, any_member};
@@ -68,7 +69,8 @@ fn admit(lab: &mut Lab, name: &str) -> usize {
     at
 }
 
-/// Signs everything that an admin can sign, with the credential that `b` had as an admin. Returns the invented node.
+/// Signs everything that an admin can sign, with the credential that `b` had as an admin. Returns
+/// the invented node.
 fn abuse(lab: &mut Lab, void: &Chain) -> NodeId {
     let signing = lab.machines[ADMIN].identity().signing;
     let by = || Box::new(void.clone());

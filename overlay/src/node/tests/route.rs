@@ -66,7 +66,8 @@ fn office() -> Lab {
     lab
 }
 
-/// Sends a packet from a machine to the printer, and returns the router whose interface it left through.
+/// Sends a packet from a machine to the printer, and returns the router whose interface it left
+/// through.
 fn came_by(lab: &mut Lab, from: usize) -> Option<usize> {
     let printed = packet(lab.mesh(from)[0], ip(PRINTER), b"print");
     lab.outbound(from, &printed);
@@ -269,7 +270,8 @@ fn the_source_check_accepts_a_subnet_only_from_its_routers() {
     lab.run(SECOND / 10);
     assert_eq!(lab.received(3), Vec::<Vec<u8>>::new());
     assert_eq!(lab.drops(3, DropReason::SourceCheck), 1);
-    // The router of a subnet must not send from a more specific prefix that belongs to another router.
+    // The router of a subnet must not send from a more specific prefix that belongs to another
+    // router.
     offer(&mut lab, 0, &["192.168.9.8/29"]);
     approve(&mut lab, "a", "192.168.9.8/29");
     lab.outbound(1, &answer);
@@ -448,8 +450,8 @@ fn a_prefix_is_routed_even_if_it_contains_advertised_addresses() {
         node.naming_mut()
             .handle_host_networks(lans(&[]), Some(vec![net("0.0.0.0/0")]))
     });
-    // These prefixes contain the underlay addresses of all machines. Datagrams to those are marked, so they
-    // bypass the mesh's routes.
+    // These prefixes contain the underlay addresses of all machines. Datagrams to those are marked,
+    // so they bypass the mesh's routes.
     for prefix in ["192.0.2.0/24", "192.0.0.0/8"] {
         offer(&mut lab, 1, &[prefix]);
         approve(&mut lab, "b", prefix);

@@ -1,5 +1,5 @@
-//! Post-quantum secrecy: sessions get an ML-KEM secret without packet loss, despite lost messages, restarts
-//! and older peers.
+//! Post-quantum secrecy: sessions get an ML-KEM secret without packet loss, despite lost messages,
+//! restarts and older peers.
 
 use super::lab::{Flight, Lab};
 use super::revision::range;

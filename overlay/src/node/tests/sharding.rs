@@ -169,7 +169,8 @@ fn a_name_in_another_shard_is_not_claimed_twice() {
     let other = (0..MACHINES)
         .find(|at| !lab.machines[*at].node.naming().zone().knows(&taken))
         .unwrap();
-    // It does not know the owner, so the command succeeds; but it looks the name up before claiming it.
+    // It does not know the owner, so the command succeeds; but it looks the name up before claiming
+    // it.
     lab.command(other, |node, now| {
         node.naming_mut().publish(service(taken.clone(), 9), now)
     })

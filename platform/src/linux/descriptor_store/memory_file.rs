@@ -7,7 +7,8 @@ use std::os::unix::fs::FileExt;
 
 use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
 
-/// A file in memory, which ends with its last descriptor. Only the parts that were written use memory.
+/// A file in memory, which ends with its last descriptor. Only the parts that were written use
+/// memory.
 #[derive(Debug)]
 pub struct MemoryFile(File);
 

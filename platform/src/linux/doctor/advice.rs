@@ -7,7 +7,8 @@ pub const SET_CLOCK: &str =
 pub const SYNCHRONISE_CLOCK: &str =
     "turn on a time service: `timedatectl set-ntp true` (systemd-timesyncd), or install chrony";
 /// Gives the machine a resolver that the daemon can configure.
-pub const INSTALL_RESOLVER: &str = "install systemd-resolved, or see docs/guide/service.md for other resolvers that the daemon can configure";
+pub const INSTALL_RESOLVER: &str = "install systemd-resolved, or see docs/guide/service.md for \
+    other resolvers that the daemon can configure";
 /// Why the host does not redirect a port.
 pub const NO_REDIRECT: &str = "that needs nftables: install it and restart the node,";
 /// Finds the cause of an I/O error.

@@ -7,7 +7,8 @@ use crate::linux::systemd::{self, Systemd};
 use crate::outcome::Outcome;
 use crate::subprocess;
 
-/// Required to configure addresses, routes and the interface. The numbers are those of capabilities(7).
+/// Required to configure addresses, routes and the interface. The numbers are those of
+/// capabilities(7).
 const NET_ADMIN: u32 = 12;
 /// Required to listen on ports below 1024, such as 443 for streams.
 const NET_BIND_SERVICE: u32 = 10;
@@ -25,12 +26,14 @@ fn judge(effective: Option<u64>) -> Outcome {
         return Outcome::skipped("this user cannot see the daemon's process");
     };
     let has = |number: u32| effective & (1 << number) != 0;
-    let grant = "add it to AmbientCapabilities= in the unit (`hopmesh install` does this), or run `hopmesh up` as root";
+    let grant = "add it to AmbientCapabilities= in the unit (`hopmesh install` does this), or run \
+        `hopmesh up` as root";
     match (has(NET_ADMIN), has(NET_BIND_SERVICE)) {
         (true, true) => Outcome::ok("the daemon has CAP_NET_ADMIN and CAP_NET_BIND_SERVICE"),
         (false, _) => Outcome::failed("the daemon lacks CAP_NET_ADMIN", grant),
         (true, false) => Outcome::warning(
-            "the daemon lacks CAP_NET_BIND_SERVICE, so it cannot use ports below 1024, such as 443 for streams",
+            "the daemon lacks CAP_NET_BIND_SERVICE, so it cannot use ports below 1024, such as \
+             443 for streams",
             grant,
         ),
     }
@@ -45,7 +48,8 @@ fn capabilities(pid: u32) -> Option<u64> {
     u64::from_str_radix(line.trim(), 16).ok()
 }
 
-/// Whether the executable of a process was replaced after it started. `false` if this user cannot see the process.
+/// Whether the executable of a process was replaced after it started. `false` if this user cannot
+/// see the process.
 #[must_use]
 pub fn is_replaced(pid: u32) -> bool {
     fs::read_link(format!("/proc/{pid}/exe"))
@@ -98,7 +102,8 @@ mod tests {
 
     #[test]
     fn the_program_of_a_unit_is_parsed() {
-        let shown = "ExecStart={ path=/usr/bin/hopmeshd ; argv[]=/usr/bin/hopmeshd up ; ignore_errors=no }\n";
+        let shown = "ExecStart={ path=/usr/bin/hopmeshd ; argv[]=/usr/bin/hopmeshd up ; \
+            ignore_errors=no }\n";
         assert_eq!(started(shown), Some("/usr/bin/hopmeshd".into()));
         assert_eq!(started("ExecStart=\n"), None);
     }

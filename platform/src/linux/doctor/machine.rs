@@ -1,4 +1,5 @@
-//! Checks that TUN interfaces can be created and that the C library asks DNS servers, and describes the machine.
+//! Checks that TUN interfaces can be created and that the C library asks DNS servers, and describes
+//! the machine.
 
 use std::fs::{self, File};
 use std::io;
@@ -32,14 +33,17 @@ fn judge_tun(obstacle: Option<&io::Error>) -> Outcome {
     match Errno::from_io_error(error) {
         Some(Errno::NOENT) => Outcome::failed(
             "there is no /dev/net/tun",
-            "load the module with `modprobe tun`; in a container, add the device (`--device /dev/net/tun`)",
+            "load the module with `modprobe tun`; in a container, add the device \
+             (`--device /dev/net/tun`)",
         ),
         Some(Errno::NODEV | Errno::NXIO) => Outcome::failed(
             "/dev/net/tun has no driver",
-            "load the module with `modprobe tun`; if there is none, boot the newest installed kernel",
+            "load the module with `modprobe tun`; if there is none, boot the newest installed \
+             kernel",
         ),
         Some(Errno::PERM) => Outcome::failed(
-            "this process has no access to /dev/net/tun, for example because of a container or a device policy",
+            "this process has no access to /dev/net/tun, for example because of a container or a \
+             device policy",
             "allow the device 10:200 (`--device /dev/net/tun`, or `DeviceAllow=/dev/net/tun rw`)",
         ),
         Some(Errno::ACCESS) => Outcome::warning(
@@ -78,8 +82,8 @@ fn judge_hosts(hosts_line: &str) -> Option<Trouble> {
     })
 }
 
-/// Headings with their texts: the system, its network settings, and the service and log of the node in `network`. The
-/// texts contain addresses and host names.
+/// Headings with their texts: the system, its network settings, and the service and log of the node
+/// in `network`. The texts contain addresses and host names.
 #[must_use]
 pub fn describe_system(network: &str) -> Vec<(&'static str, String)> {
     let unit = systemd::unit(network);

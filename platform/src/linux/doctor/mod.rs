@@ -1,7 +1,7 @@
 //! The parts of `hopmesh doctor` and `hopmesh bug-report` that depend on Linux.
 //!
-//! Each check collects facts, and evaluates them in `judge`, a pure function that is tested with real examples. **Must
-//! never** change anything, or send anything to other machines.
+//! Each check collects facts, and evaluates them in `judge`, a pure function that is tested with
+//! real examples. **Must never** change anything, or send anything to other machines.
 
 pub mod advice;
 mod daemon;

@@ -1,4 +1,5 @@
-//! Checks that packets for the mesh are routed to its interface, through our routing table and its rule.
+//! Checks that packets for the mesh are routed to its interface, through our routing table and its
+//! rule.
 
 use std::net::IpAddr;
 
@@ -31,7 +32,8 @@ struct Rule {
     table: Option<String>,
 }
 
-/// Checks that the network's ranges (`ours`) are routed to `interface`, and that no other route or rule conflicts.
+/// Checks that the network's ranges (`ours`) are routed to `interface`, and that no other route or
+/// rule conflicts.
 #[must_use]
 pub fn check_routes(ours: &[IpNet], interface: &str) -> Outcome {
     let mut routes = Vec::new();
@@ -70,7 +72,8 @@ pub fn default_interface() -> Option<String> {
     })
 }
 
-/// One address from each prefix that is routed to the mesh, unless a longer prefix of our table contains it.
+/// One address from each prefix that is routed to the mesh, unless a longer prefix of our table
+/// contains it.
 fn probes<'a>(routes: &'a [Route], interface: &'a str) -> impl Iterator<Item = IpAddr> + 'a {
     let is_ours = move |route: &&Route| {
         route.kind.is_none()
@@ -93,7 +96,8 @@ fn probes<'a>(routes: &'a [Route], interface: &'a str) -> impl Iterator<Item = I
         .take(PROBES_MAX)
 }
 
-/// Asks the kernel for the route to an address. Our table has no effect if an earlier rule selects another one.
+/// Asks the kernel for the route to an address. Our table has no effect if an earlier rule selects
+/// another one.
 fn diverted(address: IpAddr, interface: &str) -> Option<Outcome> {
     let answer = subprocess::run("ip", &["-j", "route", "get", &address.to_string()])
         .and_then(|text| parse(&text));
@@ -103,7 +107,10 @@ fn diverted(address: IpAddr, interface: &str) -> Option<Outcome> {
         .unwrap_or_else(|| "nowhere".to_owned());
     (dev != interface && dev != "lo").then(|| {
         Outcome::failed(
-            format!("{address} is routed to {dev} instead of {interface}, because a rule of another program comes first"),
+            format!(
+                "{address} is routed to {dev} instead of {interface}, because a rule of \
+                another program comes first"
+            ),
             "find that rule with `ip rule`, and remove it or give it a priority above 30001",
         )
     })
@@ -120,8 +127,8 @@ fn parse<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
 fn judge(routes: &[Route], rules: &[Rule], ours: &[IpNet], interface: &str) -> Outcome {
     let mut found = Vec::new();
     for prefix in ours {
-        // If this machine is attached to a network with the same addresses, the daemon reports that and adds a `throw`
-        // route, which leaves these addresses to other tables.
+        // If this machine is attached to a network with the same addresses, the daemon reports that
+        // and adds a `throw` route, which leaves these addresses to other tables.
         let leads = |route: &&Route| {
             let is_way =
                 route.dev.as_deref() == Some(interface) || route.kind.as_deref() == Some("throw");
@@ -173,7 +180,8 @@ fn clash(route: &Route, prefix: IpNet, interface: &str) -> Option<Outcome> {
         route.kind.as_deref(),
         Some("local" | "broadcast" | "multicast" | "anycast")
     );
-    // `unreachable` and `throw` routes belong to our own table, where the routes into the interface take precedence.
+    // `unreachable` and `throw` routes belong to our own table, where the routes into the interface
+    // take precedence.
     if matches!(route.kind.as_deref(), Some("unreachable" | "throw"))
         || dev == interface
         || to.prefix_len() == 0
@@ -183,19 +191,23 @@ fn clash(route: &Route, prefix: IpNet, interface: &str) -> Option<Outcome> {
     }
 
     if prefix.contains(&to) {
-        // Our own table takes precedence, so no mesh packet leaves unencrypted. Another program may still need that
-        // route.
+        // Our own table takes precedence, so no mesh packet leaves unencrypted. Another program may
+        // still need that route.
         return Some(Outcome::failed(
             format!("{to} is routed to {dev}, although it belongs to the network's range {prefix}"),
             format!(
-                "remove this route (`ip route del {to} dev {dev}`), or renumber that network: the mesh range cannot be changed"
+                "remove this route (`ip route del {to} dev {dev}`), or renumber that network: the \
+                 mesh range cannot be changed"
             ),
         ));
     }
 
     to.contains(&prefix).then(|| {
         Outcome::warning(
-            format!("the network's range {prefix} is part of {to}, which is routed to {dev}, so machines there with mesh addresses are not reachable"),
+            format!(
+                "the network's range {prefix} is part of {to}, which is routed to {dev}, so \
+                machines there with mesh addresses are not reachable"
+            ),
             "if you need any of these machines, renumber one of the two networks",
         )
     })

@@ -18,7 +18,8 @@ pub(super) enum Backend {
     Legacy,
 }
 
-/// Whether iptables-legacy has rules here. Only root can see them, and the kernel does not report their changes.
+/// Whether iptables-legacy has rules here. Only root can see them, and the kernel does not report
+/// their changes.
 #[must_use]
 pub fn has_legacy_rules() -> bool {
     Family::ALL.into_iter().any(has_legacy_table)
@@ -128,7 +129,8 @@ fn statements(words: &[&str], family: Family, is_chain: impl Fn(&str) -> bool) -
     statements
 }
 
-/// The property that an option examines, and the values that it accepts. `None` for an unknown option.
+/// The property that an option examines, and the values that it accepts. `None` for an unknown
+/// option.
 fn operands(option: &[&str], family: Family) -> Option<(Value, Value)> {
     let meta = |key| json!({ "meta": { "key": key } });
     let header = |protocol, field| json!({ "payload": { "protocol": protocol, "field": field } });

@@ -1,4 +1,5 @@
-//! Describes a packet that we send, receive or forward, and evaluates whether an nftables match applies to it.
+//! Describes a packet that we send, receive or forward, and evaluates whether an nftables match
+//! applies to it.
 
 use std::net::IpAddr;
 
@@ -26,7 +27,8 @@ pub(super) struct Packet<'a> {
     pub(super) protocol: Protocol,
     /// The port on this machine.
     pub(super) port: Option<u16>,
-    /// Whether connection tracking sees the first packet of a flow, instead of one of an established flow.
+    /// Whether connection tracking sees the first packet of a flow, instead of one of an
+    /// established flow.
     pub(super) is_new: bool,
     /// Whether destination NAT applies to its flow.
     pub(super) is_translated: bool,
@@ -162,7 +164,8 @@ pub(super) fn fit(condition: &Value, packet: &Packet<'_>) -> Fit {
     }
 }
 
-/// Whether a match was written for this traffic: it names our port, the mesh interface, or addresses of the mesh.
+/// Whether a match was written for this traffic: it names our port, the mesh interface, or
+/// addresses of the mesh.
 pub(super) fn is_specific(condition: &Value, packet: &Packet<'_>) -> bool {
     let names = |value: &Value| match (property(&condition["left"]), packet.range) {
         (field, None) => field == packet.port_field() && port(value, packet.port) == Some(Fit::Yes),

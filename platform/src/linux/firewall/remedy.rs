@@ -1,4 +1,5 @@
-//! The commands that make a firewall accept a packet, in the language of the program that manages it.
+//! The commands that make a firewall accept a packet, in the language of the program that manages
+//! it.
 
 use super::packet::{Direction, Packet};
 use super::ruleset::Table;
@@ -65,8 +66,8 @@ fn ufw(denial: &Denial<'_>, packet: &Packet<'_>) -> Option<Remedy> {
     })
 }
 
-/// Opens a port in the zone that the packet has entered, or makes the mesh interface trusted, which also permits
-/// forwarding.
+/// Opens a port in the zone that the packet has entered, or makes the mesh interface trusted, which
+/// also permits forwarding.
 fn firewalld(denial: &Denial<'_>, packet: &Packet<'_>) -> Option<Remedy> {
     let is_firewalld = denial.base.table == Table::Nftables("inet firewalld".to_owned())
         || denial

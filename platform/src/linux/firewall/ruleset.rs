@@ -89,7 +89,8 @@ impl Ruleset {
         );
     }
 
-    /// Adds the items in the output of `nft --json list ruleset`. `sets` replace the references to them.
+    /// Adds the items in the output of `nft --json list ruleset`. `sets` replace the references to
+    /// them.
     pub(super) fn add_nftables(&mut self, items: &[Value], sets: &[Value]) {
         let chains = items.iter().filter_map(|item| item.get("chain"));
         // Tables for NAT can be huge, and no walk enters them.

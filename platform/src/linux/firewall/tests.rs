@@ -97,7 +97,8 @@ fn is_open(lines: &[&str]) -> bool {
 #[test]
 fn a_closed_port_is_a_problem_only_if_others_must_dial_it() {
     let findings = inspected(&saved(&[CLOSED, MESH]), &[]);
-    let both = "iptables -I INPUT -p udp --dport 41820 -j ACCEPT && iptables -I INPUT -p tcp --dport 41820 -j ACCEPT";
+    let both = "iptables -I INPUT -p udp --dport 41820 -j ACCEPT && iptables -I INPUT -p tcp \
+        --dport 41820 -j ACCEPT";
     assert_eq!(commands(&findings, SERVER), [both]);
     assert_eq!(findings.outcome(SERVER).word(), "failed");
     assert!(findings.problems(LAPTOP).is_empty());
@@ -205,7 +206,8 @@ fn outgoing_packets_are_checked() {
 
 #[test]
 fn each_route_has_its_own_fault() {
-    let docker = ":FORWARD DROP [0:0]\n:DOCKER-USER - [0:0]\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i docker0 -j ACCEPT\n";
+    let docker = ":FORWARD DROP [0:0]\n:DOCKER-USER - [0:0]\n-A FORWARD -j DOCKER-USER\n-A \
+        FORWARD -i docker0 -j ACCEPT\n";
     let routes: [(&str, &[&str]); 3] = [
         (EXIT, &["eth0"]),
         ("172.20.0.0/16", &[]),
@@ -227,7 +229,8 @@ fn each_route_has_its_own_fault() {
             FaultCause::Firewall
         ]
     );
-    let both = "iptables -I DOCKER-USER -i hm-home -j ACCEPT && iptables -I DOCKER-USER -o hm-home -j ACCEPT";
+    let both = "iptables -I DOCKER-USER -i hm-home -j ACCEPT && iptables -I DOCKER-USER -o \
+        hm-home -j ACCEPT";
     assert_eq!(commands(&closed, LAPTOP), [both]);
     let office_only =
         "-A FORWARD -i hm-home -d 192.168.9.0/24 -j ACCEPT\n-A FORWARD -o hm-home -j ACCEPT";
@@ -314,12 +317,14 @@ fn a_closed_mesh_interface_is_a_problem_only_if_a_server_listens_on_a_closed_por
 
 #[test]
 fn the_dns_port_of_an_exit_is_not_opened_in_a_zone_of_firewalld() {
-    let zone = ":INPUT_direct - [0:0]\n:IN_public - [0:0]\n-A INPUT -j INPUT_direct\n-A INPUT -j IN_public\n";
+    let zone = ":INPUT_direct - [0:0]\n:IN_public - [0:0]\n-A INPUT -j INPUT_direct\n-A INPUT -j \
+        IN_public\n";
     let findings = inspected(
         &saved(&[CLOSED, PORT, zone, "-A INPUT -i hm-home -j DROP"]),
         &[(EXIT, &["eth0"])],
     );
-    let trust = "firewall-cmd --permanent --zone=trusted --change-interface=hm-home && firewall-cmd --reload";
+    let trust = "firewall-cmd --permanent --zone=trusted --change-interface=hm-home && \
+        firewall-cmd --reload";
     assert_eq!(commands(&findings, SERVER), [trust]);
 }
 

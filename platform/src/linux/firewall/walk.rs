@@ -1,7 +1,8 @@
 //! Follows a packet through the chains of a hook.
 //!
-//! If a rule that we cannot evaluate may accept the packet, nothing is reported. A rule for exceptions, such as one
-//! source address, is skipped, unless it was written for our traffic: then the owner has decided who may send it.
+//! If a rule that we cannot evaluate may accept the packet, nothing is reported. A rule for
+//! exceptions, such as one source address, is skipped, unless it was written for our traffic: then
+//! the owner has decided who may send it.
 
 use serde_json::Value;
 
@@ -10,8 +11,8 @@ use super::ruleset::{Chain, Rule, Ruleset};
 
 /// Maximum depth of nested jumps. The kernel allows 16.
 const DEPTH_MAX: usize = 16;
-/// Maximum number of rules evaluated per base chain. Chains that call each other repeatedly would otherwise take very
-/// long.
+/// Maximum number of rules evaluated per base chain. Chains that call each other repeatedly would
+/// otherwise take very long.
 const STEPS_MAX: usize = 20_000;
 /// Statements that apply to every packet and do not affect the verdict.
 const HARMLESS: [&str; 5] = ["counter", "log", "comment", "mangle", "notrack"];
@@ -31,7 +32,8 @@ pub(super) struct Denial<'a> {
     pub(super) trail: Vec<&'a str>,
 }
 
-/// The decision of a rule or a chain about a packet. Without one, the packet continues with the next rule.
+/// The decision of a rule or a chain about a packet. Without one, the packet continues with the
+/// next rule.
 enum Verdict<'a> {
     /// The packet is accepted, or may be.
     Accept,
@@ -144,7 +146,8 @@ impl<'a> Walk<'a, '_> {
             if is_certain && !conditions.are_rare {
                 return Some(verdict);
             }
-            // An uncertain drop does not decide. A later rule may drop or accept the packet for certain.
+            // An uncertain drop does not decide. A later rule may drop or accept the packet for
+            // certain.
             return (!matches!(verdict, Verdict::Drop { .. })).then_some(Verdict::Accept);
         }
         None

@@ -19,12 +19,14 @@ use crate::linux::mark::MARK;
 use crate::linux::netlink::Netlink;
 use crate::underlay::NetworkChanges;
 
-/// Minimum time between two inspections. Programs such as fail2ban and kube-proxy change rules all the time.
+/// Minimum time between two inspections. Programs such as fail2ban and kube-proxy change rules all
+/// the time.
 const PAUSE: Duration = Duration::from_secs(1);
-/// After reading the rules, the next reading waits this many times as long, so that large rulesets cost at most 5% of a core.
+/// After reading the rules, the next reading waits this many times as long, so that large rulesets
+/// cost at most 5% of a core.
 const READ_PAUSE_FACTOR: u32 = 20;
-/// Interval of the checks for changes that are not reported: those of iptables-legacy, of routes via a gateway, and of
-/// servers.
+/// Interval of the checks for changes that are not reported: those of iptables-legacy, of routes
+/// via a gateway, and of servers.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Inspects the machine once. Blocks the thread, which must not be in a tokio runtime.

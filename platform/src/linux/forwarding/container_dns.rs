@@ -1,13 +1,15 @@
 //! Brings the DNS queries of containers to our server.
 //!
-//! Engines give a container the host's name servers without those on loopback, so it never learns ours. We redirect only
-//! the queries that its own server cannot answer, so that a resolver in a container keeps working:
+//! Engines give a container the host's name servers without those on loopback, so it never learns
+//! ours. We redirect only the queries that its own server cannot answer, so that a resolver in a
+//! container keeps working:
 //!
 //! * those over UDP for a name in our zone;
-//! * while an exit is in use, all queries to a server on the local network, which the kill switch blocks.
+//! * while an exit is in use, all queries to a server on the local network, which the kill switch
+//!   blocks.
 //!
-//! Short names are left out. Every failed lookup ends with one, and would wait for a timeout on a machine whose firewall
-//! drops the packets of containers.
+//! Short names are left out. Every failed lookup ends with one, and would wait for a timeout on a
+//! machine whose firewall drops the packets of containers.
 
 use ipnet::IpNet;
 
@@ -23,8 +25,8 @@ const LOCAL_NETWORKS: [&str; 2] = [
     "ip6 daddr { fc00::/7, fe80::/10 }",
 ];
 
-/// The chains, if the machine has containers and our server runs. They follow the destination NAT of engines, which
-/// takes precedence.
+/// The chains, if the machine has containers and our server runs. They follow the destination NAT
+/// of engines, which takes precedence.
 pub(super) fn chains(plan: &ForwardingPlan) -> Option<String> {
     let dns = plan.container_dns.as_ref()?;
     let interfaces = container_interfaces(&plan.bridges)?;
@@ -34,7 +36,8 @@ pub(super) fn chains(plan: &ForwardingPlan) -> Option<String> {
         "meta l4proto != { tcp, udp } accept".to_owned(),
         "th dport != 53 accept".to_owned(),
     ];
-    // A server on a bridge, such as that of podman or libvirt, knows the names of containers and asks us for the rest.
+    // A server on a bridge, such as that of podman or libvirt, knows the names of containers and
+    // asks us for the rest.
     rules.extend(containers.iter().map(accept_destination));
     let short_names = format!("{SHORT_NAMES_LABEL}.{}", dns.zone.as_str());
     for (zone, verdict) in [

@@ -1,6 +1,6 @@
-//! Our nftables rules while the node is running. They drop packets for our mesh addresses that arrive on other
-//! interfaces, redirect DNS queries to our server and, on a subnet router, forward packets between the mesh and the
-//! subnets.
+//! Our nftables rules while the node is running. They drop packets for our mesh addresses that
+//! arrive on other interfaces, redirect DNS queries to our server and, on a subnet router, forward
+//! packets between the mesh and the subnets.
 //!
 //! ```text
 //! start:  write the journal ──▶ create our nftables table ──▶ turn on forwarding where it was off
@@ -9,15 +9,17 @@
 //!
 //! A rule or a switch that the machine refuses disables only the feature that needs it (`refusal`).
 //!
-//! The journal also contains the routing table for the mesh (`netlink`). This table outlives a crash, so that
-//! packets for the mesh do not leave unencrypted until the next start.
+//! The journal also contains the routing table for the mesh (`netlink`). This table outlives a
+//! crash, so that packets for the mesh do not leave unencrypted until the next start.
 //!
-//! **Must never** forward traffic that the user did not ask for. If forwarding was off, our rules drop everything
-//! except our own traffic. If it was on, they only affect packets from and to the mesh. Even if the process is killed
-//! at any moment, [`restore`] leaves the machine as it was found.
+//! **Must never** forward traffic that the user did not ask for. If forwarding was off, our rules
+//! drop everything except our own traffic. If it was on, they only affect packets from and to the
+//! mesh. Even if the process is killed at any moment, [`restore`] leaves the machine as it was
+//! found.
 //!
-//! The exception is a container engine that starts later. It finds forwarding on and relies on it, so we share the
-//! switch from then on: our rules pass its containers, and forwarding stays on at the end.
+//! The exception is a container engine that starts later. It finds forwarding on and relies on it,
+//! so we share the switch from then on: our rules pass its containers, and forwarding stays on at
+//! the end.
 
 mod container_dns;
 mod refusal;
@@ -72,8 +74,9 @@ pub(super) struct ForwardingPlan {
     pub(super) bridges: Vec<Bridge>,
     /// The DNS server for these containers.
     pub(super) container_dns: Option<ContainerDns>,
-    /// The port on which peers' datagrams arrive, if they must be marked. This is necessary if the kernel checks source
-    /// addresses and the route to some of these sources otherwise leads into the mesh.
+    /// The port on which peers' datagrams arrive, if they must be marked. This is necessary if the
+    /// kernel checks source addresses and the route to some of these sources otherwise leads into
+    /// the mesh.
     pub(super) marked_port: Option<u16>,
     /// The subnets to forward packets to.
     pub(super) served: Vec<AdvertisedRoute>,
@@ -95,7 +98,8 @@ pub(super) struct Forwarding {
     applied: Option<ForwardingPlan>,
     baseline: Baseline,
     undo: Undo,
-    /// The names of the bridges that existed before we turned on forwarding, and therefore do not need it.
+    /// The names of the bridges that existed before we turned on forwarding, and therefore do not
+    /// need it.
     earlier_bridges: Vec<String>,
     /// Why no rules could be set.
     failure: Option<String>,
@@ -110,7 +114,8 @@ struct Undo {
     /// Name of our nftables table.
     #[n(0)]
     rules: Option<String>,
-    /// The files of changed kernel switches with their original values, in the order of the changes.
+    /// The files of changed kernel switches with their original values, in the order of the
+    /// changes.
     #[n(1)]
     switches: Vec<(String, String)>,
     /// The routing table that packets for the mesh use.
@@ -131,8 +136,9 @@ struct Shared {
     paths: Vec<String>,
 }
 
-/// The name of a network's nftables table. `hopmesh-NETWORK-exit` is a kill switch, and strangers choose the names of
-/// their networks, so such a name gets a character that no network's name contains.
+/// The name of a network's nftables table. `hopmesh-NETWORK-exit` is a kill switch, and strangers
+/// choose the names of their networks, so such a name gets a character that no network's name
+/// contains.
 pub(super) fn table_name(network: &str) -> String {
     let end = if network.ends_with("-exit") { "_" } else { "" };
     format!("hopmesh-{network}{end}")
@@ -159,7 +165,8 @@ impl ForwardingPlan {
 }
 
 impl Forwarding {
-    /// Applies as much of `plan` as the machine accepts, replacing the previous one. Does nothing if both are the same.
+    /// Applies as much of `plan` as the machine accepts, replacing the previous one. Does nothing
+    /// if both are the same.
     pub(super) async fn apply(&mut self, plan: ForwardingPlan, state: &dyn Journal) {
         if self.wanted.as_ref() != Some(&plan) {
             self.wanted = Some(plan);
@@ -250,15 +257,16 @@ impl Forwarding {
             .is_some_and(|plan| plan.resolver.is_some())
     }
 
-    /// Stops forwarding and removes our rules. The machine is then as it was found, except for the routing table.
-    /// After a failure, [`restore`] undoes the remaining changes.
+    /// Stops forwarding and removes our rules. The machine is then as it was found, except for the
+    /// routing table. After a failure, [`restore`] undoes the remaining changes.
     pub(super) async fn revert(&mut self, state: &dyn Journal) -> Result<()> {
         self.wanted = None;
         self.applied = None;
         self.undo.revert_forwarding(state).await
     }
 
-    /// Records our routing table in the journal, or that there is none. After a failure, the next call tries again.
+    /// Records our routing table in the journal, or that there is none. After a failure, the next
+    /// call tries again.
     pub(super) fn note_table(&mut self, table: Option<u32>, state: &dyn Journal) -> Result<()> {
         if self.undo == Undo::default() {
             self.undo.shared = Undo::load(state).ok().and_then(|earlier| earlier.shared);
@@ -272,7 +280,8 @@ impl Forwarding {
         Ok(())
     }
 
-    /// Restores our nftables rules if another program has changed them. Returns whether this was necessary.
+    /// Restores our nftables rules if another program has changed them. Returns whether this was
+    /// necessary.
     pub(super) async fn hold_rules(&mut self, state: &dyn Journal) -> bool {
         let Some(plan) = &self.applied else {
             return false;
@@ -317,7 +326,8 @@ impl Forwarding {
         }
 
         let mut refusals = refusal::find(wanted).await.map_err(rules_error)?;
-        // The node withdraws refused redirects. If that ended the refusal, it would request them again.
+        // The node withdraws refused redirects. If that ended the refusal, it would request them
+        // again.
         if refusals
             .iter()
             .all(|refusal| refusal.feature != Feature::Redirects)
@@ -423,16 +433,18 @@ impl Forwarding {
     }
 }
 
-/// Undoes the changes that a killed run made on this machine for the network of `state`. Returns whether there were
-/// any. Calling it again does nothing, and changes that were not undone stay in the journal. With `is_restart`, keeps
-/// the routing table: the node is about to start, and until then packets for the mesh must be dropped.
+/// Undoes the changes that a killed run made on this machine for the network of `state`. Returns
+/// whether there were any. Calling it again does nothing, and changes that were not undone stay in
+/// the journal. With `is_restart`, keeps the routing table: the node is about to start, and until
+/// then packets for the mesh must be dropped.
 pub(super) async fn restore(state: &dyn Journal, is_restart: bool) -> Result<bool> {
     let mut undo = Undo::load(state)?;
     let has_rules = undo.rules.is_some() || !undo.switches.is_empty();
 
     if has_rules && let Err(error) = undo.revert_forwarding(state).await {
-        // A killed node leaves its routing table. If that is gone, the other changes have also ended with the network
-        // namespace, as in a new container, which may have no right to try. The journal stays, in case they have not.
+        // A killed node leaves its routing table. If that is gone, the other changes have also
+        // ended with the network namespace, as in a new container, which may have no right to try.
+        // The journal stays, in case they have not.
         return match undo.table {
             Some(table) if !Netlink::open()?.has_table(table)? => {
                 tracing::info!(%error, "cannot undo the changes of the last run, which seem to be gone");
@@ -527,7 +539,9 @@ fn boot_id() -> String {
 
 fn rules_error(reason: String) -> Error {
     anyhow!(
-        "cannot set nftables rules: {reason}; install nftables (`apt install nftables`). Until then, neighbours on local networks can reach services at this machine's mesh addresses, and nothing is forwarded"
+        "cannot set nftables rules: {reason}; install nftables (`apt install nftables`). Until \
+         then, neighbours on local networks can reach services at this machine's mesh addresses, \
+         and nothing is forwarded"
     )
 }
 

@@ -1,5 +1,5 @@
-//! Finds the features whose nftables rules a machine rejects, so that all others stay in effect. Kernels of small systems
-//! often lack a module, and `nft` applies either all rules or none.
+//! Finds the features whose nftables rules a machine rejects, so that all others stay in effect.
+//! Kernels of small systems often lack a module, and `nft` applies either all rules or none.
 
 use ipnet::IpNet;
 use problem::{Loss, Problem};
@@ -33,7 +33,8 @@ pub(super) struct Refusal {
     reason: String,
 }
 
-/// The features of `wanted` that nftables rejects. Changes nothing, so the rules that are in place keep protecting.
+/// The features of `wanted` that nftables rejects. Changes nothing, so the rules that are in place
+/// keep protecting.
 ///
 /// # Errors
 /// The reason, if nftables rejects even a plan without features.

@@ -1,7 +1,8 @@
 //! Generates our nftables rules.
 //!
-//! Linux accepts packets for any of its addresses on any interface (the weak host model of RFC 1122 section 3.3.4.2).
-//! Without our rules, neighbours on a local network could connect to services at a mesh address.
+//! Linux accepts packets for any of its addresses on any interface (the weak host model of RFC 1122
+//! section 3.3.4.2). Without our rules, neighbours on a local network could connect to services at
+//! a mesh address.
 //!
 //! ```text
 //! mesh ──▶ prerouting: DNAT to the real subnet ──▶ forward: members to the subnet ──▶ postrouting: SNAT ──▶ subnet
@@ -20,20 +21,22 @@ use crate::host::{PortRedirect, ResolverPlan, ServiceRedirect};
 use crate::linux::mark::MARK;
 use crate::linux::nftables::{self, accept_bridged, chain, container_interfaces};
 
-/// The local ports that have just sent a query to our DNS server. If the set is full, musl's copies pass.
-const ASKERS: &str = "\tset askers { type inet_service; size 65535; flags dynamic,timeout; timeout 1s; gc-interval 10s; }\n";
+/// The local ports that have just sent a query to our DNS server. If the set is full, musl's copies
+/// pass.
+const ASKERS: &str = "\tset askers { type inet_service; size 65535; flags dynamic,timeout; \
+    timeout 1s; gc-interval 10s; }\n";
 /// Offset of a DNS query's name from the UDP header, in bytes (RFC 1035 section 4.1).
 const NAME_OFFSET: usize = 20;
-/// The most bytes before the zone in a name that the rules recognise. This covers every short name, and keeps all
-/// offsets below 256, the limit of older kernels.
+/// The most bytes before the zone in a name that the rules recognise. This covers every short name,
+/// and keeps all offsets below 256, the limit of older kernels.
 const PREFIX_LENGTH_MAX: usize = 76;
 /// The most bytes that nft compares in one expression.
 const MATCH_LENGTH_MAX: usize = 16;
 /// The bit of a packet's mark with which kube-proxy requests masquerading.
 const KUBE_MASQUERADE_MARK: u32 = 0x4000;
 
-/// The rules for a plan. `off` lists the families for which forwarding was off: for them, only our own traffic is
-/// forwarded, and that of containers if the family is also in `shared`.
+/// The rules for a plan. `off` lists the families for which forwarding was off: for them, only our
+/// own traffic is forwarded, and that of containers if the family is also in `shared`.
 pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) -> String {
     let mut chains = vec![arrive(plan)];
     if plan.marked_port.is_some() {
@@ -83,8 +86,8 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) 
     nftables::table(&plan.table(), &chains)
 }
 
-/// Filters and marks packets on arrival, before destination NAT: container engines redirect packets for any address of
-/// this machine to containers.
+/// Filters and marks packets on arrival, before destination NAT: container engines redirect packets
+/// for any address of this machine to containers.
 fn arrive(plan: &ForwardingPlan) -> String {
     let mesh = &plan.interface;
     let outside =
@@ -104,8 +107,8 @@ fn arrive(plan: &ForwardingPlan) -> String {
     chain("arriving", "filter hook prerouting priority mangle", rules)
 }
 
-/// Drops packets for the mesh and its subnets that were routed elsewhere. That happens when another VPN puts its
-/// routing rules before ours, until the node has moved ours.
+/// Drops packets for the mesh and its subnets that were routed elsewhere. That happens when another
+/// VPN puts its routing rules before ours, until the node has moved ours.
 fn confine(plan: &ForwardingPlan) -> String {
     let mesh = &plan.interface;
     let mut rules = vec![
@@ -127,8 +130,9 @@ fn confine(plan: &ForwardingPlan) -> String {
     chain("astray", "filter hook postrouting priority filter", rules) + &hide_mark()
 }
 
-/// Hides one bit of our mark during source NAT, or kube-proxy would give our datagrams a random port. Afterwards, a
-/// tunnel that runs over the mesh needs the whole mark: it inherits it, and so cannot carry the mesh in a loop.
+/// Hides one bit of our mark during source NAT, or kube-proxy would give our datagrams a random
+/// port. Afterwards, a tunnel that runs over the mesh needs the whole mark: it inherits it, and so
+/// cannot carry the mesh in a loop.
 fn hide_mark() -> String {
     let hidden = MARK & !KUBE_MASQUERADE_MARK;
     let replace = |from: u32, to: u32| [format!("meta mark {from:#x} meta mark set {to:#x}")];
@@ -143,10 +147,11 @@ fn hide_mark() -> String {
     )
 }
 
-/// Marks the connections that reach this machine from a nearby subnet without the mesh, so that replies bypass it too.
+/// Marks the connections that reach this machine from a nearby subnet without the mesh, so that
+/// replies bypass it too.
 ///
-/// A connection that we open through the mesh has a mesh address as its source, so no neighbour can get it marked. That
-/// does not hold in a family without a mesh address.
+/// A connection that we open through the mesh has a mesh address as its source, so no neighbour can
+/// get it marked. That does not hold in a family without a mesh address.
 fn reply_directly(plan: &ForwardingPlan) -> String {
     let has_own = |subnet: &&IpNet| {
         plan.own
@@ -155,7 +160,8 @@ fn reply_directly(plan: &ForwardingPlan) -> String {
     };
     let remember = |subnet: &IpNet| {
         format!(
-            "iifname != {{ \"lo\", \"{}\" }} {} saddr {subnet} fib daddr type local ct mark set {MARK:#x}",
+            "iifname != {{ \"lo\", \"{}\" }} {} saddr {subnet} fib daddr type local ct mark set \
+             {MARK:#x}",
             plan.interface,
             family(subnet.addr())
         )
@@ -176,9 +182,9 @@ fn reply_directly(plan: &ForwardingPlan) -> String {
     ) + &chain("returning", "route hook output priority mangle", [restore])
 }
 
-/// Redirects DNS queries to the port of our server. Many machines run another DNS server that occupies port 53 at every
-/// address. The port is rewritten between the sockets and all other rules, so that firewalls and connection tracking
-/// see port 53.
+/// Redirects DNS queries to the port of our server. Many machines run another DNS server that
+/// occupies port 53 at every address. The port is rewritten between the sockets and all other
+/// rules, so that firewalls and connection tracking see port 53.
 fn redirect_dns(plan: &ForwardingPlan) -> String {
     let redirects = &plan.port_redirects;
     let mut queries = vec![skip_other_ports(
@@ -224,8 +230,9 @@ fn redirect_dns(plan: &ForwardingPlan) -> String {
         + &chain("answered", "filter hook output priority raw", replies)
 }
 
-/// Redirects published ports to our proxies, in the same way as [`redirect_dns`] and after it. Packets that are sent to
-/// a proxy's own port are dropped, because the access policy and firewalls know only the published one.
+/// Redirects published ports to our proxies, in the same way as [`redirect_dns`] and after it.
+/// Packets that are sent to a proxy's own port are dropped, because the access policy and firewalls
+/// know only the published one.
 fn redirect_services(redirects: &[ServiceRedirect]) -> String {
     let ports = redirects
         .iter()
@@ -266,24 +273,26 @@ fn redirect_services(redirects: &[ServiceRedirect]) -> String {
     ) + &chain("replies", "filter hook output priority raw", replies)
 }
 
-/// Restores the asked port in the ICMP error that a query causes after the node has been killed. Otherwise, the client's
-/// socket would miss the error, and glibc would wait 5 s before it tries the next server. The error quotes the port at byte
+/// Restores the asked port in the ICMP error that a query causes after the node has been killed.
+/// Otherwise, the client's socket would miss the error, and glibc would wait 5 s before it tries
+/// the next server. The error quotes the port at byte
 /// 30. Its unused bytes 4 and 5 take the difference, which keeps the checksum valid (RFC 792).
 fn redirect_refusal(&PortRedirect { asked, port }: &PortRedirect) -> Option<String> {
     let own = Some(asked.ip()).filter(|own| own.is_ipv4() && own.is_loopback())?;
     let asked = asked.port();
     let difference = port.checked_sub(asked)?;
     Some(format!(
-        "icmp type destination-unreachable ip saddr {own} @th,240,16 {port} @th,240,16 set {asked} @th,32,16 set {difference}"
+        "icmp type destination-unreachable ip saddr {own} @th,240,16 {port} @th,240,16 set \
+         {asked} @th,32,16 set {difference}"
     ))
 }
 
-/// Drops musl's copies of a query for a name in our zone. musl sends each query from one socket to all servers, ours
-/// first, and takes the first response, so their NXDOMAIN would overtake our answer. Other programs use a socket for each
-/// server, and are not affected.
+/// Drops musl's copies of a query for a name in our zone. musl sends each query from one socket to
+/// all servers, ours first, and takes the first response, so their NXDOMAIN would overtake our
+/// answer. Other programs use a socket for each server, and are not affected.
 ///
-/// Dropping the copies of all queries would need far fewer rules, but would leave musl without DNS after the node has
-/// been killed.
+/// Dropping the copies of all queries would need far fewer rules, but would leave musl without DNS
+/// after the node has been killed.
 fn confine_names(resolver: &ResolverPlan) -> Vec<String> {
     let Some(name) = resolver.zones.first() else {
         return vec![];
@@ -307,8 +316,8 @@ fn confine_names(resolver: &ResolverPlan) -> Vec<String> {
     rules
 }
 
-/// Conditions of which one holds if a DNS query over UDP is for a name in a zone. nft can only compare bytes at a fixed
-/// offset, so each position of the zone in a name has its own.
+/// Conditions of which one holds if a DNS query over UDP is for a name in a zone. nft can only
+/// compare bytes at a fixed offset, so each position of the zone in a name has its own.
 pub(super) fn zone_matches(name: &str) -> Vec<String> {
     let mut zone = vec![];
     for label in name.split('.').chain([""]) {
@@ -328,7 +337,8 @@ pub(super) fn zone_matches(name: &str) -> Vec<String> {
     conditions
 }
 
-/// Every packet of the machine passes the chains that redirect, so the first rule ends them for all other ports.
+/// Every packet of the machine passes the chains that redirect, so the first rule ends them for all
+/// other ports.
 fn skip_other_ports(field: &str, ports: impl Iterator<Item = u16>) -> String {
     let ports: BTreeSet<u16> = ports.collect();
     let others: Vec<String> = ports
@@ -338,9 +348,9 @@ fn skip_other_ports(field: &str, ports: impl Iterator<Item = u16>) -> String {
     format!("{} accept", others.join(" "))
 }
 
-/// Accepts and marks our forwarded packets. The mark prevents the rules of another network on this machine from
-/// dropping them. Other packets from the mesh pass only if another program has asked for them. [`enter_mesh`] decides
-/// about those to the mesh.
+/// Accepts and marks our forwarded packets. The mark prevents the rules of another network on this
+/// machine from dropping them. Other packets from the mesh pass only if another program has asked
+/// for them. [`enter_mesh`] decides about those to the mesh.
 fn forward(plan: &ForwardingPlan) -> String {
     let mesh = &plan.interface;
     let accept = format!("meta mark set {MARK:#x} accept");
@@ -351,8 +361,8 @@ fn forward(plan: &ForwardingPlan) -> String {
         rules.push(format!(
             "iifname \"{mesh}\" oifname != \"{mesh}\" {ip} daddr {subnet} {accept}"
         ));
-        // Without masquerading, the subnet has a route to the mesh and may open connections. Its replies may also take
-        // another router than the requests did.
+        // Without masquerading, the subnet has a route to the mesh and may open connections. Its
+        // replies may also take another router than the requests did.
         let state = if offer.is_masqueraded {
             "ct state established,related "
         } else {
@@ -371,7 +381,8 @@ fn forward(plan: &ForwardingPlan) -> String {
     rules.extend(["ct status dnat accept", "ct direction reply accept"].map(String::from));
     rules.push(format!("iifname \"{mesh}\" drop"));
 
-    // A masqueraded subnet opens no connections, even if a rule that was meant for the internet gives it our address.
+    // A masqueraded subnet opens no connections, even if a rule that was meant for the internet
+    // gives it our address.
     rules.extend(
         container_interfaces(&plan.bridges)
             .map(|containers| format!("iifname {containers} accept")),
@@ -405,9 +416,9 @@ fn drop_others(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) -> Stri
     chain("others", "filter hook forward priority filter + 10", rules)
 }
 
-/// Keeps other machines from opening connections into the mesh with the source addresses that a router may use. It
-/// follows source NAT: packets that another program has given our address, such as those of containers, could enter the
-/// mesh before we became a router.
+/// Keeps other machines from opening connections into the mesh with the source addresses that a
+/// router may use. It follows source NAT: packets that another program has given our address, such
+/// as those of containers, could enter the mesh before we became a router.
 fn enter_mesh(plan: &ForwardingPlan) -> String {
     let mut rules = vec![
         format!("oifname != \"{}\" accept", plan.interface),
@@ -440,7 +451,8 @@ fn translate(plan: &ForwardingPlan) -> String {
     let mut dnat = vec![];
     let mut snat = vec![];
 
-    // The replies of containers return through this machine anyway, so they can see the member's address.
+    // The replies of containers return through this machine anyway, so they can see the member's
+    // address.
     let containers = container_interfaces(&plan.bridges);
     let not_to_containers = containers
         .map(|names| format!("oifname != {names} "))
@@ -490,8 +502,8 @@ fn subnets(plan: &ForwardingPlan) -> impl Iterator<Item = &AdvertisedRoute> {
     plan.served.iter().filter(|offer| !offer.is_exit())
 }
 
-/// Exit routes. Their rules come last because they match every address. The fast path has already checked which packets
-/// are for the internet.
+/// Exit routes. Their rules come last because they match every address. The fast path has already
+/// checked which packets are for the internet.
 fn exits(plan: &ForwardingPlan) -> impl Iterator<Item = &AdvertisedRoute> {
     plan.served.iter().filter(|offer| offer.is_exit())
 }
@@ -640,7 +652,8 @@ table inet hopmesh-home {
         assert_eq!(
             asked,
             [
-                "iifname \"hm-home\" ip saddr 10.77.9.0/24 ip daddr 10.77.0.1 udp dport 53 udp dport set 4053",
+                "iifname \"hm-home\" ip saddr 10.77.9.0/24 ip daddr 10.77.0.1 udp dport 53 udp \
+                 dport set 4053",
                 "iifname \"lo\" ip daddr 10.77.0.1 udp dport 53 udp dport set 4053",
                 "iifname \"lo\" ip daddr 127.77.1.2 udp dport 53 udp dport set 4053",
             ]
@@ -682,9 +695,12 @@ table inet hopmesh-home {
         ];
         let rules = ruleset(&plan(&offers), &[], &[]);
         for line in [
-            "iifname \"hm-home\" oifname != \"hm-home\" ip daddr 192.168.1.0/24 meta mark set 0x484d accept",
-            "iifname != \"hm-home\" oifname \"hm-home\" ip saddr 192.168.1.0/24 meta mark set 0x484d accept",
-            "iifname \"hm-home\" oifname != \"hm-home\" ip6 daddr fd00:9::/64 meta mark set 0x484d accept",
+            "iifname \"hm-home\" oifname != \"hm-home\" ip daddr 192.168.1.0/24 meta mark set \
+             0x484d accept",
+            "iifname != \"hm-home\" oifname \"hm-home\" ip saddr 192.168.1.0/24 meta mark set \
+             0x484d accept",
+            "iifname \"hm-home\" oifname != \"hm-home\" ip6 daddr fd00:9::/64 meta mark set \
+             0x484d accept",
             "iifname \"hm-home\" dnat ip prefix to ip daddr map { 10.50.1.0/24 : 192.168.1.0/24 }",
             "oifname \"hm-home\" snat ip prefix to ip saddr map { 192.168.1.0/24 : 10.50.1.0/24 }",
         ] {

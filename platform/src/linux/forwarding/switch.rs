@@ -1,9 +1,10 @@
-//! The kernel's switches for IPv4 forwarding, IPv6 forwarding and packet marks. They apply to the network namespace.
+//! The kernel's switches for IPv4 forwarding, IPv6 forwarding and packet marks. They apply to the
+//! network namespace.
 //!
-//! The forwarding switches also change others (`ip-sysctl.rst` in the kernel's documentation): those of each interface,
-//! and whether ICMP redirects are accepted. We restore these too. A machine that forwards IPv6 ignores router
-//! advertisements by default, and would lose its own default route. We therefore enable them explicitly on each
-//! interface that accepted them before.
+//! The forwarding switches also change others (`ip-sysctl.rst` in the kernel's documentation):
+//! those of each interface, and whether ICMP redirects are accepted. We restore these too. A
+//! machine that forwards IPv6 ignores router advertisements by default, and would lose its own
+//! default route. We therefore enable them explicitly on each interface that accepted them before.
 
 use std::fs::{self, File};
 use std::io;
@@ -25,7 +26,8 @@ pub(in crate::linux) fn has_ipv6() -> bool {
     Path::new(IPV6).exists()
 }
 
-/// Whether an interface accepts only packets whose replies would leave through it (`rp_filter`, RFC 3704).
+/// Whether an interface accepts only packets whose replies would leave through it (`rp_filter`, RFC
+/// 3704).
 pub(in crate::linux) fn is_strict() -> bool {
     with_one(IPV4_INTERFACES, "rp_filter").next().is_some()
 }
@@ -85,8 +87,8 @@ impl Switch {
         Ok(read(Path::new(self.path()))? != "0")
     }
 
-    /// The files that [`Switch::turn_on`] changes, and their current values. The switch itself is the last. It is
-    /// restored first, because changing it also changes the others.
+    /// The files that [`Switch::turn_on`] changes, and their current values. The switch itself is
+    /// the last. It is restored first, because changing it also changes the others.
     pub(super) fn changes(self) -> Result<Vec<(String, String)>> {
         let change = |path: PathBuf| Ok((path.display().to_string(), read(&path)?));
         let mut changes: Vec<PathBuf> = match self {
@@ -108,9 +110,9 @@ impl Switch {
             && File::options().write(true).open(self.path()).is_ok()
     }
 
-    /// Turns the switch on if it is off, and restores the settings of single interfaces that depend on it. Unless the
-    /// switch `is_ours`, these belong to other programs, except for those of the interface `mesh`. Returns whether
-    /// anything has changed.
+    /// Turns the switch on if it is off, and restores the settings of single interfaces that depend
+    /// on it. Unless the switch `is_ours`, these belong to other programs, except for those of the
+    /// interface `mesh`. Returns whether anything has changed.
     pub(super) fn hold(self, mesh: &str, is_ours: bool) -> Result<bool> {
         let was_off = !self.is_on()?;
         if was_off {
@@ -182,7 +184,8 @@ fn read(path: &Path) -> Result<String> {
         .to_owned())
 }
 
-/// Sets a switch. Ignores switches of interfaces that no longer exist, and read-only ones that have this value.
+/// Sets a switch. Ignores switches of interfaces that no longer exist, and read-only ones that have
+/// this value.
 pub(super) fn set(path: &Path, value: &str) -> Result<()> {
     let Err(error) = fs::write(path, value) else {
         return Ok(());
@@ -203,6 +206,7 @@ fn refusal(path: &Path, value: &str, error: &io::Error) -> Error {
         .to_string_lossy()
         .replace('/', ".");
     anyhow!(
-        "cannot set {name}: {error}; run `sysctl -w {name}={value}`, or start the container with `--sysctl {name}={value}`"
+        "cannot set {name}: {error}; run `sysctl -w {name}={value}`, or start the container with \
+         `--sysctl {name}={value}`"
     )
 }

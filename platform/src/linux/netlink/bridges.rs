@@ -1,7 +1,9 @@
-//! Finds the machine's bridges, and those among them that lead only to its own containers and virtual machines.
+//! Finds the machine's bridges, and those among them that lead only to its own containers and
+//! virtual machines.
 //!
-//! **Must never** take a local network for a container network: its machines would get past the kill switch, and reach
-//! our mesh addresses. A bridge therefore qualifies by its name and its ports, which only root can change.
+//! **Must never** take a local network for a container network: its machines would get past the
+//! kill switch, and reach our mesh addresses. A bridge therefore qualifies by its name and its
+//! ports, which only root can change.
 
 use ipnet::IpNet;
 use rtnetlink::packet_route::address::{AddressHeaderFlags, AddressMessage};
@@ -11,7 +13,8 @@ use rtnetlink::packet_route::route::RouteMessage;
 use super::{address_of, is_choosable, is_tun, name_of, output_of};
 use crate::underlay::Bridge;
 
-/// How Docker, podman, CNI plugins, nerdctl, libvirt, LXC, LXD and Incus begin the names of their bridges.
+/// How Docker, podman, CNI plugins, nerdctl, libvirt, LXC, LXD and Incus begin the names of their
+/// bridges.
 const ENGINE_BRIDGES: [&str; 8] = [
     "docker", "podman", "cni", "nerdctl", "virbr", "lxcbr", "lxdbr", "incusbr",
 ];
@@ -65,7 +68,8 @@ fn has_only_containers(name: &str, ports: &[&LinkMessage]) -> bool {
     !ports.is_empty() && ports.iter().all(|port| leads_to_container(port))
 }
 
-/// Whether an engine has connected this port to another namespace. A veth within ours may lead to the bridge of a LAN.
+/// Whether an engine has connected this port to another namespace. A veth within ours may lead to
+/// the bridge of a LAN.
 fn leads_to_container(port: &LinkMessage) -> bool {
     name_of(port).is_some_and(|name| name.starts_with("veth"))
         && attribute!(port, LinkAttribute::LinkNetNsId).is_some()
@@ -89,7 +93,8 @@ fn has_kind(link: &LinkMessage, kind: InfoKind) -> bool {
         .is_some_and(|infos| infos.contains(&LinkInfo::Kind(kind)))
 }
 
-/// The prefixes of an interface, except those with a lifetime: a server on another machine has assigned them.
+/// The prefixes of an interface, except those with a lifetime: a server on another machine has
+/// assigned them.
 fn prefixes(interface: u32, addresses: &[AddressMessage]) -> Vec<IpNet> {
     let is_static =
         |message: &&AddressMessage| message.header.flags.contains(AddressHeaderFlags::Permanent);

@@ -1,7 +1,7 @@
 //! Sets the MTU and the addresses of the interface. Settings made before a failure remain.
 //!
-//! An address is set without its automatic route. Routes to the mesh are in a table of their own (`diversion`): in
-//! the main table, they would send the mesh's own datagrams into the mesh.
+//! An address is set without its automatic route. Routes to the mesh are in a table of their own
+//! (`diversion`): in the main table, they would send the mesh's own datagrams into the mesh.
 
 use std::io;
 
@@ -25,8 +25,9 @@ pub struct InterfaceRepair {
 }
 
 impl Netlink {
-    /// Sets the MTU (in bytes) of `interface`, brings it up, and adds `addresses`, each with the prefix length of its
-    /// network. Returns false if an IPv6 address could not be set because IPv6 is switched off; IPv4 works anyway.
+    /// Sets the MTU (in bytes) of `interface`, brings it up, and adds `addresses`, each with the
+    /// prefix length of its network. Returns false if an IPv6 address could not be set because IPv6
+    /// is switched off; IPv4 works anyway.
     pub async fn configure(
         &self,
         interface: &str,
@@ -91,16 +92,18 @@ impl Netlink {
             .await
     }
 
-    /// Replaces the addresses of `interface` with `addresses`, except for link-local ones, which belong to the
-    /// kernel. Does not disturb connections over addresses that stay. Returns the same as [`Netlink::configure`].
+    /// Replaces the addresses of `interface` with `addresses`, except for link-local ones, which
+    /// belong to the kernel. Does not disturb connections over addresses that stay. Returns the
+    /// same as [`Netlink::configure`].
     pub async fn replace_addresses(
         &self,
         interface: &str,
         addresses: &[IpNet],
     ) -> io::Result<bool> {
         let index = self.index(interface).await?;
-        // Add the new addresses first. When the last address of a family is removed, the kernel drops the interface's
-        // routes, and packets for the mesh would leave through the default route.
+        // Add the new addresses first. When the last address of a family is removed, the kernel
+        // drops the interface's routes, and packets for the mesh would leave through the default
+        // route.
         self.add_addresses(index, addresses).await?;
 
         for message in self.dump_addresses().await? {
@@ -122,13 +125,14 @@ impl Netlink {
             }
         }
 
-        // Removing an address also removes its secondary addresses, which may include the new ones, so add them
-        // again.
+        // Removing an address also removes its secondary addresses, which may include the new ones,
+        // so add them again.
         self.add_addresses(index, addresses).await
     }
 
-    /// Disables link-local addresses, which a mesh interface does not need: it would send router solicitations that
-    /// no router answers. A kernel without IPv6 returns an error, which does no harm.
+    /// Disables link-local addresses, which a mesh interface does not need: it would send router
+    /// solicitations that no router answers. A kernel without IPv6 returns an error, which does no
+    /// harm.
     async fn keep_link_local_off(&self, index: u32) {
         let none = vec![AfSpecInet6::AddrGenMode(In6AddrGenMode::None)];
         let spec = LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(none)]);
@@ -147,7 +151,8 @@ impl Netlink {
                 .address()
                 .add(index, prefix.addr(), prefix.prefix_len())
                 .replace();
-            // Node addresses are unique, and duplicate address detection would block them for a second.
+            // Node addresses are unique, and duplicate address detection would block them for a
+            // second.
             let flags = AddressFlags::Noprefixroute | AddressFlags::Nodad;
             request
                 .message_mut()

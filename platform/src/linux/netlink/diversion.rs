@@ -1,13 +1,15 @@
-//! Our own routing table, and the rule that makes packets use it first, except for datagrams that carry the mesh
-//! itself.
+//! Our own routing table, and the rule that makes packets use it first, except for datagrams that
+//! carry the mesh itself.
 //!
-//! The kernel removes routes to our interface when the interface is gone, so each one has an `unreachable` route as a
-//! fallback. Packets for the mesh and its subnets are therefore rejected while the interface is down or gone, even if
-//! the node was killed: the rule and the fallback routes remain.
+//! The kernel removes routes to our interface when the interface is gone, so each one has an
+//! `unreachable` route as a fallback. Packets for the mesh and its subnets are therefore rejected
+//! while the interface is down or gone, even if the node was killed: the rule and the fallback
+//! routes remain.
 //!
-//! The main table contains such a fallback for the mesh as well. It applies when another program has removed the
-//! rule, and to the mesh's own datagrams, which must not be sent to mesh addresses. Routes of other programs, for
-//! example from a DHCP server, are in tables that the kernel consults later.
+//! The main table contains such a fallback for the mesh as well. It applies when another program
+//! has removed the rule, and to the mesh's own datagrams, which must not be sent to mesh addresses.
+//! Routes of other programs, for example from a DHCP server, are in tables that the kernel consults
+//! later.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -74,8 +76,9 @@ impl Table {
         in_own.chain(in_main).collect()
     }
 
-    /// Whether we added this route to the main table for the mesh. If another network has since taken its prefix, only
-    /// our own fallbacks (`backed`) distinguish it from that network's route.
+    /// Whether we added this route to the main table for the mesh. If another network has since
+    /// taken its prefix, only our own fallbacks (`backed`) distinguish it from that network's
+    /// route.
     fn is_own_route(&self, route: &RouteMessage, backed: &[IpNet]) -> bool {
         let is_ours =
             |p: IpNet| self.mesh.contains(&p) || (self.beside.contains(&p) && backed.contains(&p));
@@ -84,11 +87,12 @@ impl Table {
 }
 
 impl Netlink {
-    /// Rejects packets without `mark` that the mesh does not take, except to the `beside` and `containers` of
-    /// `mesh`. Uses `table`, and needs no interface. Returns whether a route or a rule was missing.
+    /// Rejects packets without `mark` that the mesh does not take, except to the `beside` and
+    /// `containers` of `mesh`. Uses `table`, and needs no interface. Returns whether a route or a
+    /// rule was missing.
     pub async fn block(&self, table: u32, mark: u32, mesh: &Table) -> io::Result<bool> {
-        // Use a route instead of a rejecting rule, because the kernel skips a route when it checks the gateway of a new
-        // one.
+        // Use a route instead of a rejecting rule, because the kernel skips a route when it checks
+        // the gateway of a new one.
         let content = Table {
             blocked: everything().into(),
             mesh: vec![],
@@ -106,8 +110,8 @@ impl Netlink {
         ])
     }
 
-    /// Routes `prefixes` to `interface` in the main table, for a machine that refuses rules. The routes disappear with
-    /// the interface.
+    /// Routes `prefixes` to `interface` in the main table, for a machine that refuses rules. The
+    /// routes disappear with the interface.
     pub(in crate::linux) async fn route_in_main(
         &self,
         interface: &str,
@@ -151,8 +155,8 @@ impl Netlink {
             .any(|route| table_of(route) == table))
     }
 
-    /// Makes `content` the exact content of the table with this number. Returns whether any route was missing. A refused
-    /// route does not keep out the others.
+    /// Makes `content` the exact content of the table with this number. Returns whether any route
+    /// was missing. A refused route does not keep out the others.
     pub async fn fill_table(
         &self,
         number: u32,
@@ -187,8 +191,8 @@ impl Netlink {
         }
 
         let mut outcomes = vec![];
-        // Add the fallbacks first. While a prefix has no other route, its packets are rejected instead of leaving
-        // unencrypted.
+        // Add the fallbacks first. While a prefix has no other route, its packets are rejected
+        // instead of leaving unencrypted.
         let (first, then): (Vec<_>, Vec<_>) = missing
             .into_iter()
             .partition(|(action, ..)| *action == RouteAction::Reject);
@@ -204,8 +208,8 @@ impl Netlink {
         any_change(outcomes)
     }
 
-    /// Returns whether the route was added. It is not if it exists already, or if the machine does not have the
-    /// address family.
+    /// Returns whether the route was added. It is not if it exists already, or if the machine does
+    /// not have the address family.
     async fn add_route(&self, interface: u32, (action, table, prefix): Entry) -> io::Result<bool> {
         let builder = RouteMessageBuilder::<IpAddr>::new()
             .destination_prefix(prefix.network(), prefix.prefix_len())

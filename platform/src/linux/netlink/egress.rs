@@ -38,8 +38,9 @@ impl Netlink {
         Ok(WorkingLinks { names, addresses })
     }
 
-    /// The names of the `links` that have an address in `prefix`, or that packets with `mark` take to its first or last
-    /// host. Listing all routes would take too long on a router that speaks BGP.
+    /// The names of the `links` that have an address in `prefix`, or that packets with `mark` take
+    /// to its first or last host. Listing all routes would take too long on a router that speaks
+    /// BGP.
     pub(in crate::linux) async fn interfaces_to(
         &self,
         prefix: IpNet,
@@ -51,7 +52,8 @@ impl Netlink {
             .iter()
             .filter(|(own, _)| prefix.contains(&own.trunc()));
         let mut indices: Vec<u32> = attached.map(|(_, index)| *index).collect();
-        // If a subnet of the machine has lost its link, the default route takes its packets, but does not lead there.
+        // If a subnet of the machine has lost its link, the default route takes its packets, but
+        // does not lead there.
         if !links.addresses.iter().any(|(own, _)| own.trunc() == prefix) {
             for host in [prefix.hosts().next(), prefix.hosts().next_back()]
                 .into_iter()

@@ -1,6 +1,7 @@
 //! Reads and changes the machine's links, addresses and routes through netlink.
 //!
-//! A [`Netlink`] works in the network namespace of the thread that opened it. The text of an error names the failed action.
+//! A [`Netlink`] works in the network namespace of the thread that opened it. The text of an error
+//! names the failed action.
 
 /// The value of a message's first attribute of this kind.
 macro_rules! attribute {
@@ -116,7 +117,8 @@ impl Netlink {
         addresses.map_err(|error| failure("listing the addresses", &error))
     }
 
-    /// Omits the routes that the kernel has derived from others, after a redirect or for a host with a small path MTU.
+    /// Omits the routes that the kernel has derived from others, after a redirect or for a host
+    /// with a small path MTU.
     fn dump_routes(&self) -> io::Result<Vec<RouteMessage>> {
         let v4 = RouteMessageBuilder::<Ipv4Addr>::new().build();
         let v6 = RouteMessageBuilder::<Ipv6Addr>::new().build();
@@ -159,8 +161,8 @@ fn is_tun(link: &LinkMessage) -> bool {
         .is_some_and(|infos| infos.contains(&LinkInfo::Kind(InfoKind::Tun)))
 }
 
-/// The interface's own address, with the prefix length of its network. If both attributes are present, `Address` is the
-/// remote end's, so `Local` takes precedence.
+/// The interface's own address, with the prefix length of its network. If both attributes are
+/// present, `Address` is the remote end's, so `Local` takes precedence.
 fn address_of(message: &AddressMessage) -> Option<IpNet> {
     let own = attribute!(message, AddressAttribute::Local)
         .or(attribute!(message, AddressAttribute::Address))?;
@@ -212,8 +214,8 @@ fn is_family_off(errno: Option<Errno>) -> bool {
     matches!(errno, Some(Errno::OPNOTSUPP | Errno::AFNOSUPPORT))
 }
 
-/// Whether the kernel rejected an IPv6 setting because IPv6 is switched off, by sysctl or on the kernel's command
-/// line.
+/// Whether the kernel rejected an IPv6 setting because IPv6 is switched off, by sysctl or on the
+/// kernel's command line.
 fn is_ipv6_off(prefix: &IpNet, error: &rtnetlink::Error) -> bool {
     let refused = [
         Errno::ACCESS,

@@ -1,7 +1,8 @@
 //! The networks that this machine reaches without one mesh, and the interfaces of its other meshes.
 //!
-//! Each node labels its interface with an alias. The addresses and routes of a public member count only for public
-//! members that start later, so that a stranger's network yields to all others, and two of them never yield to each other.
+//! Each node labels its interface with an alias. The addresses and routes of a public member count
+//! only for public members that start later, so that a stranger's network yields to all others, and
+//! two of them never yield to each other.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -25,7 +26,8 @@ const PUBLIC_ALIAS: &str = "hopmesh public";
 const TABLE_START: [u8; 2] = *b"HM";
 
 impl Netlink {
-    /// Labels `interface` as that of a mesh, for the other nodes on this machine. Call it before it gets addresses.
+    /// Labels `interface` as that of a mesh, for the other nodes on this machine. Call it before it
+    /// gets addresses.
     pub async fn label(&self, interface: &str, is_public_member: bool) -> io::Result<()> {
         let alias = LinkAttribute::IfAlias(
             if is_public_member {
@@ -88,8 +90,8 @@ impl Netlink {
     }
 }
 
-/// The prefixes that other meshes hold without a route, because a subnet has no router or the node is restarting. A mesh
-/// does not hold a prefix of which it leaves a part to others.
+/// The prefixes that other meshes hold without a route, because a subnet has no router or the node
+/// is restarting. A mesh does not hold a prefix of which it leaves a part to others.
 fn held(routes: &[RouteMessage], ignored_tables: &BTreeSet<u32>) -> Vec<(u32, IpNet)> {
     let of_kind = |kind| {
         let all = routes.iter().filter(move |route| route.header.kind == kind);

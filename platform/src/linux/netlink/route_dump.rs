@@ -1,5 +1,5 @@
-//! Lists the machine's routes, except those to other networks of the internet. A router that speaks BGP has a million of
-//! these, so they are recognized without parsing them.
+//! Lists the machine's routes, except those to other networks of the internet. A router that speaks
+//! BGP has a million of these, so they are recognized without parsing them.
 
 use std::io;
 use std::net::IpAddr;
@@ -79,8 +79,8 @@ impl GatewayRoute {
     }
 }
 
-/// Whether a message is about a route via a gateway, except for default routes. Such routes do not affect us, and a
-/// machine that speaks BGP has thousands of changes a minute.
+/// Whether a message is about a route via a gateway, except for default routes. Such routes do not
+/// affect us, and a machine that speaks BGP has thousands of changes a minute.
 pub(in crate::linux) fn is_route_of_others(notice: &[u8]) -> bool {
     GatewayRoute::read(notice).is_some()
 }
@@ -112,8 +112,8 @@ pub(super) fn dump(socket: &OwnedFd, request: RouteMessage) -> io::Result<Vec<Ro
     )
 }
 
-/// Returns the parts of a dump, or the one reply to another request. It never waits: the kernel writes each part while
-/// it is read.
+/// Returns the parts of a dump, or the one reply to another request. It never waits: the kernel
+/// writes each part while it is read.
 pub(super) fn exchange(
     socket: &OwnedFd,
     request: RouteNetlinkMessage,

@@ -1,5 +1,5 @@
-//! The routing rules that select our tables (ip-rule(8)). Each of our rules names its table, even if its action needs
-//! none, so that the number of the table identifies them.
+//! The routing rules that select our tables (ip-rule(8)). Each of our rules names its table, even
+//! if its action needs none, so that the number of the table identifies them.
 //!
 //! ```text
 //! 0       local addresses
@@ -22,7 +22,8 @@ use super::{Netlink, any_change, errno, failure, is_family_off};
 
 /// Priority of the rule for the mesh, unless a rule of another VPN comes earlier.
 const MESH: u32 = 30_000;
-/// Priority of the kill switch's rules. They may follow those of another VPN, because they block its datagrams too.
+/// Priority of the kill switch's rules. They may follow those of another VPN, because they block
+/// its datagrams too.
 const KILL_SWITCH: u32 = MESH + 1;
 /// Priority of the kernel's rule for the main table.
 const MAIN: u32 = 32_766;
@@ -35,8 +36,8 @@ const DHCP_CLIENT: u16 = 68;
 const DHCP_SERVER: u16 = 67;
 
 impl Netlink {
-    /// Makes packets without `mark` look for a route in `table` first, also before the tables of other VPNs. Returns
-    /// whether a rule was missing.
+    /// Makes packets without `mark` look for a route in `table` first, also before the tables of
+    /// other VPNs. Returns whether a rule was missing.
     pub async fn divert(&self, table: u32, mark: u32) -> io::Result<bool> {
         self.set_rules(table, |all| {
             vec![unmarked(before_rivals(all, mark).unwrap_or(MESH), mark)]
@@ -44,9 +45,10 @@ impl Netlink {
         .await
     }
 
-    /// Replaces the rules for `table` with the result of `wanted`, which gets all rules of one address family. Returns
-    /// whether they were missing. A rule that only changes its priority does not count as missing, or the node would
-    /// pause its repairs when another VPN reconnects often.
+    /// Replaces the rules for `table` with the result of `wanted`, which gets all rules of one
+    /// address family. Returns whether they were missing. A rule that only changes its priority
+    /// does not count as missing, or the node would pause its repairs when another VPN reconnects
+    /// often.
     pub(super) async fn set_rules(
         &self,
         table: u32,
@@ -75,7 +77,8 @@ impl Netlink {
         let wanted = wanted(&all);
         let were_missing = all.iter().all(|rule| table_of(rule) != Some(table));
 
-        // Add before removing, so that a rule that moves is never absent. A refused rule does not keep out the others.
+        // Add before removing, so that a rule that moves is never absent. A refused rule does not
+        // keep out the others.
         let mut outcomes = vec![];
         for rule in &wanted {
             outcomes.push(self.add_rule(family, table, rule.clone()).await);
@@ -126,7 +129,8 @@ impl Netlink {
         Ok(all)
     }
 
-    /// Returns whether the rule was added. It is not if it exists already, or if it is for IPv6 and the machine has none.
+    /// Returns whether the rule was added. It is not if it exists already, or if it is for IPv6 and
+    /// the machine has none.
     async fn add_rule(
         &self,
         family: AddressFamily,
@@ -148,7 +152,8 @@ impl Netlink {
     }
 }
 
-/// The rules of a kill switch. Like its nftables rules, they pass DHCP, and reject DNS even for local networks.
+/// The rules of a kill switch. Like its nftables rules, they pass DHCP, and reject DNS even for
+/// local networks.
 pub(super) fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage> {
     let only = |port| RulePortRange {
         start: port,
@@ -171,7 +176,8 @@ pub(super) fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage>
     }
     rules.push(unmarked(KILL_SWITCH, mark));
 
-    // The datagrams of another VPN now go through the mesh, so those of the mesh must not go through that VPN.
+    // The datagrams of another VPN now go through the mesh, so those of the mesh must not go
+    // through that VPN.
     let carriers = [RuleAttribute::FwMark(mark), RuleAttribute::Goto(MAIN)];
     rules.extend(
         before_rivals(all, mark).map(|priority| rule(priority, RuleAction::Goto, &carriers)),
@@ -197,8 +203,9 @@ fn rule(priority: u32, action: RuleAction, attributes: &[RuleAttribute]) -> Rule
     rule
 }
 
-/// A priority before the rules of all other VPNs, or `None` if there are no such rules. No fixed number will do: a rule
-/// that is added without a priority, as by wg-quick, goes before all existing ones.
+/// A priority before the rules of all other VPNs, or `None` if there are no such rules. No fixed
+/// number will do: a rule that is added without a priority, as by wg-quick, goes before all
+/// existing ones.
 fn before_rivals(all: &[RuleMessage], mark: u32) -> Option<u32> {
     // Our own addresses must stay local, so we never overtake the rule for them.
     let mut rules = all
@@ -209,7 +216,8 @@ fn before_rivals(all: &[RuleMessage], mark: u32) -> Option<u32> {
     Some(priority_of(rival).saturating_sub(1).max(local).min(MESH))
 }
 
-/// Whether another program's rule selects a table for ordinary packets, whatever their source and destination.
+/// Whether another program's rule selects a table for ordinary packets, whatever their source and
+/// destination.
 fn is_rival(rule: &RuleMessage, mark: u32) -> bool {
     let is_selector = |attribute: &RuleAttribute| {
         !matches!(

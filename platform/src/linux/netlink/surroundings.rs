@@ -1,6 +1,7 @@
 //! Distinguishes the internet from this machine and its attached networks.
 //!
-//! Each answer comes from the kernel at that moment, so it holds when addresses change, and needs no firewall.
+//! Each answer comes from the kernel at that moment, so it holds when addresses change, and needs
+//! no firewall.
 
 use std::io;
 use std::net::IpAddr;
@@ -18,7 +19,8 @@ use rtnetlink::packet_route::route::{
 
 use super::{address_of, ip_of, output_of, route_dump};
 
-/// VPNs cover the internet with two routes of this length, which take precedence over a default route.
+/// VPNs cover the internet with two routes of this length, which take precedence over a default
+/// route.
 const DEFAULT_LENGTH_MAX: u8 = 1;
 
 /// Asks the kernel about destinations. No method waits, and a failure counts as the unsafe answer.
@@ -40,8 +42,9 @@ impl Surroundings {
         })
     }
 
-    /// Whether packets to an address take a default route or pass a router, outside the mesh. That excludes this
-    /// machine, its neighbours, the router itself, and every address while the kill switch is closed.
+    /// Whether packets to an address take a default route or pass a router, outside the mesh. That
+    /// excludes this machine, its neighbours, the router itself, and every address while the kill
+    /// switch is closed.
     pub fn is_routed_away(&self, destination: IpAddr) -> bool {
         let length = IpNet::from(destination).prefix_len();
         let builder = RouteMessageBuilder::<IpAddr>::new().destination_prefix(destination, length);
@@ -60,7 +63,8 @@ impl Surroundings {
             && (!routers.is_empty() || route.header.destination_prefix_length <= DEFAULT_LENGTH_MAX)
     }
 
-    /// Whether an address is in the prefix of one of this machine's addresses. Such a prefix need not have a route.
+    /// Whether an address is in the prefix of one of this machine's addresses. Such a prefix need
+    /// not have a route.
     pub fn is_attached(&self, destination: IpAddr) -> bool {
         let contains = |reply: &RouteNetlinkMessage| {
             let RouteNetlinkMessage::NewAddress(address) = reply else {

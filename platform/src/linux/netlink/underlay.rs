@@ -153,7 +153,8 @@ fn dialable_address(message: &AddressMessage) -> Option<IpAddr> {
     let short_flags = AddressFlags::from_bits_retain(message.header.flags.bits().into());
     let flags = attribute!(message, AddressAttribute::Flags).unwrap_or(&short_flags);
     let mut unusable = AddressFlags::Tentative | AddressFlags::Dadfailed | AddressFlags::Deprecated;
-    // For IPv6, this bit marks temporary privacy addresses, which are meant for outgoing connections.
+    // For IPv6, this bit marks temporary privacy addresses, which are meant for outgoing
+    // connections.
     if address.is_ipv6() {
         unusable |= AddressFlags::Secondary;
     }
@@ -191,8 +192,8 @@ fn is_usable_default(route: &RouteMessage) -> bool {
         && output_of(route).is_some()
 }
 
-/// The source address that the kernel uses for IPv4 packets to a gateway: the interface's first address in the gateway's
-/// network, or its first address if none is in that network.
+/// The source address that the kernel uses for IPv4 packets to a gateway: the interface's first
+/// address in the gateway's network, or its first address if none is in that network.
 fn source(addresses: &[AddressMessage], interface: Option<u32>, gateway: IpAddr) -> Option<IpAddr> {
     let on_interface = addresses
         .iter()

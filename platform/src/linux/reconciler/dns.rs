@@ -10,7 +10,8 @@ pub(super) struct HostDns {
     pub(super) managed: Option<(Resolver, ResolverPlan)>,
     /// Why the machine does not use our server.
     pub(super) problem: Option<Problem>,
-    /// How the machine resolves names of the mesh. It is stored, because finding that out reads files.
+    /// How the machine resolves names of the mesh. It is stored, because finding that out reads
+    /// files.
     pub(super) description: Option<String>,
 }
 
@@ -33,12 +34,14 @@ impl HostDns {
         self.refresh_description();
     }
 
-    /// Restores the settings if another program has overwritten them. Returns whether it restored them.
+    /// Restores the settings if another program has overwritten them. Returns whether it restored
+    /// them.
     pub(super) async fn hold(&mut self, journal: &dyn Journal) -> bool {
         let Some((resolver, _)) = &mut self.managed else {
             return false;
         };
-        // This is no repair: systemd-resolved writes its file after every change of a link, however often that is.
+        // This is no repair: systemd-resolved writes its file after every change of a link, however
+        // often that is.
         resolver.order_search_domains(journal).await;
         let is_lost = resolver.is_lost() || resolver.is_link_reset().await;
         let mut is_outdated = is_lost || self.problem.is_some();
@@ -53,12 +56,13 @@ impl HostDns {
         if is_outdated {
             self.configure(journal).await;
         }
-        // NetworkManager lists no server while the machine is offline. A flapping link must not slow down the repairs.
+        // NetworkManager lists no server while the machine is offline. A flapping link must not
+        // slow down the repairs.
         is_lost && self.problem.is_none()
     }
 
-    /// Whether a later attempt may succeed although no file has changed: nothing reports that a disk is writable again,
-    /// or that a service responds.
+    /// Whether a later attempt may succeed although no file has changed: nothing reports that a
+    /// disk is writable again, or that a service responds.
     pub(super) fn is_failing(&self) -> bool {
         let silent = ResolverKind::Nothing(Obstacle::ResolvedSilent);
         self.problem.is_some()

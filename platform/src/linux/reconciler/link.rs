@@ -41,8 +41,8 @@ impl Link {
         })
     }
 
-    /// Sets the MTU and the addresses. Returns whether the addresses have changed. Fails only if the interface cannot be
-    /// brought up: later failures must not stop the node.
+    /// Sets the MTU and the addresses. Returns whether the addresses have changed. Fails only if
+    /// the interface cannot be brought up: later failures must not stop the node.
     pub(super) async fn update(&mut self, interface: &Interface) -> Result<bool> {
         let Some(addresses) = &interface.addresses else {
             return Ok(false);
@@ -89,8 +89,8 @@ impl Link {
         resolver: Option<ResolverPlan>,
         journal: &dyn Journal,
     ) -> Result<()> {
-        // Try every step even if another one fails. Traffic must not leave unencrypted, even without a disk or
-        // nftables.
+        // Try every step even if another one fails. Traffic must not leave unencrypted, even
+        // without a disk or nftables.
         let noted = self
             .forwarding
             .note_table(Some(routing.table_number), journal);
@@ -130,7 +130,8 @@ impl Link {
         self.forwarding.apply(plan, journal).await;
     }
 
-    /// Restores the machine's routing. With `is_restart`, our table stays and drops packets for the mesh.
+    /// Restores the machine's routing. With `is_restart`, our table stays and drops packets for the
+    /// mesh.
     pub(super) async fn undo_routing(
         &mut self,
         routing: &Routing,
@@ -152,7 +153,8 @@ impl Link {
         }
     }
 
-    /// Restores the MTU, brings the interface up and restores missing addresses. Returns whether this was necessary.
+    /// Restores the MTU, brings the interface up and restores missing addresses. Returns whether
+    /// this was necessary.
     pub(super) async fn hold_addresses(&mut self) -> Result<bool> {
         let Some(addresses) = &self.addresses else {
             return Ok(false);
@@ -167,7 +169,8 @@ impl Link {
         Ok(held.is_restored || is_resized)
     }
 
-    /// Restores missing routes in our table, and the rule that selects the table. Returns whether anything was missing.
+    /// Restores missing routes in our table, and the rule that selects the table. Returns whether
+    /// anything was missing.
     pub(super) async fn hold_routes(&self, routing: &Routing) -> Result<bool> {
         let number = routing.table_number;
         let fill = || self.netlink.fill_table(number, &self.name, &routing.table);
@@ -183,7 +186,8 @@ impl Link {
             .route_in_main(&self.name, &routing.table.mesh)
             .await?;
         Err(anyhow!(
-            "{error}; members are reachable, but subnets and exits need a kernel with policy routing (`ip rule`)"
+            "{error}; members are reachable, but subnets and exits need a kernel with policy \
+             routing (`ip rule`)"
         ))
     }
 }

@@ -1,5 +1,6 @@
-//! Decides when each part of the machine's configuration is checked: after a notification, and periodically only while
-//! it fails or if the kernel does not report its changes. Slows down if another program keeps changing a part.
+//! Decides when each part of the machine's configuration is checked: after a notification, and
+//! periodically only while it fails or if the kernel does not report its changes. Slows down if
+//! another program keeps changing a part.
 
 use problem::{HostPart, Problem};
 use std::collections::BTreeMap;
@@ -23,8 +24,8 @@ pub(super) enum Part {
     Routes,
     /// The nftables rules.
     Firewall,
-    /// The rules and switches that the machine has refused. Trying them runs `nft` several times, so no notification
-    /// causes it.
+    /// The rules and switches that the machine has refused. Trying them runs `nft` several times,
+    /// so no notification causes it.
     Refused,
     /// The kernel's settings for IP forwarding.
     Forwarding,

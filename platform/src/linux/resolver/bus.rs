@@ -35,7 +35,8 @@ pub(super) struct CallError {
 fn remedy(object: &Object, error: &zbus::Error) -> String {
     let is_denied = matches!(error, zbus::Error::FDO(it) if matches!(**it, AccessDenied(_) | InteractiveAuthorizationRequired(_)));
     if is_denied {
-        return "polkit must permit this: install polkitd and run `hopmesh install`, or run the node as root"
+        return "polkit must permit this: install polkitd and run `hopmesh install`, or run the \
+            node as root"
             .to_owned();
     }
     format!("see `journalctl --unit {}`", object.unit)

@@ -20,12 +20,14 @@ const STUB_FILES: [&str; 2] = [
 ];
 /// The target if programs bypass systemd-resolved.
 const UPLINK_FILE: &str = "systemd/resolve/resolv.conf";
-/// Identifies both implementations of `resolvconf`: Debian's in the target of the link, openresolv in the file.
+/// Identifies both implementations of `resolvconf`: Debian's in the target of the link, openresolv
+/// in the file.
 const RESOLVCONF: &str = "resolvconf";
 
-/// Words in the comments of a generated resolv.conf, and the program that writes them. NetworkManager, dhcpcd and
-/// ConnMan are not listed: they write the file only when a connection changes and never revert an edit, so we add our
-/// lines again afterwards. The words of systemd-resolved in a regular file only show that it is a copy.
+/// Words in the comments of a generated resolv.conf, and the program that writes them.
+/// NetworkManager, dhcpcd and ConnMan are not listed: they write the file only when a connection
+/// changes and never revert an edit, so we add our lines again afterwards. The words of
+/// systemd-resolved in a regular file only show that it is a copy.
 const WRITERS: [(&str, &str); 3] = [
     ("resolvconf", "resolvconf"),
     ("netconfig", "netconfig"),
@@ -52,12 +54,14 @@ pub enum ResolverKind {
 pub enum Obstacle {
     /// systemd-resolved should resolve names, but does not respond.
     #[error(
-        "/etc/resolv.conf refers to systemd-resolved, which does not respond: run `systemctl start systemd-resolved`"
+        "/etc/resolv.conf refers to systemd-resolved, which does not respond: run \
+         `systemctl start systemd-resolved`"
     )]
     ResolvedSilent,
     /// systemd-resolved is running, but programs do not use it.
     #[error(
-        "/etc/resolv.conf bypasses systemd-resolved: run `ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf`"
+        "/etc/resolv.conf bypasses systemd-resolved: run \
+         `ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf`"
     )]
     ResolvedBypassed,
     /// The program with this name manages the file.
@@ -68,7 +72,8 @@ pub enum Obstacle {
     Link(PathBuf),
     /// The file does not exist.
     #[error(
-        "there is no /etc/resolv.conf: create it with your network's DNS server, or install systemd-resolved"
+        "there is no /etc/resolv.conf: create it with your network's DNS server, or install \
+         systemd-resolved"
     )]
     Missing,
 }
@@ -90,8 +95,9 @@ pub(super) async fn detect(host: &System) -> ResolverKind {
         } else {
             false
         };
-        // A container may have a copy of its host's file, and another server may use the address. If systemd-resolved
-        // runs here, it would read our server from the file, and send our queries back to us.
+        // A container may have a copy of its host's file, and another server may use the address.
+        // If systemd-resolved runs here, it would read our server from the file, and send our
+        // queries back to us.
         let is_elsewhere = link.is_none() && !host.root.join("run").join(UPLINK_FILE).exists();
         match answers {
             true if to_stub || host.has_nss_resolve() => return ResolverKind::Resolved,

@@ -1,8 +1,9 @@
-//! A bare /etc/resolv.conf: our lines are added and removed again, whatever other programs wrote in the
-//! meantime.
+//! A bare /etc/resolv.conf: our lines are added and removed again, whatever other programs wrote in
+//! the meantime.
 //!
-//! If the file has changed since, only our lines are removed: an old copy never replaces a newer file. If the file has
-//! become a link or has disappeared, another program manages it and we leave it alone.
+//! If the file has changed since, only our lines are removed: an old copy never replaces a newer
+//! file. If the file has become a link or has disappeared, another program manages it and we leave
+//! it alone.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -33,8 +34,8 @@ struct Found {
     metadata: fs::Metadata,
 }
 
-/// The server to add. Loopback is preferred because it refuses queries immediately when our server is not running. With
-/// a mesh address, the C library would have to wait for a timeout.
+/// The server to add. Loopback is preferred because it refuses queries immediately when our server
+/// is not running. With a mesh address, the C library would have to wait for a timeout.
 fn server(plan: &ResolverPlan) -> Option<IpAddr> {
     plan.loopback_server().or(plan.mesh_server())
 }
@@ -95,7 +96,8 @@ pub(super) fn remove_marked(host: &System, interface: &str) -> Result<()> {
 pub(super) fn is_in_effect(host: &System, plan: &ResolverPlan) -> bool {
     let found = host.resolv_conf_text().unwrap_or_default();
     let list = search::domains(&found).unwrap_or_default();
-    // Not the host's current name: a service keeps the one from its start, and would disagree with the helper forever.
+    // Not the host's current name: a service keeps the one from its start, and would disagree with
+    // the helper forever.
     let implied = list
         .first()
         .map(String::as_str)
@@ -142,7 +144,8 @@ fn without_ours(host: &System, found: &[u8], interface: &str) -> Vec<u8> {
     )
 }
 
-/// Replaces the content of the file with the result of `change`. Does nothing if it is not a regular file.
+/// Replaces the content of the file with the result of `change`. Does nothing if it is not a
+/// regular file.
 pub(super) fn edit(path: &Path, mut change: impl FnMut(&[u8]) -> Result<Vec<u8>>) -> Result<()> {
     let os = |error| file_error(path, &error);
     let unfit = |why| {
@@ -167,7 +170,8 @@ pub(super) fn edit(path: &Path, mut change: impl FnMut(&[u8]) -> Result<Vec<u8>>
     Err(unfit("is constantly changed by another program"))
 }
 
-/// Reads the file, at most one byte more than [`FILE_SIZE_MAX`]. Returns `None` if there is no regular file.
+/// Reads the file, at most one byte more than [`FILE_SIZE_MAX`]. Returns `None` if there is no
+/// regular file.
 fn read(path: &Path) -> io::Result<Option<Found>> {
     let metadata = match fs::symlink_metadata(path) {
         Ok(metadata) if metadata.is_file() => metadata,
@@ -182,8 +186,9 @@ fn read(path: &Path) -> io::Result<Option<Found>> {
     Ok(Some(Found { text, metadata }))
 }
 
-/// Replaces the file with `text`. Returns `false` if it has changed since it was read. If it cannot be replaced by a
-/// rename, because it is a mount point as in containers, or its directory is read-only or full, it is written in place.
+/// Replaces the file with `text`. Returns `false` if it has changed since it was read. If it cannot
+/// be replaced by a rename, because it is a mount point as in containers, or its directory is
+/// read-only or full, it is written in place.
 fn replace(path: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
     match rename_over(path, found, text) {
         Err(error) if is_fixed_in_place(&error) => {
@@ -201,7 +206,8 @@ fn is_fixed_in_place(error: &io::Error) -> bool {
     )
 }
 
-/// Overwrites a file of `old_length` bytes. It never gives up its blocks, because a full disk would not return them.
+/// Overwrites a file of `old_length` bytes. It never gives up its blocks, because a full disk would
+/// not return them.
 fn overwrite(path: &Path, text: &[u8], old_length: usize) -> io::Result<()> {
     let mut file = File::options().write(true).open(path)?;
     if let Err(full @ (Errno::NOSPC | Errno::DQUOT)) =
@@ -217,7 +223,8 @@ fn overwrite(path: &Path, text: &[u8], old_length: usize) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Keeps the owner, mode and SELinux label of the file. With the label of /etc, NetworkManager could not replace it.
+/// Keeps the owner, mode and SELinux label of the file. With the label of /etc, NetworkManager
+/// could not replace it.
 fn rename_over(path: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
     let replacement = Replacement::begin(path, found.metadata.mode() & 0o777)?;
     let mut file = replacement.file();

@@ -1,11 +1,13 @@
-//! The privileged helper: changes the host's resolver for a node that runs as a service without root privileges.
+//! The privileged helper: changes the host's resolver for a node that runs as a service without
+//! root privileges.
 //!
 //! ```text
 //! node, user `hopmesh` ── request ──▶ /run/hopmesh-resolver.socket ── systemd starts ──▶ `hopmeshd set-resolver`, root
 //!                      ◀── answer ──                                                      changes the host, and ends
 //! ```
 //!
-//! The helper keeps its own journal, in a state directory that only root can write, so it only undoes its own changes.
+//! The helper keeps its own journal, in a state directory that only root can write, so it only
+//! undoes its own changes.
 
 use std::fs::{DirBuilder, File, read_dir};
 use std::io::{self, Read, Write};
@@ -27,15 +29,16 @@ use crate::host::{Journal, OpenJournal, ResolverPlan};
 use crate::linux::tun;
 use crate::process::effective_uid;
 
-/// The socket on which systemd listens (`systemd/hopmesh-resolver.socket`), relative to the host's root.
+/// The socket on which systemd listens (`systemd/hopmesh-resolver.socket`), relative to the host's
+/// root.
 const SOCKET: &str = "run/hopmesh-resolver.socket";
 /// The helper's state directory, which systemd creates, relative to the host's root.
 const STATE: &str = "var/lib/hopmesh-resolver";
 /// The response after success. Any other response is an error message.
 const DONE: &str = "done";
 
-/// A node's request to the helper. The node is not trusted, so the request is validated: the interface becomes part of
-/// file names.
+/// A node's request to the helper. The node is not trusted, so the request is validated: the
+/// interface becomes part of file names.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Request {
     /// Send us queries for the zones of a plan.
@@ -74,11 +77,13 @@ pub(super) async fn ask(host: &System, request: Request, state: &dyn Journal) ->
         Ok(answer) if answer == DONE => Ok(()),
         // systemd accepted the connection, but could not start the helper or has ended it.
         Ok(answer) if answer.is_empty() => bail!(
-            "the helper that changes the resolver for nodes without root did not respond: see `journalctl --unit 'hopmesh-resolver@*'`"
+            "the helper that changes the resolver for nodes without root did not respond: see \
+             `journalctl --unit 'hopmesh-resolver@*'`"
         ),
         Ok(sentence) => Err(anyhow!(sentence)),
         Err(error) => bail!(
-            "cannot reach the helper that changes the resolver for nodes without root ({error}): run `systemctl start hopmesh-resolver.socket`"
+            "cannot reach the helper that changes the resolver for nodes without root ({error}): \
+             run `systemctl start hopmesh-resolver.socket`"
         ),
     }
 }
@@ -95,11 +100,12 @@ async fn exchange(path: &Path, request: &[u8]) -> io::Result<String> {
     Ok(answer)
 }
 
-/// Runs the helper: reads one request, applies it to `host` and writes the response. Each change is first recorded in a
-/// journal below `states`.
+/// Runs the helper: reads one request, applies it to `host` and writes the response. Each change is
+/// first recorded in a journal below `states`.
 ///
 /// # Errors
-/// If the response cannot be written. If the resolver cannot be changed, the response contains the reason.
+/// If the response cannot be written. If the resolver cannot be changed, the response contains the
+/// reason.
 pub async fn serve(
     host: System,
     states: &Path,
@@ -133,8 +139,8 @@ async fn carry_out(
     }
 
     let os = |error| file_error(states, &error);
-    // Held until the end. If two networks edited a file at the same time, one could restore lines that the other has
-    // just removed.
+    // Held until the end. If two networks edited a file at the same time, one could restore lines
+    // that the other has just removed.
     let _turn = lock_exclusively(states).map_err(os)?;
 
     let path = states.join(interface);
@@ -142,7 +148,8 @@ async fn carry_out(
         Some(plan) => {
             if !path.exists() && read_dir(states).map_err(os)?.count() >= HELPER_INTERFACES_MAX {
                 bail!(
-                    "the helper cannot serve more networks on this machine: leave one of them with `hopmesh leave`"
+                    "the helper cannot serve more networks on this machine: leave one of them \
+                     with `hopmesh leave`"
                 );
             }
             let state = open(&path)?;
@@ -164,7 +171,8 @@ async fn carry_out(
 
 fn rejection(reason: &str) -> Error {
     anyhow!(
-        "the helper rejected the request of this node ({reason}): restart the node, as it may have another version"
+        "the helper rejected the request of this node ({reason}): restart the node, as it may \
+         have another version"
     )
 }
 
@@ -178,8 +186,8 @@ fn lock_exclusively(states: &Path) -> io::Result<File> {
     Ok(directory)
 }
 
-/// Removes all settings that are marked with this interface, without a journal. A node that ran as root and was killed
-/// left them.
+/// Removes all settings that are marked with this interface, without a journal. A node that ran as
+/// root and was killed left them.
 async fn remove_all(host: &System, interface: &str) -> Result<()> {
     file::remove_marked(host, interface)?;
     if network_manager::path(host, interface).exists() {

@@ -1,5 +1,5 @@
-//! The journal of changes to the host's resolver. It is written to disk before each change, so that the next run can
-//! undo the change after a kill -9.
+//! The journal of changes to the host's resolver. It is written to disk before each change, so that
+//! the next run can undo the change after a kill -9.
 
 use std::net::IpAddr;
 
@@ -11,11 +11,12 @@ use crate::host::JournalFile;
 pub(super) const JOURNAL: JournalFile = JournalFile {
     name: "resolver",
     subject: "to the host's DNS",
-    remedy: "if /etc/resolv.conf has lines marked `hopmesh`, or /etc/NetworkManager/dnsmasq.d has a file named after it, remove them",
+    remedy: "if /etc/resolv.conf has lines marked `hopmesh`, or /etc/NetworkManager/dnsmasq.d has \
+        a file named after it, remove them",
 };
 
-/// A change to undo. Settings of systemd-resolved are not listed: they disappear with the link, and the link with our
-/// process.
+/// A change to undo. Settings of systemd-resolved are not listed: they disappear with the link, and
+/// the link with our process.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Undo {
     /// Our lines in /etc/resolv.conf.

@@ -1,14 +1,15 @@
-//! Split DNS on this host: names in the mesh are resolved by our DNS server, all other names by the servers used
-//! before.
+//! Split DNS on this host: names in the mesh are resolved by our DNS server, all other names by the
+//! servers used before.
 //!
-//! Hosts resolve names in different ways ([`ResolverKind`]). systemd-resolved and NetworkManager's dnsmasq send us only queries
-//! for our zones. On a host that has just a resolv.conf, our server is the first in it and forwards other names to the
-//! ones below. While an exit is in use, we receive all queries. If another program manages the host's DNS, we change
-//! nothing, and `status` explains why.
+//! Hosts resolve names in different ways ([`ResolverKind`]). systemd-resolved and NetworkManager's
+//! dnsmasq send us only queries for our zones. On a host that has just a resolv.conf, our server is
+//! the first in it and forwards other names to the ones below. While an exit is in use, we receive
+//! all queries. If another program manages the host's DNS, we change nothing, and `status` explains
+//! why.
 //!
-//! **Must never** leave the host without working DNS, even if the process is killed at any moment. Each change is
-//! journalled in the state directory before it is made. [`restore`] undoes the changes of a killed run, and removes
-//! only what we added.
+//! **Must never** leave the host without working DNS, even if the process is killed at any moment.
+//! Each change is journalled in the state directory before it is made. [`restore`] undoes the
+//! changes of a killed run, and removes only what we added.
 
 mod bus;
 mod detect;
@@ -39,8 +40,9 @@ use journal::{JOURNAL, Undo};
 
 use crate::host::{Journal, ResolverPlan, Zone};
 
-/// The folders in which a change of our settings shows, besides that of resolv.conf. systemd-resolved writes its files
-/// again when it starts, and whenever the servers or domains of a link change. Its folder may appear later.
+/// The folders in which a change of our settings shows, besides that of resolv.conf.
+/// systemd-resolved writes its files again when it starts, and whenever the servers or domains of a
+/// link change. Its folder may appear later.
 pub(super) const FOLDERS: [&str; 3] = [
     "/run/systemd",
     "/run/systemd/resolve",
@@ -75,8 +77,8 @@ impl Resolver {
         &self.kind
     }
 
-    /// Makes the host send us queries for the zones of `plan`, replacing an earlier plan. Does nothing if the host's
-    /// DNS is managed by another program ([`ResolverKind::Nothing`]).
+    /// Makes the host send us queries for the zones of `plan`, replacing an earlier plan. Does
+    /// nothing if the host's DNS is managed by another program ([`ResolverKind::Nothing`]).
     ///
     /// # Errors
     /// A sentence with a solution. The host is then as it was before.
@@ -88,7 +90,8 @@ impl Resolver {
             restore(&self.host, state).await?;
         }
         if let Err(error) = self.change(plan, state).await {
-            // Changes that cannot be undone now remain in the journal. Return the first error, because it explains more.
+            // Changes that cannot be undone now remain in the journal. Return the first error,
+            // because it explains more.
             if let Err(second) = self.take_back(plan, state).await {
                 tracing::warn!("{second}");
             }
@@ -100,8 +103,8 @@ impl Resolver {
         Ok(())
     }
 
-    /// Makes programs ask us before a local server that may be silent, if the host uses systemd-resolved. Call this
-    /// after every change of resolv.conf.
+    /// Makes programs ask us before a local server that may be silent, if the host uses
+    /// systemd-resolved. Call this after every change of resolv.conf.
     pub async fn order_search_domains(&self, state: &dyn Journal) {
         let has_short_names = self
             .applied
@@ -132,8 +135,8 @@ impl Resolver {
         }
     }
 
-    /// Whether the host's files still name our server. A DHCP client, for example, may have rewritten resolv.conf. In
-    /// that case, [`Resolver::apply`] adds our server again.
+    /// Whether the host's files still name our server. A DHCP client, for example, may have
+    /// rewritten resolv.conf. In that case, [`Resolver::apply`] adds our server again.
     #[must_use]
     pub fn is_in_effect(&self) -> bool {
         let Some(plan) = &self.applied else {
@@ -195,7 +198,8 @@ impl Resolver {
             .is_none_or(|domain| self.host.search_list().contains(&domain.to_string()))
     }
 
-    /// Whether the host sends us its queries for all names, because resolv.conf lists our server first.
+    /// Whether the host sends us its queries for all names, because resolv.conf lists our server
+    /// first.
     #[must_use]
     pub fn sends_all_queries(&self) -> bool {
         match self.kind {
@@ -224,7 +228,8 @@ impl Resolver {
         match &self.applied {
             Some(_) if !self.is_in_effect() => {
                 format!(
-                    "this machine does not resolve names of the mesh: /etc/resolv.conf was overwritten ({by})"
+                    "this machine does not resolve names of the mesh: /etc/resolv.conf was \
+                     overwritten ({by})"
                 )
             }
             Some(plan) if plan.is_everything => {
@@ -235,7 +240,8 @@ impl Resolver {
                 // systemd-resolved may be used without resolv.conf.
                 if self.kind != ResolverKind::Resolved && !self.has_search_domain(plan) {
                     return format!(
-                        "names under {zone} are resolved by {by}; short names are not, because /etc/resolv.conf lacks our search domain"
+                        "names under {zone} are resolved by {by}; short names are not, because \
+                         /etc/resolv.conf lacks our search domain"
                     );
                 }
                 format!("names under {zone} are resolved by {by}")
@@ -269,8 +275,8 @@ impl Resolver {
     }
 }
 
-/// Undoes the changes that a killed run made on `host` for the network of `state`. Returns whether there were any.
-/// Calling it again does nothing.
+/// Undoes the changes that a killed run made on `host` for the network of `state`. Returns whether
+/// there were any. Calling it again does nothing.
 ///
 /// # Errors
 /// Changes that were not undone stay in the journal.

@@ -1,10 +1,12 @@
-//! NetworkManager with `dns=dnsmasq`: a settings file makes its dnsmasq send us queries for our zones.
+//! NetworkManager with `dns=dnsmasq`: a settings file makes its dnsmasq send us queries for our
+//! zones.
 //!
-//! NetworkManager accepts search domains only for connections that it manages, and dnsmasq waits longer for a silent
-//! server than programs do. For short names, we therefore also add our lines to the resolv.conf that NetworkManager
-//! writes, as to a bare one.
+//! NetworkManager accepts search domains only for connections that it manages, and dnsmasq waits
+//! longer for a silent server than programs do. For short names, we therefore also add our lines to
+//! the resolv.conf that NetworkManager writes, as to a bare one.
 //!
-//! If the file remains after our process has ended, mesh names fail to resolve and all others still work.
+//! If the file remains after our process has ended, mesh names fail to resolve and all others still
+//! work.
 
 use std::fs;
 use std::path::PathBuf;
@@ -57,8 +59,8 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
             interface: plan.interface.clone(),
         },
     )?;
-    // A reload makes NetworkManager write resolv.conf. If two networks reloaded it to repair their lines, each would
-    // remove those of the other forever.
+    // A reload makes NetworkManager write resolv.conf. If two networks reloaded it to repair their
+    // lines, each would remove those of the other forever.
     if !is_installed(host, plan) {
         let path = path(host, &plan.interface);
         // dnsmasq must never read half a file: it refuses to start if a line is cut short.
@@ -79,7 +81,8 @@ pub(super) fn is_installed(host: &System, plan: &ResolverPlan) -> bool {
     fs::read_to_string(path(host, &plan.interface)).is_ok_and(|text| text == settings(plan))
 }
 
-/// Whether `plan` needs our lines in resolv.conf. dnsmasq alone cannot prefer our server to those of the connections.
+/// Whether `plan` needs our lines in resolv.conf. dnsmasq alone cannot prefer our server to those
+/// of the connections.
 pub(super) fn needs_lines(plan: &ResolverPlan) -> bool {
     plan.search.is_some() || plan.is_everything
 }
@@ -123,13 +126,13 @@ fn settings(plan: &ResolverPlan) -> String {
                 .iter()
                 .map(|server| format!("server=/{zone}/{server}\n")),
         );
-        // dnsmasq may be set up to reject private addresses in responses (DNS rebinding protection). Allow them for our
-        // zones.
+        // dnsmasq may be set up to reject private addresses in responses (DNS rebinding
+        // protection). Allow them for our zones.
         text += &format!("rebind-domain-ok=/{zone}/\n");
     }
 
-    // Added to the servers of other links, which are unreachable while an exit is in use. dnsmasq prefers servers that
-    // respond.
+    // Added to the servers of other links, which are unreachable while an exit is in use. dnsmasq
+    // prefers servers that respond.
     if plan.is_everything {
         text.extend(
             plan.servers

@@ -1,8 +1,9 @@
-//! The program `resolvconf`, from Debian or openresolv: a record of ours puts our server before all others.
+//! The program `resolvconf`, from Debian or openresolv: a record of ours puts our server before all
+//! others.
 //!
-//! Both versions drop all other servers if one is a loopback address, which would leave only ours. We therefore add a
-//! mesh address. After a kill -9 it does not respond, so each lookup takes one timeout longer until the record is
-//! removed.
+//! Both versions drop all other servers if one is a loopback address, which would leave only ours.
+//! We therefore add a mesh address. After a kill -9 it does not respond, so each lookup takes one
+//! timeout longer until the record is removed.
 //!
 //! Search domains have the order of their records, so ours is in a second record that comes last.
 
@@ -21,9 +22,11 @@ use crate::subprocess::{first_error_line, output};
 
 /// Prefix of our records' names.
 const RECORD: &str = "vpn.";
-/// Prefix of the records with our search domains. Unknown prefixes come last, in alphabetical order.
+/// Prefix of the records with our search domains. Unknown prefixes come last, in alphabetical
+/// order.
 const SEARCH_RECORD: &str = "zz.";
-/// The highest metric of openresolv, which puts records with a metric after all others. Debian's version ignores it.
+/// The highest metric of openresolv, which puts records with a metric after all others. Debian's
+/// version ignores it.
 const METRIC_MAX: &str = "9999999";
 
 pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
@@ -46,7 +49,8 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
     let path = host.resolv_conf().display().to_string();
     ensure!(
         servers.first().is_some_and(|first| first.ip() == server),
-        "{path} does not list our server first, perhaps because of a resolver on this machine or another VPN: configure that one to forward names of the mesh to our server"
+        "{path} does not list our server first, perhaps because of a resolver on this machine or \
+         another VPN: configure that one to forward names of the mesh to our server"
     );
     ensure!(servers.len() > 1, "{path} {}", InsertError::NoOtherServer);
 
@@ -59,7 +63,8 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
     Ok(())
 }
 
-/// Our domain. If it would end the search of the domain that the host's name implies, that one comes first.
+/// Our domain. If it would end the search of the domain that the host's name implies, that one
+/// comes first.
 fn search_line(host: &System, domain: &Zone) -> String {
     let list = host.search_list();
     let is_searched = |implied: &String| {
@@ -81,15 +86,16 @@ pub(super) async fn undo(host: &System, name: &str) -> Result<()> {
     let Some(program) = host.resolvconf() else {
         return Ok(());
     };
-    // `-f` makes openresolv ignore a missing record. Debian's version ignores everything after the name.
+    // `-f` makes openresolv ignore a missing record. Debian's version ignores everything after the
+    // name.
     for record in [&search_record(interface(name)), name] {
         run(Command::new(&program).args(["-d", record, "-f"]), "").await?;
     }
     Ok(())
 }
 
-/// Both versions put records with this prefix before those of other interfaces, unless configured otherwise. A metric
-/// would make openresolv put ours last.
+/// Both versions put records with this prefix before those of other interfaces, unless configured
+/// otherwise. A metric would make openresolv put ours last.
 pub(super) fn record(interface: &str) -> String {
     format!("{RECORD}{interface}")
 }

@@ -1,13 +1,13 @@
-//! systemd-resolved: routes queries for our zones to the mesh interface, and queries for all names while an exit is in
-//! use.
+//! systemd-resolved: routes queries for our zones to the mesh interface, and queries for all names
+//! while an exit is in use.
 //!
-//! Nothing needs to be undone after a kill -9: systemd-resolved drops the settings with the link, and the TUN
-//! disappears with our process.
+//! Nothing needs to be undone after a kill -9: systemd-resolved drops the settings with the link,
+//! and the TUN disappears with our process.
 //!
-//! Programs that search the domains in resolv.conf give up at the first one whose server is silent, and
-//! systemd-resolved sends those queries past us. It also lists its links' domains in random order, and has no setting for
-//! that. We therefore move our domain to the front of its file. Our server then asks for the local name itself, with a
-//! timeout.
+//! Programs that search the domains in resolv.conf give up at the first one whose server is silent,
+//! and systemd-resolved sends those queries past us. It also lists its links' domains in random
+//! order, and has no setting for that. We therefore move our domain to the front of its file. Our
+//! server then asks for the local name itself, with a timeout.
 
 use std::net::IpAddr;
 
@@ -42,8 +42,8 @@ const NO_SUCH_LINK: &str = "org.freedesktop.resolve1.NoSuchLink";
 const AF_INET: i32 = 2;
 const AF_INET6: i32 = 10;
 
-/// Features to turn off on our link, whatever the host's global settings are: our zones are not signed, our server has
-/// no TLS, and LLMNR and multicast DNS queries must not reach the mesh.
+/// Features to turn off on our link, whatever the host's global settings are: our zones are not
+/// signed, our server has no TLS, and LLMNR and multicast DNS queries must not reach the mesh.
 const SWITCHED_OFF: [&str; 4] = [
     "SetLinkDNSSEC",
     "SetLinkDNSOverTLS",
@@ -58,8 +58,8 @@ pub(super) async fn answers(bus: &Bus) -> bool {
 
 pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
     let index = index(plan);
-    // Set the zones before the servers: systemd-resolved would send every query to a link that has servers but no
-    // zones.
+    // Set the zones before the servers: systemd-resolved would send every query to a link that has
+    // servers but no zones.
     bus.call(&MANAGER, "SetLinkDomains", &(index, domains(plan)))
         .await?;
     set_if_known(bus, "SetLinkDefaultRoute", &(index, plan.is_everything)).await?;
@@ -74,7 +74,8 @@ pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
     Ok(())
 }
 
-/// Whether the link still has everything that [`apply`] has set. Servers and domains that the owner has added may stay.
+/// Whether the link still has everything that [`apply`] has set. Servers and domains that the owner
+/// has added may stay.
 pub(super) async fn has_settings(bus: &Bus, plan: &ResolverPlan) -> Result<bool> {
     let path: OwnedObjectPath = bus
         .call(&MANAGER, "GetLink", &(index(plan),))
@@ -107,7 +108,8 @@ pub(super) async fn has_settings(bus: &Bus, plan: &ResolverPlan) -> Result<bool>
 
 /// The domains of our link. The flag means that a domain only routes queries, and is not searched.
 fn domains(plan: &ResolverPlan) -> Vec<(&str, bool)> {
-    // The root zone takes precedence over other links that are used by default only because no link has it.
+    // The root zone takes precedence over other links that are used by default only because no link
+    // has it.
     let everything = plan.is_everything.then_some(".");
     let zones = plan.zones.iter().map(Zone::as_str).chain(everything);
     let search = plan.search.iter().map(|domain| (domain.as_str(), false));
@@ -122,7 +124,8 @@ pub(super) async fn revert(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
     if is_gone { Ok(()) } else { Err(failed.into()) }
 }
 
-/// Whether programs search one of the host's own domains before ours, and [`put_ours_first`] would change that.
+/// Whether programs search one of the host's own domains before ours, and [`put_ours_first`] would
+/// change that.
 pub(super) fn is_misordered(host: &System) -> bool {
     host.resolv_conf_target().ends_with(STUB_FILE)
         && host
@@ -130,7 +133,8 @@ pub(super) fn is_misordered(host: &System) -> bool {
             .is_some_and(|text| search::with_ours_first(&text) != text)
 }
 
-/// Needs no journal, because only the order changes, and systemd-resolved writes the file again after any change.
+/// Needs no journal, because only the order changes, and systemd-resolved writes the file again
+/// after any change.
 pub(super) fn put_ours_first(host: &System) -> Result<()> {
     file::edit(&host.root.join(STUB_FILE), |found| {
         Ok(search::with_ours_first(found))

@@ -1,7 +1,8 @@
-//! Adds our domain to the search list of a resolv.conf, and removes it again. All other bytes stay unchanged.
+//! Adds our domain to the search list of a resolv.conf, and removes it again. All other bytes stay
+//! unchanged.
 //!
-//! Only the last `search` or `domain` line counts. Our line follows it, and repeats its domains. All networks of a
-//! machine share that line, and each has a marker above it:
+//! Only the last `search` or `domain` line counts. Our line follows it, and repeats its domains.
+//! All networks of a machine share that line, and each has a marker above it:
 //!
 //! ```text
 //! domain lan
@@ -21,8 +22,8 @@ struct Addition {
     domain: String,
 }
 
-/// Adds `domain` after all others. `implied` is the domain of the host's name, which programs search if the file has no
-/// list.
+/// Adds `domain` after all others. `implied` is the domain of the host's name, which programs
+/// search if the file has no list.
 pub(super) fn add(text: &[u8], interface: &str, domain: &str, implied: Option<&str>) -> Vec<u8> {
     let (rest, mut additions) = split(text);
     let addition = Addition {
@@ -60,7 +61,8 @@ pub(super) fn added(text: &[u8], interface: &str) -> Option<String> {
     Some(addition.domain)
 }
 
-/// Removes `domain` from all lists, for a file that a program has rewritten with our domain but without the marker.
+/// Removes `domain` from all lists, for a file that a program has rewritten with our domain but
+/// without the marker.
 pub(super) fn remove_domain(text: &[u8], domain: &str) -> Vec<u8> {
     let mut rest = Vec::with_capacity(text.len());
     for line in lines(text) {
@@ -87,7 +89,8 @@ pub(super) fn with_ours_first(text: &[u8]) -> Vec<u8> {
     lines(text).flat_map(reordered).collect()
 }
 
-/// The domains that programs search, in order, in lower case and without a final dot. `None` if there is no list.
+/// The domains that programs search, in order, in lower case and without a final dot. `None` if
+/// there is no list.
 pub(super) fn domains(text: &[u8]) -> Option<Vec<String>> {
     lines(text).filter_map(parse_list).last()
 }
@@ -156,7 +159,8 @@ fn parse_marker(line: &[u8]) -> Option<Addition> {
     })
 }
 
-/// Matches like the C library: the keyword starts the line, and is followed by a blank and at least one word.
+/// Matches like the C library: the keyword starts the line, and is followed by a blank and at least
+/// one word.
 fn parse_list(line: &[u8]) -> Option<Vec<String>> {
     let line = String::from_utf8_lossy(line).to_ascii_lowercase();
     let (keyword, words) = line

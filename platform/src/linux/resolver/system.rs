@@ -64,7 +64,8 @@ impl System {
         }
     }
 
-    /// The file to edit as a plain one: resolv.conf, or the copy of NetworkManager or ConnMan if it links to that.
+    /// The file to edit as a plain one: resolv.conf, or the copy of NetworkManager or ConnMan if it
+    /// links to that.
     pub(super) fn plain_file(&self) -> PathBuf {
         let target = self.resolv_conf_target();
         if PLAIN_TARGETS.iter().any(|plain| target.ends_with(plain)) {
@@ -74,8 +75,8 @@ impl System {
         }
     }
 
-    /// The content of resolv.conf as the C library reads it. Returns `None` if the file or the target of its link does
-    /// not exist.
+    /// The content of resolv.conf as the C library reads it. Returns `None` if the file or the
+    /// target of its link does not exist.
     pub(super) fn resolv_conf_text(&self) -> Option<Vec<u8>> {
         fs::read(self.resolv_conf_target()).ok()
     }
@@ -106,14 +107,16 @@ impl System {
             .map_or(vec![], |text| text::servers(&text).collect())
     }
 
-    /// The servers that the C library uses, and those behind systemd-resolved and NetworkManager's dnsmasq.
+    /// The servers that the C library uses, and those behind systemd-resolved and NetworkManager's
+    /// dnsmasq.
     pub(in crate::linux) fn all_servers(&self) -> Vec<IpAddr> {
         self.all_texts()
             .flat_map(|text| text::servers(&text).collect::<Vec<_>>())
             .collect()
     }
 
-    /// The servers behind the stub resolver that programs use. `None` if they use none that lists its servers.
+    /// The servers behind the stub resolver that programs use. `None` if they use none that lists
+    /// its servers.
     pub(super) fn servers_behind_stub(&self) -> Option<Vec<SocketAddr>> {
         let servers = self.servers();
         let mut stubs = STUBS.iter().zip(UPSTREAM_LISTS);

@@ -1,8 +1,8 @@
 //! Adds, finds and removes our lines in a resolv.conf. All other bytes stay unchanged.
 //!
-//! A resolv.conf cannot assign servers to zones. Programs use its servers in order, and some only the first one. Our
-//! server is therefore the first, and forwards other names to those below it. If our server is not running, programs
-//! use the others.
+//! A resolv.conf cannot assign servers to zones. Programs use its servers in order, and some only
+//! the first one. Our server is therefore the first, and forwards other names to those below it. If
+//! our server is not running, programs use the others.
 
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::os::unix::net::UnixDatagram;
@@ -16,22 +16,27 @@ const PORT: u16 = 53;
 /// The start of our marker line, before the interface's name.
 pub(super) const MARK: &str = "# hopmesh ";
 /// The end of the marker line: an explanation for readers of the file.
-const REASON: &str = ": the next server resolves names of the mesh and forwards others to the servers below; removed when hopmesh stops";
+const REASON: &str = ": the next server resolves names of the mesh and forwards others to the \
+    servers below; removed when hopmesh stops";
 
 /// Why our server cannot be the first. The message follows the path of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum InsertError {
     #[error(
-        "lists no server except ours, which only knows names of the mesh: add your network's DNS server"
+        "lists no server except ours, which only knows names of the mesh: add your network's DNS \
+         server"
     )]
     NoOtherServer,
     #[error(
-        "has `options rotate`, so other servers would receive queries for names of the mesh: remove this option, or install systemd-resolved"
+        "has `options rotate`, so other servers would receive queries for names of the mesh: \
+         remove this option, or install systemd-resolved"
     )]
     Rotates,
-    /// The servers of other mesh networks leave no room for an ordinary server within the C library's limit.
+    /// The servers of other mesh networks leave no room for an ordinary server within the C
+    /// library's limit.
     #[error(
-        "has room for the servers of only two networks: install systemd-resolved, which has no such limit"
+        "has room for the servers of only two networks: install systemd-resolved, which has no \
+         such limit"
     )]
     TooManyNetworks,
 }
@@ -80,7 +85,8 @@ pub(super) fn remove(text: &[u8], interface: &str) -> Vec<u8> {
     rest
 }
 
-/// Removes all lines with `server`, for a file that a program has rewritten with our server but without the marker.
+/// Removes all lines with `server`, for a file that a program has rewritten with our server but
+/// without the marker.
 pub(super) fn remove_server(text: &[u8], server: IpAddr) -> Vec<u8> {
     lines(text)
         .filter(|line| address(line) != Some(server))
@@ -141,7 +147,8 @@ fn address(line: &[u8]) -> Option<IpAddr> {
     server(line)?.parse().ok()
 }
 
-/// A link-local address ends in the name or the index of its interface: `fe80::1%eth0` (RFC 4007 section 11).
+/// A link-local address ends in the name or the index of its interface: `fe80::1%eth0` (RFC 4007
+/// section 11).
 fn socket_address(line: &[u8]) -> Option<SocketAddr> {
     let Some((ip, interface)) = server(line)?.split_once('%') else {
         return Some(SocketAddr::new(address(line)?, PORT));
@@ -242,7 +249,8 @@ mod tests {
     #[test]
     fn a_link_local_server_keeps_its_interface() {
         let text =
-            b"nameserver fe80::1%lo\nnameserver fe80::2%7\nnameserver fe80::3%gone\nnameserver 192.0.2.1\n";
+            b"nameserver fe80::1%lo\nnameserver fe80::2%7\nnameserver fe80::3%gone\nnameserver \
+                192.0.2.1\n";
         let found: Vec<String> = socket_addresses(text)
             .iter()
             .map(SocketAddr::to_string)

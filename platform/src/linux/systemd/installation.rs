@@ -1,6 +1,8 @@
-//! `hopmesh install` and `uninstall`: install the files of the package for binaries that were built from source.
+//! `hopmesh install` and `uninstall`: install the files of the package for binaries that were built
+//! from source.
 //!
-//! The first line of each file marks it as ours. Must never: replace or remove a file without this mark.
+//! The first line of each file marks it as ours. Must never: replace or remove a file without this
+//! mark.
 
 use std::fs;
 use std::io;
@@ -19,7 +21,8 @@ const MARK: &str =
     "Installed by `hopmesh service install`; `hopmesh service uninstall` removes it.";
 /// Unit directories of packages. We never change files there.
 const PACKAGED: [&str; 2] = [UNIT_FOLDERS[2], UNIT_FOLDERS[3]];
-/// The programs in the packaged units, as the first word of a setting. [`install`] replaces their paths.
+/// The programs in the packaged units, as the first word of a setting. [`install`] replaces their
+/// paths.
 const PACKAGED_COMMAND: &str = "=/usr/bin/hopmesh ";
 const PACKAGED_DAEMON: &str = "=/usr/bin/hopmeshd ";
 /// Permission bits that let other users write.
@@ -28,8 +31,8 @@ const WRITABLE_BY_OTHERS: u32 = 0o022;
 const EXECUTABLE_BY_OTHERS: u32 = 0o001;
 /// The units that turn on the kill switch at boot, on machines that use an exit.
 const KILL_SWITCHES: &str = "hopmesh-killswitch@*.service";
-/// The socket through which nodes change the host's resolver. It is stopped last, because nodes restore the resolver
-/// through it when they stop.
+/// The socket through which nodes change the host's resolver. It is stopped last, because nodes
+/// restore the resolver through it when they stop.
 const RESOLVER_SOCKET: &str = "hopmesh-resolver.socket";
 /// Directories that are hidden from the unit.
 const HIDDEN: [&str; 3] = ["/home", "/root", "/run/user"];
@@ -38,8 +41,8 @@ const SYSUSERS: &str = "etc/sysusers.d/hopmesh.conf";
 const TMPFILES: &str = "etc/tmpfiles.d/hopmesh.conf";
 const POLKIT: &str = "etc/polkit-1/rules.d/50-hopmesh.rules";
 
-/// The files to install: the path below the root, and the content. `platform/systemd` is a link to the repository's
-/// folder, because `cargo package` takes only files inside the crate.
+/// The files to install: the path below the root, and the content. `platform/systemd` is a link to
+/// the repository's folder, because `cargo package` takes only files inside the crate.
 const FILES: [(&str, &str); 7] = [
     (
         "etc/systemd/system/hopmesh@.service",
@@ -71,8 +74,8 @@ const FILES: [(&str, &str); 7] = [
     ),
 ];
 
-/// Installs the service for the command at `binary` and the daemon beside it, or updates an earlier installation.
-/// Returns the paths of the installed files. Starts nothing.
+/// Installs the service for the command at `binary` and the daemon beside it, or updates an earlier
+/// installation. Returns the paths of the installed files. Starts nothing.
 ///
 /// # Errors
 /// A sentence with a solution. Files that we did not install are never changed.
@@ -107,8 +110,8 @@ pub(crate) fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
     Ok(FILES.map(|(path, _)| root.join(path)).into())
 }
 
-/// Stops all nodes that run as services, and removes the files that `install` created. Returns their paths. Keeps the
-/// state and the user of the nodes.
+/// Stops all nodes that run as services, and removes the files that `install` created. Returns
+/// their paths. Keeps the state and the user of the nodes.
 ///
 /// # Errors
 /// A sentence with a solution. Files that were not reached are kept.
@@ -132,15 +135,16 @@ pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>> {
     Ok(ours)
 }
 
-/// Rejects a binary that the unit could not run, or that users other than root could replace. `binary` must be an
-/// absolute path.
+/// Rejects a binary that the unit could not run, or that users other than root could replace.
+/// `binary` must be an absolute path.
 ///
 /// # Errors
 /// A sentence with a solution.
 pub(crate) fn check_binary(binary: &Path) -> Result<()> {
     let refused = |place: &Path, problem: &str| {
         bail!(
-            "{} {problem}: copy both programs with `sudo install {} {} /usr/local/bin/`, then run `sudo /usr/local/bin/hopmesh install`",
+            "{} {problem}: copy both programs with `sudo install {} {} /usr/local/bin/`, then run \
+             `sudo /usr/local/bin/hopmesh install`",
             place.display(),
             binary.with_file_name("hopmesh").display(),
             daemon_beside(binary).display()
@@ -165,7 +169,8 @@ pub(crate) fn check_binary(binary: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The files that we have installed. Fails if a package has installed the service, or if one of the files is not ours.
+/// The files that we have installed. Fails if a package has installed the service, or if one of the
+/// files is not ours.
 fn installed_files(root: &Path) -> Result<Vec<PathBuf>> {
     if let Some(unit) = PACKAGED
         .iter()

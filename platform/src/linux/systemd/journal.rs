@@ -1,4 +1,5 @@
-//! Standard error as the systemd journal, which reads the level from a prefix of each line (sd-daemon(3)).
+//! Standard error as the systemd journal, which reads the level from a prefix of each line
+//! (sd-daemon(3)).
 
 use std::{env, io};
 
@@ -8,8 +9,8 @@ use tracing::Level;
 /// systemd sets this variable to the device and inode of the journal, as `DEVICE:INODE`.
 const JOURNAL: &str = "JOURNAL_STREAM";
 
-/// Whether standard error is the journal. The variable alone does not prove it, because child processes with other
-/// outputs inherit it.
+/// Whether standard error is the journal. The variable alone does not prove it, because child
+/// processes with other outputs inherit it.
 #[must_use]
 pub fn is_stderr() -> bool {
     let Ok(file) = fstat(io::stderr()) else {

@@ -1,7 +1,7 @@
 //! Runs nodes as systemd services: installs the unit files and calls `systemctl`.
 //!
-//! The unit `hopmesh@NETWORK.service` is one node in one network. **Must never** start or enable a unit unless the user
-//! asked for it.
+//! The unit `hopmesh@NETWORK.service` is one node in one network. **Must never** start or enable a
+//! unit unless the user asked for it.
 
 mod installation;
 pub mod journal;
@@ -129,8 +129,9 @@ impl Systemd {
         networks
     }
 
-    /// Runs a systemd program and waits for it. If the root directory is that of an image instead of the running
-    /// machine, a missing program is not an error. The error is an [`io::Error`] if the program cannot be run.
+    /// Runs a systemd program and waits for it. If the root directory is that of an image instead
+    /// of the running machine, a missing program is not an error. The error is an [`io::Error`] if
+    /// the program cannot be run.
     fn run(&self, program: &str, arguments: &[&str]) -> Result<()> {
         let places = PROGRAM_FOLDERS.map(|folder| self.root.join(folder).join(program));
         let output = match places.into_iter().find(|place| place.is_file()) {

@@ -1,6 +1,7 @@
 //! The NSS databases in which Chromium and Firefox keep the CAs that a user trusts.
 //!
-//! Must never: change a file in the user's home as root. Every change is made by a program that runs as that user.
+//! Must never: change a file in the user's home as root. Every change is made by a program that
+//! runs as that user.
 
 use std::env;
 use std::fs;
@@ -35,7 +36,8 @@ const FILES: [&str; 3] = ["cert9.db", "key4.db", "pkcs11.txt"];
 const MARKER: &str = "created-by-hopmesh";
 /// The programs that use such databases.
 const BROWSERS: [&str; 4] = ["firefox", "chromium", "chromium-browser", "google-chrome"];
-const NO_TOOL: &str = "certutil is missing: install the package libnss3-tools, nss-tools or mozilla-nss-tools, and run this again";
+const NO_TOOL: &str = "certutil is missing: install the package libnss3-tools, nss-tools or \
+    mozilla-nss-tools, and run this again";
 
 /// Adds the CA to each database. First creates the databases of browsers that have never run.
 pub(super) fn install(network: &str, pem: &str, browsers_read_system: bool) -> Vec<Change> {
@@ -142,7 +144,8 @@ impl User {
         Ok(Self { home, ids })
     }
 
-    /// Whether the user has a browser that the system's store does not reach. It never reaches a snap.
+    /// Whether the user has a browser that the system's store does not reach. It never reaches a
+    /// snap.
     fn needs_certutil(&self, browsers_read_system: bool) -> bool {
         let databases = self.databases();
         if browsers_read_system {
@@ -175,8 +178,8 @@ impl User {
             .collect()
     }
 
-    /// Lets Firefox create its first profile, because it uses no profile of ours by default. Taking a screenshot is
-    /// the one task after which it exits.
+    /// Lets Firefox create its first profile, because it uses no profile of ours by default. Taking
+    /// a screenshot is the one task after which it exits.
     fn create_firefox_profile(&self) -> Result<(), String> {
         if !self.firefox_databases().is_empty() || !is_installed("firefox") {
             return Ok(());
@@ -254,9 +257,13 @@ impl User {
             pem,
         );
         added.map(drop).map_err(|error| {
-            // After a wrong password, the CA is in the database without trust, and the browser cannot import it.
+            // After a wrong password, the CA is in the database without trust, and the browser
+            // cannot import it.
             let _may_be_absent = self.delete(database, network);
-            format!("{error}: if the browser has a primary password, run this in a terminal and enter it")
+            format!(
+                "{error}: if the browser has a primary password, run this in a terminal and \
+                enter it"
+            )
         })
     }
 

@@ -1,9 +1,10 @@
-//! Changes how datagrams of excessive length are sent: never in fragments, or in IPv4 fragments regardless of what
-//! the kernel knows about the path.
+//! Changes how datagrams of excessive length are sent: never in fragments, or in IPv4 fragments
+//! regardless of what the kernel knows about the path.
 //!
-//! Linux has only socket options for this, not a flag for a single datagram, so the options are changed for the
-//! duration of a call. Threads that change them take turns. They also affect datagrams that other threads send in the
-//! meantime. This does no harm, because the length of those was chosen to fit the path.
+//! Linux has only socket options for this, not a flag for a single datagram, so the options are
+//! changed for the duration of a call. Threads that change them take turns. They also affect
+//! datagrams that other threads send in the meantime. This does no harm, because the length of
+//! those was chosen to fit the path.
 
 use std::io;
 use std::net::SocketAddr;

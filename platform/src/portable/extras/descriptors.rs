@@ -1,4 +1,5 @@
-//! The stream of a control connection. Only virtual wires pass descriptors beside its bytes, and they need Linux.
+//! The stream of a control connection. Only virtual wires pass descriptors beside its bytes, and
+//! they need Linux.
 
 use std::fmt::Debug;
 use std::io;

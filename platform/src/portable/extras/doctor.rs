@@ -40,9 +40,11 @@ pub mod advice {
     pub const SYNCHRONISE_CLOCK: &str = SET_CLOCK;
     /// Finds out why the resolver does not ask the daemon.
     pub const INSTALL_RESOLVER: &str = if IS_WINDOWS {
-        "check with `netsh namespace show effectivepolicy` whether a group policy overrides our rules"
+        "check with `netsh namespace show effectivepolicy` whether a group policy overrides our \
+         rules"
     } else {
-        "check with `scutil --dns` whether another VPN or a profile overrides the files in /etc/resolver"
+        "check with `scutil --dns` whether another VPN or a profile overrides the files in \
+         /etc/resolver"
     };
     /// Why the host does not redirect a port.
     pub const NO_REDIRECT: &str = "this system cannot redirect ports: use --userspace,";
@@ -154,8 +156,8 @@ pub fn service_program(_network: &str) -> Option<PathBuf> {
     None
 }
 
-/// Headings with their texts: the system, its network settings, and the service of the node in `network`. The texts
-/// contain addresses and host names.
+/// Headings with their texts: the system, its network settings, and the service of the node in
+/// `network`. The texts contain addresses and host names.
 #[must_use]
 pub fn describe_system(network: &str) -> Vec<(&'static str, String)> {
     let system = format!("{} {}\n", process::system_name(), std::env::consts::ARCH);

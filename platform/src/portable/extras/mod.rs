@@ -1,4 +1,5 @@
-//! Features that only Linux has in full. These modules provide a part on Windows and macOS, and refuse the rest.
+//! Features that only Linux has in full. These modules provide a part on Windows and macOS, and
+//! refuse the rest.
 
 pub mod descriptor_store;
 pub mod descriptors;

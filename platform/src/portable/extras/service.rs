@@ -1,4 +1,5 @@
-//! The parts of [`crate::service`] for a service manager that keeps no log and passes nothing to its services.
+//! The parts of [`crate::service`] for a service manager that keeps no log and passes nothing to
+//! its services.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -27,7 +28,8 @@ pub async fn serve_resolver(_open: OpenJournal<'_>) -> Option<io::Result<()>> {
     None
 }
 
-/// The destination of one line of the daemon's log: standard error, which appends to a file in a service.
+/// The destination of one line of the daemon's log: standard error, which appends to a file in a
+/// service.
 #[must_use]
 pub fn log() -> impl Write {
     let stderr = io::stderr().lock();

@@ -1,6 +1,8 @@
-//! Adds a certificate authority (CA) to the system's store, which all common browsers read, and removes it again.
+//! Adds a certificate authority (CA) to the system's store, which all common browsers read, and
+//! removes it again.
 //!
-//! A copy of each CA beside the configuration identifies it in the store. Must never: remove any other certificate.
+//! A copy of each CA beside the configuration identifies it in the store. Must never: remove any
+//! other certificate.
 
 use std::fs;
 use std::path::{Path, PathBuf};

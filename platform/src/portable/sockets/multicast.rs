@@ -1,5 +1,6 @@
-//! Multicast on Windows and macOS. Both take an address in 0.0.0.0/8 as the index of an interface (RFC 1724 section 3.3),
-//! and deliver only the groups that a socket has joined on the interface of arrival.
+//! Multicast on Windows and macOS. Both take an address in 0.0.0.0/8 as the index of an interface
+//! (RFC 1724 section 3.3), and deliver only the groups that a socket has joined on the interface of
+//! arrival.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -8,7 +9,8 @@ use socket2::Socket;
 
 use crate::underlay::Interface;
 
-/// Sends IPv4 multicast through this interface only. IPv6 has a standard option, which the caller sets.
+/// Sends IPv4 multicast through this interface only. IPv6 has a standard option, which the caller
+/// sets.
 pub(crate) fn select_multicast_interface(socket: &Socket, interface: &Interface, group: SocketAddr) -> io::Result<()> {
     super::ignore_resets(socket);
     if group.is_ipv4() { socket.set_multicast_if_v4(&interface.index.into()) } else { Ok(()) }

@@ -39,14 +39,15 @@ pub(crate) fn send_through(socket: &impl AsFd, remote: SocketAddr, index: u32) -
     }
 }
 
-/// Keeps the ICMP error about one client of a UDP socket from failing the next read (WSAECONNRESET). Readers survive
-/// these errors anyway, so a refusal does not matter.
+/// Keeps the ICMP error about one client of a UDP socket from failing the next read
+/// (WSAECONNRESET). Readers survive these errors anyway, so a refusal does not matter.
 pub(crate) fn ignore_resets(socket: &Socket) {
     let socket = socket.as_raw_socket() as SOCKET;
     let off = 0u32;
     let mut returned = 0;
     let input = (&raw const off).cast();
-    // SAFETY: the socket is open, the call reads four bytes of `off` and writes `returned`, and it is not overlapped.
+    // SAFETY: the socket is open, the call reads four bytes of `off` and writes `returned`, and it
+    // is not overlapped.
     unsafe {
         WSAIoctl(
             socket,
@@ -67,7 +68,8 @@ pub(crate) fn share_port(_: &impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Does nothing: old connections never block a port, and `SO_REUSEADDR` would take the port of a running server.
+/// Does nothing: old connections never block a port, and `SO_REUSEADDR` would take the port of a
+/// running server.
 pub(crate) fn reuse_address(_: &Socket) -> io::Result<()> {
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Configures our TUN interface. tun-rs does that through the open device, so the host finds that by its name.
+//! Configures our TUN interface. tun-rs does that through the open device, so the host finds that
+//! by its name.
 
 use std::io;
 use std::net::UdpSocket;
@@ -58,8 +59,8 @@ impl Link {
         self.device.enabled(true)
     }
 
-    /// Gives the interface these addresses instead of those that are `present`, and waits until servers can bind them.
-    /// Returns false if the system has refused the IPv6 address.
+    /// Gives the interface these addresses instead of those that are `present`, and waits until
+    /// servers can bind them. Returns false if the system has refused the IPv6 address.
     pub(in crate::portable) async fn assign(
         &self,
         wanted: &[IpNet],

@@ -1,5 +1,6 @@
-//! Makes Wintun pollable. A thread sleeps until the first packet of a burst arrives, and hands its buffer to the worker.
-//! The worker reads the rest of the burst itself, and then returns the buffer.
+//! Makes Wintun pollable. A thread sleeps until the first packet of a burst arrives, and hands its
+//! buffer to the worker. The worker reads the rest of the burst itself, and then returns the
+//! buffer.
 
 use std::io::{self, ErrorKind};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};

@@ -1,5 +1,5 @@
-//! [`crate::service`] with the service control manager. The service `hopmesh-NETWORK` is one node in one network, and
-//! runs with the rights of the system.
+//! [`crate::service`] with the service control manager. The service `hopmesh-NETWORK` is one node
+//! in one network, and runs with the rights of the system.
 //!
 //! **Must never** register a program that other users than administrators can replace.
 
@@ -78,13 +78,15 @@ pub(crate) fn check_start() -> Result<()> {
 pub(crate) fn firewall_warning() -> Option<String> {
     let daemon = daemon_beside(&env::current_exe().ok()?);
     Some(format!(
-        "Windows Firewall silently blocks connections to a service. To let peers dial this machine: netsh advfirewall \
-        firewall add rule name=Hopmesh dir=in action=allow program=\"{}\"",
+        "Windows Firewall silently blocks connections to a service. To let peers dial this \
+         machine: netsh advfirewall firewall add rule name=Hopmesh dir=in action=allow \
+         program=\"{}\"",
         daemon.display()
     ))
 }
 
-/// Runs the node of `network` now, after each boot and after a failure. Returns when its control socket exists.
+/// Runs the node of `network` now, after each boot and after a failure. Returns when its control
+/// socket exists.
 ///
 /// # Errors
 /// A sentence with a solution. A node that did not start at boot before does not afterwards either.
@@ -135,7 +137,8 @@ pub fn disable(network: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks the programs, and creates the folders of the service. Returns their paths. Starts nothing.
+/// Checks the programs, and creates the folders of the service. Returns their paths. Starts
+/// nothing.
 ///
 /// # Errors
 /// A sentence with a solution.
@@ -265,8 +268,8 @@ fn check_programs(command: &Path) -> Result<()> {
     for (place, rights) in places {
         if reserved(place, rights)?.is_none() {
             bail!(
-                "{} can be changed by other users than administrators, who could take over the service: copy the programs \
-                to {LIBEXEC}, and run `hopmesh up` from there",
+                "{} can be changed by other users than administrators, who could take over the \
+                 service: copy the programs to {LIBEXEC}, and run `hopmesh up` from there",
                 place.display()
             );
         }

@@ -1,4 +1,5 @@
-//! The daemon's side of the service: it reports to the service manager, and writes its output to a log file.
+//! The daemon's side of the service: it reports to the service manager, and writes its output to a
+//! log file.
 
 #![expect(
     unsafe_code,
@@ -27,7 +28,8 @@ use crate::windows::call::check;
 use crate::windows::folders;
 use crate::windows::signal::MUST_STOP;
 
-/// The size of the daemon's stack in bytes, as on Linux. The threads that Windows starts have an eighth of it.
+/// The size of the daemon's stack in bytes, as on Linux. The threads that Windows starts have an
+/// eighth of it.
 const STACK_SIZE: usize = 8 << 20;
 /// The exit status after an error outside the daemon's own code.
 const FAILED: u8 = 1;
@@ -38,8 +40,8 @@ static SERVICE: OnceLock<(String, Main)> = OnceLock::new();
 /// Returns the exit status.
 type Main = fn() -> u8;
 
-/// Runs the daemon's main function, and returns its exit status. Reports to the service manager if that has started this
-/// process.
+/// Runs the daemon's main function, and returns its exit status. Reports to the service manager if
+/// that has started this process.
 pub(crate) fn host(main: Main) -> u8 {
     let given: Vec<String> = env::args_os()
         .skip(1)
@@ -69,7 +71,8 @@ pub(super) fn arguments(network: &str) -> [&str; 4] {
 }
 
 fn run(main: Main) -> u8 {
-    // Even with another state directory, an administrator's node reads its configuration from the machine's folders.
+    // Even with another state directory, an administrator's node reads its configuration from the
+    // machine's folders.
     if OWN.is_administrator
         && let Err(error) = folders::secure()
     {
@@ -87,7 +90,8 @@ fn run(main: Main) -> u8 {
     }
 }
 
-/// Runs on a thread of the service manager's library. It makes all reports, because none may follow the last one.
+/// Runs on a thread of the service manager's library. It makes all reports, because none may follow
+/// the last one.
 extern "system" fn serve(_count: u32, _arguments: *mut *mut u16) {
     let Some((network, main)) = SERVICE.get() else {
         return;

@@ -168,8 +168,8 @@ fn sequences_are_remembered_over_a_restart() {
     );
 }
 
-/// Two nodes expire a lease at slightly different times, depending on its delay. In between, they differ, but must not
-/// exchange records for ever.
+/// Two nodes expire a lease at slightly different times, depending on its delay. In between, they
+/// differ, but must not exchange records for ever.
 #[test]
 fn different_expiry_times_cause_no_record_transfer() {
     let now = start();
@@ -244,7 +244,8 @@ fn a_flooding_member_exhausts_only_its_own_quota() {
         let _ = registry.insert(record.clone(), Duration::ZERO, now);
     });
     let before = registry.len();
-    // Signing a million records takes minutes. Fewer names, with expiries in between, show the same effect.
+    // Signing a million records takes minutes. Fewer names, with expiries in between, show the same
+    // effect.
     let mut refused = 0;
     for n in 0..10 * OWNER_SERVICES_MAX {
         let at = now + SECOND * (n as u32 / 500);

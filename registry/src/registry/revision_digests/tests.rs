@@ -54,8 +54,8 @@ fn insert(registry: &mut Registry, record: Record) -> Merge {
     registry.insert(record, Duration::ZERO, Instant::now())
 }
 
-/// Two nodes compare their records in a session with this revision until there is nothing left to send. Returns the
-/// number of messages.
+/// Two nodes compare their records in a session with this revision until there is nothing left to
+/// send. Returns the number of messages.
 fn compare(a: &mut Registry, b: &mut Registry, revision: Revision) -> usize {
     let mut sent = 0;
     let mut messages = a.summary(Shard::WHOLE, revision);
@@ -167,7 +167,8 @@ fn records_unknown_to_a_revision_are_neither_sent_nor_missed() {
             compare(&mut old, &mut new, Revision::FIRST),
             old.summary(Shard::WHOLE, Revision::FIRST).len()
         );
-        // Withdraw the record of a kind that only one node knows. Everything else must stay the same.
+        // Withdraw the record of a kind that only one node knows. Everything else must stay the
+        // same.
         let gone = record(Kind::Guest, 1);
         let before = new.digest_in(Shard::WHOLE, Revision::FIRST);
         assert!(new.forget(&gone.key()) && new.by_hash(gone.key_hash()).is_none());

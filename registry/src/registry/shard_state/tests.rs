@@ -84,8 +84,8 @@ fn take(registry: &mut Registry, record: &Record) -> (Merge, Vec<Key>) {
     )
 }
 
-/// Two nodes with the same view of each other's shard compare records until there is nothing left to send. Returns the
-/// number of messages.
+/// Two nodes with the same view of each other's shard compare records until there is nothing left
+/// to send. Returns the number of messages.
 fn compare(a: &mut Registry, b: &mut Registry) -> usize {
     let mut count = 0;
     let mut to_b = a.summary(a.shard().common(b.shard()), NEWEST);

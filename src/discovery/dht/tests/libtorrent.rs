@@ -1,5 +1,5 @@
-//! Tests against libtorrent, the most common implementation of the Mainline DHT. It must store our values, find them by
-//! our keys, and report the address of our data socket.
+//! Tests against libtorrent, the most common implementation of the Mainline DHT. It must store our
+//! values, find them by our keys, and report the address of our data socket.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -57,7 +57,10 @@ impl Libtorrent {
         self.answers.read_line(&mut line).unwrap();
         let rest = line.trim_end().strip_prefix(words);
         rest.unwrap_or_else(|| {
-            panic!("expected {words:?}, got {line:?}: is the Debian package python3-libtorrent installed?")
+            panic!(
+                "expected {words:?}, got {line:?}: is the Debian package python3-libtorrent \
+                installed?"
+            )
         })
         .to_owned()
     }
@@ -89,9 +92,9 @@ fn slot() -> Slot {
     Slot::of_address_record(&NetworkSecret::new(1, [7; 32]), 1, &NodeId([1; 32]))
 }
 
-/// The libtorrent nodes and the others form one DHT as far as possible. The other nodes use a crate that answers
-/// only four-byte transaction IDs, and libtorrent uses two bytes. So a libtorrent node can query only the other
-/// libtorrent node.
+/// The libtorrent nodes and the others form one DHT as far as possible. The other nodes use a crate
+/// that answers only four-byte transaction IDs, and libtorrent uses two bytes. So a libtorrent node
+/// can query only the other libtorrent node.
 #[tokio::test]
 #[ignore = "needs libtorrent: `cargo xtask test` runs it"]
 async fn libtorrent_finds_what_we_store_among_all_nodes() {

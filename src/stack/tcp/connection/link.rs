@@ -125,7 +125,8 @@ impl<'a> phy::Device for Link<'a> {
         capabilities.medium = Medium::Ip;
         // With the real MTU, smoltcp 0.14 would drop its own IPv6 superpackets.
         capabilities.max_transmission_unit = SUPERPACKET_LENGTH_MAX;
-        // The device has verified what needs it, and the tunnel carries segments without a checksum.
+        // The device has verified what needs it, and the tunnel carries segments without a
+        // checksum.
         capabilities.checksum.ipv4 = Checksum::Tx;
         capabilities.checksum.tcp = Checksum::None;
         capabilities.segmentation.tcpv4 = NonZeroUsize::new(SUPERPACKET_LENGTH_MAX);

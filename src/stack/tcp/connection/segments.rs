@@ -1,4 +1,5 @@
-//! Stands between smoltcp and the peer, and edits their segments so that a [`Sender`] controls the data that we send.
+//! Stands between smoltcp and the peer, and edits their segments so that a [`Sender`] controls the
+//! data that we send.
 
 use std::time::Instant;
 
@@ -12,7 +13,8 @@ use super::sender::Sender;
 
 /// Bytes of a TCP header without options.
 const TCP_LENGTH: usize = 20;
-/// The MSS of a peer that announces none (RFC 9293 section 3.7.1). We also use it instead of a smaller one.
+/// The MSS of a peer that announces none (RFC 9293 section 3.7.1). We also use it instead of a
+/// smaller one.
 const MSS_DEFAULT: u16 = 536;
 /// The largest shift of a window (RFC 7323 section 2.3).
 const WINDOW_SCALE_MAX: u8 = 14;
@@ -26,7 +28,8 @@ pub(super) struct Segments {
     is_peer_full: bool,
     /// The sequence number of the first byte that is not acknowledged; `None` before our SYN.
     first: Option<TcpSeqNumber>,
-    /// The headers of smoltcp's last segment, without options. They have its latest acknowledgement and window.
+    /// The headers of smoltcp's last segment, without options. They have its latest acknowledgement
+    /// and window.
     headers: Vec<u8>,
 }
 
@@ -43,7 +46,8 @@ impl Segments {
         }
     }
 
-    /// Reads a segment of the peer, and narrows its window to the sender's. smoltcp holds `queued` bytes for the peer.
+    /// Reads a segment of the peer, and narrows its window to the sender's. smoltcp holds `queued`
+    /// bytes for the peer.
     pub(super) fn incoming(
         &mut self,
         packet: &mut [u8],
@@ -102,8 +106,9 @@ impl Segments {
         tcp.set_window_len(tcp.window_len().min(window));
     }
 
-    /// Takes a segment of smoltcp, and removes the data that was sent before. Returns its offload information and its
-    /// new length in bytes; `None` if the sender has missed data, so that the connection must end.
+    /// Takes a segment of smoltcp, and removes the data that was sent before. Returns its offload
+    /// information and its new length in bytes; `None` if the sender has missed data, so that the
+    /// connection must end.
     pub(super) fn outgoing(&mut self, packet: &mut [u8], now: Instant) -> Option<(Offload, usize)> {
         let parsed = Packet::parse(packet).ok()?;
         let Transport { start, headers, .. } = Transport::of(&parsed, packet)?;
@@ -125,7 +130,8 @@ impl Segments {
             let repeated = distance(number, first + self.sender.sent())?;
             let old = repeated.min(length - headers);
             self.sender.handle_sent(&packet[headers + old..], now);
-            // What starts earlier is a keepalive, or smoltcp has missed an acknowledgement. It needs an answer.
+            // What starts earlier is a keepalive, or smoltcp has missed an acknowledgement. It
+            // needs an answer.
             if repeated > 0 && number >= first {
                 TcpPacket::new_unchecked(&mut packet[start..]).set_seq_number(number + repeated);
                 packet.copy_within(headers + old.., headers);
@@ -144,8 +150,9 @@ impl Segments {
         with_checksum(packet)
     }
 
-    /// Narrows our window by one unit of its scale, and remembers the headers. smoltcp rounds the window down, so its end
-    /// can move backwards. It would then ignore even the acknowledgements of a peer that has used all of it.
+    /// Narrows our window by one unit of its scale, and remembers the headers. smoltcp rounds the
+    /// window down, so its end can move backwards. It would then ignore even the acknowledgements
+    /// of a peer that has used all of it.
     fn advertise(&mut self, packet: &mut [u8], start: usize) {
         let mut tcp = TcpPacket::new_unchecked(&mut packet[start..]);
         tcp.set_window_len(tcp.window_len().saturating_sub(1));
@@ -154,7 +161,8 @@ impl Segments {
         }
     }
 
-    /// Writes a lost segment into `buffer`, if one is due. Returns its offload information and its length in bytes.
+    /// Writes a lost segment into `buffer`, if one is due. Returns its offload information and its
+    /// length in bytes.
     pub(super) fn poll_retransmission(
         &mut self,
         buffer: &mut [u8],
@@ -166,8 +174,8 @@ impl Segments {
         self.finish(&mut buffer[..self.headers.len() + positions.len()])
     }
 
-    /// The answer to a SYN. A peer that has forgotten the connection resets it, and can then use its port again
-    /// (RFC 5961 section 4.2).
+    /// The answer to a SYN. A peer that has forgotten the connection resets it, and can then use
+    /// its port again (RFC 5961 section 4.2).
     pub(super) fn challenge(&self) -> Option<Vec<u8>> {
         let mut packet = self.headers.clone();
         self.write_headers(&mut packet, self.sender.sent())?;
@@ -198,7 +206,8 @@ impl Segments {
 
         let headers = transport.headers as u16;
         let size = self.peer_mss.min(self.mtu - headers);
-        // Even a single segment is described as a superpacket, so that the fast path may split it for a narrow path.
+        // Even a single segment is described as a superpacket, so that the fast path may split it
+        // for a narrow path.
         let segments = offload::Segments {
             kind: transport.segment_kind(&parsed),
             size,
@@ -216,8 +225,8 @@ impl Segments {
     }
 }
 
-/// Removes the FIN from a segment with data, and returns it as a segment of its own. smoltcp would accept a FIN even if it
-/// had no room for all data before it.
+/// Removes the FIN from a segment with data, and returns it as a segment of its own. smoltcp would
+/// accept a FIN even if it had no room for all data before it.
 pub(super) fn split_fin(packet: &mut [u8]) -> Option<Vec<u8>> {
     let Transport { start, headers, .. } = Transport::of(&Packet::parse(packet).ok()?, packet)?;
     let data_length = packet.len() - headers;

@@ -1,9 +1,10 @@
 //! Congestion control and loss recovery for the data of one connection. Sans-IO.
 //!
-//! smoltcp ignores selective acknowledgements, and waits a second if one window has lost two segments. A slow link drops
-//! several whenever its queue is full. So smoltcp only sends each byte once, as far as [`Sender::window`] allows, and
-//! this sends it again: RFC 6675 with forward acknowledgement, and the timer of RFC 6298. The congestion window follows
-//! the Reno-friendly region of CUBIC (RFC 9438 section 4.3), which decides at the windows that our buffers allow.
+//! smoltcp ignores selective acknowledgements, and waits a second if one window has lost two
+//! segments. A slow link drops several whenever its queue is full. So smoltcp only sends each byte
+//! once, as far as [`Sender::window`] allows, and this sends it again: RFC 6675 with forward
+//! acknowledgement, and the timer of RFC 6298. The congestion window follows the Reno-friendly
+//! region of CUBIC (RFC 9438 section 4.3), which decides at the windows that our buffers allow.
 //!
 //! All positions count bytes from the first one that is not acknowledged.
 
@@ -30,7 +31,8 @@ pub(super) struct Sender {
     lost: usize,
     /// ...and those before this one were sent again.
     resent: usize,
-    /// Losses before this position belong to a congestion event that has already reduced the window.
+    /// Losses before this position belong to a congestion event that has already reduced the
+    /// window.
     recovery: usize,
     /// Bytes of a segment.
     mss: usize,
@@ -91,8 +93,8 @@ impl Sender {
         }
     }
 
-    /// Notes that the first `length` bytes have arrived, and also the `ranges` after them (RFC 2018). Those count from
-    /// the new beginning.
+    /// Notes that the first `length` bytes have arrived, and also the `ranges` after them (RFC
+    /// 2018). Those count from the new beginning.
     pub(super) fn handle_acknowledgement(
         &mut self,
         length: usize,
@@ -186,7 +188,8 @@ impl Sender {
         self.recovery = self.sent();
     }
 
-    /// Writes the next lost segment into `buffer`, if the window has room for it. Returns its positions.
+    /// Writes the next lost segment into `buffer`, if the window has room for it. Returns its
+    /// positions.
     pub(super) fn poll_retransmission(
         &mut self,
         buffer: &mut [u8],

@@ -84,7 +84,8 @@ pub(crate) fn document(bytes: &[u8]) -> bool {
     true
 }
 
-/// The DNS entries in a file, whose name is the first line, are the same after they are written again.
+/// The DNS entries in a file, whose name is the first line, are the same after they are written
+/// again.
 fn dns_entries(text: &str) {
     let (name, text) = text.split_once('\n').unwrap_or_default();
     for prefix in ["DNS records of", "name servers of"] {
@@ -110,7 +111,8 @@ fn dns_entries(text: &str) {
     }
 }
 
-/// The cache never changes a verdict, and `c` gets nothing but TCP resets. Returns whether the packet is accepted.
+/// The cache never changes a verdict, and `c` gets nothing but TCP resets. Returns whether the
+/// packet is accepted.
 pub(crate) fn filter(bytes: &[u8]) -> bool {
     let Ok(packet) = Packet::parse(bytes) else {
         return false;

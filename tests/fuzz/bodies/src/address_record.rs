@@ -1,5 +1,5 @@
-//! Fuzzes address records and the answers of DHT nodes. An address record that opens is within its limits and seals
-//! again to the same bytes.
+//! Fuzzes address records and the answers of DHT nodes. An address record that opens is within its
+//! limits and seals again to the same bytes.
 
 use crate::world;
 use wire::address_record::{
@@ -14,8 +14,8 @@ pub(crate) fn key() -> SealKey {
     SealKey::who(&NetworkSecret::new(1, [5; 32]))
 }
 
-/// Seals the bytes here, so that the fuzzer also reaches the code behind the seal. The bytes are also tried unsealed,
-/// as an outsider would send them.
+/// Seals the bytes here, so that the fuzzer also reaches the code behind the seal. The bytes are
+/// also tried unsealed, as an outsider would send them.
 pub(crate) fn address_record(bytes: &[u8]) -> bool {
     assert!(
         AddressRecord::open(&key(), &world::network(), bytes).is_err(),

@@ -8,7 +8,8 @@ use hub_engine::{Action, Bytes, ConnectionId, Engine, Grants, Identity, Output, 
 use crate::corpus::Seed;
 use crate::steps::{join, split};
 
-/// The kinds of steps: a message on one of two connections, a pause, a restart, and the end of the first connection.
+/// The kinds of steps: a message on one of two connections, a pause, a restart, and the end of the
+/// first connection.
 const FIRST: u8 = 0;
 const SECOND: u8 = 1;
 const WAIT: u8 = 2;
@@ -26,7 +27,8 @@ pub(crate) fn link(bytes: &[u8]) -> bool {
     run(bytes, |number| Identity::Hub(format!("hub{number}")))
 }
 
-/// Whatever the two send, an honest client stays connected, and gets only valid packets of the permitted topics.
+/// Whatever the two send, an honest client stays connected, and gets only valid packets of the
+/// permitted topics.
 fn run(bytes: &[u8], identity: fn(usize) -> Identity) -> bool {
     let mut hub = Hub::new(identity);
     let mut is_valid = !bytes.is_empty();

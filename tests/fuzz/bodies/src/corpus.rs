@@ -28,7 +28,8 @@ use wire::{
     enrolment, handshake,
 };
 
-/// A configuration with a value of every type. It is not the example file, because that file changes for other reasons.
+/// A configuration with a value of every type. It is not the example file, because that file
+/// changes for other reasons.
 const CONFIGURATION: &str = r#"
 [node]
 name = "laptop" # a comment
@@ -57,7 +58,8 @@ labels = { zone = "eu" }
 health = "http:/healthz"
 "#;
 
-/// One input: its target, its name and its bytes. The name of an input that must be rejected starts with `refused-`.
+/// One input: its target, its name and its bytes. The name of an input that must be rejected starts
+/// with `refused-`.
 pub type Seed = (&'static str, &'static str, Vec<u8>);
 
 /// Returns the whole corpus.
@@ -230,7 +232,8 @@ fn rich_chain() -> Chain {
         .expect("the admin may sign a member")
 }
 
-/// The claim set in the last credential of a chain. It follows the last protected header and the byte of an empty map.
+/// The claim set in the last credential of a chain. It follows the last protected header and the
+/// byte of an empty map.
 fn claim_set(chain: &Chain) -> Vec<u8> {
     let bytes = chain.encode();
     let start = bytes

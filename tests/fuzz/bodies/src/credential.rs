@@ -14,8 +14,8 @@ pub(crate) fn chain(bytes: &[u8]) -> bool {
     true
 }
 
-/// Signs the bytes as a claim set, once with the root key and once with the admin's key. This way the fuzzer also
-/// reaches the code behind the signature check.
+/// Signs the bytes as a claim set, once with the root key and once with the admin's key. This way
+/// the fuzzer also reaches the code behind the signature check.
 pub(crate) fn claims(payload: &[u8]) -> bool {
     let parts =
         |chain: Chain| cbor::decode::<Vec<ByteVec>>(&chain.encode()).expect("a chain is a list");

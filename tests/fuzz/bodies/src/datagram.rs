@@ -1,4 +1,5 @@
-//! Fuzzes datagrams. Parsing covers the whole datagram, and writing it again gives the same bytes except for the MACs.
+//! Fuzzes datagrams. Parsing covers the whole datagram, and writing it again gives the same bytes
+//! except for the MACs.
 
 use wire::datagram::{
     Datagram, ENROLMENT_FIRST_LENGTH, HEADER_LENGTH, HandshakeMacs, INITIATION_LENGTH,

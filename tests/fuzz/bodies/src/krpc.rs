@@ -27,8 +27,8 @@ const UNIX_SECONDS: u64 = 1_800_000_000;
 static KEY: LazyLock<SigningKey> = LazyLock::new(|| SigningKey::from_bytes(&[7; 32]));
 static ITEM: LazyLock<Item> = LazyLock::new(|| Item::sign(&KEY, b"", 1, b"value".to_vec()));
 
-/// The kind of the first step selects an operation. Each message answers the oldest query. Returns whether the client
-/// has accepted a response, or the first message is a directory entry.
+/// The kind of the first step selects an operation. Each message answers the oldest query. Returns
+/// whether the client has accepted a response, or the first message is a directory entry.
 pub(crate) fn krpc(bytes: &[u8]) -> bool {
     let Some((operation, first)) = split(bytes).next() else {
         return false;

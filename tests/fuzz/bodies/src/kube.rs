@@ -19,9 +19,7 @@ const OPERATIONS: &str = r#"p[{"a":[1]},[{"op":"copy","from":"/a","path":"/a/0"}
 /// A ConfigMap in the envelope of protobuf.
 const PROTOBUF: &[u8] = b"b\x0a\x0f\x0a\x02v1\x12\x09ConfigMap\x12\x08\x12\x06\x0a\x01a\x12\x01b";
 /// A ping, a stream with the header `a: b` in an uncompressed block, and its data.
-const SPDY: &[u8] = b"f\x80\x03\0\x06\0\0\0\x04\0\0\0\x01\
-\x80\x03\0\x01\0\0\0\x23\0\0\0\x01\0\0\0\0\0\0\x78\xf9\xe3\xc6\xa7\xc2\0\x0e\0\xf1\xff\0\0\0\x01\0\0\0\x01a\0\0\0\x01b\
-\0\0\0\x01\x01\0\0\x01x";
+const SPDY: &[u8] = b"f\x80\x03\0\x06\0\0\0\x04\0\0\0\x01\x80\x03\0\x01\0\0\0\x23\0\0\0\x01\0\0\0\0\0\0\x78\xf9\xe3\xc6\xa7\xc2\0\x0e\0\xf1\xff\0\0\0\x01\0\0\0\x01a\0\0\0\x01b\0\0\0\x01\x01\0\0\x01x";
 
 pub(crate) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     vec![

@@ -1,12 +1,13 @@
-//! One function per parser that checks what the parser guarantees for any input. The function panics when a guarantee
-//! is broken.
+//! One function per parser that checks what the parser guarantees for any input. The function
+//! panics when a guarantee is broken.
 //!
-//! cargo-fuzz calls these functions with its own inputs (`tests/fuzz/fuzz_targets`). An ordinary test calls them with the
-//! corpus and damaged variants of it (`tests/replay.rs`). A parser must not panic. In most cases, accepted input must
-//! also encode back to the same bytes, so that nothing has two encodings. Joining and splitting packets must undo each
-//! other.
+//! cargo-fuzz calls these functions with its own inputs (`tests/fuzz/fuzz_targets`). An ordinary
+//! test calls them with the corpus and damaged variants of it (`tests/replay.rs`). A parser must
+//! not panic. In most cases, accepted input must also encode back to the same bytes, so that
+//! nothing has two encodings. Joining and splitting packets must undo each other.
 //!
-//! If a parser is private, its function is in a hidden module `fuzz` of its own crate, and only its corpus is here.
+//! If a parser is private, its function is in a hidden module `fuzz` of its own crate, and only its
+//! corpus is here.
 
 mod access;
 mod addons;
@@ -32,11 +33,12 @@ pub mod world;
 
 mod state;
 
-/// The function of one target. It takes any bytes, panics if a guarantee is broken, and returns whether the parser
-/// accepted the bytes.
+/// The function of one target. It takes any bytes, panics if a guarantee is broken, and returns
+/// whether the parser accepted the bytes.
 pub type Body = fn(&[u8]) -> bool;
 
-/// All targets. The name is that of the file in `tests/fuzz/fuzz_targets` and of the folder in `tests/fuzz/corpus`.
+/// All targets. The name is that of the file in `tests/fuzz/fuzz_targets` and of the folder in
+/// `tests/fuzz/corpus`.
 pub const TARGETS: &[(&str, Body)] = &[
     ("bep5", address_record::bep5),
     ("chain", credential::chain),

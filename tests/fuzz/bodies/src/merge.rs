@@ -1,8 +1,8 @@
-//! Fuzzes the joining of packets. The joined packets are split again as the kernel would do it. The result must be the
-//! original packets, byte for byte, in the order of each flow.
+//! Fuzzes the joining of packets. The joined packets are split again as the kernel would do it. The
+//! result must be the original packets, byte for byte, in the order of each flow.
 //!
-//! An input is a batch of packets. In front of each packet are a byte with the flags below and the length of the
-//! packet. The flags let the test compute checksums, which a fuzzer cannot guess.
+//! An input is a batch of packets. In front of each packet are a byte with the flags below and the
+//! length of the packet. The flags let the test compute checksums, which a fuzzer cannot guess.
 
 use crate::plain::{
     cut, is_header_right, is_transport_right, parsed, put, sum_header, sum_transport, word,
@@ -19,8 +19,8 @@ pub(crate) const CHECKSUM_OFFLOADED: u8 = 1;
 pub(crate) const HEADER: u8 = 2;
 /// The test computes the transport checksum.
 pub(crate) const TRANSPORT: u8 = 4;
-/// The packet is the successor of the previous one. The data are changes to it: pairs of an offset and a byte to XOR
-/// there.
+/// The packet is the successor of the previous one. The data are changes to it: pairs of an offset
+/// and a byte to XOR there.
 pub(crate) const NEXT: u8 = 8;
 
 /// More than several runs of the maximum length.
@@ -36,7 +36,8 @@ struct Given {
 /// A packet as it was split from the written data.
 struct Taken {
     bytes: Vec<u8>,
-    /// The IPv4 identification of the first packet in its run, if the packet was joined with others.
+    /// The IPv4 identification of the first packet in its run, if the packet was joined with
+    /// others.
     joined: Option<u16>,
 }
 
@@ -73,7 +74,8 @@ fn segment_batch(mut bytes: &[u8]) -> Vec<Given> {
         if let Some(transport) = transport.filter(|_| flags & TRANSPORT != 0) {
             sum_transport(&mut packet, &transport);
         }
-        // Only packets with a known transport can leave out their checksum. A node drops others that claim to.
+        // Only packets with a known transport can leave out their checksum. A node drops others
+        // that claim to.
         let is_checksum_offloaded = flags & CHECKSUM_OFFLOADED != 0 && transport.is_some();
         all.push(Given {
             bytes: packet,
@@ -148,7 +150,8 @@ fn flow(bytes: &[u8]) -> Flow {
     (packet.source, packet.destination, packet.protocol, ports)
 }
 
-/// Joins the packets of a batch and splits the written data again. The result is in the order of writing.
+/// Joins the packets of a batch and splits the written data again. The result is in the order of
+/// writing.
 fn coalesce_and_segment(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
     let mut bytes = Vec::new();
     let mut all = Vec::new();
@@ -220,8 +223,8 @@ fn compare(given: &Given, taken: &Taken) {
     );
 }
 
-/// If fragmentation is forbidden, the identification has no meaning (RFC 6864). So packets that all have the first
-/// one's identification are equal to packets with increasing ones.
+/// If fragmentation is forbidden, the identification has no meaning (RFC 6864). So packets that all
+/// have the first one's identification are equal to packets with increasing ones.
 fn same_identification(expected: &[u8], actual: &mut [u8], first: u16) {
     const DONT_FRAGMENT: u8 = 0x40;
     if expected[0] >> 4 == 4 && expected[6] & DONT_FRAGMENT != 0 && word(expected, 4) == first {
@@ -229,7 +232,8 @@ fn same_identification(expected: &[u8], actual: &mut [u8], first: u16) {
     }
 }
 
-/// Computes the checksums again. In one's complement, 0 and 0xffff are equal, so a correct checksum can have two forms.
+/// Computes the checksums again. In one's complement, 0 and 0xffff are equal, so a correct checksum
+/// can have two forms.
 fn canonical(bytes: &mut [u8], transport: &Transport) {
     sum_header(bytes);
     sum_transport(bytes, transport);

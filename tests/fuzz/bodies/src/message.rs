@@ -1,5 +1,5 @@
-//! Fuzzes CBOR messages: control, handshake and enrolment. A message has exactly one encoding, and its effect is
-//! limited.
+//! Fuzzes CBOR messages: control, handshake and enrolment. A message has exactly one encoding, and
+//! its effect is limited.
 
 use crate::{credential, datagram, record, world};
 use registry::Registry;

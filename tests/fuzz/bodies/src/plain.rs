@@ -1,5 +1,5 @@
-//! Simple implementations of checksums and superpackets, written directly from the standards. The tests compare the
-//! optimized code with them.
+//! Simple implementations of checksums and superpackets, written directly from the standards. The
+//! tests compare the optimized code with them.
 
 use wire::offload::Offload;
 use wire::packet::Packet;
@@ -37,7 +37,8 @@ pub(crate) fn put(bytes: &mut [u8], at: usize, number: u16) {
     bytes[at..at + 2].copy_from_slice(&number.to_be_bytes());
 }
 
-/// Returns whether the header checksum of an IPv4 packet is correct. IPv6 has none, so the result is true.
+/// Returns whether the header checksum of an IPv4 packet is correct. IPv6 has none, so the result
+/// is true.
 pub(crate) fn is_header_right(bytes: &[u8]) -> bool {
     bytes[0] >> 4 != 4 || ones_complement_sum(&bytes[..header_length(bytes)]) == 0xffff
 }
@@ -56,7 +57,8 @@ fn header_length(bytes: &[u8]) -> usize {
     usize::from(bytes[0] & 0xf) * 4
 }
 
-/// The pseudo-header that TCP and UDP include in their checksum (RFC 9293 section 3.1, RFC 8200 section 8.1).
+/// The pseudo-header that TCP and UDP include in their checksum (RFC 9293 section 3.1, RFC 8200
+/// section 8.1).
 pub(crate) fn pseudo_header(bytes: &[u8], transport: &Transport) -> Vec<u8> {
     let addresses = if bytes[0] >> 4 == 4 {
         &bytes[12..20]
@@ -98,8 +100,8 @@ pub(crate) fn sum_transport(bytes: &mut [u8], transport: &Transport) {
     put(bytes, at, if is_none { 0xffff } else { sum });
 }
 
-/// Does what the kernel does with a packet written with this offload: splits it and computes the checksums. The packets
-/// are in order.
+/// Does what the kernel does with a packet written with this offload: splits it and computes the
+/// checksums. The packets are in order.
 pub(crate) fn cut(offload: Offload, bytes: &[u8]) -> Vec<Vec<u8>> {
     let Some(checksum) = offload.checksum else {
         assert_eq!(

@@ -51,7 +51,8 @@ pub(crate) fn pod(bytes: &[u8]) -> bool {
     true
 }
 
-/// No part of an accepted annotation can be an option of root's command, or something that systemd expands.
+/// No part of an accepted annotation can be an option of root's command, or something that systemd
+/// expands.
 fn wires(bytes: &[u8]) -> bool {
     let Some(wires) = str::from_utf8(bytes)
         .ok()

@@ -1,4 +1,5 @@
-//! Fuzzes records. A verified record keeps its bytes, and its content signs to the same record again.
+//! Fuzzes records. A verified record keeps its bytes, and its content signs to the same record
+//! again.
 
 use crate::world;
 use std::collections::BTreeMap;
@@ -24,8 +25,8 @@ pub(crate) fn record(bytes: &[u8]) -> bool {
     true
 }
 
-/// Uses the first byte to choose kind, owner and name. The rest is signed as the payload, so that the fuzzer also
-/// reaches the code behind the signature check.
+/// Uses the first byte to choose kind, owner and name. The rest is signed as the payload, so that
+/// the fuzzer also reaches the code behind the signature check.
 pub(crate) fn content(bytes: &[u8]) -> bool {
     let Some((choice, payload)) = bytes.split_first() else {
         return false;

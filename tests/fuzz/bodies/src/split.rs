@@ -1,12 +1,13 @@
-//! Fuzzes the splitting of a superpacket. The parts are valid packets, and together they contain the original payload.
+//! Fuzzes the splitting of a superpacket. The parts are valid packets, and together they contain
+//! the original payload.
 
 use crate::plain::{CWR, FIN, PSH, is_header_right, parsed, word};
 use overlay::fastpath::Segmenter;
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 use wire::transport::{Transport, TransportKind};
 
-/// Takes input as a TUN device delivers it: the offload header and a packet. Returns true if the packet is a
-/// superpacket that gets split.
+/// Takes input as a TUN device delivers it: the offload header and a packet. Returns true if the
+/// packet is a superpacket that gets split.
 pub(crate) fn split(bytes: &[u8]) -> bool {
     let Some((header, bytes)) = bytes.split_first_chunk::<OFFLOAD_LENGTH>() else {
         return false;

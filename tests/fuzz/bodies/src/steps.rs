@@ -1,6 +1,7 @@
 //! An input for a state machine: a list of steps, each with a kind of one byte and a message.
 
-/// Ends a step. Unlike a length, a separator stays correct when the fuzzer inserts or removes bytes.
+/// Ends a step. Unlike a length, a separator stays correct when the fuzzer inserts or removes
+/// bytes.
 const SEPARATOR: &[u8] = b"\n--\n";
 
 pub(crate) fn join(steps: &[(u8, Vec<u8>)]) -> Vec<u8> {

@@ -107,7 +107,8 @@ fn drain(switch: &mut Switch, start: &mut Start, now: Instant) {
     }
 }
 
-/// The bytes after one value. This follows the table in MessagePack's specification, and shares no code with the switch.
+/// The bytes after one value. This follows the table in MessagePack's specification, and shares no
+/// code with the switch.
 fn skip(mut rest: &[u8]) -> Option<&[u8]> {
     let mut values = 1_usize;
     while let Some(others) = values.checked_sub(1) {
@@ -135,7 +136,8 @@ fn skip(mut rest: &[u8]) -> Option<&[u8]> {
             0xdd => (0, number(4)?),
             0xde => (0, 2 * number(2)?),
             0xdf => (0, 2 * number(4)?),
-            // Programs can decode only the extensions 0, which is `undefined`, and 255, which is a date.
+            // Programs can decode only the extensions 0, which is `undefined`, and 255, which is a
+            // date.
             0xd4 => number(1)
                 .filter(|kind| [0, 255].contains(kind))
                 .map(|_| (1, 0))?,

@@ -73,8 +73,8 @@ pub(crate) fn configuration(bytes: &[u8]) -> bool {
     }
     match config::parse(text) {
         Ok(settings) => {
-            // The comment is only appended. In front of the text, it could displace a byte order mark, which is valid
-            // only at the very start.
+            // The comment is only appended. In front of the text, it could displace a byte order
+            // mark, which is valid only at the very start.
             assert_eq!(
                 config::parse(&format!("{text}\n# a comment\n")),
                 Ok(settings),

@@ -1,5 +1,5 @@
-//! The network that all fuzz functions use: fixed keys, an admin and a member. Without it, no signed input would
-//! verify.
+//! The network that all fuzz functions use: fixed keys, an admin and a member. Without it, no
+//! signed input would verify.
 
 use ed25519_dalek::SigningKey;
 use wire::{Chain, Claims, KeyBinding, NetworkId, NodeId, NoisePublicKey, Roles};

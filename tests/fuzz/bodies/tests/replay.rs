@@ -1,7 +1,8 @@
-//! Checks that the corpus is complete and up to date, and that neither it nor damaged variants break a guarantee.
+//! Checks that the corpus is complete and up to date, and that neither it nor damaged variants
+//! break a guarantee.
 //!
-//! After a change to the formats, run `HOPMESH_WRITE_CORPUS=1 cargo test -p hopmesh-fuzz-bodies`. Inputs found by a
-//! fuzzer stay next to the generated ones and are tested in the same way.
+//! After a change to the formats, run `HOPMESH_WRITE_CORPUS=1 cargo test -p hopmesh-fuzz-bodies`.
+//! Inputs found by a fuzzer stay next to the generated ones and are tested in the same way.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
@@ -136,7 +137,8 @@ fn arbitrary_packet_batches_keep_the_invariants() {
                     ]))],
                 );
             }
-            // The next packet. It is mostly correct, but sometimes a checksum is left out or a byte is changed.
+            // The next packet. It is mostly correct, but sometimes a checksum is left out or a byte
+            // is changed.
             let flags = if rng(3) == 0 { rng(16) as u8 | 8 } else { 14 };
             let changes: Vec<u8> = match rng(4) {
                 0 => vec![rng(60) as u8, 1 << rng(8)],

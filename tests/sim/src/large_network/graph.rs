@@ -10,8 +10,8 @@ impl LargeNetwork {
         self.members.iter().flatten().count()
     }
 
-    /// Size of the largest set of members that are connected by links. A link counts only if both ends have it in their
-    /// active views.
+    /// Size of the largest set of members that are connected by links. A link counts only if both
+    /// ends have it in their active views.
     #[must_use]
     pub fn largest_component(&self) -> usize {
         let mut seen = vec![false; self.members.len()];

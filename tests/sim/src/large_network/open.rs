@@ -1,8 +1,8 @@
 //! A large open network whose public members come and go.
 //!
-//! Real: each admin's [`Places`] and share, each member's [`Uplinks`], and HyParView and Plumtree between listed members.
-//! Modelled: enrolments and the sessions of unlisted members, which take no time and cost the bytes in [`COSTS`].
-//! Members act once a minute, and leave without notice.
+//! Real: each admin's [`Places`] and share, each member's [`Uplinks`], and HyParView and Plumtree
+//! between listed members. Modelled: enrolments and the sessions of unlisted members, which take no
+//! time and cost the bytes in [`COSTS`]. Members act once a minute, and leave without notice.
 
 use super::{LargeNetwork, LinkConditions, id, number};
 use crate::Random;
@@ -18,7 +18,8 @@ use wire::open::Listing;
 
 /// Time between two steps, in seconds.
 const STEP_S: u64 = 60;
-/// Members whose uplinks work look for better ones at this interval, in seconds. Real ones do so sooner.
+/// Members whose uplinks work look for better ones at this interval, in seconds. Real ones do so
+/// sooner.
 const REVIEW_S: u64 = 600;
 /// Pairs of uplinks that a member tries in one step: it gives one up after about 10 s.
 const TRIES_PER_STEP: usize = 6;
@@ -136,7 +137,8 @@ impl OpenNetwork {
         }
     }
 
-    /// Runs one minute. Each member stays for `stay` on average, and new ones join until there are `size`.
+    /// Runs one minute. Each member stays for `stay` on average, and new ones join until there are
+    /// `size`.
     ///
     /// # Panics
     /// If two members get the same address.
@@ -177,7 +179,8 @@ impl OpenNetwork {
         self.listed.run(Duration::from_secs(STEP_S));
     }
 
-    /// Applies to every admin with new keys from this address. Returns the number of places that this took.
+    /// Applies to every admin with new keys from this address. Returns the number of places that
+    /// this took.
     pub fn flood(&mut self, from: Ipv4Addr) -> usize {
         let applicant = self.applicant(from);
         let unix_s = self.unix_s;

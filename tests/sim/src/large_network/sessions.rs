@@ -1,10 +1,11 @@
-//! Sessions between the members of a large network. They are created on demand and removed when idle.
+//! Sessions between the members of a large network. They are created on demand and removed when
+//! idle.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Sessions end after they have been idle for this long. Neighbours exchange messages more often, so their sessions
-/// remain.
+/// Sessions end after they have been idle for this long. Neighbours exchange messages more often,
+/// so their sessions remain.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// When each session was last used, by the numbers of both ends.

@@ -1,4 +1,5 @@
-//! The flows of a NAT: which inner socket communicates with which remote socket, through which port, and until when.
+//! The flows of a NAT: which inner socket communicates with which remote socket, through which
+//! port, and until when.
 //!
 //! This module makes no decisions: [`Nat`](super::Nat) selects ports and filters datagrams.
 
@@ -7,8 +8,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-/// Maximum number of flows of one NAT: the Linux default for a router with 256 MB, and enough for several port-guessing
-/// attempts.
+/// Maximum number of flows of one NAT: the Linux default for a router with 256 MB, and enough for
+/// several port-guessing attempts.
 pub(super) const FLOWS_MAX: usize = 16_384;
 /// Interval at which expired flows are removed. Until then, they are ignored.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
@@ -18,8 +19,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct Flow {
     /// The outer address, which the remote socket sees.
     pub(super) outer: SocketAddr,
-    /// Whether the outer address differs from that of the inner socket's other flows, because an unsolicited datagram
-    /// occupied it.
+    /// Whether the outer address differs from that of the inner socket's other flows, because an
+    /// unsolicited datagram occupied it.
     pub(super) is_displaced: bool,
     last: Instant,
     sent: bool,
@@ -87,7 +88,8 @@ impl Flows {
             .filter(|flow| self.is_alive(flow, now))
     }
 
-    /// Returns the outer address that an inner socket uses towards some remote sockets, ignoring displaced flows.
+    /// Returns the outer address that an inner socket uses towards some remote sockets, ignoring
+    /// displaced flows.
     pub(super) fn outer_of(
         &self,
         inner: SocketAddr,
@@ -141,8 +143,8 @@ impl Flows {
         }
     }
 
-    /// Starts a flow, replacing an earlier one between the two sockets. Returns `false` if there is no room. No other
-    /// live flow may use `outer` towards the remote socket.
+    /// Starts a flow, replacing an earlier one between the two sockets. Returns `false` if there is
+    /// no room. No other live flow may use `outer` towards the remote socket.
     pub(super) fn begin(
         &mut self,
         inner: SocketAddr,

@@ -1,4 +1,5 @@
-//! The kinds of NATs and firewalls that the network namespaces of `netns-tests` provide, with their behaviour.
+//! The kinds of NATs and firewalls that the network namespaces of `netns-tests` provide, with their
+//! behaviour.
 
 use std::time::Duration;
 use wire::{Dependence, NatProfile, Ports};
@@ -27,7 +28,8 @@ pub enum Kind {
     AddrRestricted,
     /// Like [`Kind::AddrRestricted`], but the outer port differs from the inner one.
     AddrRestrictedX,
-    /// Address- and port-dependent filtering: only sockets that were contacted first can send datagrams in.
+    /// Address- and port-dependent filtering: only sockets that were contacted first can send
+    /// datagrams in.
     PortRestricted,
     /// Like [`Kind::PortRestricted`], but the outer port differs from the inner one.
     PortRestrictedX,
@@ -41,8 +43,8 @@ pub enum Kind {
     SymAddr,
     /// A different random port for each remote socket, with endpoint-independent filtering.
     SymEif,
-    /// Like [`Kind::PortRestricted`], but the router accepts unsolicited datagrams for itself instead of forwarding
-    /// them. Later flows to such a sender get a different port.
+    /// Like [`Kind::PortRestricted`], but the router accepts unsolicited datagrams for itself
+    /// instead of forwarding them. Later flows to such a sender get a different port.
     LinuxOpenInput,
 }
 
@@ -111,7 +113,8 @@ impl Kind {
 pub struct Behaviour {
     /// Mapping, filtering and ports.
     pub profile: NatProfile,
-    /// Whether the router accepts unsolicited datagrams for itself, which then occupy the port of their flow.
+    /// Whether the router accepts unsolicited datagrams for itself, which then occupy the port of
+    /// their flow.
     pub accepts_unsolicited: bool,
     /// Whether machines behind it can reach each other through its outer address.
     pub hairpins: bool,

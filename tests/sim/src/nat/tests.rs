@@ -253,7 +253,8 @@ fn machines_behind_a_firewall_do_not_take_flows_from_each_other() {
     assert_eq!(firewall.inbound(inner(3), remote(1, 1), now), None);
 }
 
-/// Whether a reply gets in after a pause, and whether the next outbound datagram then has the same port.
+/// Whether a reply gets in after a pause, and whether the next outbound datagram then has the same
+/// port.
 fn after_pause(kind: Kind, is_replied: bool, pause: Duration) -> (bool, bool) {
     let now = beginning();
     let mut nat = Nat::new(kind, WAN, 1);
@@ -343,7 +344,8 @@ fn a_restart_closes_everything_and_changes_the_ports_of_symmetric_nats() {
             inner(1)
         };
         assert_eq!(nat.inbound(seen, remote(1, 1), now), None, "{kind:?}");
-        // That datagram was unsolicited and may have occupied the port. Compare the ports without it.
+        // That datagram was unsolicited and may have occupied the port. Compare the ports without
+        // it.
         let (mut nat, before) = restarted();
         let is_fixed = kind.profile().mapping != AddressAndPortDependent;
         assert_eq!(ports(&mut nat, now) == before, is_fixed, "{kind:?}");

@@ -73,9 +73,9 @@ impl Scenario {
         }
     }
 
-    /// All machines except machine 0 roam, so that nodes that have lost each other meet again through machine 0. Only
-    /// machine 1 has a NAT that changes its port: if two nodes did not know their own addresses, neither could inform
-    /// the other.
+    /// All machines except machine 0 roam, so that nodes that have lost each other meet again
+    /// through machine 0. Only machine 1 has a NAT that changes its port: if two nodes did not know
+    /// their own addresses, neither could inform the other.
     fn roam(&mut self) {
         let machine = self.any_machine();
         let founder = self.world.machines()[0].id();

@@ -1,4 +1,5 @@
-//! Checks that all machines are connected and agree on the members, their names and their addresses.
+//! Checks that all machines are connected and agree on the members, their names and their
+//! addresses.
 
 use crate::machine::Machine;
 use crate::world::World;
@@ -24,8 +25,8 @@ fn beliefs(view: &View) -> Beliefs {
     others.chain((!view.is_revoked).then_some(own)).collect()
 }
 
-/// The machines that must be connected: those that run and that machine 0 regards as members. Machine 0 is never
-/// revoked.
+/// The machines that must be connected: those that run and that machine 0 regards as members.
+/// Machine 0 is never revoked.
 pub(super) fn required(world: &World) -> Vec<usize> {
     let Some(view) = world.view(0) else {
         return vec![];
@@ -42,8 +43,8 @@ pub(super) fn required(world: &World) -> Vec<usize> {
             false
         }
         Some(_) => true,
-        // Machine 0 never learns of machines that were enrolled by a revoked admin that did not know of its revocation
-        // yet, or that were revoked before they contacted any other node.
+        // Machine 0 never learns of machines that were enrolled by a revoked admin that did not
+        // know of its revocation yet, or that were revoked before they contacted any other node.
         None => {
             !machine.signer().is_some_and(|admin| is_out(&admin))
                 && !is_revoked_somewhere(world, machine)
@@ -54,8 +55,8 @@ pub(super) fn required(world: &World) -> Vec<usize> {
         .collect()
 }
 
-/// Whether `condition` is true for all peers that a machine knows. If it has only met a node that was revoked
-/// afterwards, it is isolated until nodes can find each other in another way.
+/// Whether `condition` is true for all peers that a machine knows. If it has only met a node that
+/// was revoked afterwards, it is isolated until nodes can find each other in another way.
 fn knows_only(world: &World, machine: &Machine, condition: impl Fn(&NodeId) -> bool) -> bool {
     let view = machine.node().map(|node| node.status().view(world.now()));
     view.is_some_and(|view| {
@@ -89,7 +90,8 @@ pub fn apart(world: &World) -> Option<String> {
     let Some(founder) = views.get(&0) else {
         return Some("machine 0 is down".to_owned());
     };
-    // If a joiner never received its answer or left immediately, only its issuer regards it as a member.
+    // If a joiner never received its answer or left immediately, only its issuer regards it as a
+    // member.
     let is_up = |node: &NodeId| {
         world
             .machine_of(node)
@@ -172,7 +174,8 @@ fn find_connected_revoked(
     })
 }
 
-/// Finds a member whose network secret differs from the founder's, or a revoked machine that has the same secret.
+/// Finds a member whose network secret differs from the founder's, or a revoked machine that has
+/// the same secret.
 fn find_epoch_mismatch(world: &World, views: &BTreeMap<usize, View>) -> Option<String> {
     let founder = world.view(0)?;
     let behind = views

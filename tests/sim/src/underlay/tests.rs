@@ -218,8 +218,8 @@ fn a_low_ttl_opens_our_own_nat_and_never_reaches_the_peers() {
     let [a, b] = [1, 2].map(|number| place.home(Kind::LinuxOpenInput, number));
     let outer = |number| address([198, 19, 0, number], 7000);
     assert_eq!(place.send_by(a, MAIN, outer(2), Some(2)), None);
-    // Our NAT has a flow now, and the peer's NAT received nothing unsolicited. So the peer keeps its port, and its
-    // datagrams get in.
+    // Our NAT has a flow now, and the peer's NAT received nothing unsolicited. So the peer keeps
+    // its port, and its datagrams get in.
     assert_eq!(place.send(b, outer(1)), Some((a, MAIN, outer(2))));
     assert_eq!(place.send(a, outer(2)), Some((b, MAIN, outer(1))));
     // With a TTL of 1, not even our own router forwards the datagram.

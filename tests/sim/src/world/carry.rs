@@ -8,14 +8,15 @@ use std::net::SocketAddr;
 
 /// Number of recent datagrams that are kept for replay.
 const OVERHEARD_MAX: usize = 64;
-/// Maximum number of spare sockets of one machine at a time: those of one port-guessing attempt, those of one or two
-/// attempts that have just ended, and the sockets in use.
+/// Maximum number of spare sockets of one machine at a time: those of one port-guessing attempt,
+/// those of one or two attempts that have just ended, and the sockets in use.
 const SOCKETS_MAX: usize = 2048;
 /// Port range of the operating system for automatically assigned ports.
 const EPHEMERAL_PORTS: std::ops::Range<u16> = 32_768..61_000;
 
 impl World {
-    /// Sends a datagram. One with a low TTL is dropped on the way, but routers near the sender create a flow for it.
+    /// Sends a datagram. One with a low TTL is dropped on the way, but routers near the sender
+    /// create a flow for it.
     pub(super) fn transmit(
         &mut self,
         machine: usize,
@@ -89,7 +90,8 @@ impl World {
         self.arrive(machine, remote, bytes, is_damaged);
     }
 
-    /// Sends a multicast datagram to all other machines of the same home. The internet does not forward multicast.
+    /// Sends a multicast datagram to all other machines of the same home. The internet does not
+    /// forward multicast.
     fn multicast(&mut self, machine: usize, from: SocketAddr, bytes: &[u8]) {
         let realm = self.machines[machine].realm;
         let is_neighbour =

@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use wire::datagram::{Datagram, OVERHEAD};
 use wire::{Chain, InviteId};
 
-/// Session slots that each peer may occupy: three sessions, and one attempt per second for five seconds under each of
-/// three network secrets, with some reserve.
+/// Session slots that each peer may occupy: three sessions, and one attempt per second for five
+/// seconds under each of three network secrets, with some reserve.
 const PLACES_PER_PEER_MAX: usize = 24;
 /// Maximum length of a datagram: a control message, or the longest packet of a scenario.
 const DATAGRAM_LENGTH_MAX: usize = 1500 + OVERHEAD;
@@ -46,8 +46,8 @@ impl World {
         }
     }
 
-    /// Checks that no admin admits two machines with one invite. Different nodes may do so if they cannot reach each
-    /// other; `scenario::apart` checks that only one of the machines stays.
+    /// Checks that no admin admits two machines with one invite. Different nodes may do so if they
+    /// cannot reach each other; `scenario::apart` checks that only one of the machines stays.
     pub(super) fn check_enrolment(&mut self, machine: usize, invite: InviteId, chain: &Chain) {
         let signer = |chain: &Chain| chain.admin().map(|admin| admin.node);
         let is_second = |earlier: &Chain| {
@@ -66,8 +66,8 @@ impl World {
         }
     }
 
-    /// Checks a packet that a machine writes to its TUN: it is unaltered, arrives once, and comes from the member that
-    /// owns its source address.
+    /// Checks a packet that a machine writes to its TUN: it is unaltered, arrives once, and comes
+    /// from the member that owns its source address.
     pub(super) fn deliver(&mut self, machine: usize, packet: &[u8]) {
         let Some(number) = self.ledger.number(packet) else {
             self.violate(format!("machine {machine} gets a packet that nobody sent"));
@@ -94,8 +94,8 @@ impl World {
         let Some(view) = self.view(machine) else {
             return;
         };
-        // The owner of an address may just have changed, but no machine accepts packets for an address that is not its
-        // own.
+        // The owner of an address may just have changed, but no machine accepts packets for an
+        // address that is not its own.
         if ![
             IpAddr::V4(view.own.ipv4.addr()),
             IpAddr::V6(view.own.ipv6()),
@@ -129,8 +129,8 @@ impl World {
     /// Delivers a damaged datagram, and checks that the machine rejects it and changes no state.
     pub(super) fn arrive_damaged(&mut self, machine: usize, remote: Remote, bytes: Vec<u8>) {
         if let Some(Datagram::Labelled(_)) = Datagram::parse(&bytes) {
-            // A relay cannot detect the damage. The end of the circuit does, and is checked only through the packets
-            // that it delivers.
+            // A relay cannot detect the damage. The end of the circuit does, and is checked only
+            // through the packets that it delivers.
             self.inbound(machine, remote, bytes);
             return self.drive(machine);
         }

@@ -1,5 +1,5 @@
-//! Does the work of the daemon: passes datagrams and packets through the fast path and to the Node, then carries out
-//! the Node's outputs until it waits.
+//! Does the work of the daemon: passes datagrams and packets through the fast path and to the Node,
+//! then carries out the Node's outputs until it waits.
 
 use super::{ScheduledEvent, World};
 use crate::machine::{MachineState, Write};
@@ -10,10 +10,11 @@ use overlay::{JoinOutput, Output};
 use std::time::Duration;
 use wire::offload::Offload;
 
-/// Longest datagram that a machine can send in one piece, in bytes: Ethernet's MTU minus the headers of IPv4 and UDP.
+/// Longest datagram that a machine can send in one piece, in bytes: Ethernet's MTU minus the
+/// headers of IPv4 and UDP.
 const DATAGRAM_MAX: usize = 1472;
-/// Maximum number of outputs of a Node at one instant before it must wait. Sending all records to all peers takes
-/// fewer.
+/// Maximum number of outputs of a Node at one instant before it must wait. Sending all records to
+/// all peers takes fewer.
 const POLLS_MAX: usize = 5_000;
 
 impl World {
@@ -387,8 +388,8 @@ impl World {
         }
     }
 
-    /// Finishes all writes, as a daemon does before it replies to a command. Returns whether the last write of `file`
-    /// succeeded.
+    /// Finishes all writes, as a daemon does before it replies to a command. Returns whether the
+    /// last write of `file` succeeded.
     pub(super) fn flush(&mut self, machine: usize, file: StateFile) -> bool {
         self.machines[machine].disk.went_well.remove(&file);
         self.drive(machine);

@@ -22,8 +22,8 @@ pub struct Home {
 }
 
 impl World {
-    /// Builds homes with the given numbers of machines, which are off. All homes behind a NAT use the same prefix
-    /// 192.168.1.0/24.
+    /// Builds homes with the given numbers of machines, which are off. All homes behind a NAT use
+    /// the same prefix 192.168.1.0/24.
     pub fn homes(&mut self, homes: &[(Kind, usize)]) -> Vec<Home> {
         homes
             .iter()
@@ -52,8 +52,8 @@ impl World {
         }
     }
 
-    /// Adds a router with the outer address `wan` to a segment, and returns the segment behind it. Two routers in a row
-    /// make a double NAT.
+    /// Adds a router with the outer address `wan` to a segment, and returns the segment behind it.
+    /// Two routers in a row make a double NAT.
     pub fn add_router(
         &mut self,
         behaviour: impl Into<Behaviour>,
@@ -87,7 +87,8 @@ impl World {
         self.add_machine_in(realm, name, vec![SocketAddr::new(ip, PORT)])
     }
 
-    /// An address for another machine behind a firewall: the one after its last neighbour's, in the same /24.
+    /// An address for another machine behind a firewall: the one after its last neighbour's, in the
+    /// same /24.
     fn public_address_in(&mut self, realm: Realm) -> IpAddr {
         let mut neighbours = self
             .machines
@@ -102,9 +103,9 @@ impl World {
         }
     }
 
-    /// An unused public IPv4 address, alternately from the two halves of the benchmarking network (RFC 2544): a node
-    /// believes in its own public address only if observers in two networks report it. Each address is in a separate
-    /// /24 while there are enough of them.
+    /// An unused public IPv4 address, alternately from the two halves of the benchmarking network
+    /// (RFC 2544): a node believes in its own public address only if observers in two networks
+    /// report it. Each address is in a separate /24 while there are enough of them.
     pub fn new_public_address(&mut self) -> IpAddr {
         self.public_addresses += 1;
         let [round, subnet] = (self.public_addresses / 2).to_be_bytes();

@@ -1,4 +1,5 @@
-//! The actions of users and operators: set up, start, stop and move machines, send packets, and give commands.
+//! The actions of users and operators: set up, start, stop and move machines, send packets, and
+//! give commands.
 
 use super::World;
 use crate::ledger::Sent;
@@ -190,7 +191,8 @@ impl World {
         self.kill(machine);
     }
 
-    /// Changes the underlay addresses of a machine. If its daemon does not notice, a NAT has assigned another port.
+    /// Changes the underlay addresses of a machine. If its daemon does not notice, a NAT has
+    /// assigned another port.
     pub fn roam(&mut self, machine: usize, addresses: Vec<SocketAddr>, notices: bool) {
         self.trace
             .note(self.at, machine, &format!("roams to {addresses:?}"), &[]);
@@ -230,8 +232,8 @@ impl World {
         Some(result)
     }
 
-    /// Creates an invite and saves it before returning it. Returns `None` if the machine is not an admin or cannot
-    /// write.
+    /// Creates an invite and saves it before returning it. Returns `None` if the machine is not an
+    /// admin or cannot write.
     pub fn invite(&mut self, machine: usize, request: &InviteRequest) -> Option<Invite> {
         let invite = self
             .command(machine, |node, now| node.invite(request, now))?
@@ -287,7 +289,8 @@ impl World {
         self.send_packet(from, to, family, false)
     }
 
-    /// Like [`World::send`], for a TCP segment. All segments between two addresses belong to one flow.
+    /// Like [`World::send`], for a TCP segment. All segments between two addresses belong to one
+    /// flow.
     pub fn send_segment(&mut self, from: usize, to: usize, family: Family) -> Option<usize> {
         self.send_packet(from, to, family, true)
     }
@@ -308,14 +311,15 @@ impl World {
         Some(number)
     }
 
-    /// A malicious member sends a packet with a forged source address. Returns its number in the ledger.
+    /// A malicious member sends a packet with a forged source address. Returns its number in the
+    /// ledger.
     pub fn spoof(&mut self, from: usize, to: usize, source: IpAddr) -> Option<usize> {
         let destination = self.mesh_address(to, family_of(source))?;
         self.lie(from, to, source, destination)
     }
 
-    /// A malicious member sends a packet with a destination address that the receiver does not own. Returns its number
-    /// in the ledger.
+    /// A malicious member sends a packet with a destination address that the receiver does not own.
+    /// Returns its number in the ledger.
     pub fn misdirect(&mut self, from: usize, to: usize, destination: IpAddr) -> Option<usize> {
         let source = self.mesh_address(from, family_of(destination))?;
         self.lie(from, to, source, destination)

@@ -48,8 +48,8 @@ impl World {
         Some(result)
     }
 
-    /// Lets a malicious machine publish a service regardless of who owns the name. The machine restarts with a forged
-    /// claim on its disk, as if it had held the name for a long time.
+    /// Lets a malicious machine publish a service regardless of who owns the name. The machine
+    /// restarts with a forged claim on its disk, as if it had held the name for a long time.
     pub fn squat(&mut self, machine: usize, published: PublishedService) {
         self.kill(machine);
         self.trace.note(

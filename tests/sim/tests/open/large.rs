@@ -4,7 +4,8 @@ use super::HOUR;
 use sim::large_network::OpenNetwork;
 use std::net::Ipv4Addr;
 
-/// Grows a network within an hour, and replaces its members every four hours on average, during a flood from one /16.
+/// Grows a network within an hour, and replaces its members every four hours on average, during a
+/// flood from one /16.
 fn stays_connected_and_quiet(size: usize, admins: u32, hours: usize, bytes_per_second_max: u64) {
     let limit = 4 * size as u32;
     let stay = 4 * HOUR;

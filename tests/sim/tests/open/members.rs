@@ -141,7 +141,8 @@ fn joining_and_leaving_cost_bystanders_nothing() {
     let join = (churn - idle) / 30;
     let idle = idle / 400 / 20;
     println!(
-        "bystanders send {quiet} B, and {busy} B during churn; a visit costs {join} B, a session {idle} B/s"
+        "bystanders send {quiet} B, and {busy} B during churn; a visit costs {join} B, a session \
+         {idle} B/s"
     );
     assert_eq!(known(&world), before);
     assert!(busy < quiet + quiet / 4 && join <= COSTS.join && idle <= COSTS.idle);

@@ -9,10 +9,11 @@ use sim::{Family, World, any_member};
 const MACHINES: usize = 32;
 /// Number of machines with public addresses.
 const OPEN: usize = 8;
-/// Maximum number of sessions of an ordinary node: its neighbours, nodes that have it as a neighbour, its anchors, and
-/// one for relaying.
+/// Maximum number of sessions of an ordinary node: its neighbours, nodes that have it as a
+/// neighbour, its anchors, and one for relaying.
 const SESSIONS_MAX: usize = 14;
-/// An anchor also keeps sessions with all other anchors, and three in eight of the other nodes use it as their anchor.
+/// An anchor also keeps sessions with all other anchors, and three in eight of the other nodes use
+/// it as their anchor.
 const SESSIONS_OF_ANCHOR_MAX: usize = 28;
 
 /// A network that has been idle for so long that unneeded sessions have ended.

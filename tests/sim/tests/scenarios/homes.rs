@@ -7,8 +7,8 @@ use sim::{Family, Home, Realm, World, any_member};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// Creates homes with the given numbers of machines. The first machine of the first home creates the network, and the
-/// others join it.
+/// Creates homes with the given numbers of machines. The first machine of the first home creates
+/// the network, and the others join it.
 fn settle(homes: &[(Kind, usize)]) -> (World, Vec<Home>) {
     settle_in(World::new(11), homes)
 }
@@ -141,8 +141,8 @@ fn machines_measure_mapping_lifetimes_with_a_reachable_neighbour() {
         (Kind::PortRestricted, 1),
         (Kind::PortRestricted, 1),
     ];
-    // The result must not depend on which node has the lowest ID. Nodes behind NATs receive nothing from a socket that
-    // only measures, and must not conclude anything from that.
+    // The result must not depend on which node has the lowest ID. Nodes behind NATs receive nothing
+    // from a socket that only measures, and must not conclude anything from that.
     for seed in 0..8 {
         let (mut world, homes) = settle_in(World::new(seed), &homes);
         world.run_for(300 * SECOND).unwrap();

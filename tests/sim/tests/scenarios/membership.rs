@@ -171,7 +171,8 @@ fn a_live_session_ends_even_if_the_peer_is_unaware_of_its_revocation() {
     );
 }
 
-/// Creates a network with an admin and a member that the admin has enrolled. Then the founder revokes the admin.
+/// Creates a network with an admin and a member that the admin has enrolled. Then the founder
+/// revokes the admin.
 fn revoke_an_admin(prepare: impl FnOnce(&mut World, usize)) -> World {
     let mut world = network(2, 120 * SECOND);
     let admin = enrol(
@@ -324,7 +325,8 @@ fn members_that_missed_different_epochs_update_each_other() {
     revoke(&mut world, 4);
     world.run_for(15 * SECOND).unwrap();
     assert_eq!(world.view(0).unwrap().epoch, 3);
-    // Machine 2 is in the first epoch and machine 1 in the second. The admin that changed the epochs is off.
+    // Machine 2 is in the first epoch and machine 1 in the second. The admin that changed the
+    // epochs is off.
     world.kill(0);
     world.start(2);
     world.start(1);

@@ -1,4 +1,5 @@
-//! Partitions, roaming, restarts and rekeying: which nodes remain connected, and which packets are lost.
+//! Partitions, roaming, restarts and rekeying: which nodes remain connected, and which packets are
+//! lost.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! How soon traffic continues after a machine, its router or a relay has changed. `netns-tests/tests/paths` causes the
-//! same events on real machines, without time limits.
+//! How soon traffic continues after a machine, its router or a relay has changed.
+//! `netns-tests/tests/paths` causes the same events on real machines, without time limits.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -172,8 +172,9 @@ fn traffic_continues_when_a_hop_fails() {
     }
 }
 
-/// Causes an outage of the machine in the home for each peer, once with traffic from the machine and once with traffic
-/// to it. `outage` gets the machine, and the sender and the receiver of that traffic.
+/// Causes an outage of the machine in the home for each peer, once with traffic from the machine
+/// and once with traffic to it. `outage` gets the machine, and the sender and the receiver of that
+/// traffic.
 fn after_each_outage(outage: fn(&mut World, usize, [usize; 2])) {
     for seed in 0..SEEDS {
         let Scene {

@@ -80,8 +80,8 @@ fn lost_messages_do_not_prolong_a_lease() {
             .run_until(3 * SECOND, |world| all_see(world, &[1]))
             .unwrap()
     );
-    // The isolated node reports that it is unhealthy, which no other node receives. All learn of it after the partition
-    // has healed.
+    // The isolated node reports that it is unhealthy, which no other node receives. All learn of it
+    // after the partition has healed.
     world.network.groups = vec![0, 1];
     world.report_health(1, &web(), false);
     world.run_for(5 * SECOND).unwrap();
@@ -169,7 +169,8 @@ fn the_instance_in_use_stays_first_while_healthy_and_fails_over_to_the_nearest()
     );
 }
 
-/// Two machines claim the same name during a partition. Returns how long it takes until all agree after it has healed.
+/// Two machines claim the same name during a partition. Returns how long it takes until all agree
+/// after it has healed.
 fn claim_apart(seed: u64) -> Result<Duration, Violation> {
     let mut random = Random::new(seed);
     let machines = 3 + random.below(3);
@@ -230,7 +231,8 @@ fn claim_apart(seed: u64) -> Result<Duration, Violation> {
                     .instances
                     .iter()
                     .filter(|i| i.node == world.machines()[loser].id());
-                // If the name was shared with the loser, the holder keeps it as long as the loser's instance exists.
+                // If the name was shared with the loser, the holder keeps it as long as the loser's
+                // instance exists.
                 (is_kept || service.owner == world.machines()[loser].id()) && instances.count() == 1
             })
         })
@@ -254,7 +256,8 @@ fn conflicting_claims_converge_on_all_nodes_after_a_partition() {
     assert_eq!(took.len(), ROUNDS as usize);
 }
 
-/// The oldest member claims another node's name, with or without a partition, and with or without a running admin.
+/// The oldest member claims another node's name, with or without a partition, and with or without a
+/// running admin.
 fn attempt_takeover(seed: u64) -> Result<(), Violation> {
     let mut random = Random::new(seed);
     let machines = 4;
@@ -324,7 +327,8 @@ fn nobody_takes_over_a_name_that_an_admin_has_attested() {
 fn an_old_disk_does_not_revive_a_name_on_up_to_date_nodes() {
     let mut world = network(3, 120 * SECOND);
     publish(&mut world, 1, numbered("web", 1, Sharing::Owner));
-    // Wait until everything is written, because a malicious member will present these old files again.
+    // Wait until everything is written, because a malicious member will present these old files
+    // again.
     world.run_for(40 * SECOND).unwrap();
     let old = world.machines()[2].disk.files().clone();
     world.unpublish(1, &web(), None).unwrap().unwrap();

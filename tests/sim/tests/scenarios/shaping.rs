@@ -1,4 +1,5 @@
-//! Shaping and the choice of paths between whole nodes. `shaper/tests/links` tests the congestion control.
+//! Shaping and the choice of paths between whole nodes. `shaper/tests/links` tests the congestion
+//! control.
 
 use super::*;
 use overlay::{Diversion, PathView, PeerView, ShapingState};
@@ -46,8 +47,8 @@ fn view(world: &World, at: usize, of: usize) -> PeerView {
         .unwrap()
 }
 
-/// Sends 20 packets a second in both directions between the first two machines. Returns the number of changes of the
-/// first one's path, and the delays of the packets.
+/// Sends 20 packets a second in both directions between the first two machines. Returns the number
+/// of changes of the first one's path, and the delays of the packets.
 fn exchange(world: &mut World, seconds: u32) -> (usize, Vec<Option<Duration>>) {
     let mut paths = vec![view(world, 0, 1).path];
     let mut numbers = vec![];
@@ -154,7 +155,8 @@ fn segments_arrive_once_and_in_order_and_never_delay_other_packets() {
         ..delayed(20)
     };
     let mut world = with_link(2, conditions);
-    // Segments in flight during a rekey are not repaired, and the first session is soon replaced by a post-quantum one.
+    // Segments in flight during a rekey are not repaired, and the first session is soon replaced by
+    // a post-quantum one.
     world.run_for(5 * SECOND).unwrap();
     assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::On(1));
     let (mut segments, mut others) = (vec![], vec![]);

@@ -17,7 +17,8 @@ fn is_new(world: &World, machine: usize) -> bool {
     world.machines()[machine].revisions.highest() == Revision::CURRENT
 }
 
-/// Machines with the earliest revision. Each has a guest and a subnet route, which this revision does not support yet.
+/// Machines with the earliest revision. Each has a guest and a subnet route, which this revision
+/// does not support yet.
 fn early(seed: u64) -> World {
     let mut world = World::new(seed);
     for machine in 0..MACHINES {
@@ -98,8 +99,8 @@ fn known(world: &World, machine: usize) -> [BTreeSet<NodeId>; 2] {
     ]
 }
 
-/// Whether a machine knows the right guests and routes: with the current revision, those of all machines that ever ran
-/// it, and none with an older revision.
+/// Whether a machine knows the right guests and routes: with the current revision, those of all
+/// machines that ever ran it, and none with an older revision.
 fn knows_its_share(world: &World, machine: usize, ever: &BTreeSet<NodeId>) -> bool {
     let nothing = BTreeSet::new();
     let expected = if is_new(world, machine) {
@@ -120,7 +121,8 @@ fn compared(world: &World) -> u64 {
         .sum()
 }
 
-/// Waits until all machines are connected and have the right records, and checks that they then stop comparing records.
+/// Waits until all machines are connected and have the right records, and checks that they then
+/// stop comparing records.
 fn settle(world: &mut World, ever: &BTreeSet<NodeId>, what: &str) {
     let has_all =
         |world: &World| (0..MACHINES).all(|machine| knows_its_share(world, machine, ever));

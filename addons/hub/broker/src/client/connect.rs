@@ -169,7 +169,8 @@ impl Broker {
         }
     }
 
-    /// Disconnects an earlier client with the same ID. Returns that client's session if it is resumed.
+    /// Disconnects an earlier client with the same ID. Returns that client's session if it is
+    /// resumed.
     pub(super) fn take_over(
         &mut self,
         owner: &str,

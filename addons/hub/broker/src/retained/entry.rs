@@ -85,7 +85,8 @@ impl Entry {
         self.origin == node || self.account() == node
     }
 
-    /// The hub whose quota the entry uses. A hub cannot use the quota of others by claiming them as the origin.
+    /// The hub whose quota the entry uses. A hub cannot use the quota of others by claiming them as
+    /// the origin.
     pub(super) fn account(&self) -> &NodeId {
         self.supplier.as_ref().unwrap_or(&self.origin)
     }

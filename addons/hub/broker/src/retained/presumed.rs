@@ -1,5 +1,6 @@
-//! Retained wills that were published for a silent hub. Such a will only hides the real entry of its topic, because the
-//! client may be alive. The real entry keeps following the mesh, and is visible again when that hub is back.
+//! Retained wills that were published for a silent hub. Such a will only hides the real entry of
+//! its topic, because the client may be alive. The real entry keeps following the mesh, and is
+//! visible again when that hub is back.
 
 use super::{Entry, Retained};
 use crate::context::Context;
@@ -14,7 +15,8 @@ impl Retained {
             return false;
         }
         if !self.entries.contains_key(&topic) {
-            // Searches walk the real entries, so the topic needs one. This tombstone loses to any other.
+            // Searches walk the real entries, so the topic needs one. This tombstone loses to any
+            // other.
             let empty = Message::new(Content {
                 topic: topic.clone(),
                 retain: true,

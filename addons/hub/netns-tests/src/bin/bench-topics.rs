@@ -1,5 +1,6 @@
-//! `bench topics`: compares the hub with mosquitto on one machine, and with bridged mosquitto brokers on two. The bridge
-//! runs through the same mesh. One publisher sends to one subscriber, with MQTT 3.1.1.
+//! `bench topics`: compares the hub with mosquitto on one machine, and with bridged mosquitto
+//! brokers on two. The bridge runs through the same mesh. One publisher sends to one subscriber,
+//! with MQTT 3.1.1.
 
 use std::io::{BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -13,14 +14,16 @@ use netns_tests::{
 };
 
 const HUB_PORT: u16 = 1883;
-/// The brokers' ports, each with its `set_tcp_nodelay` setting. One setting gives lower latency and the other higher
-/// throughput; the better result is reported.
+/// The brokers' ports, each with its `set_tcp_nodelay` setting. One setting gives lower latency and
+/// the other higher throughput; the better result is reported.
 const MOSQUITTO: [(u16, bool); 2] = [(1884, true), (1885, false)];
-/// By default, mosquitto has only 20 messages in flight, which would favour the hub. With persistence, it saves its
-/// state every 30 minutes, and does not wait for the disk before it acknowledges.
+/// By default, mosquitto has only 20 messages in flight, which would favour the hub. With
+/// persistence, it saves its state every 30 minutes, and does not wait for the disk before it
+/// acknowledges.
 const SETTINGS: &str = "max_inflight_messages 1000\npersistence true";
 const PAYLOAD: [u8; 64] = [0; 64];
-/// Messages in one write. Two bursts are under way at a time, which is below both brokers' queue limits.
+/// Messages in one write. Two bursts are under way at a time, which is below both brokers' queue
+/// limits.
 const BURST: u16 = 200;
 const LATENCY_SAMPLES: usize = 2000;
 
@@ -105,9 +108,9 @@ fn measure(arguments: &Options) -> Result<(), String> {
         .map(|(port, brokers)| (*port, brokers.each_ref().map(Process::pid)));
     let contenders = [(HUB_PORT, hubs.each_ref().map(Hub::pid)), first, second];
 
-    let mut text =
-        "| machines | QoS | session | messages/s | p50, µs | p99, µs | CPU, µs/message |\n|---|---|---|---|---|---|---|\n"
-            .to_owned();
+    let mut text = "| machines | QoS | session | messages/s | p50, µs | p99, µs | CPU, µs/message \
+         |\n|---|---|---|---|---|---|---|\n"
+        .to_owned();
     for case in CASES {
         let to = [&a, &b][case.machines - 1];
         let duration = Duration::from_secs(arguments.seconds.into());
@@ -166,7 +169,8 @@ struct Flow {
 
 impl Flow {
     fn open(machines: [&Machine; 2], port: u16, case: Case) -> Self {
-        // A persistent session outlives its flow, so it has a topic of its own. The even ones are bridged.
+        // A persistent session outlives its flow, so it has a topic of its own. The even ones are
+        // bridged.
         let topic = b'0' + case.machines as u8 + 2 * u8::from(case.is_persistent);
         let qos = case.qos;
         let publisher = Client::connect(machines[0], port, false);

@@ -1,4 +1,5 @@
-//! Channels between programs of the unmodified npm package `@livestore/webmesh`, in Node.js and in Chromium.
+//! Channels between programs of the unmodified npm package `@livestore/webmesh`, in Node.js and in
+//! Chromium.
 
 #![cfg(test)]
 
@@ -290,7 +291,8 @@ fn page(machine: &Machine, script: &str, options: &Value) -> Process {
     ])
 }
 
-/// Returns the path of a script that includes its packages. Node.js also starts much faster from one file.
+/// Returns the path of a script that includes its packages. Node.js also starts much faster from
+/// one file.
 fn bundle(machine: &Machine, script: &str) -> String {
     let modules = crate::node_modules();
     let [source, bundle] = ["source", "bundle"]

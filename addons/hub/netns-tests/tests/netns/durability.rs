@@ -27,8 +27,10 @@ fn a_retained_value_outlives_its_machine_and_a_will_follows_its_hubs_return() {
     let lab = Lab::new();
     let (server, _, laptop, _) = lab.pair();
     let [mut hub, mut other] = Hub::linked([&server, &laptop]);
-    server
-        .shell("mosquitto_pub -r -q 1 -t house/door -m unlock; mosquitto_pub -r -q 1 -t house/old -m config");
+    server.shell(
+        "mosquitto_pub -r -q 1 -t house/door -m unlock; mosquitto_pub -r -q 1 -t house/old \
+            -m config",
+    );
     let await_retained = |hub: &Hub, count: u64| {
         wait_until("the copies have arrived", DEADLINE, || {
             (hub.status()["topics"]["retained"] == count).then_some(())
@@ -110,7 +112,8 @@ fn a_message_is_not_acknowledged_if_the_disk_fails() {
     );
 }
 
-/// Starts a node and a hub with a disk of this size. The topics `bulk` and `other` each get an absent subscriber.
+/// Starts a node and a hub with a disk of this size. The topics `bulk` and `other` each get an
+/// absent subscriber.
 fn start_on_disk(machine: &Machine, mebibytes: u32) -> AddOn<'_> {
     machine.up();
     // The arguments are `hopmesh --state-dir DIRECTORY …`.
@@ -148,8 +151,8 @@ fn publish(machine: &Machine, topic: &str, count: u64) -> u64 {
     count - (dropped() - before)
 }
 
-/// Receives this number of messages from `bulk`, until only `rest` bytes are queued. With `-C`, mosquitto would exit
-/// before its last acknowledgements have arrived.
+/// Receives this number of messages from `bulk`, until only `rest` bytes are queued. With `-C`,
+/// mosquitto would exit before its last acknowledgements have arrived.
 fn drain(machine: &Machine, count: u64, rest: u64) {
     let subscriber = machine.start(&[
         "mosquitto_sub",

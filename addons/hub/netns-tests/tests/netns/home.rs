@@ -1,4 +1,5 @@
-//! The clients of a real home: devices on the LAN, a mosquitto bridge, old devices and large messages.
+//! The clients of a real home: devices on the LAN, a mosquitto bridge, old devices and large
+//! messages.
 #![cfg(test)]
 
 use std::fs;
@@ -141,7 +142,8 @@ fn a_device_with_tls_verifies_the_hub_and_cannot_connect_without_it() {
     let subscriber = subscribe(&a, "-t door/state -C 2");
     for version in ["tlsv1.2", "tlsv1.3"] {
         let options = format!(
-            "-p 8883 --cafile {authority:?} --tls-version {version} -u door -P example -t door/state"
+            "-p 8883 --cafile {authority:?} --tls-version {version} -u door -P example -t \
+             door/state"
         );
         assert_eq!(publish(&door, &options), "");
     }

@@ -110,7 +110,8 @@ fn a_stopped_subscriber_affects_nobody_else() {
     let [_hub, hub] = Hub::linked([&a, &b]);
     let mut stopped = subscribe(&b, "-t bulk -q 1");
     stopped.signal(Signal::STOP);
-    // Each round fits into a queue, so that a busy machine cannot make the other subscriber lose messages.
+    // Each round fits into a queue, so that a busy machine cannot make the other subscriber lose
+    // messages.
     for _ in 0..3 {
         let other = subscribe(&b, "-t bulk -q 1 -C 100 -F '> %l'");
         a.shell("head -c 50000 /dev/zero | mosquitto_pub -t bulk -q 1 -s --repeat 100");

@@ -1,4 +1,5 @@
-//! The switches of three hubs in virtual time, with a model of the webmesh package as their programs.
+//! The switches of three hubs in virtual time, with a model of the webmesh package as their
+//! programs.
 
 #![cfg(test)]
 
@@ -402,7 +403,8 @@ impl World {
         self.run(100);
     }
 
-    /// Runs the simulation. Frames take one step in each direction, so a closing connection loses some.
+    /// Runs the simulation. Frames take one step in each direction, so a closing connection loses
+    /// some.
     fn run(&mut self, duration_ms: u64) {
         for _ in 0..duration_ms / STEP_MS {
             for program in self

@@ -1,5 +1,5 @@
-//! A model of a program of the webmesh package with one channel: its timeouts, its resends and its memory of IDs.
-//! It panics wherever the package would break.
+//! A model of a program of the webmesh package with one channel: its timeouts, its resends and its
+//! memory of IDs. It panics wherever the package would break.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

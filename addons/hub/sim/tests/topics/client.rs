@@ -108,7 +108,8 @@ impl Client {
         Self(id)
     }
 
-    /// A clean session with a will. `flags` has the will's QoS and retain flag, as in the header of a PUBLISH.
+    /// A clean session with a will. `flags` has the will's QoS and retain flag, as in the header of
+    /// a PUBLISH.
     pub(crate) fn with_will(
         mesh: &mut Mesh,
         hub: usize,

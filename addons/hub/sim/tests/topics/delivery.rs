@@ -406,7 +406,8 @@ fn a_qos_2_message_keeps_its_packet_id_after_a_crash() {
     let mesh = &mut mesh(1, 0);
     let subscriber = Client::connect(mesh, 0, "uid:0", "s").subscribe(mesh, "t");
     let publisher = Client::clean(mesh, 0);
-    // The message waits for room among the 256 in flight, so it is sent in a round without any other sync.
+    // The message waits for room among the 256 in flight, so it is sent in a round without any
+    // other sync.
     (0..257).for_each(|_| publisher.publish(mesh, "t", "earlier", 1));
     publisher.publish(mesh, "t", "once", 2);
     [1, 2]

@@ -1,4 +1,5 @@
-//! The MQTT brokers of several hubs in virtual time. `addons/hub/netns-tests` checks the protocol with real clients.
+//! The MQTT brokers of several hubs in virtual time. `addons/hub/netns-tests` checks the protocol
+//! with real clients.
 
 mod client;
 mod delivery;

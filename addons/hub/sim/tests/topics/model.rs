@@ -1,5 +1,5 @@
-//! The guarantees of `addons/hub/topics.md` as a reference model, under random combinations of partitions, crashes,
-//! restarts, lost writes, slow disks and wrong clocks.
+//! The guarantees of `addons/hub/topics.md` as a reference model, under random combinations of
+//! partitions, crashes, restarts, lost writes, slow disks and wrong clocks.
 
 mod session;
 
@@ -180,7 +180,8 @@ impl World {
         }
     }
 
-    /// QoS 2 arrives exactly once, and QoS 1 at least once, both in order. So do all wills, and one member gets each job.
+    /// QoS 2 arrives exactly once, and QoS 1 at least once, both in order. So do all wills, and one
+    /// member gets each job.
     fn check_messages(&mut self) {
         for (hub, session) in self.sessions.iter().enumerate() {
             assert!(
@@ -222,7 +223,8 @@ impl World {
         );
     }
 
-    /// All hubs and their subscribers have the same value, no later one has replaced it, and each hub keeps it without the others.
+    /// All hubs and their subscribers have the same value, no later one has replaced it, and each
+    /// hub keeps it without the others.
     fn check_retained(&mut self) {
         let value = self.retained(0);
         let writes = &self.model.writes;

@@ -1,7 +1,8 @@
-//! Delivers messages from the other hub to the program. Nothing is queued here: a message that the program
-//! cannot take stays at the sending hub, so a stuck channel never blocks a link.
+//! Delivers messages from the other hub to the program. Nothing is queued here: a message that the
+//! program cannot take stays at the sending hub, so a stuck channel never blocks a link.
 //!
-//! A message keeps its packet ID across restarts of both hubs. The package ignores an ID that it has already seen.
+//! A message keeps its packet ID across restarts of both hubs. The package ignores an ID that it
+//! has already seen.
 
 use hub_engine::encode;
 
@@ -48,8 +49,8 @@ impl Channel {
         ports.send_frame(self.program(), |_| {
             frame::payload(&id, &self.address, &self.record.candidate, payload)
         });
-        // Workers' messages and ignored messages are never acknowledged. The answer to the next packet serves
-        // as their receipt.
+        // Workers' messages and ignored messages are never acknowledged. The answer to the next
+        // packet serves as their receipt.
         if self.belongs_to_worker() {
             ports.send_frame(self.program(), |unique| {
                 frame::probe(&format!("{id}.{unique}"))
@@ -61,7 +62,8 @@ impl Channel {
         }
     }
 
-    /// Handles the program's answer to the packet with this ID, which covers all earlier messages too.
+    /// Handles the program's answer to the packet with this ID, which covers all earlier messages
+    /// too.
     pub(crate) fn handle_receipt(&mut self, id: &str, ports: &mut Ports) {
         let Some(suffix) = id.strip_prefix(&self.id_prefix()) else {
             return;
@@ -79,8 +81,8 @@ impl Channel {
         }
     }
 
-    /// The prefix of packet IDs. It depends on the candidate, because a new channel acknowledges and discards
-    /// the messages for its predecessor.
+    /// The prefix of packet IDs. It depends on the candidate, because a new channel acknowledges
+    /// and discards the messages for its predecessor.
     fn id_prefix(&self) -> String {
         let identity = encode((
             &self.address,

@@ -1,5 +1,5 @@
-//! Carries messages from the program to the other hub. A message is stored, then acknowledged to its sender,
-//! and deleted only when the receiving program has it.
+//! Carries messages from the program to the other hub. A message is stored, then acknowledged to
+//! its sender, and deleted only when the receiving program has it.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -58,8 +58,8 @@ impl Outbound {
 }
 
 impl Channel {
-    /// Handles one attempt of a `send`. The package retries until it gets an acknowledgement, which provides
-    /// back-pressure.
+    /// Handles one attempt of a `send`. The package retries until it gets an acknowledgement, which
+    /// provides back-pressure.
     pub(super) fn handle_payload(
         &mut self,
         payload: &[u8],
@@ -185,7 +185,8 @@ impl Channel {
                 name,
             } = &self.address;
             let text = format!(
-                "dropped the messages of the channel {name:?} from {local:?} to {remote:?}: one end has gone for good"
+                "dropped the messages of the channel {name:?} from {local:?} to {remote:?}: one \
+                 end has gone for good"
             );
             ports.report(text, format!("{} messages", self.queued()), true);
         }

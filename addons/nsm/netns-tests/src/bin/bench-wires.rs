@@ -1,4 +1,5 @@
-//! `bench wires`: compares TCP through a virtual wire with TCP through the mesh, and times the opening of many wires.
+//! `bench wires`: compares TCP through a virtual wire with TCP through the mesh, and times the
+//! opening of many wires.
 
 use std::net::IpAddr;
 use std::process::ExitCode;
@@ -75,7 +76,8 @@ fn measure(arguments: &Options) -> Result<(), String> {
     let p50 = median(&times);
     let p99 = quantile(&times, 0.99);
     text += &format!(
-        "\n{WIRES} wires, one after another: `hopmesh wire connect` took {p50:.0} ms at p50 and {p99:.0} ms at p99, including its own start.\n"
+        "\n{WIRES} wires, one after another: `hopmesh wire connect` took {p50:.0} ms at p50 and \
+         {p99:.0} ms at p99, including its own start.\n"
     );
     text += &format!(
         "The client's node then used {node} MiB, and its manager {manager} MiB. {} rounds. {}\n",

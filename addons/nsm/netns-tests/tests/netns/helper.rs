@@ -3,7 +3,8 @@
 use netns_tests::{AddOn, DEADLINE, Lab, Machine, Process, as_nobody, wait_until};
 use serde_json::{Value, json};
 
-/// Advertises a router through the device, prints the reply, and holds the device until it is deleted.
+/// Advertises a router through the device, prints the reply, and holds the device until it is
+/// deleted.
 const CLIENT: &str = r#"
 import os, socket, sys
 path, namespace, plan = sys.argv[1:]

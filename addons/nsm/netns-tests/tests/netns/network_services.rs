@@ -1,4 +1,5 @@
-//! The manager of network services: registries, selection, contexts, users, leases and scale (addons/nsm/nsm.md).
+//! The manager of network services: registries, selection, contexts, users, leases and scale
+//! (addons/nsm/nsm.md).
 //!
 //! Most assertions are in clients/features.py, which calls the API directly.
 
@@ -72,7 +73,8 @@ fn a_user_keeps_its_identity_and_limits_in_another_network() {
     let a = Lab::new().machine("a");
     a.up();
     let policy = a.folder().join("policy.toml");
-    let rules = "[[allow]]\nfrom = 'node:a'\nto = 'offer:*'\n[[allow]]\nfrom = 'node:a uid/0'\nto = 'wire:db'";
+    let rules = "[[allow]]\nfrom = 'node:a'\nto = 'offer:*'\n[[allow]]\nfrom = 'node:a uid/0'\nto \
+        = 'wire:db'";
     let user = "[[allow]]\nfrom = 'node:a uid/65534'\nto = 'offer:granted'";
     std::fs::write(&policy, format!("default = 'deny'\n{rules}\n{user}\n")).unwrap();
     a.json(&["policy", "set", policy.to_str().unwrap()]);
@@ -111,7 +113,8 @@ fn both_ends_vanish_with_the_other_machine_and_return_with_it() {
         (a.json(&["nsm", "status"])["endpoints"][0]["node"] == "b").then_some(())
     });
     let _wire = agent(&a, &client, "connect db");
-    // The wire of a killed client takes as long to end, so the same wait tests it. A restarted client's wire stays.
+    // The wire of a killed client takes as long to end, so the same wait tests it. A restarted
+    // client's wire stays.
     let third = a.container("t");
     let mut restarted = agent(&a, &third, "connect mesh");
     let device = || third.run(&["ip", "-oneline", "-4", "address"]).ok();

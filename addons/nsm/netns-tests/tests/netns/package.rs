@@ -1,4 +1,5 @@
-//! The package `hopmesh-nsm` on a machine that boots, with the unit from addons/nsm/README.md and permanent wires.
+//! The package `hopmesh-nsm` on a machine that boots, with the unit from addons/nsm/README.md and
+//! permanent wires.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -10,7 +11,8 @@ use serde_json::Value;
 
 const PAGE: &str = include_str!("../../../README.md");
 /// Sends back everything that it receives from the endpoint.
-const ECHO: &str = "systemd-run --collect --unit echo -p NetworkNamespacePath=/run/netns/app bash -c 'exec cat <>/dev/tcp/172.20.0.1/7 >&0'";
+const ECHO: &str = "systemd-run --collect --unit echo -p NetworkNamespacePath=/run/netns/app bash \
+    -c 'exec cat <>/dev/tcp/172.20.0.1/7 >&0'";
 /// Sends SIGHUP to a command that waits for its agent, and checks that its socket is gone.
 const HANG_UP: &str = "waits() { find /run/hopmesh-wire -name '*.report' | grep -q .; }
     hopmesh wire connect missing --netns app --permanent &
@@ -98,8 +100,8 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     reboot_and_close(&mut ada);
     fail_to_take_over(&ada);
 
-    // These agents run outside any unit. The exit's agent has an interface and rules on the host, and enables
-    // forwarding there.
+    // These agents run outside any unit. The exit's agent has an interface and rules on the host,
+    // and enables forwarding there.
     ada.shell("mount -o remount,bind,rw /proc/sys");
     use_the_hosts_namespace(&ada);
     for command in [
@@ -137,7 +139,8 @@ fn stop_the_unit(ada: &Booted) {
         device(ada).is_empty().then_some(())
     });
     ada.shell(
-        "systemctl stop db-wire && rm /run/systemd/system/db-wire.service && systemctl start hopmesh@home",
+        "systemctl stop db-wire && rm /run/systemd/system/db-wire.service && systemctl start \
+         hopmesh@home",
     );
 }
 
@@ -254,9 +257,11 @@ fn make_permanent(ada: &Booted) {
     ada.shell("systemctl disable hopmesh-nsm@home");
 }
 
-/// Checks that a member of the group closes only its own wire, and that an upgrade restarts the agents.
+/// Checks that a member of the group closes only its own wire, and that an upgrade restarts the
+/// agents.
 fn keep_permanent(ada: &Booted) {
-    let member = "setpriv --reuid 65534 --regid hopmesh --clear-groups env XDG_RUNTIME_DIR=/dev/shm/member hopmesh wire";
+    let member = "setpriv --reuid 65534 --regid hopmesh --clear-groups env \
+        XDG_RUNTIME_DIR=/dev/shm/member hopmesh wire";
     ada.shell(&format!(
         "{member} connect db --netns site && {member} close db && rm -r /dev/shm/member"
     ));
@@ -327,7 +332,8 @@ fn reboot_and_close(ada: &mut Booted) {
     });
 }
 
-/// Checks that the takeover finds the second of two equal wires, and reports its end if the unit cannot start.
+/// Checks that the takeover finds the second of two equal wires, and reports its end if the unit
+/// cannot start.
 fn fail_to_take_over(ada: &Booted) {
     let connect = "hopmesh wire connect db --netns app --json";
     let [first, second] = [(); 2].map(|()| {

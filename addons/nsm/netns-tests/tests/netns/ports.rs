@@ -11,7 +11,8 @@ use rustix::process::Signal;
 /// The server's addresses: on the IP wire, then on the Ethernet wire.
 const SERVER: [&str; 4] = ["10.9.0.1", "fd09::1", "10.8.0.1", "fd08::1"];
 
-/// Runs its arguments with a file descriptor store, like systemd. SIGUSR1 kills them, and SIGUSR2 starts them again.
+/// Runs its arguments with a file descriptor store, like systemd. SIGUSR1 kills them, and SIGUSR2
+/// starts them again.
 const SUPERVISOR: &str = r#"
 import fcntl, os, signal, socket, sys
 inbox, store = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM), {}
@@ -55,13 +56,15 @@ fn agent(on: &Machine, inside: &Machine, line: &str) -> Process {
     })
 }
 
-/// Runs a test with a client on `from` and a server on `to`, which an IP wire and an Ethernet wire connect.
+/// Runs a test with a client on `from` and a server on `to`, which an IP wire and an Ethernet wire
+/// connect.
 fn wired(from: &Machine, to: &Machine, test: impl FnOnce(&Machine, &Machine)) {
     let _managers = [from, to].map(Nsm::start);
     let client = from.container("client");
     let server = to.container("server");
     server.ip(
-        "link add br0 up type bridge\naddress add 10.8.0.1/24 dev br0\naddress add fd08::1/64 dev br0 nodad",
+        "link add br0 up type bridge\naddress add 10.8.0.1/24 dev br0\naddress add fd08::1/64 dev \
+         br0 nodad",
     );
     let _agents = [
         agent(

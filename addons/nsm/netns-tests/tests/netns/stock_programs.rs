@@ -1,4 +1,5 @@
-//! The API of Network Service Mesh, used by stand-ins for its stock programs (`clients/`) on two machines behind NATs.
+//! The API of Network Service Mesh, used by stand-ins for its stock programs (`clients/`) on two
+//! machines behind NATs.
 //!
 //! The stand-ins check every path with Rego rules, and exit if it breaks one.
 
@@ -10,7 +11,8 @@ use netns_tests::{DEADLINE, Internet, Machine, NatKind, Process, wait_until};
 use nsm_netns_tests::Nsm;
 use rustix::process::Signal;
 
-/// The endpoint has only these two addresses, so a connection that it has not released blocks the next one.
+/// The endpoint has only these two addresses, so a connection that it has not released blocks the
+/// next one.
 const ENDPOINT: &str = "172.16.1.100";
 const CLIENT: &str = "172.16.1.101";
 /// Keeps a client from choosing again because the test machine is busy.

@@ -104,7 +104,8 @@ fn links(inside: &Machine) -> usize {
         - 1
 }
 
-/// The state of a host, without the MTU of the mesh, which the node raises when it has measured a path.
+/// The state of a host, without the MTU of the mesh, which the node raises when it has measured a
+/// path.
 fn snapshot(host: &Machine) -> String {
     host.host_snapshot()
         .lines()
@@ -218,7 +219,8 @@ fn errors_before_a_request_name_their_remedy() {
             .contains("needs systemd")
     );
 
-    // Root of a user namespace cannot write to /run. Nor may it search the parents of the binary's folder.
+    // Root of a user namespace cannot write to /run. Nor may it search the parents of the binary's
+    // folder.
     let folder = hopmesh().with_file_name("").display().to_string();
     let environment = [
         "env",
@@ -542,7 +544,8 @@ fn a_chain_cannot_be_skipped_and_fails_closed() {
         a.container("capture"),
     ];
     for (service, payload, family) in [("db", "", "inet"), ("lan", "--ethernet", "bridge")] {
-        let chain = "--addresses 10.9.0.0/24 --addresses fd09::/64 --through app=filter --through app=capture";
+        let chain = "--addresses 10.9.0.0/24 --addresses fd09::/64 --through app=filter --through \
+            app=capture";
         let _last = offer(&a, &server, &format!("{service} {payload} {chain}"));
         let hop = |on, inside: &Machine| {
             offer(
@@ -562,7 +565,8 @@ fn a_chain_cannot_be_skipped_and_fails_closed() {
             reaches(&client, "10.9.0.1") && dump.stdout().contains("echo reply")
         });
         let rule = format!(
-            "table {family} t {{ chain c {{ type filter hook forward priority 0; ip protocol icmp drop; }}; }}"
+            "table {family} t {{ chain c {{ type filter hook forward priority 0; ip protocol icmp \
+             drop; }}; }}"
         );
         assert_eq!(filter.run(&["nft", &rule]).ok(), "");
         assert!(!reaches(&client, "10.9.0.1"));
@@ -626,7 +630,8 @@ fn a_podman_container_has_its_wire_until_it_stops() {
     };
     let unprivileged = "--ulimit nofile=1024 --ulimit nproc=1024 --cap-add NET_RAW";
     podman(&format!(
-        "run -d --rm --name app {unprivileged} --network none --rootfs {folder}/root /busybox sleep 120"
+        "run -d --rm --name app {unprivileged} --network none --rootfs {folder}/root /busybox \
+         sleep 120"
     ));
     let done = a
         .launch(
@@ -652,7 +657,8 @@ fn the_policy_decides_who_connects_and_offers() {
     let allow = |service: &str| {
         let path = a.folder().join("policy.toml");
         let rules = format!(
-            "[[allow]]\nfrom = 'node:a'\nto = 'offer:db'\n[[allow]]\nfrom = 'node:b'\nto = 'wire:{service}'"
+            "[[allow]]\nfrom = 'node:a'\nto = 'offer:db'\n[[allow]]\nfrom = 'node:b'\nto = \
+             'wire:{service}'"
         );
         fs::write(&path, format!("default = 'deny'\n{rules}\n")).unwrap();
         a.json(&["policy", "set", path.to_str().unwrap()]);

@@ -1,4 +1,5 @@
-//! `bench share`: how long a visitor waits for the service's first answer, if only the DHT connects the two homes.
+//! `bench share`: how long a visitor waits for the service's first answer, if only the DHT connects
+//! the two homes.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -28,7 +29,8 @@ fn main() -> ExitCode {
 /// Prints the table.
 fn measure(runs: usize) {
     println!(
-        "\n| a visitor opens a link, both behind | runs | within {TARGET_S} s | first answer p50, s | p95, s |"
+        "\n| a visitor opens a link, both behind | runs | within {TARGET_S} s | first answer p50, \
+         s | p95, s |"
     );
     println!("|---|---|---|---|---|");
     let internet = Internet::new();

@@ -1,4 +1,5 @@
-//! The public directory, in a DHT of two implementations. The crate `dht` tests large hostile DHTs in virtual time.
+//! The public directory, in a DHT of two implementations. The crate `dht` tests large hostile DHTs
+//! in virtual time.
 
 use netns_tests::{
     DEADLINE, Echo, Implementation, Internet, LinkConditions, Machine, NatKind, Plan, Process,

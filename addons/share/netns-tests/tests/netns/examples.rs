@@ -1,4 +1,5 @@
-//! The examples of addons/share/README.md between two homes, and the package `hopmesh-share` on a machine that boots.
+//! The examples of addons/share/README.md between two homes, and the package `hopmesh-share` on a
+//! machine that boots.
 
 use std::fs;
 use std::net::UdpSocket;
@@ -42,7 +43,8 @@ impl Example<'_> {
         });
     }
 
-    /// Runs the commands below a heading, and returns their output. `LINK` is the link that was printed last.
+    /// Runs the commands below a heading, and returns their output. `LINK` is the link that was
+    /// printed last.
     fn follow(&mut self, heading: &str) -> String {
         let block = PAGE
             .split_once(&format!("## {heading}\n"))
@@ -83,7 +85,8 @@ impl Example<'_> {
             &format!("hopmesh --state-dir {}", machine.state_dir().display()),
         );
         let script = format!(
-            "cd {} && exec env -i HOME=$PWD PATH={}:/usr/bin PYTHONUNBUFFERED=1 HOPMESH_BOOTSTRAP={} {line}",
+            "cd {} && exec env -i HOME=$PWD PATH={}:/usr/bin PYTHONUNBUFFERED=1 \
+             HOPMESH_BOOTSTRAP={} {line}",
             machine.folder().display(),
             hopmesh().with_file_name("").display(),
             self.bootstrap
@@ -181,7 +184,8 @@ fn the_package_serves_a_visitor_without_a_node_and_then_an_owner() {
     // The files are where certbot would have put them.
     let folder = "/etc/letsencrypt/live/example.org";
     let address = net.underlay4().unwrap();
-    let sign = "req -x509 -newkey ed25519 -nodes -subj /CN=test -addext subjectAltName=DNS:example.org -keyout -";
+    let sign = "req -x509 -newkey ed25519 -nodes -subj /CN=test -addext \
+        subjectAltName=DNS:example.org -keyout -";
     let pem = server.run(&["sh", "-c", &format!("openssl {sign}")]).ok();
     ada.shell(&format!(
         "mkdir -p {folder} && cd {folder} && echo '{pem}' | tee fullchain.pem >privkey.pem"

@@ -1,4 +1,5 @@
-//! Visitors get a direct path wherever members need port prediction or guessing for one (`paths/matrix.rs`).
+//! Visitors get a direct path wherever members need port prediction or guessing for one
+//! (`paths/matrix.rs`).
 //!
 //! One pair runs for each strategy and role. `HOPMESH_MATRIX=full` runs all of them.
 
@@ -30,8 +31,9 @@ const ALL: [Row; 6] = [
         &[Firewall, PortRestricted, LinuxOpenInput, SymBlock512],
     ),
 ];
-/// Guessing fails in two of a hundred tries. Each one needs new routers: if a guess hits a port from which the visitor
-/// has sent, a Linux router with an open input chain maps the owner to another port until its mappings expire.
+/// Guessing fails in two of a hundred tries. Each one needs new routers: if a guess hits a port
+/// from which the visitor has sent, a Linux router with an open input chain maps the owner to
+/// another port until its mappings expire.
 const TRIES: usize = 3;
 
 fn plan(kind: NatKind) -> Plan {
@@ -49,7 +51,8 @@ fn visitors_behind_hard_nats_connect_directly_where_members_do() {
     }
 }
 
-/// Runs the rows in a new lab, and checks the direct paths. For each visitor without one, returns its row up to that visitor.
+/// Runs the rows in a new lab, and checks the direct paths. For each visitor without one, returns
+/// its row up to that visitor.
 fn still_relayed(rows: &[Row]) -> Vec<Row> {
     let internet = Internet::new();
     let [anchor] = internet.anchors(["anchor"]);

@@ -166,7 +166,8 @@ fn a_stopped_link_no_longer_locates_the_owner() {
     let _other = agent.create(&["other", "--port", "8000"]);
     let link = agent.create(&WEB);
     let id = decode(&friend, &link)[48..56].to_vec();
-    // Hello, then a Call within a Forward, as in addons/share/PROTOCOL.md. The Pong ends with the owner's address.
+    // Hello, then a Call within a Forward, as in addons/share/PROTOCOL.md. The Pong ends with the
+    // owner's address.
     let locate = || {
         let socket = friend.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
         socket.connect((anchor.underlay4().unwrap(), 7890)).unwrap();
@@ -190,7 +191,8 @@ fn a_stopped_link_no_longer_locates_the_owner() {
     assert!(late.stderr.contains("stopped sharing"), "{late:?}");
 }
 
-/// With an exit, the mesh address is the source of all traffic, and a gateway on the exit reports it.
+/// With an exit, the mesh address is the source of all traffic, and a gateway on the exit reports
+/// it.
 #[test]
 fn a_link_never_contains_an_address_of_a_mesh_interface() {
     let internet = Internet::new();

@@ -204,7 +204,8 @@ fn a_stranger_with_many_connections_does_not_block_browsers() {
     );
     let url = owner.url(WEB);
     let script = format!(
-        "import socket, signal\nheld = [socket.create_connection(('{}', 443)) for _ in range(600)]\n\
+        "import socket, signal\nheld = [socket.create_connection(('{}', 443)) for _ in \
+         range(600)]\n\
          print('held', flush=True)\nsignal.pause()",
         port.0
     );
@@ -243,7 +244,8 @@ fn a_member_without_a_trusted_certificate_gets_no_link() {
         "an impostor must not get a share"
     );
 
-    // The gateway of a link proves its certificate on each connection. Without that, it does not know the token.
+    // The gateway of a link proves its certificate on each connection. Without that, it does not
+    // know the token.
     owner.trust(&vps);
     let url = owner.url(&named);
     let ana = Browser {

@@ -1,4 +1,5 @@
-//! Tests of `hopmesh-share` in network namespaces. They form one program, because linking takes long.
+//! Tests of `hopmesh-share` in network namespaces. They form one program, because linking takes
+//! long.
 
 mod directory;
 mod examples;

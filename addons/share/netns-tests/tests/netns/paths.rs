@@ -1,4 +1,5 @@
-//! Visitors reach a shared service through NATs, with a DHT of two implementations or with a gateway.
+//! Visitors reach a shared service through NATs, with a DHT of two implementations or with a
+//! gateway.
 
 use std::time::Instant;
 
@@ -78,7 +79,8 @@ fn hides_a_mesh_address_from_the_dht(home: &Router, owner: &Machine, agent: &Sha
     assert!(!is_named(), "the link must not have a mesh address");
 }
 
-/// One test, because the DHT takes long to start. `cargo xtask bench share` measures how long a visitor waits.
+/// One test, because the DHT takes long to start. `cargo xtask bench share` measures how long a
+/// visitor waits.
 #[test]
 fn the_dht_connects_two_homes_without_a_public_member() {
     let internet = Internet::new();

@@ -33,7 +33,8 @@ impl Pod<'_> {
             );
         }
         let variables = spec["env"].items();
-        // The agent sets these variables before it expands any, but Kubernetes does not see later ones.
+        // The agent sets these variables before it expands any, but Kubernetes does not see later
+        // ones.
         let unexpanded = variables
             .iter()
             .filter(|variable| !has_reference(variable["value"].text()));

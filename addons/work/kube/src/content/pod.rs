@@ -144,7 +144,8 @@ impl<'a> Pod<'a> {
         }
     }
 
-    /// The labels that a machine needs, from `nodeSelector`, `nodeName` and the required node affinity.
+    /// The labels that a machine needs, from `nodeSelector`, `nodeName` and the required node
+    /// affinity.
     pub(super) fn node_selector(&self, report: &mut Report) -> Labels {
         let name = self.spec["nodeName"]
             .word()
@@ -184,7 +185,8 @@ impl<'a> Pod<'a> {
                 Ok((expression["key"].text().to_owned(), value.text().to_owned()))
             }
             _ => bail!(
-                "a required nodeAffinity supports only In with one value: label the machines instead"
+                "a required nodeAffinity supports only In with one value: label the machines \
+                 instead"
             ),
         };
         terms
@@ -205,7 +207,8 @@ impl<'a> Pod<'a> {
                     .all(|name| *name == self.id.namespace);
             report.require(
                 is_own,
-                "a required podAntiAffinity can select only the workload's own pods: use nodeSelector",
+                "a required podAntiAffinity can select only the workload's own pods: use \
+                 nodeSelector",
             );
         }
         !terms.is_empty()
@@ -220,7 +223,8 @@ pub(crate) fn account(spec: &Value) -> &str {
         .unwrap_or("default")
 }
 
-/// Whether a pod gets a token. The choice in its specification overrides that of its service account.
+/// Whether a pod gets a token. The choice in its specification overrides that of its service
+/// account.
 pub(crate) fn has_token(spec: &Value, account: &Value) -> bool {
     [spec, account]
         .into_iter()

@@ -1,4 +1,5 @@
-//! Converts a NetworkPolicy. It can close ports, but only the mesh's access policy can tell clients apart.
+//! Converts a NetworkPolicy. It can close ports, but only the mesh's access policy can tell clients
+//! apart.
 
 use serde_json::Value;
 use work_model::Content;

@@ -239,7 +239,8 @@ fn derive(
     derived
 }
 
-/// The revision that a replica runs. If that is no longer known, it is the one before the current one.
+/// The revision that a replica runs. If that is no longer known, it is the one before the current
+/// one.
 fn position(revisions: &[Revision], replica: &Replica) -> usize {
     let known = revisions
         .iter()

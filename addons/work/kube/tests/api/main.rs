@@ -1,4 +1,5 @@
-//! The cases that are hard to produce with kubectl. `addons/work/netns-tests/tests/netns/kubectl.rs` has the others.
+//! The cases that are hard to produce with kubectl.
+//! `addons/work/netns-tests/tests/netns/kubectl.rs` has the others.
 #![cfg(test)]
 
 mod content;

@@ -1,4 +1,5 @@
-//! `bench work`: the idle cost of workloads, the time to replace a replica, and scaling from 0 to 100 replicas.
+//! `bench work`: the idle cost of workloads, the time to replace a replica, and scaling from 0 to
+//! 100 replicas.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -43,7 +44,8 @@ fn measure(arguments: &Options) -> Result<(), String> {
     let p50 = median(&times);
     let p99 = quantile(&times, 0.99);
     text += &format!(
-        "| replacement after the loss of a machine, {count} replicas | p50 {p50:.1} s, p99 {p99:.1} s |\n"
+        "| replacement after the loss of a machine, {count} replicas | p50 {p50:.1} s, p99 \
+         {p99:.1} s |\n"
     );
     scale(first, 0);
     text += &format!(
@@ -84,7 +86,8 @@ fn idle_cost(machine: &Booted) -> String {
         let percent = (after[0] - before[0]) / 1e7 / IDLE.as_secs_f64();
         let mib = after[1] / 1024.0;
         format!(
-            "| idle {name}, with {FEW} replicas in the network | {percent:.3} % of a core, {mib:.1} MiB |\n"
+            "| idle {name}, with {FEW} replicas in the network | {percent:.3} % of a core, \
+             {mib:.1} MiB |\n"
         )
     });
     rows.concat()

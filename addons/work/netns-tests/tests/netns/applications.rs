@@ -27,7 +27,10 @@ fn a_shop_a_stateful_set_and_a_cron_job_run_from_a_registry() {
     Work::offer(a, "--memory 4G --cpus 4");
     copy(a, &["images.sh", "shop.yaml", "others.yaml"]);
     a.shell("cd; . ./images.sh; start_registry; push_servers; push_box old");
-    a.shell("kubectl create secret docker-registry login --docker-server localhost:5000 --docker-username me --docker-password secret");
+    a.shell(
+        "kubectl create secret docker-registry login --docker-server localhost:5000 \
+        --docker-username me --docker-password secret",
+    );
     a.shell("cd; kubectl apply -f shop.yaml -f others.yaml");
 
     prints(
@@ -83,7 +86,8 @@ fn no_request_fails_while_a_deployment_is_updated() {
     a.shell("kubectl set env deployment/web ANSWER=new");
     prints(
         a,
-        "kubectl get pods --selector app=web --no-headers | wc -l; kubectl exec web-0 -- printenv ANSWER",
+        "kubectl get pods --selector app=web --no-headers | wc -l; kubectl exec web-0 -- printenv \
+         ANSWER",
         "1\nnew",
     );
     for machine in [a, b] {

@@ -1,6 +1,7 @@
 //! The commands of `hopmesh work` on five booted machines, each behind its own NAT.
 //!
-//! `laptop` submits the workloads and is switched off. `a`, `b` and `c` run them, and `desk` gives the later commands.
+//! `laptop` submits the workloads and is switched off. `a`, `b` and `c` run them, and `desk` gives
+//! the later commands.
 
 use std::time::{Duration, Instant};
 
@@ -183,9 +184,13 @@ fn a_file_describes_exclusive_work(desk: &Booted) {
 }
 
 fn restarts_leave_replicas_running(desk: &Booted, host: &Booted) {
-    let identity = "systemctl show -p InvocationID 'hopmesh_work-home-web-0.*.service' | grep =; hopmesh work kubeconfig";
+    let identity = "systemctl show -p InvocationID 'hopmesh_work-home-web-0.*.service' | grep =; \
+        hopmesh work kubeconfig";
     let before = host.shell(identity);
-    host.shell("systemctl restart hopmesh-work@home && hopmesh work list && systemctl restart hopmesh@home");
+    host.shell(
+        "systemctl restart hopmesh-work@home && hopmesh work list && systemctl restart \
+        hopmesh@home",
+    );
     // This machine has planned again once it runs a new workload.
     desk.shell(&format!(
         "hopmesh work run later --require node={} -- /bin/sleep infinity",

@@ -60,7 +60,8 @@ fn a_compose_file_starts_updates_and_ends_its_services() {
     });
     let [a, b] = &booted;
 
-    // `migrate` and `web` do not restart, so they succeed only if their dependencies hold. `migrate` must follow its volume.
+    // `migrate` and `web` do not restart, so they succeed only if their dependencies hold.
+    // `migrate` must follow its volume.
     assert!(up(a, &[STORE, OTHERS].concat()).contains("web--my-shop.home.internal:8080"));
     await_output(
         a,

@@ -157,7 +157,8 @@ fn await_standbys(all: &[Booted]) {
 
 fn query(machine: &Booted, sql: &str) -> Option<String> {
     let leader = format!(
-        "host={HOSTS} user=postgres password=change-me target_session_attrs=read-write connect_timeout=2"
+        "host={HOSTS} user=postgres password=change-me target_session_attrs=read-write \
+         connect_timeout=2"
     );
     attempt(
         machine,
@@ -199,7 +200,12 @@ fn ready(witness: &Booted, workload: &str) -> Vec<usize> {
 
 /// Whether a machine has neither the process nor the data of a member.
 fn is_empty(machine: &Booted) -> bool {
-    machine.shell("grep -sx etcd /proc/[0-9]*/comm; find /var/lib/private /var/lib/hopmesh-work* -name 'member-*'; true").is_empty()
+    machine
+        .shell(
+            "grep -sx etcd /proc/[0-9]*/comm; find /var/lib/private /var/lib/hopmesh-work* -name \
+             'member-*'; true",
+        )
+        .is_empty()
 }
 
 fn attempt(machine: &Booted, line: &str) -> Option<String> {

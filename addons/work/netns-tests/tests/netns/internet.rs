@@ -1,4 +1,5 @@
-//! Replicas reach the internet through their own machine, and nothing that is close to that machine.
+//! Replicas reach the internet through their own machine, and nothing that is close to that
+//! machine.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ udp = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM); udp.bind(('::', 7))
 tcp = socket.create_server(('::', 7), family=socket.AF_INET6, dualstack_ipv6=True)
 threading.Thread(target=receive).start(); print('ready')
 while True: threading.Thread(target=serve, args=[tcp.accept()[0]]).start()";
-/// Sends `TAG@ADDRESS` over TCP and UDP to each address. Prints the number of TCP connections that have succeeded.
+/// Sends `TAG@ADDRESS` over TCP and UDP to each address. Prints the number of TCP connections that
+/// have succeeded.
 const KNOCK: &str = "
 import concurrent.futures, socket, sys
 def knock(address):
@@ -47,7 +49,8 @@ const FLOW: &str =
     "import socket, sys; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 5000))
 s.sendto(sys.argv[2].encode(), (sys.argv[1], 7))";
 
-/// Public addresses of the host's second interface. The second prefix of IPv6 has no route, and the last address is alone.
+/// Public addresses of the host's second interface. The second prefix of IPv6 has no route, and the
+/// last address is alone.
 const HOST_SETUP: &str = "link set lan up
 address add 44.1.0.1/24 dev lan
 address add 2a01:1::1/64 dev lan nodad
@@ -64,8 +67,8 @@ route add 2002::/16 via 2a01:1::2
 route add 64:ff9b::/96 via 2a01:1::2
 route add 44.4.0.2 via 44.1.0.2";
 const HOST: [&str; 2] = ["44.1.0.1", "2a01:1::1"];
-/// The neighbour's addresses: on the link, in a prefix without a route, on a route without a prefix, as a router, and
-/// addresses that are not public.
+/// The neighbour's addresses: on the link, in a prefix without a route, on a route without a
+/// prefix, as a router, and addresses that are not public.
 const NEAR: [&str; 12] = [
     "44.1.0.2",
     "2a01:1::2",
@@ -124,7 +127,10 @@ fn replicas_reach_the_internet_and_nothing_near_their_machine() {
     assert!(world.resolves("open.example.org"));
     world.nothing_near_is_reached("first");
     world.the_router_is_not_reached_from_outside(&home);
-    world.host.shell("nft flush ruleset; systemctl stop hopmesh-work@home; systemctl restart hopmesh@home; systemctl start hopmesh-work@home");
+    world.host.shell(
+        "nft flush ruleset; systemctl stop hopmesh-work@home; systemctl restart \
+        hopmesh@home; systemctl start hopmesh-work@home",
+    );
     world.await_internet();
     world.nothing_near_is_reached("flushed");
     world.a_flow_ends_when_the_host_takes_its_address();
@@ -232,7 +238,8 @@ impl World<'_> {
         });
     }
 
-    /// The host reaches the same addresses afterwards, which shows that only the replica is refused.
+    /// The host reaches the same addresses afterwards, which shows that only the replica is
+    /// refused.
     fn nothing_near_is_reached(&self, round: &str) {
         let underlay: Vec<_> = self
             .network

@@ -97,7 +97,8 @@ pub(super) fn install(machine: &Booted) {
     machine.shell("mkdir ~/.kube && hopmesh work kubeconfig > ~/.kube/config");
 }
 
-/// Returns the environment in which the host's programs use the API of a booted machine, from its network namespace.
+/// Returns the environment in which the host's programs use the API of a booted machine, from its
+/// network namespace.
 fn prepare_desk(machine: &Machine, booted: &Booted) -> Vec<String> {
     let home = machine.folder().join("desk");
     fs::create_dir_all(&home).unwrap();

@@ -1,4 +1,5 @@
-//! Tests of `hopmesh-work` in network namespaces. They form one program, because linking takes long.
+//! Tests of `hopmesh-work` in network namespaces. They form one program, because linking takes
+//! long.
 
 mod applications;
 mod commands;

@@ -1,4 +1,5 @@
-//! How the objects of `hopmesh-work` spread between agents. No machine makes an offer, so none needs to boot.
+//! How the objects of `hopmesh-work` spread between agents. No machine makes an offer, so none
+//! needs to boot.
 
 use std::fs;
 use std::time::Duration;
@@ -427,7 +428,8 @@ fn manifest_with(machine: &Machine, text: &str) -> Option<String> {
         .find(|manifest| manifest.contains(text))
 }
 
-/// Writes the next version of the only workload into the store of an agent, which skips its own checks.
+/// Writes the next version of the only workload into the store of an agent, which skips its own
+/// checks.
 fn forge_workload(machine: &Machine, manifest: &str) {
     let store = r#"cd "$0/work/manifests"; d=$(printf %s "$1" | sha256sum | head -c 64); printf %s "$1" > $d; printf $d"#;
     let digest = machine

@@ -141,7 +141,10 @@ fn an_upgrade_keeps_the_pods_and_a_purge_keeps_only_volumes() {
             .contains("volumes of workloads remain")
     );
     await_sleepers(ada, "7777", 0);
-    ada.shell("cd /var/lib/private && ls hopmesh-work-runner/home/persistent/db-0/data && rm -r hopmesh-work-runner");
+    ada.shell(
+        "cd /var/lib/private && ls hopmesh-work-runner/home/persistent/db-0/data && rm -r \
+        hopmesh-work-runner",
+    );
     only_the_user_is_left(ada, &before, "hopmesh-work");
 }
 
@@ -227,7 +230,11 @@ fn a_pod_works_and_is_confined(ada: &Booted, image: Option<&str>) {
         assert_ne!(sh(forbidden).1, 0, "{forbidden}");
     }
     assert_eq!(
-        sh("touch /tmp/shared /cache/a /srv/data/a && ln -s /etc /srv/data/link && ln -s /etc /cache/link").1,
+        sh(
+            "touch /tmp/shared /cache/a /srv/data/a && ln -s /etc /srv/data/link && ln -s /etc \
+            /cache/link"
+        )
+        .1,
         0
     );
     ada.shell(&format!("ls /proc/{pid}/root/tmp/shared"));
@@ -419,7 +426,8 @@ fn the_fence_needs_no_runner(ada: &Booted, image: Option<&str>) {
 fn sockets_of_the_machine_are_unreachable(ada: &Booted) {
     let paths = "['/opt/socket', '/usr/local/socket']";
     let listen = format!(
-        "import os, signal, socket; os.umask(0); all = [socket.create_server(path, family=1) for path in {paths}]; open('/opt/ready', 'w'); signal.pause()"
+        "import os, signal, socket; os.umask(0); all = [socket.create_server(path, family=1) for \
+         path in {paths}]; open('/opt/ready', 'w'); signal.pause()"
     );
     let _ = ada.run(&["systemd-run", "python3", "-c", &listen]).ok();
     wait_until("the sockets exist", PATIENCE, || {
@@ -427,7 +435,8 @@ fn sockets_of_the_machine_are_unreachable(ada: &Booted) {
     });
     start(ada, "web-0", container(None, IDLE), None).unwrap();
     let connect = format!(
-        "python3 -c \"import socket; print([socket.socket(1).connect_ex(path) for path in {paths}])\""
+        "python3 -c \"import socket; print([socket.socket(1).connect_ex(path) for path in \
+         {paths}])\""
     );
     assert_eq!(ada.shell(&connect), "[0, 0]\n");
     assert_eq!(finish(exec(ada, &connect, false)).0, "[111, 111]\n");

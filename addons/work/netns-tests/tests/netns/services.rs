@@ -9,7 +9,8 @@ use work_netns_tests::Work;
 /// Time for one step on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 const CURL: &str = "curl -4 --silent --show-error --max-time 5";
-/// Answers over HTTP and over UDP with `from` and its host name. An error of a client may contain the name alone.
+/// Answers over HTTP and over UDP with `from` and its host name. An error of a client may contain
+/// the name alone.
 const SERVER: &str = "
 import http.server, os, socket, threading
 name = 'from ' + os.environ['HOSTNAME']
@@ -100,7 +101,8 @@ fn deploy(a: &Booted) {
         &store,
     );
     a.shell(
-        "for name in client client--lab; do hopmesh work run $name --require node=a -- /bin/sleep 1d; done",
+        "for name in client client--lab; do hopmesh work run $name --require node=a -- /bin/sleep \
+         1d; done",
     );
 }
 
@@ -372,7 +374,8 @@ fn send(machine: &Booted, method: &str, path: &str, body: &Value) {
         "json"
     };
     let line = format!(
-        "curl --fail-with-body -X {method} -H 'Content-Type: application/{kind}' -d \"$0\" {API}/{path}"
+        "curl --fail-with-body -X {method} -H 'Content-Type: application/{kind}' -d \"$0\" \
+         {API}/{path}"
     );
     let _ = machine.run(&["sh", "-c", &line, &body.to_string()]).ok();
 }

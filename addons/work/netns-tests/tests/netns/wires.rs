@@ -1,4 +1,5 @@
-//! A pod with the annotation of Network Service Mesh gets its wire, if its author may open that wire.
+//! A pod with the annotation of Network Service Mesh gets its wire, if its author may open that
+//! wire.
 
 use std::time::Duration;
 
@@ -80,7 +81,8 @@ fn grant(admin: &Booted, deployer: &Booted, service: &str) {
     await_output(
         deployer,
         &format!(
-            "hopmesh can deployer wire:{service} && ! hopmesh can deployer wire:vault && echo arrived"
+            "hopmesh can deployer wire:{service} && ! hopmesh can deployer wire:vault && echo \
+             arrived"
         ),
         "arrived",
     );
@@ -93,7 +95,8 @@ fn create(machine: &Booted, annotation: &str) -> String {
     let spec = json!({"containers": [container], "terminationGracePeriodSeconds": 1});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
     machine.shell(&format!(
-        "curl --silent --json '{pod}' $(hopmesh work kubeconfig | grep -o 'http://[^\" }}]*')/api/v1/namespaces/default/pods"
+        "curl --silent --json '{pod}' $(hopmesh work kubeconfig | grep -o 'http://[^\" \
+         }}]*')/api/v1/namespaces/default/pods"
     ))
 }
 

@@ -91,7 +91,8 @@ impl Trial {
             .for_each(|(machine, _)| self.world.set(machine, Condition::Up));
     }
 
-    /// Each side fills every slot within 30 s after its grace period. Exclusive work runs only on the side with its etcd.
+    /// Each side fills every slot within 30 s after its grace period. Exclusive work runs only on
+    /// the side with its etcd.
     fn check_vacancies(&mut self) {
         let now_ms = self.world.now_ms;
         let ready = self.world.pods().filter(|(machine, pod)| {

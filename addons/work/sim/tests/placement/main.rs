@@ -1,4 +1,5 @@
-//! Scenarios for the placement of workloads. `--nocapture` prints the figures of `addons/work/README.md`.
+//! Scenarios for the placement of workloads. `--nocapture` prints the figures of
+//! `addons/work/README.md`.
 
 mod changes;
 mod faults;

@@ -22,7 +22,8 @@ pub(super) fn svg(rows: &[Row]) -> String {
     let bar = |x: f64, y: f64, length: f64, colour: &str, label: &str| {
         let (end, baseline) = (x + length + 5.0, y + HEIGHT - 3.0);
         format!(
-            "<rect x='{x}' y='{y}' width='{length:.1}' height='{}' fill='{colour}'/><text x='{end:.1}' y='{baseline}'>{label}</text>\n",
+            "<rect x='{x}' y='{y}' width='{length:.1}' height='{}' fill='{colour}'/><text \
+             x='{end:.1}' y='{baseline}'>{label}</text>\n",
             HEIGHT - 2.0
         )
     };
@@ -55,7 +56,8 @@ pub(super) fn svg(rows: &[Row]) -> String {
         y += HEIGHT;
     }
     format!(
-        "<svg xmlns='http://www.w3.org/2000/svg' width='650' height='{y}' font-family='sans-serif' font-size='12'>\n\
-        <rect width='100%' height='100%' fill='white'/>\n{shapes}</svg>\n"
+        "<svg xmlns='http://www.w3.org/2000/svg' width='650' height='{y}' \
+         font-family='sans-serif' font-size='12'>\n\
+         <rect width='100%' height='100%' fill='white'/>\n{shapes}</svg>\n"
     )
 }

@@ -1,4 +1,5 @@
-//! The highest rate at which datagrams still arrive, and the rate that arrives when the sender does not limit itself.
+//! The highest rate at which datagrams still arrive, and the rate that arrives when the sender does
+//! not limit itself.
 
 use super::Subject;
 use crate::figure::{Figure, Figures};
@@ -6,12 +7,14 @@ use crate::iperf::{Datagrams, Iperf};
 
 /// Maximum share of lost datagrams in a successful attempt.
 const LOSS_MAX: f64 = 0.01;
-/// A short stall of the machine can cause losses up to this share, so such an attempt is repeated once.
+/// A short stall of the machine can cause losses up to this share, so such an attempt is repeated
+/// once.
 const LOSS_DOUBTFUL: f64 = 0.06;
 /// Maximum number of attempts, which is more than the search needs.
 const STEPS: usize = 8;
 const STEPS_QUICK: usize = 4;
-/// The search ends when the ratio between the lowest failed and the highest successful rate is below this.
+/// The search ends when the ratio between the lowest failed and the highest successful rate is
+/// below this.
 const NEAR: f64 = 1.05;
 /// Duration of an attempt in seconds.
 const SECONDS: u32 = 2;
@@ -55,8 +58,9 @@ fn measure(subject: &Subject<'_>, size: u32, unit: f64, [best, flood]: [Figure; 
     figures
 }
 
-/// The highest rate in packets per second with a loss of at most [`LOSS_MAX`]. Searches by bisection on a logarithmic
-/// scale, between a rate that should arrive and the rate of a flood. Returns `None` if no attempt succeeded.
+/// The highest rate in packets per second with a loss of at most [`LOSS_MAX`]. Searches by
+/// bisection on a logarithmic scale, between a rate that should arrive and the rate of a flood.
+/// Returns `None` if no attempt succeeded.
 fn search(flood: Datagrams, steps: usize, mut send: impl FnMut(f64) -> Datagrams) -> Option<f64> {
     if flood.loss <= LOSS_MAX {
         return Some(flood.delivered_pps);
@@ -99,7 +103,8 @@ mod tests {
         }
     }
 
-    /// The search result for a tunnel that delivers up to `capacity`, and only `overloaded` if more is sent.
+    /// The search result for a tunnel that delivers up to `capacity`, and only `overloaded` if more
+    /// is sent.
     fn found(capacity: f64, overloaded: f64) -> Option<f64> {
         let send = |pps: f64| arrived(pps, if pps <= capacity { pps } else { overloaded });
         search(send(200_000.0), STEPS, send)

@@ -53,8 +53,10 @@ fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
 
 fn configuration(secret: &str, public: &str, other: &str, mtu: u16) -> String {
     format!(
-        "log level warn;\ninterface \"{DEVICE}\";\nmode tun;\nmethod \"salsa2012+umac\";\nbind any:10000;\nmtu {mtu};\n\
-         secret \"{secret}\";\npeer \"other\" {{ key \"{public}\"; remote ipv4 \"{other}\":10000; }}\n"
+        "log level warn;\ninterface \"{DEVICE}\";\nmode tun;\nmethod \"salsa2012+umac\";\nbind \
+         any:10000;\nmtu {mtu};\n\
+         secret \"{secret}\";\npeer \"other\" {{ key \"{public}\"; remote ipv4 \"{other}\":10000; \
+         }}\n"
     )
 }
 

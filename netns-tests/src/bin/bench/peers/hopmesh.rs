@@ -1,5 +1,5 @@
-//! Hopmesh, started with its command line. Port mapping and the DHT are disabled, because there is no router and no
-//! internet.
+//! Hopmesh, started with its command line. Port mapping and the DHT are disabled, because there is
+//! no router and no internet.
 
 use netns_tests::{Machine, Up};
 
@@ -23,7 +23,8 @@ fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
     }
 }
 
-/// Starts a node with the given arguments and the additional configuration `besides`, without port mapping and DHT.
+/// Starts a node with the given arguments and the additional configuration `besides`, without port
+/// mapping and DHT.
 pub(crate) fn node(machine: &Machine, besides: &str, words: &[&str]) -> Up {
     machine.configure(&format!(
         "[dht]\nenabled = false\n[port_mapping]\nenabled = false\n{besides}"

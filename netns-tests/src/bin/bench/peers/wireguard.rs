@@ -1,4 +1,5 @@
-//! The common part of all WireGuard implementations: keys, and `wg set` through their control socket.
+//! The common part of all WireGuard implementations: keys, and `wg set` through their control
+//! socket.
 
 use std::path::Path;
 
@@ -16,7 +17,8 @@ pub(super) fn up(
     mtu: Option<u16>,
     words: fn(&str) -> Vec<&str>,
 ) -> Tunnel {
-    // The control socket in /run/wireguard has the name of the interface, and all namespaces share that directory.
+    // The control socket in /run/wireguard has the name of the interface, and all namespaces share
+    // that directory.
     let devices = ["a", "b"].map(|side| format!("hw{}{side}", std::process::id()));
     let keys = machines.each_ref().map(|machine| {
         let path = machine.folder().join("key").display().to_string();

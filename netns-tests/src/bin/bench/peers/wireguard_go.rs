@@ -1,4 +1,5 @@
-//! The reference implementation in userspace. `cargo xtask bench` puts its newest version first on the PATH.
+//! The reference implementation in userspace. `cargo xtask bench` puts its newest version first on
+//! the PATH.
 
 use netns_tests::Machine;
 

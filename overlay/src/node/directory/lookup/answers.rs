@@ -13,8 +13,8 @@ use wire::record::LookupName;
 use wire::{NodeId, Record};
 
 impl Directory {
-    /// Handles a peer's query for the records of a name. `holder` is the node that owns it, if it is the name of a
-    /// service.
+    /// Handles a peer's query for the records of a name. `holder` is the node that owns it, if it
+    /// is the name of a service.
     pub(crate) fn handle_find(
         &mut self,
         node: NodeId,
@@ -67,9 +67,9 @@ impl Directory {
         }
     }
 
-    /// The records of a name that fit into an answer and that the peer's protocol revision knows. Attestations come
-    /// first, then claims, then instances: in the opposite order of their kinds. Of each kind, the records of the name's
-    /// owner come before others. Withdrawn ones come last.
+    /// The records of a name that fit into an answer and that the peer's protocol revision knows.
+    /// Attestations come first, then claims, then instances: in the opposite order of their kinds.
+    /// Of each kind, the records of the name's owner come before others. Withdrawn ones come last.
     fn records_about(&self, name: &LookupName, holder: Option<NodeId>, to: &NodeId) -> Vec<Record> {
         let revision = self.peers.revision_with(to);
         let is_known = |record: &&Record| record.revision() <= revision;

@@ -87,7 +87,8 @@ impl Membership {
         relayed.map(|v| (v.invite, v.mac_key))
     }
 
-    /// Relays or answers a joiner's datagram with the invite of another node. Its MAC has already been verified.
+    /// Relays or answers a joiner's datagram with the invite of another node. Its MAC has already
+    /// been verified.
     pub(crate) fn relay_enrolment(
         &mut self,
         message: &Enrolment<'_>,
@@ -133,7 +134,8 @@ impl Membership {
         Some(())
     }
 
-    /// Handles an enrolment datagram from a session: a joiner's message to us, or a responder's answer to a joiner.
+    /// Handles an enrolment datagram from a session: a joiner's message to us, or a responder's
+    /// answer to a joiner.
     pub(crate) fn handle_relayed_enrolment(
         &mut self,
         from: NodeId,
@@ -208,7 +210,8 @@ impl Membership {
 }
 
 impl RelayedJoiner {
-    /// The port may differ: a joiner sends to the group of its LAN from another socket than the one it continues with.
+    /// The port may differ: a joiner sends to the group of its LAN from another socket than the one
+    /// it continues with.
     fn has_sent(&self, message: &Enrolment<'_>, remote: Remote) -> bool {
         (self.invite, self.conversation) == (message.invite, message.conversation)
             && address_of(self.remote).ip() == address_of(remote).ip()

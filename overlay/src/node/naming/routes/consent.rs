@@ -7,8 +7,9 @@
 //! | parts of the range in a local network | ceded, unless that network is wide | ceded |
 //! | parts of the range in another route or mesh | members keep their addresses | ceded |
 //!
-//! Nothing is ceded of a range that `routes.accept` names. No admin can change a member's range or make a public member
-//! an invited one, so all this depends only on the machine and on how it joined.
+//! Nothing is ceded of a range that `routes.accept` names. No admin can change a member's range or
+//! make a public member an invited one, so all this depends only on the machine and on how it
+//! joined.
 
 use super::host::overlap;
 use ipnet::IpNet;
@@ -17,14 +18,15 @@ use std::net::IpAddr;
 use wire::Claims;
 use wire::address::{PRIVATE, is_private_range};
 
-/// A local network with a shorter prefix, for IPv4 and IPv6, is wide. Hotels and VPNs claim 10.0.0.0/8 and use little of
-/// it.
+/// A local network with a shorter prefix, for IPv4 and IPv6, is wide. Hotels and VPNs claim
+/// 10.0.0.0/8 and use little of it.
 const NARROW_LENGTH_MIN: [u8; 2] = [16, 48];
 
 /// The networks and name servers that this machine reaches without this mesh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostNetworks {
-    /// Networks in which it has an address or which it reaches through a tunnel, including other meshes.
+    /// Networks in which it has an address or which it reaches through a tunnel, including other
+    /// meshes.
     pub attached: Vec<IpNet>,
     /// The attached networks that are not meshes, and the address of the machine's router.
     pub local: Vec<IpNet>,
@@ -44,8 +46,8 @@ pub struct Consent {
     pub(super) networks: HostNetworks,
     /// `routes.accept`, if the owner has set it.
     pub(super) accept: Option<Vec<IpNet>>,
-    /// The network's range and subnets with public addresses, if an earlier version has accepted them. They are accepted by
-    /// default.
+    /// The network's range and subnets with public addresses, if an earlier version has accepted
+    /// them. They are accepted by default.
     pub(super) inherited: Vec<IpNet>,
     pub(super) is_public: bool,
     /// The network's own prefixes, except those that `accept` names.
@@ -55,7 +57,8 @@ pub struct Consent {
 }
 
 impl Consent {
-    /// The consent of the member with these claims. `accept` is `routes.accept`, if the owner has set it.
+    /// The consent of the member with these claims. `accept` is `routes.accept`, if the owner has
+    /// set it.
     #[must_use]
     pub fn new(networks: HostNetworks, accept: Option<Vec<IpNet>>, own: &Claims) -> Self {
         let is_public = own.roles.is_public();
@@ -74,8 +77,8 @@ impl Consent {
                     .chain(&networks.local)
                     .chain(&networks.routed)
             };
-            // While a part of the range is in use, its fallback route in the main table overrides the default
-            // route for the whole range.
+            // While a part of the range is in use, its fallback route in the main table overrides
+            // the default route for the whole range.
             let is_far = |server: &&IpAddr| !used().any(|prefix| prefix.contains(*server));
             let has_far_server = |range: &IpNet| {
                 networks
@@ -106,7 +109,8 @@ impl Consent {
         }
     }
 
-    /// Keeps what an earlier version has accepted, unless the owner has set `routes.accept` or joined with a link.
+    /// Keeps what an earlier version has accepted, unless the owner has set `routes.accept` or
+    /// joined with a link.
     pub(super) fn inherit(&mut self, inherited: Vec<IpNet>) {
         if self.accept.is_none() && !self.is_public {
             self.ceded
@@ -115,8 +119,8 @@ impl Consent {
         self.inherited = inherited;
     }
 
-    /// Why this machine must not join with an invite, and how its owner can consent. A public member can always join,
-    /// because it cedes whatever conflicts.
+    /// Why this machine must not join with an invite, and how its owner can consent. A public
+    /// member can always join, because it cedes whatever conflicts.
     #[must_use]
     pub fn objection(&self) -> Option<String> {
         if self.is_public {
@@ -131,7 +135,8 @@ impl Consent {
                 None => "contains public addresses".to_owned(),
             };
             Some(format!(
-                "the network's range {range} {conflict}. To let its members have addresses there, set {} in the configuration, and join again with the same invite",
+                "the network's range {range} {conflict}. To let its members have addresses there, \
+                 set {} in the configuration, and join again with the same invite",
                 problem::accept_setting(&self.accepted_with(range))
             ))
         })
@@ -149,7 +154,8 @@ impl Consent {
         self.accepted().any(|accepted| accepted.contains(prefix))
     }
 
-    /// The value of `routes.accept` that accepts a prefix in addition to those that are accepted now.
+    /// The value of `routes.accept` that accepts a prefix in addition to those that are accepted
+    /// now.
     pub(super) fn accepted_with(&self, prefix: &IpNet) -> Vec<String> {
         self.accepted()
             .chain([prefix])

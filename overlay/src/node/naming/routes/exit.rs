@@ -1,7 +1,8 @@
-//! Exits: members that route other members' internet traffic, and the one that this machine has chosen.
+//! Exits: members that route other members' internet traffic, and the one that this machine has
+//! chosen.
 //!
-//! The choice remains valid while the exit is unavailable; packets to the internet are dropped then. The host decides
-//! which of this machine's packets enter the mesh at all (`src/host`).
+//! The choice remains valid while the exit is unavailable; packets to the internet are dropped
+//! then. The host decides which of this machine's packets enter the mesh at all (`src/host`).
 
 use super::{Context, Naming};
 use crate::tables::{ByFamily, Routes};
@@ -131,7 +132,8 @@ impl Naming {
             .unwrap_or_default()
     }
 
-    /// Adds to the workers' routes the exit that we use, and the address families for which we are one.
+    /// Adds to the workers' routes the exit that we use, and the address families for which we are
+    /// one.
     pub(super) fn add_exits(&self, routes: &mut Routes, context: Context<'_>) {
         routes.network = context.own().network_prefixes().to_vec();
         routes.is_exit = families(&self.subnets.emitted.served);

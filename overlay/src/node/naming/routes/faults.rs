@@ -1,6 +1,7 @@
 //! Routes that a router or an exit advertises, but cannot forward.
 //!
-//! A fault is only advice: a router without one is preferred, but a route or an exit is never given up because of it.
+//! A fault is only advice: a router without one is preferred, but a route or an exit is never given
+//! up because of it.
 
 use super::{Context, Naming, RouteState};
 use ipnet::IpNet;
@@ -20,7 +21,8 @@ impl Naming {
         self.announce_faults(context);
     }
 
-    /// Publishes our faults if they have changed. A node that has never had any publishes no record.
+    /// Publishes our faults if they have changed. A node that has never had any publishes no
+    /// record.
     pub(crate) fn announce_faults(&mut self, context: Context<'_>) {
         let node = context.own().node;
         let key = Key {
@@ -103,8 +105,8 @@ impl Naming {
         })
     }
 
-    /// One problem for each router in use that has a fault, and for each of our own missing routes. The host reports
-    /// our other faults.
+    /// One problem for each router in use that has a fault, and for each of our own missing routes.
+    /// The host reports our other faults.
     pub(crate) fn fault_problems(&self, context: Context<'_>) -> Vec<Problem> {
         let mut problems = vec![];
         for (prefix, state) in &self.subnets.states {

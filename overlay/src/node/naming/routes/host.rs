@@ -20,16 +20,18 @@ use wire::record::AdvertisedRoute;
 /// The routes that the host needs for the mesh and for subnets. The longest prefix wins.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HostRoutes {
-    /// Prefixes of the mesh, except those that belong entirely to a network of this machine. They are routed to the
-    /// interface.
+    /// Prefixes of the mesh, except those that belong entirely to a network of this machine. They
+    /// are routed to the interface.
     pub mesh: Vec<IpNet>,
     /// Addresses of members within this machine's own networks. They are routed to the interface.
     pub members: Vec<IpNet>,
     /// Subnets that other nodes are routers for. They are routed to the interface.
     pub taken: Vec<IpNet>,
-    /// Those of them that overlap with a local network. Their hosts may also connect to this machine without the mesh.
+    /// Those of them that overlap with a local network. Their hosts may also connect to this
+    /// machine without the mesh.
     pub nearby: Vec<IpNet>,
-    /// Approved subnets without a usable router, and addresses that both a member and a local network claim. Packets to them are dropped.
+    /// Approved subnets without a usable router, and addresses that both a member and a local
+    /// network claim. Packets to them are dropped.
     pub blocked: Vec<IpNet>,
     /// Parts of the mesh's prefixes and of subnets that this machine reaches without the mesh.
     pub local: Vec<IpNet>,
@@ -42,9 +44,11 @@ pub struct HostRoutes {
 /// The addresses that the network has on this machine.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HostAddresses {
-    /// This node's addresses, IPv4 first, each with the prefix length of its network. One that is ceded is left out.
+    /// This node's addresses, IPv4 first, each with the prefix length of its network. One that is
+    /// ceded is left out.
     pub own: Vec<IpNet>,
-    /// Parts of the network's own prefixes that do not lead into the mesh. DNS must not answer with or for them.
+    /// Parts of the network's own prefixes that do not lead into the mesh. DNS must not answer with
+    /// or for them.
     pub ceded: Vec<IpNet>,
 }
 
@@ -84,7 +88,8 @@ impl Naming {
             .iter()
             .filter(|offer| offer.is_exit() && !context.is_revoked);
 
-        // Approved routers of a prefix do not drop packets to it, because they may reach it without the mesh.
+        // Approved routers of a prefix do not drop packets to it, because they may reach it without
+        // the mesh.
         let is_blocked = |prefix: &IpNet| consent.accepts(prefix) && !own.prefixes.contains(prefix);
         let mut blocked: Vec<IpNet> = of(is_lost).filter(is_blocked).collect();
 
@@ -117,8 +122,8 @@ impl Naming {
         let (members, contested): (Vec<IpNet>, Vec<IpNet>) =
             within.partition(|it| consent.grants(it));
 
-        // Neither side gets a contested address: an admin could pose as the router, and a DHCP server as a
-        // member. On a public member, the address is not even blocked.
+        // Neither side gets a contested address: an admin could pose as the router, and a DHCP
+        // server as a member. On a public member, the address is not even blocked.
         let is_host = |prefix: &IpNet| prefix.prefix_len() == prefix.max_prefix_len();
         let contested: Vec<IpNet> = contested
             .into_iter()
@@ -158,9 +163,9 @@ impl Naming {
         members.owners().map(|(prefix, _)| prefix).chain(guests)
     }
 
-    /// Whether a datagram to this address would travel through the mesh that it is supposed to carry, or the address is
-    /// this machine's in another mesh. An address in the mesh's range may also belong to a host on the local network, for
-    /// example in a hotel that uses the same range.
+    /// Whether a datagram to this address would travel through the mesh that it is supposed to
+    /// carry, or the address is this machine's in another mesh. An address in the mesh's range may
+    /// also belong to a host on the local network, for example in a hotel that uses the same range.
     pub(crate) fn is_inside(&self, address: SocketAddr, members: &Members) -> bool {
         let ip = address.ip();
         let consent = &self.subnets.consent;

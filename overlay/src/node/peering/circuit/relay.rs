@@ -1,7 +1,7 @@
 //! Circuits through this node: relays datagrams for other members, within their budgets.
 //!
-//! A circuit has two labels here, one for each direction, and each refers to the other. A neighbour's budget covers
-//! everything that it sends through us ([`crate::node::budgets`]).
+//! A circuit has two labels here, one for each direction, and each refers to the other. A
+//! neighbour's budget covers everything that it sends through us ([`crate::node::budgets`]).
 
 use super::CircuitRequest;
 use super::table::Circuit;
@@ -314,8 +314,8 @@ pub(crate) fn handle_moved(
     );
 }
 
-/// Tells the far ends of circuits through us at which address we see the near ends. The far end then does not have
-/// to trust the near end's own claim.
+/// Tells the far ends of circuits through us at which address we see the near ends. The far end
+/// then does not have to trust the near end's own claim.
 fn report_observed(
     is_wanted: impl Fn(u64, &RelayedCircuit) -> bool,
     reachability: &Reachability,
@@ -335,8 +335,8 @@ fn report_observed(
     }
 }
 
-/// The addresses at which we see a neighbour. If its address is private, it is behind the same NAT as we are, so
-/// others see it at our public address.
+/// The addresses at which we see a neighbour. If its address is private, it is behind the same NAT
+/// as we are, so others see it at our public address.
 fn addresses_of(
     neighbour: &NodeId,
     reachability: &Reachability,

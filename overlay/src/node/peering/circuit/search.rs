@@ -46,8 +46,8 @@ impl CircuitSearch {
     }
 }
 
-/// The route for a new circuit to a peer whose paths are missing or suspect. `None` if another circuit can be used or
-/// is being opened.
+/// The route for a new circuit to a peer whose paths are missing or suspect. `None` if another
+/// circuit can be used or is being opened.
 pub(crate) fn route_if_due(
     node: NodeId,
     link_states: &mut LinkStates,
@@ -87,7 +87,8 @@ pub(crate) fn route_if_due(
     None
 }
 
-/// The route for a circuit that promises to be much better than the path in use, unless we have that circuit already.
+/// The route for a circuit that promises to be much better than the path in use, unless we have
+/// that circuit already.
 pub(crate) fn detour_if_due(
     node: NodeId,
     link_states: &mut LinkStates,
@@ -139,8 +140,8 @@ fn has_spare_circuit(peer: &Peer, transport: &Transport) -> bool {
     other.is_some() && other != first_hop(peer.paths.primary()) && !peer.paths.is_circuit_silent()
 }
 
-/// When the next circuit to a peer may be opened; `None` if none is needed, or one is being opened. A peer that can be
-/// dialled gets [`DIRECT_DIAL_HEAD_START`] to answer.
+/// When the next circuit to a peer may be opened; `None` if none is needed, or one is being opened.
+/// A peer that can be dialled gets [`DIRECT_DIAL_HEAD_START`] to answer.
 fn next_request(peer: &Peer, topology: &Topology, transport: &Transport) -> Option<Instant> {
     let search = &peer.circuit_search;
     let is_needed =
@@ -160,8 +161,8 @@ fn next_request(peer: &Peer, topology: &Topology, transport: &Transport) -> Opti
     Some(search.next)
 }
 
-/// Called if there is no route to a peer. Starts handshakes with idle peers that are linked to it and can be
-/// dialled.
+/// Called if there is no route to a peer. Starts handshakes with idle peers that are linked to it
+/// and can be dialled.
 fn connect_to_its_links(node: &NodeId, topology: &Topology, peers: &mut Peers, now: Instant) {
     let Some(state) = topology.state(node) else {
         return;
@@ -177,7 +178,8 @@ fn connect_to_its_links(node: &NodeId, topology: &Topology, peers: &mut Peers, n
         .for_each(|peer| peer.need_session(now));
 }
 
-/// Records a failed circuit. The first hop has answered, so the fault is at a later hop or at the peer.
+/// Records a failed circuit. The first hop has answered, so the fault is at a later hop or at the
+/// peer.
 pub(super) fn handle_failure(
     end: &End,
     reason: CircuitEnd,
@@ -202,16 +204,16 @@ pub(super) fn handle_failure(
     }
 }
 
-/// Probes the first hop of a circuit that does not answer. We may have moved ourselves, and the hop must learn our new
-/// address before it can forward answers.
+/// Probes the first hop of a circuit that does not answer. We may have moved ourselves, and the hop
+/// must learn our new address before it can forward answers.
 pub(crate) fn probe_first_hop(node: NodeId, transport: &mut Transport, now: Instant) {
     let label = transport
         .peers
         .get(&node)
         .and_then(|peer| peer.paths.circuit()?.label());
     let hop = label.and_then(|label| transport.peers.get_mut(&transport.circuits.end(label)?.hop));
-    // Skip a hop that is being probed itself: two nodes that are each other's hops would otherwise suspect each other
-    // forever, and neither path would ever be declared lost.
+    // Skip a hop that is being probed itself: two nodes that are each other's hops would otherwise
+    // suspect each other forever, and neither path would ever be declared lost.
     if let Some(hop) = hop.filter(|hop| !hop.paths.awaits_answer()) {
         hop.paths.handle_local_change(now);
     }

@@ -1,8 +1,9 @@
-//! Asks: queries to addresses without a known key, and their answers. They find out which member is at an address.
+//! Asks: queries to addresses without a known key, and their answers. They find out which member is
+//! at an address.
 //!
-//! All asks of a round are the same datagram, so workers need only one key to recognize the answers. An answer must
-//! come from an address that was asked. It must never be longer than half of its ask, so that it does not amplify
-//! traffic.
+//! All asks of a round are the same datagram, so workers need only one key to recognize the
+//! answers. An answer must come from an address that was asked. It must never be longer than half
+//! of its ask, so that it does not amplify traffic.
 
 use super::{AddressRecordSource, Received, RetrySchedule, own_address_record};
 use crate::address_record_limiter::opens;
@@ -21,7 +22,8 @@ use wire::datagram::{AddressRecordMessage, AddressRecordStage, write_address_rec
 #[derive(Default)]
 pub(super) struct AddressQueries {
     seeds: Vec<SocketAddr>,
-    /// The latest of them, during their first attempts. These are also asked while other peers are connected.
+    /// The latest of them, during their first attempts. These are also asked while other peers are
+    /// connected.
     fresh: Vec<SocketAddr>,
     pace: Option<RetrySchedule>,
     round: Option<Round>,

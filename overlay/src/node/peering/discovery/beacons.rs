@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use wire::address_record::SealKey;
 use wire::datagram::{AddressRecordStage, write_address_record};
 
-/// Delays between the first beacons after a start or a change of addresses: interfaces are not ready at once.
+/// Delays between the first beacons after a start or a change of addresses: interfaces are not
+/// ready at once.
 const BEACON_BURST: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(6)];
 
 /// The schedule of beacons.
@@ -17,7 +18,8 @@ const BEACON_BURST: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs
 pub(super) struct Beacons {
     /// Beacons since the start or the last change of addresses.
     count: usize,
-    /// When to send the next beacon: the first time applies while a peer is missing, the second otherwise.
+    /// When to send the next beacon: the first time applies while a peer is missing, the second
+    /// otherwise.
     next: Option<(Instant, Instant)>,
 }
 

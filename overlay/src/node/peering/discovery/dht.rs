@@ -1,13 +1,14 @@
-//! DHT policy: when to publish our address record, when to look up missing peers, and how to learn our public address
-//! from DHT nodes.
+//! DHT policy: when to publish our address record, when to look up missing peers, and how to learn
+//! our public address from DHT nodes.
 //!
-//! We publish our record in a slot of our own, which changes daily. We look up missing peers in their slots, at growing
-//! intervals. A node without any session also announces itself under the network's rendezvous key, which only holders
-//! of the network secret can derive.
+//! We publish our record in a slot of our own, which changes daily. We look up missing peers in
+//! their slots, at growing intervals. A node without any session also announces itself under the
+//! network's rendezvous key, which only holders of the network secret can derive.
 //!
-//! Anchors also publish under one earlier network secret after the other, for members that were away when the secret
-//! changed: anchors can be dialled without help. Revoked nodes can read these records too, but learn only that there is
-//! an anchor, and its addresses. Other nodes must never publish under an earlier secret.
+//! Anchors also publish under one earlier network secret after the other, for members that were
+//! away when the secret changed: anchors can be dialled without help. Revoked nodes can read these
+//! records too, but learn only that there is an anchor, and its addresses. Other nodes must never
+//! publish under an earlier secret.
 
 use super::discovered::DiscoveredPeers;
 use super::{AddressRecordSource, Opened, Received, RetrySchedule, own_address_record};
@@ -33,8 +34,8 @@ use wire::{Candidate, NetworkSecret, NodeId, rendezvous};
 /// A request to the DHT. Seeds are secret and must never be logged.
 #[derive(Clone, PartialEq, Eq)]
 pub enum DhtRequest {
-    /// Store a value under the Ed25519 key of this seed (BEP 44, mutable). DHT nodes delete it after about two hours,
-    /// unless it is stored again.
+    /// Store a value under the Ed25519 key of this seed (BEP 44, mutable). DHT nodes delete it
+    /// after about two hours, unless it is stored again.
     Put {
         /// From [`wire::rendezvous::Slot::seed`].
         seed: [u8; 32],
@@ -146,7 +147,8 @@ pub(super) struct Dht {
     /// When we last published our record under an undated key, and how often.
     undated_at: Option<Instant>,
     undated_count: u32,
-    /// When to publish under an earlier secret (`None` means now), and the position of the last one used.
+    /// When to publish under an earlier secret (`None` means now), and the position of the last one
+    /// used.
     earlier_at: Option<Instant>,
     earlier_place: usize,
     missing: BTreeMap<NodeId, RetrySchedule>,
@@ -361,8 +363,8 @@ impl Dht {
         )
     }
 
-    /// Publishes our record where nodes find it even if their clocks show another day than ours. An anchor uses all
-    /// secrets in turn, for members that were away.
+    /// Publishes our record where nodes find it even if their clocks show another day than ours. An
+    /// anchor uses all secrets in turn, for members that were away.
     fn publish_undated(
         &mut self,
         reachability: &Reachability,
@@ -475,7 +477,8 @@ impl Dht {
         all.find(SocketAddr::is_ipv4).map(|address| address.port())
     }
 
-    /// When to ask DHT nodes for our public address. We need them only while fewer than two members have reported it.
+    /// When to ask DHT nodes for our public address. We need them only while fewer than two members
+    /// have reported it.
     fn ping_due(&self, reachability: &Reachability) -> Option<Instant> {
         let is_wanted = !self.state.contacts.is_empty() && reachability.observed_by.len() < 2;
         if is_wanted { self.next_ping } else { None }

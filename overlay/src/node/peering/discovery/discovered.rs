@@ -162,7 +162,8 @@ impl DiscoveredPeers {
         self.unknown_nodes.contains_key(node)
     }
 
-    /// Returns the peers that have not proved their membership in time. The caller must remove them.
+    /// Returns the peers that have not proved their membership in time. The caller must remove
+    /// them.
     pub(crate) fn take_expired(&mut self, members: &Members, now: Instant) -> Vec<NodeId> {
         self.unknown_nodes
             .retain(|node, _| members.chain(node).is_none());
@@ -191,8 +192,8 @@ fn advertised_candidates(
     context: &Context<'_>,
 ) -> Vec<Candidate> {
     let from = match (source, from, body.candidates.first()) {
-        // Beacons are sent from the group's port. The node's own port is that of the first candidate, a local
-        // address.
+        // Beacons are sent from the group's port. The node's own port is that of the first
+        // candidate, a local address.
         (AddressRecordSource::Lan, Some(from), Some(own)) => {
             Candidate::new(SocketAddr::new(from.ip(), own.socket_address().port()))
         }

@@ -6,8 +6,8 @@
 //! admin ── openers ──▶ those addresses
 //! ```
 //!
-//! A stranger can add announcements (BEP 5), but cannot overwrite those of others. The regular review of credentials
-//! wakes the Node often enough, so this module has no deadline.
+//! A stranger can add announcements (BEP 5), but cannot overwrite those of others. The regular
+//! review of credentials wakes the Node often enough, so this module has no deadline.
 
 use super::RetrySchedule;
 use super::dht::DhtRequest;

@@ -1,5 +1,5 @@
-//! Rendezvous points of our invites: a joiner that reaches no member publishes its address record in the DHT and finds
-//! ours there.
+//! Rendezvous points of our invites: a joiner that reaches no member publishes its address record
+//! in the DHT and finds ours there.
 //!
 //! ```text
 //! joiner ── its address record ──▶ slot to issuer ──▶ we poll it, often while the invite is new
@@ -10,8 +10,9 @@
 //!
 //! While the issuer is off, the member that ranks first does the same in two other slots.
 //!
-//! The invite's secret may have leaked, so a holder must never get more than a few openers to addresses of its choice,
-//! and the addresses that the invite contains anyway. Each record is used only once, so a replay has no effect.
+//! The invite's secret may have leaked, so a holder must never get more than a few openers to
+//! addresses of its choice, and the addresses that the invite contains anyway. Each record is used
+//! only once, so a replay has no effect.
 
 use super::dht::DhtRequest;
 use super::own_address_record;

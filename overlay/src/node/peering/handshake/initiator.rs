@@ -1,4 +1,5 @@
-//! The side that starts a handshake: creates initiations, and consumes responses and cookie replies.
+//! The side that starts a handshake: creates initiations, and consumes responses and cookie
+//! replies.
 
 use crate::drops::DropReason;
 use crate::identity::Identity;
@@ -33,8 +34,8 @@ pub(crate) struct Initiator {
     suites: Vec<Suite>,
     /// The protocol revisions that this node speaks.
     pub(crate) revisions: Revisions,
-    /// Identifies this start of the node ([`crate::runs`]). It is random, so that it differs from that of any other
-    /// machine with the same keys.
+    /// Identifies this start of the node ([`crate::runs`]). It is random, so that it differs from
+    /// that of any other machine with the same keys.
     run: u32,
     /// When the node was started.
     started: Instant,
@@ -162,7 +163,8 @@ impl Initiator {
             .secrecy
             .latest()
             .map(|(id, shared)| (id, secret.hybrid_psk(shared)));
-        // Also exceed the timestamps that only the peer remembers, from a run that we have forgotten.
+        // Also exceed the timestamps that only the peer remembers, from a run that we have
+        // forgotten.
         peer.shown_timestamp = self
             .timestamp(context.identity, now)
             .max(peer.shown_timestamp.saturating_add(1));
@@ -217,8 +219,8 @@ impl Initiator {
         (identity.starts << TIMESTAMP_MS_BITS) + identity.head_start_s * 1000 + since_start
     }
 
-    /// Installs the session of an initiation that a peer has answered, unless one of us refuses it. Returns the peer and
-    /// the address of the handshake.
+    /// Installs the session of an initiation that a peer has answered, unless one of us refuses it.
+    /// Returns the peer and the address of the handshake.
     pub(crate) fn finish(
         &self,
         answered: Answered,
@@ -349,14 +351,14 @@ impl Initiator {
     }
 }
 
-/// The network secrets for initiations to a peer. The latest is always the last one, so that it makes the session
-/// if the peer knows it. Before it comes the secret that the peer last used, and after failed attempts also earlier
-/// ones in turn, because the peer may have been away.
+/// The network secrets for initiations to a peer. The latest is always the last one, so that it
+/// makes the session if the peer knows it. Before it comes the secret that the peer last used, and
+/// after failed attempts also earlier ones in turn, because the peer may have been away.
 fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecret> {
     let earlier: Vec<&NetworkSecret> = secrets.all().skip(1).collect();
     let shown = peer.epoch;
-    // A peer that answers under none of the secrets is probably offline. From then on, one secret per attempt
-    // is enough.
+    // A peer that answers under none of the secrets is probably offline. From then on, one secret
+    // per attempt is enough.
     let first = again.saturating_sub(1) * EARLIER_TRIED;
     let turns = if first < earlier.len() {
         first..first + EARLIER_TRIED
@@ -364,8 +366,8 @@ fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecre
         again..again + 1
     };
 
-    // A peer with a session has our epoch, or gets it through the session. Two new sessions at once would end the
-    // current one.
+    // A peer with a session has our epoch, or gets it through the session. Two new sessions at once
+    // would end the current one.
     let has_session = peer.is_connected() && again < EARLIER_IN_USE_AFTER;
     let in_turn =
         |place: usize| again > 0 && turns.clone().any(|turn| turn % earlier.len() == place);
@@ -382,16 +384,17 @@ fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecre
     tried.chain([secrets.current().clone()]).collect()
 }
 
-/// Whether to make the first contact with a peer through a hop, instead of sending unsolicited datagrams to
-/// its NAT. Those make some NATs assign another port to the path to us (Linux with an open input chain does).
+/// Whether to make the first contact with a peer through a hop, instead of sending unsolicited
+/// datagrams to its NAT. Those make some NATs assign another port to the path to us (Linux with an
+/// open input chain does).
 fn has_hop_to_nat(
     node: &NodeId,
     link_states: &mut LinkStates,
     peers: &Peers,
     now: Instant,
 ) -> bool {
-    // The peer's link state, which describes its NAT, arrives shortly after its addresses. If the hops do not help,
-    // we try all addresses.
+    // The peer's link state, which describes its NAT, arrives shortly after its addresses. If the
+    // hops do not help, we try all addresses.
     let may_translate = link_states
         .topology()
         .state(node)
@@ -399,8 +402,9 @@ fn has_hop_to_nat(
     may_translate && (link_states.route_to(node, peers, now).is_some() || !peers.links().is_empty())
 }
 
-/// Finds and removes the initiation that a response answers. If both ends initiate at once, one response comes too
-/// late. That loses no packet, so it must not count as [`DropReason::NoSession`].
+/// Finds and removes the initiation that a response answers. If both ends initiate at once, one
+/// response comes too late. That loses no packet, so it must not count as
+/// [`DropReason::NoSession`].
 pub(crate) fn read_response(
     response: &Response<'_>,
     remote: Remote,
@@ -431,8 +435,8 @@ pub(crate) fn read_response(
         .map_err(|_| DropReason::Handshake)?;
     let attempt = peer.attempts.remove(place).ok_or(DropReason::Handshake)?;
 
-    // The responder keeps only its latest session. If it has also answered a later attempt, we must finish that one
-    // too.
+    // The responder keeps only its latest session. If it has also answered a later attempt, we must
+    // finish that one too.
     peer.attempts
         .drain(..place)
         .for_each(|earlier| sessions.indices.free(earlier.local_index));
@@ -473,8 +477,8 @@ pub(crate) fn handle_cookie_reply(
         return transport.count_drop(DropReason::Handshake);
     };
 
-    // Answer only addresses that we have sent to, and only a few times. Otherwise forged sources could make us
-    // flood a third party.
+    // Answer only addresses that we have sent to, and only a few times. Otherwise forged sources
+    // could make us flood a third party.
     let asked = peer.paths.targets().contains(&remote);
     let ours = |attempt: &&mut SentInitiation| {
         asked && attempt.local_index == reply.receiver && attempt.cookies < COOKIES_PER_ATTEMPT_MAX

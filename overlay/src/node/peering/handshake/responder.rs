@@ -19,8 +19,8 @@ use wire::handshake::{HandshakeRefusal, InitiationPayload, ResponsePayload, Suit
 use wire::mac::{MAC_LENGTH, MacKeys};
 use wire::{Chain, Claims, NetworkSecret, Revision, Revisions};
 
-/// Length of a response without the responder's credential: header, ephemeral key, tag, MACs, and the other payload
-/// fields with an IPv6 address and one-byte revisions.
+/// Length of a response without the responder's credential: header, ephemeral key, tag, MACs, and
+/// the other payload fields with an IPv6 address and one-byte revisions.
 const RESPONSE_OVERHEAD: usize = 12 + 32 + 16 + 2 * MAC_LENGTH + 37 + 3;
 
 const _: () = assert!(
@@ -51,7 +51,8 @@ impl Responder {
         }
     }
 
-    /// Whether our response exceeds half the length of an initiation. The initiator must then prove its address first.
+    /// Whether our response exceeds half the length of an initiation. The initiator must then prove
+    /// its address first.
     pub(crate) fn response_is_long(own: &Chain) -> bool {
         own.encode_without_root().len() + RESPONSE_OVERHEAD > UNPROVED_REPLY_LENGTH_MAX
     }
@@ -64,8 +65,8 @@ impl Responder {
         ));
     }
 
-    /// Lets workers pass on more initiations: under previous secrets each time the Node runs, and under the budgets of
-    /// the handshake limiter each second.
+    /// Lets workers pass on more initiations: under previous secrets each time the Node runs, and
+    /// under the budgets of the handshake limiter each second.
     pub(crate) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) {
         self.mac1_keys.make_room();
         if self.limiter.is_due(now) && Arc::make_mut(&mut self.limiter).renew(context.random, now) {
@@ -124,7 +125,8 @@ impl Responder {
             .map_or(0, |peer| peer.highest_timestamp);
         let is_stale = payload.timestamp <= latest;
         if is_stale && (payload.timestamp == latest || payload.run.is_none()) {
-            // This is a copy from another path, or its sender's revision does not know the refusal `Stale`.
+            // This is a copy from another path, or its sender's revision does not know the refusal
+            // `Stale`.
             return Err(DropReason::Handshake);
         }
 
@@ -256,13 +258,15 @@ impl Responder {
         match asked.run.map(|run| peer.runs.take(run, has_session, now)) {
             None | Some(Run::Same) => {}
             Some(Run::New) => {
-                // The machine has restarted and lost its sessions. If it has not, there are two machines with the same
-                // keys, and the other one must not receive some of the packets.
+                // The machine has restarted and lost its sessions. If it has not, there are two
+                // machines with the same keys, and the other one must not receive some of the
+                // packets.
                 sessions.close_all(peer);
                 context.transport.push(PeeringOutput::TablesChanged);
             }
             Some(Run::Duplicate) => {
-                // While the machine that we know has a session, we refuse any other with the same keys and notify both.
+                // While the machine that we know has a session, we refuse any other with the same
+                // keys and notify both.
                 peer.highest_timestamp = asked.timestamp;
                 context.transport.send(&node, &Message::Duplicate, None);
                 return Err(HandshakeRefusal::Duplicate);

@@ -1,5 +1,5 @@
-//! One attempt: both sides send probes at the same time, until one arrives. Each attempt has a range of socket ids
-//! of its own.
+//! One attempt: both sides send probes at the same time, until one arrives. Each attempt has a
+//! range of socket ids of its own.
 
 use super::{PunchingState, Running, is_punching_hard};
 use crate::limits::PUNCH_CLOSE_DELAY;
@@ -22,7 +22,8 @@ pub(crate) const PUNCH_FIRST: u16 = 64;
 /// Socket ids that one attempt may use.
 const PUNCH_SOCKETS: u16 = 256;
 
-/// Number of ranges of [`PUNCH_SOCKETS`] ids. Higher ids belong to the sockets of uplinks and of single addresses.
+/// Number of ranges of [`PUNCH_SOCKETS`] ids. Higher ids belong to the sockets of uplinks and of
+/// single addresses.
 const PUNCH_RANGES: u16 = (SocketId::UPLINKS.start - PUNCH_FIRST) / PUNCH_SOCKETS;
 
 /// Exchanges punch requests with peers, and runs the attempts.
@@ -76,8 +77,9 @@ impl Puncher {
 
         let seed = context.random.u64();
         let token = context.random.u64();
-        // Send openers, probes with a short TTL, in easy attempts too. They cost two datagrams. Some NATs need them and
-        // cannot be told apart from the others, and such a NAT blocks the peer for half a minute if they were missing.
+        // Send openers, probes with a short TTL, in easy attempts too. They cost two datagrams.
+        // Some NATs need them and cannot be told apart from the others, and such a NAT blocks the
+        // peer for half a minute if they were missing.
         let means = if strategy == Strategy::Plain {
             Strategy::LowTtl
         } else {
@@ -129,7 +131,8 @@ impl Puncher {
                     address,
                     ttl,
                 } => {
-                    // A probe with a short TTL never reaches the address, so it needs no permission.
+                    // A probe with a short TTL never reaches the address, so it needs no
+                    // permission.
                     let may_send = ttl.is_some() || peer.paths.may_punch(address.ip(), now);
                     let ping = context.directory.ping_to(&node, token);
                     if may_send
@@ -216,8 +219,9 @@ impl Puncher {
         self.closing.front().map(|(at, ..)| *at)
     }
 
-    /// Closes sockets, except those that the primary path of a peer uses. A peer may have chosen another socket than
-    /// the one that won here, and behind a shared NAT even one that was opened for another peer.
+    /// Closes sockets, except those that the primary path of a peer uses. A peer may have chosen
+    /// another socket than the one that won here, and behind a shared NAT even one that was opened
+    /// for another peer.
     fn close_unused(
         &mut self,
         first: SocketId,
@@ -323,8 +327,8 @@ fn range_of(socket: SocketId) -> u16 {
     socket.0.saturating_sub(PUNCH_FIRST) / PUNCH_SOCKETS
 }
 
-/// The next range without open sockets, so that one attempt never closes the sockets of another; `None` if all are
-/// taken.
+/// The next range without open sockets, so that one attempt never closes the sockets of another;
+/// `None` if all are taken.
 fn free_range(last: u16, taken: &BTreeSet<u16>) -> Option<u16> {
     (1..=PUNCH_RANGES)
         .map(|step| (last + step) % PUNCH_RANGES)

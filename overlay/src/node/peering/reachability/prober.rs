@@ -54,7 +54,8 @@ impl Prober {
         std::mem::take(&mut self.changes)
     }
 
-    /// Sets the addresses of this machine's interfaces, and returns whether they have changed. Call [`Self::update`] next.
+    /// Sets the addresses of this machine's interfaces, and returns whether they have changed. Call
+    /// [`Self::update`] next.
     pub(crate) fn set_local(&mut self, candidates: Vec<Candidate>) -> bool {
         let is_changed = candidates != self.reachability.local;
         if is_changed {
@@ -79,7 +80,8 @@ impl Prober {
         };
 
         let observed = observed.socket_address();
-        // A neighbour in the same private network cannot tell how we look from outside. An uplink may have another NAT.
+        // A neighbour in the same private network cannot tell how we look from outside. An uplink
+        // may have another NAT.
         if socket.is_uplink()
             || context.is_inside(observed)
             || (is_local(address.ip()) && is_local(observed.ip()))
@@ -139,7 +141,8 @@ impl Prober {
         self.update(context, now);
     }
 
-    /// Sets whether IPv6 is switched off on this host. Other nodes then do not use our IPv6 mesh address.
+    /// Sets whether IPv6 is switched off on this host. Other nodes then do not use our IPv6 mesh
+    /// address.
     pub(crate) fn handle_ipv4_only(&mut self, is_ipv4_only: bool) {
         self.reachability.is_ipv4_only = is_ipv4_only;
         self.changes.link_state = true;
@@ -173,18 +176,20 @@ impl Prober {
                 .values()
                 .any(|seen| self.reachability.is_local(*seen))
         {
-            // Our address is not translated, so there is no mapping that could depend on the destination.
+            // Our address is not translated, so there is no mapping that could depend on the
+            // destination.
             profile.mapping = Dependence::EndpointIndependent;
         }
 
         let known = self.reachability.profile;
         if profile.mapping == Dependence::Unknown && profile.translates == known.translates {
-            // It is probably the same NAT. Its mapping was measured through other ports of members, which is done
-            // rarely.
+            // It is probably the same NAT. Its mapping was measured through other ports of members,
+            // which is done rarely.
             profile.mapping = known.mapping;
         }
         if profile.ports == Ports::Unknown && profile.mapping == known.mapping {
-            // The measurement with fresh sockets has expired, but the NAT is the same. Do not advertise the change.
+            // The measurement with fresh sockets has expired, but the NAT is the same. Do not
+            // advertise the change.
             profile.ports = known.ports;
         }
 
@@ -248,9 +253,9 @@ impl Prober {
         }
     }
 
-    /// Whether a dial-back from a node tells us anything about our NAT. If the node's own NAT uses a different port for
-    /// each destination, we do not know where its datagram comes from: it may be a port that our NAT lets through
-    /// because we have sent a punch there.
+    /// Whether a dial-back from a node tells us anything about our NAT. If the node's own NAT uses
+    /// a different port for each destination, we do not know where its datagram comes from: it may
+    /// be a port that our NAT lets through because we have sent a punch there.
     fn may_dial_back(&self, node: &NodeId, topology: &Topology, peers: &Peers) -> bool {
         let has_known_ports = topology.state(node).is_some_and(|state| {
             !state.profile.translates || state.profile.mapping == Dependence::EndpointIndependent
@@ -270,8 +275,8 @@ impl Prober {
         self.reachability.observed_by.remove(node);
     }
 
-    /// Handles a peer's request to dial back. The peer chooses only the port; the datagram goes to the IP address at
-    /// which we see it.
+    /// Handles a peer's request to dial back. The peer chooses only the port; the datagram goes to
+    /// the IP address at which we see it.
     pub(crate) fn handle_dial_back(
         &mut self,
         node: NodeId,
@@ -286,7 +291,8 @@ impl Prober {
         };
 
         if is_for_tests(remote) {
-            // The request arrived at our test port. The peer wants to know how we see it from there.
+            // The request arrived at our test port. The peer wants to know how we see it from
+            // there.
             let pong = context
                 .directory
                 .pong_to(&node, token, remote.candidate(), false);
@@ -352,7 +358,8 @@ impl Prober {
             return true;
         }
         if let (SocketId::MAIN, Some(observed)) = (socket, observed) {
-            // This is how the node's other port sees us, so it does not replace the address in `observed_by`.
+            // This is how the node's other port sees us, so it does not replace the address in
+            // `observed_by`.
             let observed = observed.socket_address();
             self.reachability
                 .seen
@@ -372,7 +379,8 @@ impl Prober {
         self.sampler.start(&mut self.reachability, context, now)
     }
 
-    /// Updates our filtering class and whether we are an anchor, after a dial-back has arrived or timed out.
+    /// Updates our filtering class and whether we are an anchor, after a dial-back has arrived or
+    /// timed out.
     fn note_dial_back(&mut self, has_arrived: bool, context: &mut Context<'_>, now: Instant) {
         self.reachability.seen.handle_dial_back(has_arrived, now);
         self.dialled.retain(|_, (_, at)| now < *at + ANCHOR_LIFE);

@@ -1,4 +1,5 @@
-//! Measures our NAT before a hard punch: how it maps different destinations, and which ports it assigns to fresh sockets.
+//! Measures our NAT before a hard punch: how it maps different destinations, and which ports it
+//! assigns to fresh sockets.
 
 use super::{OPERATOR, Reachability};
 use crate::limits::{OTHER_PORT_PAUSE, SAMPLE_TIME, SAMPLES_MAX};
@@ -39,8 +40,8 @@ impl Sampler {
         }
 
         if reachability.profile.mapping == Dependence::Unknown {
-            // First find out whether the mapping depends on the destination. Only then do the ports of fresh sockets
-            // matter.
+            // First find out whether the mapping depends on the destination. Only then do the ports
+            // of fresh sockets matter.
             let is_asking = self.ask_other_ports(context, now);
             self.sampling = is_asking.then(|| (0, now + SAMPLE_TIME));
             return is_asking;
@@ -129,9 +130,10 @@ impl Sampler {
         self.other_ports.remove(node);
     }
 
-    /// Sends requests to members at their other ports, to learn how our NAT maps different destinations when we have
-    /// too few direct peers. Returns whether it sent any. Used only before a punch: it opens our NAT for these ports,
-    /// so dial-backs from them say nothing about its filter for a while.
+    /// Sends requests to members at their other ports, to learn how our NAT maps different
+    /// destinations when we have too few direct peers. Returns whether it sent any. Used only
+    /// before a punch: it opens our NAT for these ports, so dial-backs from them say nothing about
+    /// its filter for a while.
     fn ask_other_ports(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
         let is_due = |asked: &Option<Instant>| asked.is_none_or(|at| now >= at + OTHER_PORT_PAUSE);
         let mut has_asked = false;

@@ -1,5 +1,5 @@
-//! Machines that consist of peering only, and the network between them. The outputs are carried out as by a Node whose
-//! records reach all others at once.
+//! Machines that consist of peering only, and the network between them. The outputs are carried out
+//! as by a Node whose records reach all others at once.
 
 use super::super::{Context, Peering, PeeringOutput, Transport, handle_cookie_reply};
 use crate::fastpath::{self, Inbound, SlowInput};

@@ -1,7 +1,8 @@
 //! Texts for the user: what a NAT does, why a path is not direct, and how to get a direct one.
 //!
-//! All functions are pure and depend only on the facts about both ends. They follow the strategies of hole punching
-//! (`nat::Escalation`): where these may fail, the user needs a port mapping, IPv6 or a relay.
+//! All functions are pure and depend only on the facts about both ends. They follow the strategies
+//! of hole punching (`nat::Escalation`): where these may fail, the user needs a port mapping, IPv6
+//! or a relay.
 
 use super::{PathView, Reach};
 use crate::peer::PeerState;
@@ -9,8 +10,8 @@ use nat::Remote;
 use problem::Problem;
 use wire::{Dependence, Name, NatProfile, Ports};
 
-/// Two blocks of ports can be searched if the product of their sizes is at most this. With 6,000 datagrams from each
-/// side, 98 of 100 attempts then succeed.
+/// Two blocks of ports can be searched if the product of their sizes is at most this. With 6,000
+/// datagrams from each side, 98 of 100 attempts then succeed.
 const BLOCKS_PRODUCT_MAX: u64 = 8_000_000;
 
 /// The facts about one end of a path.
@@ -50,7 +51,8 @@ enum Class {
     Open,
     /// One mapping for all peers. Accepts answers from any port of an address that was sent to.
     Lenient,
-    /// One mapping for all peers. Accepts answers only from the exact address and port that was sent to.
+    /// One mapping for all peers. Accepts answers only from the exact address and port that was
+    /// sent to.
     Steady,
     /// A different port for each peer, in sequence.
     Stepping,
@@ -131,13 +133,16 @@ pub fn describe_nat(profile: &NatProfile) -> &'static str {
         }
         (Class::Lenient | Class::Steady, false) => "a firewall without NAT: direct paths are easy",
         (Class::Stepping, _) => {
-            "a NAT with a different port for every peer, in sequence: direct paths need some guessing"
+            "a NAT with a different port for every peer, in sequence: direct paths need some \
+             guessing"
         }
         (Class::Block(_), _) => {
-            "a NAT with a different port for every peer, from a block: direct paths need a long search"
+            "a NAT with a different port for every peer, from a block: direct paths need a long \
+             search"
         }
         (Class::Scattered, _) => {
-            "a NAT with a different random port for every peer: direct paths are only possible to peers with an easier NAT"
+            "a NAT with a different random port for every peer: direct paths are only possible to \
+             peers with an easier NAT"
         }
     }
 }
@@ -184,23 +189,30 @@ pub(super) fn reason(situation: &Situation<'_>) -> String {
 
     match prospects(ours, theirs) {
         Prospects::Hopeless => {
-            "the NATs on both sides use a different port for every peer, and neither side can predict the other's"
+            "the NATs on both sides use a different port for every peer, and neither side can \
+             predict the other's"
                 .to_owned()
         }
-        Prospects::Unknown | Prospects::Plain | Prospects::Search if **path == PathView::None => match addresses {
-            1 => format!("{peer} does not answer at its only known address"),
-            _ => format!("{peer} does not answer at any of its {addresses} known addresses"),
-        },
+        Prospects::Unknown | Prospects::Plain | Prospects::Search if **path == PathView::None => {
+            match addresses {
+                1 => format!("{peer} does not answer at its only known address"),
+                _ => format!("{peer} does not answer at any of its {addresses} known addresses"),
+            }
+        }
         Prospects::Unknown => "the behaviour of the NATs on both sides is not known yet".to_owned(),
         Prospects::Search => {
-            "one of the NATs uses a different port for every peer, which has to be found by trying".to_owned()
+            "one of the NATs uses a different port for every peer, which has to be found by \
+             trying"
+                .to_owned()
         }
-        Prospects::Plain => "no obstacle is known, and a direct path is still being tried".to_owned(),
+        Prospects::Plain => {
+            "no obstacle is known, and a direct path is still being tried".to_owned()
+        }
     }
 }
 
-/// Ways to get a direct path, or any path at all, one per sentence. Each is sufficient. Empty if the path is direct or
-/// will become direct without help.
+/// Ways to get a direct path, or any path at all, one per sentence. Each is sufficient. Empty if
+/// the path is direct or will become direct without help.
 pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
     let Situation {
         peer,
@@ -254,8 +266,8 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
     }
     if matches!(prospects, Prospects::Hopeless | Prospects::Search) {
         advice.push(
-            "Turn on UPnP, PCP or NAT-PMP on one of the two routers, or forward a UDP port to the machine behind it \
-             and add it to `addresses.advertise`."
+            "Turn on UPnP, PCP or NAT-PMP on one of the two routers, or forward a UDP port to the \
+             machine behind it and add it to `addresses.advertise`."
                 .to_owned(),
         );
         advice.push(match (ours.has_ipv6, theirs.has_ipv6) {
@@ -267,7 +279,8 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
 
     if **path == PathView::None && prospects != Prospects::Hopeless && !has_web_port {
         advice.push(
-            "If one of the two networks only allows web traffic, set `stream.url` on a machine that is reachable from outside."
+            "If one of the two networks only allows web traffic, set `stream.url` on a machine \
+             that is reachable from outside."
                 .to_owned(),
         );
     }
@@ -275,8 +288,9 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
     let needs_anchor = **path == PathView::None || prospects == Prospects::Unknown;
     if needs_anchor && !has_anchor {
         advice.push(
-            "Keep one node running that is reachable from outside, with a public address or a forwarded UDP port: it \
-             automatically becomes an anchor that helps the others to connect."
+            "Keep one node running that is reachable from outside, with a public address or a \
+             forwarded UDP port: it automatically becomes an anchor that helps the others to \
+             connect."
                 .to_owned(),
         );
     }

@@ -29,7 +29,8 @@ fn made(lab: &Lab, invite: &Invite) -> MadeInvite {
         .clone()
 }
 
-/// Answers a joiner in place of the hostile member, faster than any other. Returns the number of requests.
+/// Answers a joiner in place of the hostile member, faster than any other. Returns the number of
+/// requests.
 fn intercept(
     lab: &mut Lab,
     invite: &Invite,
@@ -91,7 +92,8 @@ fn intercept(
     requests
 }
 
-/// A provisional chain for new keys, which the holder of the invite signs without asking any member.
+/// A provisional chain for new keys, which the holder of the invite signs without asking any
+/// member.
 fn forge(
     lab: &Lab,
     invite: &Invite,
@@ -141,7 +143,8 @@ fn inject(lab: &mut Lab, record: &[u8]) {
     lab.run(SECOND);
 }
 
-/// Publishes an invite of the hostile admin with terms that its command would refuse. That admin then falls silent.
+/// Publishes an invite of the hostile admin with terms that its command would refuse. That admin
+/// then falls silent.
 fn make_up(lab: &mut Lab, role: InviteRole, replaces: Option<wire::NodeId>) -> Invite {
     let model = lab.invite(EVIL, &any_member());
     lab.run(SECOND);

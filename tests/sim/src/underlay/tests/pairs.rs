@@ -1,5 +1,5 @@
-//! Checks which strategy connects which pair of NATs. The expected table was measured with real NATs in network
-//! namespaces. It omits the strategies that guess ports.
+//! Checks which strategy connects which pair of NATs. The expected table was measured with real
+//! NATs in network namespaces. It omits the strategies that guess ports.
 
 use super::{MAIN, Place};
 use crate::nat::Kind;
@@ -97,7 +97,8 @@ const KINDS: [Kind; 10] = [
     Kind::SymBlock512,
 ];
 
-/// Rows and columns have the order of [`KINDS`]. A dash means that the pair needs port guessing, or has no direct path.
+/// Rows and columns have the order of [`KINDS`]. A dash means that the pair needs port guessing, or
+/// has no direct path.
 const MEASURED: [&str; 10] = [
     "PPPPPPRRRR",
     " PPPPPT---",

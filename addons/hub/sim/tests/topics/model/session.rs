@@ -1,4 +1,5 @@
-//! A client with a persistent session, which does its part of QoS 1 and 2 across reconnections (MQTT 3.1.1, section 4.3).
+//! A client with a persistent session, which does its part of QoS 1 and 2 across reconnections
+//! (MQTT 3.1.1, section 4.3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,7 +87,8 @@ impl Session {
         if !mesh.is_closed(self.client.0) {
             return;
         }
-        // Packets that left the hub before it failed may still arrive. The answers to them are lost.
+        // Packets that left the hub before it failed may still arrive. The answers to them are
+        // lost.
         if mesh.below(2) == 0 {
             self.client
                 .packets(mesh)

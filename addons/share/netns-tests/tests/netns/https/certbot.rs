@@ -25,7 +25,8 @@ PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 exec pebble -config pebble.json -dn
 "#;
 const FETCH_ROOT: &str =
     "curl -fk --noproxy '*' -o etc/trusted.pem https://127.0.0.1:15000/roots/0";
-const RENEW: &str = "unshare --mount sh -ec 'mount --bind etc /etc; /etc/bin/certbot renew --force-renewal --no-random-sleep-on-renew'";
+const RENEW: &str = "unshare --mount sh -ec 'mount --bind etc /etc; /etc/bin/certbot renew \
+    --force-renewal --no-random-sleep-on-renew'";
 
 #[test]
 fn certbot_gets_the_certificate_and_its_renewals_reach_the_agent() {

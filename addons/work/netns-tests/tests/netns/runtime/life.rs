@@ -10,7 +10,8 @@ use super::{
     receive, with_machine,
 };
 
-/// Serves `/cache` at port 80. The shell leaves a child, so that a signal can stop it even in a container.
+/// Serves `/cache` at port 80. The shell leaves a child, so that a signal can stop it even in a
+/// container.
 const SERVER: &str = "trap exit TERM; busybox httpd -f -p 80 -h /cache & wait";
 /// Serves HTTPS at port 443, and gRPC at port 2379.
 const SECURE: &str =
@@ -131,7 +132,8 @@ fn probes_speak_tls_and_grpc(ada: &Booted) {
     let mut other = container(None, IDLE);
     other["name"] = "other".into();
     other["readiness"] = probe(json!({"grpc": {"port": 2379, "service": "missing"}}), 1);
-    // The device vanishes with the reply, so the probes use the loopback interface, where etcd listens.
+    // The device vanishes with the reply, so the probes use the loopback interface, where etcd
+    // listens.
     start_pod(ada, "web-0", json!({"containers": [main, other]}));
     await_status(
         ada,

@@ -1,4 +1,5 @@
-//! The runner on an emulated computer with cgroup v2. Booted machines have the cgroups of their host.
+//! The runner on an emulated computer with cgroup v2. Booted machines have the cgroups of their
+//! host.
 
 use netns_tests::{EMULATED_DEADLINE, Emulated, Lab, Running, wait_until};
 use serde_json::{Value, json};
@@ -7,8 +8,9 @@ use work_netns_tests::workloads;
 use super::{IMAGE, container};
 
 /// Sends the request in its argument to the runner, and prints the reply.
-const CLIENT: &str = "import socket, struct, sys; s = socket.socket(1); s.connect('/run/hopmesh-work-runner.socket'); \
-    r = sys.argv[1].encode(); s.sendall(struct.pack('>I', len(r)) + r); print(s.makefile('rb').read()[4:].decode())";
+const CLIENT: &str = "import socket, struct, sys; s = socket.socket(1); \
+    s.connect('/run/hopmesh-work-runner.socket'); r = sys.argv[1].encode(); \
+    s.sendall(struct.pack('>I', len(r)) + r); print(s.makefile('rb').read()[4:].decode())";
 
 #[test]
 fn emulated_cgroup_v2_enforces_the_limits_and_a_power_cut_leaves_no_container() {
@@ -22,7 +24,8 @@ fn emulated_cgroup_v2_enforces_the_limits_and_a_power_cut_leaves_no_container() 
         json!({"limit": {"memory_bytes": 96 << 20, "millicpus": 900, "labels": {}}}),
     );
     for image in [None, Some("localhost/box")] {
-        // Each size is allocated at once: within both limits, above the container's, and above the offer's.
+        // Each size is allocated at once: within both limits, above the container's, and above the
+        // offer's.
         for (limit_mib, size_mib, code) in [(48, 16, 0), (48, 64, 137), (0, 64, 0), (512, 128, 137)]
         {
             let mut main = container(
@@ -63,7 +66,8 @@ fn the_processor_is_throttled(ada: &Running, image: Option<&str>) {
         main["millicpus"] = millicpus.into();
         start(ada, main);
         let counters = format!(
-            "find {offer} -name cpu.max | xargs grep -l '^{quota} 100000' | sed s/max$/stat/ | xargs -r grep -h nr_throttled"
+            "find {offer} -name cpu.max | xargs grep -l '^{quota} 100000' | sed s/max$/stat/ | \
+             xargs -r grep -h nr_throttled"
         );
         let before = ada.shell(&counters);
         assert_ne!(before, "", "a group must have the quota {quota}");

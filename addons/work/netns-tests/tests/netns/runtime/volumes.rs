@@ -41,14 +41,16 @@ fn images_get_their_volumes_and_rights_and_leave_no_dead_containers() {
         ada.shell("podman create --name mine localhost/box true");
         Work::signal(ada, "hopmesh-work-runner.service", "STOP");
         ada.shell(
-            "systemctl kill --signal KILL hopmesh_work.slice; umount --recursive /run/hopmesh-work-runner",
+            "systemctl kill --signal KILL hopmesh_work.slice; umount --recursive \
+             /run/hopmesh-work-runner",
         );
         // The store of this machine is in memory, so only the runner's state is lost.
         ada.shell(
             "rm -r /run/hopmesh-work-runner/home; systemctl kill --signal KILL hopmesh-work-runner",
         );
         wait_until("only the owner's container remains", PATIENCE, || {
-            let remains = "podman ps --all --format '{{.Names}}'; ls /var/lib/private/hopmesh-work-runner/home/temporary";
+            let remains = "podman ps --all --format '{{.Names}}'; ls \
+                /var/lib/private/hopmesh-work-runner/home/temporary";
             (ada.shell(remains) == "mine\n").then_some(())
         });
     });
@@ -120,7 +122,8 @@ pub(super) fn claims_are_shared_and_links_are_refused(ada: &Booted, image: Optio
     await_status(ada, "exit_code", "128");
     run(
         "a/b/file",
-        "[ $(cat /proc/[0-9]*/root/etc/app/key /proc/[0-9]*/root/part/file | grep -c one) = 0 ] && echo two >>/data",
+        "[ $(cat /proc/[0-9]*/root/etc/app/key /proc/[0-9]*/root/part/file | grep -c one) = 0 ] \
+         && echo two >>/data",
     );
     await_status(ada, "exit_code", "0");
     act(ada, "job-0", json!("stop")).unwrap();
@@ -236,6 +239,7 @@ fn the_security_settings_apply(ada: &Booted) {
     let script = "hostname; id -u; id -g; id -G | xargs -n1 | sort -n | xargs; grep -E 'Cap(Eff|Bnd)' /proc/1/status | cut -f2
         touch /srv/data/new /etc/app/inner/new /dev/shm/new; stat -c '%a %g' /etc/app/key /srv/data/new
         cat /etc/app/key '/srv/data/a b/c:d'; ls -A /root; ! touch /tmp/x 2>/dev/null";
-    let expected = "alias\n1000\n2000\n7 2000 3000\n0000000000000000\n0000000000000001\n440 3000\n644 3000\nkeykey";
+    let expected = "alias\n1000\n2000\n7 2000 3000\n0000000000000000\n0000000000000001\n440 \
+        3000\n644 3000\nkeykey";
     assert_eq!(finish(exec(ada, script, false)), (expected.into(), 0));
 }
