@@ -49,7 +49,8 @@ mod net;
 mod node;
 mod proxy;
 mod reach;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod root_tests;
 mod socket;
 mod stack;

@@ -457,6 +457,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(clippy::too_many_lines, reason = "a list of examples")]
     fn messages_round_trip() {
         for message in [
             Message::Ping {

@@ -308,6 +308,7 @@ fn documented_first_bytes_and_minimum_lengths_match_the_code() {
 
 /// Derives a value with each label in the document, and compares it with the result of the code.
 #[test]
+#[expect(clippy::too_many_lines, reason = "a list of examples")]
 fn documented_labels_match_the_code() {
     let network_secret = NetworkSecret::new(1, SECRET);
     let mac_base_key = network_secret.mac_base_key();
@@ -767,6 +768,7 @@ fn example_messages() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
+#[expect(clippy::too_many_lines, reason = "a list of examples")]
 fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
     let profile = NatProfile {
         translates: true,
@@ -883,6 +885,7 @@ fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
     .to_vec()
 }
 
+#[expect(clippy::too_many_lines, reason = "a list of examples")]
 fn example_replication_messages() -> Vec<(&'static str, Vec<u8>)> {
     let node = NodeId([6; 32]);
     let origin = NodeId([7; 32]);

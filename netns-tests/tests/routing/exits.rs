@@ -298,6 +298,7 @@ fn others_throw_rules_away(user: &Machine, exit: &Machine) {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "the steps share one network")]
 fn no_traffic_bypasses_the_exit_whatever_happens() {
     let ground = ground();
     let [first, second] = &ground.exits;

@@ -48,6 +48,7 @@ fn patiently(machine: &Machine, words: &str) -> Value {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "the steps share one network")]
 fn a_service_gets_https_and_no_client_can_forge_its_caller() {
     let lab = Lab::new();
     let (a, _, b, server) = lab.pair();

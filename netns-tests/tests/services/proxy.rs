@@ -137,6 +137,7 @@ fn nothing_is_open_to_the_office(office: &Machine, a: &Machine, up: &Up) {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "the steps share one network")]
 fn a_proxied_printer_has_a_name_that_only_members_can_use() {
     let lab = Lab::new();
     let (printer, own) = printer(&lab);

@@ -311,6 +311,7 @@ impl Record {
         (self.body.kind == Kind::Policy).then_some(payload.chunk)
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm for each kind")]
     fn decode_payload(&self, network: &NetworkId) -> Result<Content, RecordError> {
         let Body {
             kind,

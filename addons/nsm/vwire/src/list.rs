@@ -153,28 +153,8 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
         Ok(manager) => manager,
         Err(error) => return list_without_manager(options).and(Err(error)),
     };
-    let mut vwires: Vec<_> = connections(&manager, "")
-        .await?
-        .iter()
-        .map(Vwire::from)
-        .collect();
-    for Agent {
-        id,
-        service,
-        interface,
-        ..
-    } in Agent::all(options)
-    {
-        if let Some(interface) = interface.filter(|_| vwires.iter().all(|vwire| vwire.id != id)) {
-            vwires.push(Vwire {
-                id,
-                service,
-                interface,
-                role: "client".into(),
-                ..Vwire::default()
-            });
-        }
-    }
+    let vwires = all_wires(&manager, options).await?;
+
     let mut found = manager::find(&manager, "", false).await?;
     let mut services = BTreeSet::new();
     while let Some(reply) = found.message().await? {
@@ -193,6 +173,7 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
             ));
         }
     }
+
     let mut up = BTreeSet::new();
     for Permanent { id, interface, .. } in Permanent::all(options) {
         // Other users can choose the same ID or name. With an ID, the manager shows only the
@@ -217,6 +198,7 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
         };
         up.extend(is_up.then_some(id));
     }
+
     let permanent = permanent_rows(options, &up);
     if options.json {
         let services = services.iter().map(
@@ -225,6 +207,7 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
         let all = json!({ "wires": vwires, "services": Vec::from_iter(services), "permanent": permanent_json(&permanent) });
         return print_line(all.to_string());
     }
+
     let head = [
         "WIRE",
         "SERVICE",
@@ -260,6 +243,35 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
         rows.collect(),
         "The network has no services: add one with `hopmesh wire offer`.",
     )
+}
+
+/// The wires that the manager knows, and those that only their agents know.
+async fn all_wires(manager: &Dialled, options: &Options) -> Result<Vec<Vwire>> {
+    let mut vwires: Vec<_> = connections(manager, "")
+        .await?
+        .iter()
+        .map(Vwire::from)
+        .collect();
+    for Agent {
+        id,
+        service,
+        interface,
+        ..
+    } in Agent::all(options)
+    {
+        if let Some(interface) = interface
+            && vwires.iter().all(|vwire| vwire.id != id)
+        {
+            vwires.push(Vwire {
+                id,
+                service,
+                interface,
+                role: "client".into(),
+                ..Vwire::default()
+            });
+        }
+    }
+    Ok(vwires)
 }
 
 /// Only the permanent wires and offers are known without a manager.

@@ -28,6 +28,7 @@ pub(crate) fn table(resource: Resource, entries: &[Rc<Entry>]) -> Value {
 }
 
 /// Titles and values. A title with `+` appears only with `-o wide`.
+#[expect(clippy::too_many_lines, reason = "one arm for each resource")]
 fn cells(resource: Resource, entry: Option<&Entry>) -> Vec<(&'static str, String)> {
     let object = entry.map_or(&Value::Null, |entry| &entry.object);
     let field = |(title, path): (&'static str, &str)| (title, print(object.at(path)));

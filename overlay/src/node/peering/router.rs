@@ -467,18 +467,14 @@ impl Peering {
                 secrecy::handle_ciphertext(node, secret, &ciphertext, transport, now);
             }
             Message::Stalled => {
-                transport
-                    .peers
-                    .get_mut(&node)
-                    .into_iter()
-                    .for_each(|peer| peer.paths.handle_stall(true, now));
+                if let Some(peer) = transport.peers.get_mut(&node) {
+                    peer.paths.handle_stall(true, now);
+                }
             }
             Message::Combine if !is_for_tests(remote) => {
-                transport
-                    .peers
-                    .get_mut(&node)
-                    .into_iter()
-                    .for_each(|peer| peer.paths.handle_offer(remote, now));
+                if let Some(peer) = transport.peers.get_mut(&node) {
+                    peer.paths.handle_offer(remote, now);
+                }
             }
             _ => transport.count_drop(DropReason::Control),
         }

@@ -109,6 +109,7 @@ impl Node {
         }
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm for each message")]
     fn take_message(&mut self, node: NodeId, message: Message, remote: Remote, now: Instant) {
         match message {
             Message::Ping {

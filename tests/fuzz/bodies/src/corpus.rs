@@ -557,6 +557,7 @@ fn records() -> Vec<Seed> {
     whole.chain(payloads).collect()
 }
 
+#[expect(clippy::too_many_lines, reason = "a list of examples")]
 fn messages() -> Vec<Seed> {
     let record = signed_records().swap_remove(0).2;
     let hash = record.key_hash();
@@ -766,6 +767,7 @@ fn replication_messages() -> Vec<Seed> {
     .to_vec()
 }
 
+#[expect(clippy::too_many_lines, reason = "a list of examples")]
 fn messages_about_paths() -> Vec<Seed> {
     let profile = NatProfile {
         translates: true,

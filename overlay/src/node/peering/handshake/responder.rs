@@ -118,11 +118,8 @@ impl Responder {
         }
 
         let keys = MacKeys::of_receiver(secret, &chain.claims().noise_key);
-        let latest = context
-            .transport
-            .peers
-            .get(&node)
-            .map_or(0, |peer| peer.highest_timestamp);
+        let known = context.transport.peers.get(&node);
+        let latest = known.map_or(0, |peer| peer.highest_timestamp);
         let is_stale = payload.timestamp <= latest;
         if is_stale && (payload.timestamp == latest || payload.run.is_none()) {
             // This is a copy from another path, or its sender's revision does not know the refusal
