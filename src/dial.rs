@@ -157,6 +157,8 @@ impl Dialer {
             let mut attempts = JoinSet::new();
             let mut failure = None;
             loop {
+                // Each failure or delay starts another attempt, and earlier ones continue (RFC
+                // 8305). Dropping `attempts` cancels the rest.
                 if let Some(&address) = untried.next() {
                     let network = self.network.clone();
                     let uses_system = self.uses_system;

@@ -21,6 +21,8 @@ pub fn stun(bytes: &[u8]) -> bool {
     assert!(reported.is_none_or(|address| address.port() != 0 && !address.ip().is_multicast()));
 
     let mut is_answered = false;
+
+    // `headers` is the length of the IP and UDP headers, in bytes.
     for (from, headers) in [("192.0.2.1:9", 28), ("[2001:db8::1]:9", 48)] {
         let from: SocketAddr = from.parse().expect("the literal is valid");
         let Some(answer) = stun::answer(bytes, from, &mut stun::budget(), Instant::now()) else {
@@ -33,6 +35,7 @@ pub fn stun(bytes: &[u8]) -> bool {
         );
 
         let id = stun::response_transaction(&answer).expect("the answer is a response");
+        // Bytes 8 to 19 are the transaction ID, and 0x0111 is a binding error response (RFC 8489).
         assert_eq!(id, bytes[8..20]);
         let is_error = answer[..2] == [1, 0x11];
         assert_eq!(

@@ -103,6 +103,8 @@ fn report(sections: Vec<Section>, redactor: &Redactor) -> String {
 
 fn redactor(inputs: &Inputs, sections: &[Section]) -> Redactor {
     let settings = inputs.settings.clone().unwrap_or_default();
+
+    // Host names match no pattern, so the redactor needs a list of those to mask.
     let bootstrap = settings.dht.bootstrap.iter().flatten();
     let hosts = settings
         .addresses
@@ -117,6 +119,7 @@ fn redactor(inputs: &Inputs, sections: &[Section]) -> Redactor {
         .iter()
         .filter_map(|server| Some(server.rsplit_once(':')?.0.to_owned()));
 
+    // Addresses within the mesh stay readable.
     let network = inputs
         .answers()
         .ok()

@@ -60,6 +60,8 @@ impl Cert {
 
         let certificate_file = self.dir.join(format!("{dns_name}.crt"));
         let key_file = self.dir.join(format!("{dns_name}.key"));
+
+        // The user runs this every week, but the node renews the certificate only every month.
         let is_changed = !has_content(&certificate_file, &chain) || !has_content(&key_file, &key);
         if is_changed {
             write(&self.dir, (&certificate_file, &chain), (&key_file, &key)).map_err(|error| {

@@ -255,6 +255,7 @@ fn why_lines(reply: &WhyReply, screen: Screen) -> Vec<Line> {
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
 
+    // The usual direct path needs no explanation.
     let is_chosen = reply
         .shaping
         .is_some_and(|shaping| shaping.choice() != PathChoice::Usual);

@@ -73,6 +73,9 @@ enum Command {
 impl Dns {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let command = self.command.unwrap_or(Command::List);
+
+        // The reply lists only the entries that the command concerns, so it may be empty after a
+        // removal.
         let if_empty = match &command {
             Command::Remove { name, .. } => format!("{name} no longer has records"),
             Command::Unforward { domain } => format!("{domain} is no longer forwarded"),
@@ -105,6 +108,7 @@ impl Dns {
                     .await
             }
             Command::Unforward { domain } => {
+                // An empty list of servers stops the forwarding.
                 client
                     .dns()
                     .forward(api::ForwardDnsRequest {

@@ -69,6 +69,8 @@ pub(super) fn ordered() -> Command {
 /// The parser with the grouped help. `installed` has the commands that other programs provide.
 pub(super) fn grouped(installed: &BTreeSet<String>, screen: Screen) -> Command {
     let program = Cli::command();
+
+    // clap fills in the placeholders in braces.
     let mut parts = vec!["{about}\n\n{usage-heading} {usage}\n".to_owned()];
     parts.extend(DAILY.iter().map(|group| described(group, &program, screen)));
     if screen.is_wide {
@@ -85,6 +87,7 @@ pub(super) fn grouped(installed: &BTreeSet<String>, screen: Screen) -> Command {
         parts.push(format!("More:\n{}", named(screen)));
     }
 
+    // Any installed command that is not one of our add-ons is listed by its name only.
     let is_unknown = |name: &&String| external::package_of(name).is_none();
     let unknown: Vec<&str> = installed
         .iter()

@@ -101,6 +101,8 @@ fn start(
         return Err(hopmeshd::replace_process(command_line));
     }
 
+    // Enrolment happens outside the service, because it needs the user's terminal. The check comes
+    // first, so that no invite is used for a service that cannot start.
     service::check_start()?;
     let output = hopmeshd::output(context, &[&["prepare".into()], command_line].concat())?;
     let Prepared {
@@ -115,6 +117,8 @@ fn start(
     })?;
 
     context.select_network(&network);
+
+    // Read the state of the service before `start` changes it.
     let change = match service::is_enabled(&network) && service::is_active(&network) {
         _ if is_new => Change::NewMember,
         true => Change::Nothing,
@@ -145,6 +149,7 @@ fn start(
         let _closed = writeln!(err, "Warning: {warning}");
     }
 
+    // Only a new private network gets a first invite. An open one has its link instead.
     let invite = if goal == Goal::Open {
         let request = api::AdmissionRequest::default();
         let reply = daemon.call(async |client| client.membership().admission(request).await)?;

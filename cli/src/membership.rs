@@ -83,6 +83,7 @@ impl Command {
                 let line = if node == former_name {
                     format!("{node} already has this name")
                 } else if id.is_empty() {
+                    // A guest has no node ID.
                     format!(
                         "renamed the guest {former_name} to {node}; the old name no longer works"
                     )

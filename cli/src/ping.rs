@@ -59,6 +59,7 @@ impl Ping {
             replies.extend(reply.map(|reply| Numbered { sequence, reply }));
         }
 
+        // The user may have given an address or an ID prefix, so prefer the name in a reply.
         let node = replies
             .first()
             .map_or(&self.node, |first| &first.reply.node);

@@ -143,6 +143,7 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
         )));
     }
 
+    // Only an admin can sign the result, so fail before the user has edited anything.
     let own = Daemon::reach(context)?.status()?.node;
     if own.is_some_and(|own| !own.roles.iter().any(|role| role == "admin")) {
         return Err(Failure::Failed(NOT_ADMIN.to_owned()));
@@ -156,6 +157,7 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
     loop {
         let change = draft.edit().and_then(|()| read(&draft.path));
         let outcome = change.and_then(|change| {
+            // With the base, the daemon can merge changes that other admins made in the meantime.
             let change = api::PolicyChange {
                 base: Some(base.clone()),
                 ..change
@@ -163,6 +165,7 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
             set(change, yes, context)
         });
 
+        // After a failure the draft stays on disk, so that the user's text is not lost.
         let reason = match outcome {
             Ok(()) => return draft.remove(),
             Err(Failure::Usage(reason) | Failure::Failed(reason)) => reason,

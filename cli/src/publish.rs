@@ -104,6 +104,7 @@ impl Publish {
             client.services().publish(request).await
         })?;
 
+        // An older daemon ignores request fields that it does not know, so check the reply.
         let lacks_https = is_https && reply.url.is_none();
         if lacks_https || (needs_header && !reply.proxy_protocol) {
             let feature = if lacks_https {

@@ -150,6 +150,7 @@ fn get(name: &str, owner: Option<String>, context: &mut Context<'_>) -> Result<(
         )));
     }
 
+    // JSON can hold the records of several owners. The plain output is a single value.
     if context.json() {
         return context.print_json(&json!({ "name": name, "records": wanted }));
     }
@@ -158,6 +159,7 @@ fn get(name: &str, owner: Option<String>, context: &mut Context<'_>) -> Result<(
         return Err(Failure::Failed(message));
     };
 
+    // A pipe gets the exact bytes. A terminal gets only printable text.
     if !io::stdout().is_terminal() {
         return context.write_raw(&record.value);
     }

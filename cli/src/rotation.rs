@@ -45,7 +45,9 @@ impl RotateKey {
             }
             reply = rotate(&daemon, Some(invite.trim().to_owned()))?;
         }
+
         let name = await_node(context, &daemon, &reply.id)?;
+
         let mut lines = vec![format!(
             "{name} has new keys (id {}). Its name and addresses are unchanged.",
             reply.id
@@ -55,6 +57,7 @@ impl RotateKey {
                 have been copied too, create a new network.";
             lines.push(warning.to_owned());
         }
+
         context.print(&json!({ "ok": true, "node": name, "id": reply.id }), lines)
     }
 }

@@ -72,6 +72,7 @@ impl Route {
                 no_snat,
                 ..
             } => {
+                // The API calls the prefix that members use `prefix`, and the real one `behind`.
                 let prefix = known_as.unwrap_or(subnet).to_string();
                 let behind = known_as.map(|_| subnet.to_string());
                 advertise(

@@ -125,6 +125,7 @@ impl Members {
     fn handle_change(&mut self, mut change: WatchReply) -> Option<WatchReply> {
         let kind = change.change();
         let Some(instance) = &mut change.instance else {
+            // Of the messages without an instance, only the end of the initial list is printed.
             return (kind == ChangeKind::Present).then_some(change);
         };
 
@@ -133,6 +134,8 @@ impl Members {
         } else {
             instance.rtt_ms
         };
+
+        // The daemon's round-trip time is only the initial value. Our own pings update it.
         let member = self.nodes.entry(instance.id.clone()).or_insert(Member {
             rtt_ms,
             ..Member::default()

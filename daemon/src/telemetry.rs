@@ -64,6 +64,7 @@ impl Telemetry {
             return;
         }
 
+        // Dropping the previous endpoint stops its server.
         self.endpoint = Endpoint::Off;
         let Some(address) = wanted else { return };
         self.endpoint = match Listener::bind(address).await {

@@ -159,12 +159,16 @@ impl Lookup {
         {
             path.learn((*rank, from), referrals);
         }
+
+        // A path waits for its latest hop, until that node answers or turns out to be slow.
         if matches!(
             path.hops.last().and_then(|last| self.nodes.get(last)),
             Some(Progress::Queried)
         ) {
             return;
         }
+
+        // The path continues while a node that no path has queried brings it closer to the target.
         let next = path
             .candidates
             .iter()
@@ -177,6 +181,7 @@ impl Lookup {
             return self.send(*node, context);
         }
 
+        // The path has ended. Its closest nodes become replicas once they have answered.
         let neighbours = match context.rpc.effort {
             Effort::Thorough => NEIGHBOURS,
             Effort::Light => LIGHT_NEIGHBOURS,

@@ -199,9 +199,11 @@ impl Rpc {
             Stage::Queued if self.transmit(transaction, &request, now) => {
                 (Stage::Sent, QUERY_SLOW, None)
             }
+            // The node's rate limit is reached: a write waits, and a read fails at once.
             Stage::Queued if request.query.is_write() => (Stage::Queued, QUERY_SLOW, None),
             Stage::Queued => return Some(request.reply(Outcome::Failed)),
             Stage::Sent => {
+                // Retransmit once, and let the operation continue with other nodes meanwhile.
                 self.transmit(transaction, &request, now);
                 (
                     Stage::Repeated,

@@ -96,6 +96,8 @@ impl Observations {
             &mut family.samples
         };
 
+        // Each observer has one entry per address and socket. A repeated observation keeps its
+        // first time, because that shows the age of the mapping.
         let is_same = |known: &Observation| {
             (known.observer, known.asked, known.socket) == (observer, asked, socket)
         };
@@ -210,6 +212,8 @@ impl Observations {
         let ports = match mapping {
             Dependence::Unknown => Ports::Unknown,
             Dependence::EndpointIndependent => {
+                // The mapping has one port for all destinations. A majority needs several
+                // observers, so a single one decides alone.
                 let port = only_observer(family, now).map(|seen| seen.address().port());
                 let port = port.or(majority(
                     votes(family, now).map(|vote| vote.address().port()),

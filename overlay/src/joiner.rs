@@ -337,6 +337,7 @@ impl Joiner {
         if let Remote::Udp { socket, .. } = remote {
             self.socket = socket;
         }
+        // Only the issuer has proved the invite's secret. Other responders need more checks.
         if self.members.responder.is_some() {
             return self.consume_members_answer(answer, *issuer, remote, now);
         }
@@ -362,10 +363,12 @@ impl Joiner {
                         )
                     })
             }
+            // In an open network, another admin may still have a place for us.
             Answer::Refused { refusal } if self.link.is_some() => {
                 return self.try_other_admins(refusal, now);
             }
             Answer::Refused { refusal } => JoinOutput::Failed(refusal.into()),
+            // The issuer is an admin, so it has no reason to admit us provisionally.
             Answer::Offered { .. } | Answer::Provisional { .. } => {
                 JoinOutput::Failed(JoinError::Unusable)
             }

@@ -352,6 +352,8 @@ impl Node {
                 reason,
             } => {
                 self.drops.count(reason);
+                // A rejected packet may also stand in for a notice: it can be the first use of its
+                // session, or come from a new address.
                 if let Some(node) = self.session_used(session, remote, now) {
                     self.answer_rejected(&node, packet, now);
                 }

@@ -235,6 +235,7 @@ impl Network {
     /// [`StateError`].
     pub fn decode(bytes: &[u8], identity: &Identity) -> Result<Self, StateError> {
         let form: NetworkForm = cbor::decode(bytes)?;
+        // Check this first, or a file in the old format would be reported as a bad credential.
         if lacks_key_binding(&form.chain) {
             return Err(StateError::Obsolete);
         }

@@ -65,6 +65,7 @@ impl Multicast {
     /// yet. Returns the interfaces on which neither family works, with the error.
     pub fn join(&mut self, interfaces: &[Interface]) -> Vec<(Interface, io::Error)> {
         let wanted = &interfaces[..interfaces.len().min(INTERFACES_MAX)];
+        // Closing the sockets of an interface leaves the group.
         self.joined.retain(|index, joined| {
             wanted
                 .iter()
@@ -78,6 +79,7 @@ impl Multicast {
                 .entry(interface.index)
                 .or_insert_with(|| Joined {
                     name: interface.name.clone(),
+                    // An error stands for a socket that the loop below must open.
                     sockets: std::array::from_fn(|_| Err(io::ErrorKind::NotConnected.into())),
                 });
             for (socket, group) in joined.sockets.iter_mut().zip(groups(interface.index)) {
@@ -87,6 +89,7 @@ impl Multicast {
             }
 
             if let [Err(error), Err(_)] = &joined.sockets {
+                // `io::Error` is not `Clone`.
                 let error = error
                     .raw_os_error()
                     .map_or(error.kind().into(), io::Error::from_raw_os_error);

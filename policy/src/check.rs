@@ -49,6 +49,7 @@ impl Table {
         };
         let mut warnings: Vec<String> = self.outdated_names().map(renamed).collect();
 
+        // The default "allow" gives members everything except the grants for workloads.
         let is_idle = |to: &Destination| {
             !to.selector
                 .resource()
@@ -63,6 +64,8 @@ impl Table {
         }
         warnings.extend(self.rego_errors.values().next().cloned());
 
+        // Resources are not parties, so they never count as unmatched. Each selector is reported
+        // only at its first use.
         let matches = |it: &Selector| it.resource().is_some() || !self.matching(it).is_empty();
         let mut seen = BTreeSet::new();
         for section in &self.document.sections {
@@ -219,6 +222,8 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
         (&before.as_destination[party], &after.as_destination[party])
     });
 
+    // One party represents each group. Collect the destinations with the same change for each group
+    // of sources, then join the sources whose results are equal.
     let mut changes = BTreeMap::<(bool, Ports, BTreeSet<usize>), BTreeSet<usize>>::new();
     for from in &sources {
         let mut of_source = BTreeMap::<(bool, Ports), BTreeSet<usize>>::new();
@@ -226,6 +231,7 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
             let old = before.ports(from[0], to[0]);
             let new = after.ports(from[0], to[0]);
             for change in [(false, old.without(&new)), (true, new.without(&old))] {
+                // A party's access to itself is no change, unless its group has other sources.
                 of_source
                     .entry(change)
                     .or_default()

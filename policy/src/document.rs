@@ -215,6 +215,7 @@ impl Parser<'_> {
         })?;
 
         let default = raw.default.ok_or_else(|| self.error(0, NO_DEFAULT))?;
+        // This compares the source text, so escapes and multi-line strings are rejected.
         let allows_all = match &self.text[default.span()] {
             r#""allow""# | "'allow'" => true,
             r#""deny""# | "'deny'" => false,
@@ -224,6 +225,7 @@ impl Parser<'_> {
         let rules = raw.allow.iter().map(|raw| self.section(raw, false));
         let expectations = raw.expect.iter().map(|raw| self.section(raw, true));
         let mut sections = rules.chain(expectations).collect::<Result<Vec<_>, _>>()?;
+        // The parser has separated rules and expectations. Restore their order in the text.
         sections.sort_by_key(|section| section.line);
 
         let default_line = self.line(default.span().start);
@@ -235,6 +237,7 @@ impl Parser<'_> {
             sections,
         };
 
+        // These limits bound the work for the first packet of a flow, and after each change.
         if document.rules().map(|rule| rule.to.len()).sum::<usize>() > DESTINATIONS_MAX
             || document.expectations().flat_map(Section::pairs).count() > EXPECTATIONS_MAX
         {

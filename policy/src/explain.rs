@@ -78,6 +78,8 @@ impl Table {
             ));
         }
 
+        // Other texts are selectors, or else the bare name of a service. Without `ports`, the
+        // question is about the ports that the selector or the service has.
         let destination = text.parse().or_else(|_| format!("service:{text}").parse());
         let groups = destination
             .map(|destination| self.resolve(&destination))
@@ -123,6 +125,7 @@ impl Table {
             .clone()
             .unwrap_or_else(|| self.ports(from, to));
 
+        // The first row that allows some of the traffic is the reason; the others are details.
         let is_relevant = |row: &&Row| is_allowed && !row.ports.intersection(&ports).is_empty();
         let mut origins = self
             .rows(from, to)
@@ -146,6 +149,7 @@ impl Table {
         let mut details: Vec<String> = origins
             .map(|origin| format!("also: {}", self.describe(origin, from).0))
             .collect();
+        // No rule can open a private replica, so the closest rule would mislead.
         if !is_allowed && !self.is_private[to] {
             details.extend(self.closest_rule(question));
             details.extend(self.rego_errors.get(&(from, to)).cloned());

@@ -158,6 +158,7 @@ impl Table {
             Some((_, cause)) => Ok(self.cause(*cause, machine)),
             None => Err(wanted),
         };
+        // A resource may need several grants. The first missing one explains a denial.
         let causes: Result<Vec<_>, Grant> = to.grants(uid).map(cause).collect();
         let is_allowed = causes.is_ok();
 
@@ -168,6 +169,8 @@ impl Table {
                 let others = causes.iter().map(|(why, ..)| format!("also: {why}"));
                 (first, others.collect())
             }
+
+            // The parties after the machines are subnets and the internet behind exits.
             Err(_) if machine >= self.inventory.machines.len() => (
                 (
                     "only nodes and guests can use resources".to_owned(),
@@ -189,7 +192,9 @@ impl Table {
                     vec![],
                 )
             }
+
             Err(missing) => {
+                // Rego's answer about the grants of a machine is stored for its pair with itself.
                 let error = self.rego_errors.get(&(machine, machine)).cloned();
                 let for_admins = (
                     "only admins have this grant unless a rule gives it".to_owned(),

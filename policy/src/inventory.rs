@@ -142,6 +142,7 @@ impl Inventory {
         let machine = match party {
             Party::Machine(at) => &self.machines[at],
             Party::Subnet(prefix) => {
+                // A rule for any enclosing prefix covers this part of the subnet.
                 return std::iter::successors(Some(prefix), IpNet::supernet)
                     .map(Selector::Net)
                     .collect();
@@ -155,6 +156,7 @@ impl Inventory {
             }
         };
 
+        // In a selector, `None` stands for any name.
         let mut selectors = vec![Selector::Everyone];
         selectors.extend(machine.tags.iter().cloned().map(Selector::Tag));
         if machine.host.is_some() {

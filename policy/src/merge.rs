@@ -54,6 +54,7 @@ pub(crate) fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
         our.allows_all
     };
 
+    // Our text is the basis, so that its comments and its order survive.
     let mut ours = ours.to_owned();
     ours.replace_range(
         our.default_span.clone(),
@@ -64,9 +65,13 @@ pub(crate) fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
         .take(our.default_line)
         .map(str::to_owned)
         .collect();
+
+    // Our statements, without the ports that they have removed.
     merged.extend(sections(&ours, &our, |it, ports| {
         ports.without(&in_base.ports(it).without(&in_theirs.ports(it)))
     }));
+
+    // Their statements that add something new, without the ports that we have removed.
     merged.extend(sections(theirs, &their, |it, ports| {
         let base = in_base.ports(it);
         let ours = in_ours.ports(it);
@@ -77,6 +82,8 @@ pub(crate) fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
             ports.without(&base.without(&ours))
         }
     }));
+
+    // The comments after our last section stay at the end.
     let end = our
         .sections
         .last()

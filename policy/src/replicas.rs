@@ -39,6 +39,7 @@ impl Table {
             let Some((name, is_private)) = set_of(&machine.name) else {
                 continue;
             };
+            // The name alone makes a guest private, even if its host lacks the grant.
             self.is_private[guest] = is_private;
 
             let set = sets.entry(name).or_insert_with_key(|name| {
@@ -60,6 +61,8 @@ impl Table {
                 }
             });
 
+            // Any member can give a guest such a name, so it joins the set only on a permitted
+            // host.
             if set
                 .hosts
                 .iter()

@@ -125,6 +125,7 @@ impl Table {
                 matches.entry(selector).or_default().push(number);
             }
         }
+        // A party can yield a selector twice, for example if it has several services.
         matches.values_mut().for_each(Vec::dedup);
 
         let mut table = Self {
@@ -141,11 +142,14 @@ impl Table {
             parties,
             matches,
         };
+        // This comes before all rows: rules need `work:NAME`, and `add_row` must know the private
+        // replicas.
         let sets = table.match_replicas();
 
         if document.allows_all {
             let all: Vec<usize> = (0..table.parties.len()).collect();
             table.add_row(&all, &all, &Ports::all(), Origin::Default);
+            // Even the default does not open private replicas, so they need their own rows.
             table.add_replica_rows(&sets);
             return table;
         }
@@ -165,6 +169,7 @@ impl Table {
         table.add_guest_dns();
         table.add_replica_rows(&sets);
 
+        // If a rule grants a program's resources, that program must connect between all nodes.
         for links in LINKS {
             let uses = |rule: &&Section| {
                 rule.resources()
@@ -190,6 +195,7 @@ impl Table {
             },
         ) in results
         {
+            // An answer for a machine that has since changed or left no longer applies.
             let Some(&from) = positions.get(from) else {
                 continue;
             };
@@ -197,6 +203,7 @@ impl Table {
                 continue;
             };
 
+            // The pair of a machine with itself holds its grants.
             if from == to {
                 self.rego_grants.insert(from, result.clone());
             }
@@ -210,6 +217,7 @@ impl Table {
             }
         }
 
+        // As with rules, a grant of a program's resources lets it connect between all nodes.
         for links in LINKS {
             let uses = |result: &&RegoResult| result.grants.iter().any(|it| it.uses(links));
             if let Some(result) = self.rego_grants.values().find(uses) {

@@ -82,6 +82,8 @@ impl Registry {
             if answers.len() + parts.len().div_ceil(DIGESTS_MAX) >= DIGESTS_ANSWERS_MAX {
                 break;
             }
+            // A range with few records is listed. A larger one is divided, and the other node
+            // compares its parts in the next step.
             match self.have(range, audience) {
                 Some(have) => answers.push(have),
                 None => parts.extend(range.steps()),
@@ -162,6 +164,7 @@ impl Registry {
             *sequence = entry.sequence.max(*sequence);
         }
 
+        // Records that we keep outside our shard are not offered, and none are requested there.
         let newer = self
             .known_in_range(from, to, audience)
             .filter(|(hash, _)| self.is_in_shard(*hash))
@@ -177,6 +180,7 @@ impl Registry {
         let wanted = theirs
             .into_iter()
             .filter(|&(key, sequence)| {
+                // An expired lease counts as held, or we would request it again and again.
                 self.is_in_shard(key) && !self.holds(&HaveEntry { key, sequence })
             })
             .map(|(hash, _)| hash)

@@ -126,6 +126,7 @@ impl Registry {
             return Merge::OtherShard;
         }
 
+        // A new version of a stored key needs no room, so no quota applies.
         if let Some(known) = self.entries.get(&hash) {
             if known
                 .record()
@@ -141,6 +142,7 @@ impl Registry {
             return Merge::Replaced;
         }
 
+        // A new key needs room: outside the shard, and in the quotas of its owner and its kind.
         if !self.is_in_shard(hash)
             && !self
                 .shard_state

@@ -63,6 +63,7 @@ static UNSHARED: Sharing = Sharing::Owner;
 impl Services {
     /// Applies the latest record of a key. Returns whether this changed anything.
     pub fn handle_record(&mut self, record: &Record, content: &Content) -> bool {
+        // Each branch compares with the previous entry, so that a mere renewal is no change.
         if let Content::Claim {
             node,
             name,
@@ -185,6 +186,7 @@ impl Services {
             Some(NameClaim::new(credentials(node)?, name).attested_by(admins))
         };
 
+        // A reservation excludes the claims of other nodes, but never a delegation.
         let reserved = self.reserved(name, &credentials);
         let counts = |claim: &NameClaim| {
             claim.is_delegated || !self.excludes(name, &claim.node, &credentials)
@@ -192,6 +194,8 @@ impl Services {
         let claimants = claims().map(|(node, _)| node).chain(hosts);
         let mut holder = holder(claimants.filter_map(name_claim).filter(counts));
 
+        // A name in the policy stays with its attested owner even while that node has no claim.
+        // Otherwise another member could take the name, and the access that rules give to it.
         let is_open = holder.is_none_or(|holder| holder.basis() == OwnershipBasis::Claimed);
         if is_open && reserved.is_none() && self.reservations.in_rules.contains(name) {
             holder = self.attested(name, &credentials).or(holder);

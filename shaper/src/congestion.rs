@@ -342,14 +342,17 @@ impl Congestion {
             futile: 0,
         };
         let attempt = match self.mode {
+            // So little traffic cannot have caused the queue.
             _ if self.flight() < FLIGHT_NEGLIGIBLE && self.window > FLIGHT_NEGLIGIBLE => return,
             Mode::Competing => return,
+            // During the start, the window may be far above the bytes that were really in flight.
             Mode::Startup { .. } => Attempt {
                 window_before: self.window.min(self.flight()),
                 ..first
             },
             Mode::Alone(None) => first,
             Mode::Alone(Some(attempt)) => {
+                // A reduction was futile unless it has drained at least a quarter of the queue.
                 let is_futile = self.queue > attempt.queue * 3 / 4;
                 Attempt {
                     queue: self.queue,
@@ -359,12 +362,14 @@ impl Congestion {
             }
         };
 
+        // Other traffic holds the queue. Further reductions would starve us, so undo them.
         if attempt.futile >= FUTILE_REDUCTIONS_MAX {
             self.mode = Mode::Competing;
             return self.set_window(attempt.window_before, now);
         }
 
         self.mode = Mode::Alone(Some(attempt));
+        // Give up the share of the flight that waits in the queue, but at most half.
         self.reduce_to(
             self.window.min(self.flight()) * self.unqueued_share().max(0.5),
             now,

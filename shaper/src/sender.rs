@@ -349,6 +349,8 @@ impl<P: Copy + PartialEq> Sender<P> {
             self.overdraft = (0, now + path.round_trip());
         }
 
+        // Flows that were idle go first, on the best path. They need not wait for the window or the
+        // pacer, up to an allowance for each round trip.
         let is_open = path.has_room() && path.pacer.is_open(now);
         let allowance = OVERDRAFT_MIN
             .max(path.congestion.window() / 8)
@@ -362,9 +364,11 @@ impl<P: Copy + PartialEq> Sender<P> {
             return Some((best, entry));
         }
 
+        // The other flows take turns, on the first path whose window and pacer allow a packet.
         let usable =
             |(position, path): &(usize, &mut Path<P>)| *position == best || !path.is_stalled();
         let round_trip = self.paths.iter().map(Path::round_trip).max()?;
+        // The loop finds out again for which pacers a packet waits.
         self.paths.iter_mut().for_each(|path| path.pacer.cancel());
         for (position, path) in self.paths.iter_mut().enumerate().filter(usable) {
             if !path.has_room() || !self.queues.has_backlog() {

@@ -164,12 +164,15 @@ impl Actor {
             match session.state() {
                 Some(state) if state.is_entered => self.report(state),
                 Some(_) => return End::CutOff(session.into_unfinished()),
+                // The bootstrap is still running.
                 None => {}
             }
 
             tokio::select! {
+                // At the limit, further commands wait in the channel.
                 Some(command) = self.commands.recv(), if session.running() < OPERATIONS_MAX => {
                     if command == DhtRequest::Refresh {
+                        // The machine has changed networks, and must not be recognised by its IDs.
                         return End::Moved(session.into_unfinished());
                     }
                     session.start(command);

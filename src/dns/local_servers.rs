@@ -51,8 +51,11 @@ pub(crate) async fn lookup(name: &str) -> Option<Vec<IpAddr>> {
 /// Sends one query. Has no timeout of its own.
 async fn exchange(server: SocketAddr, question: Query) -> io::Result<Vec<IpAddr>> {
     let socket = UdpSocket::bind((unspecified(server), 0)).await?;
+    // The mark lets the query bypass an exit and its kill switch.
     mark::mark(&socket)?;
     socket.connect(server).await?;
+
+    // For a destination on this machine, the kernel chooses that same address as the source.
     if socket.local_addr()?.ip() == server.ip() {
         return Err(io::Error::other(
             "the server is on this machine, and may forward into the mesh",

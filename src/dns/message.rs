@@ -56,6 +56,7 @@ pub(super) fn parse(bytes: &[u8], transport: Transport) -> Option<Result<Request
     let mut decoder = BinDecoder::new(bytes);
     let Header { metadata, counts } = Header::read(&mut decoder).ok()?;
     if metadata.message_type == MessageType::Response {
+        // Answering a response could start an endless exchange between two servers.
         return None;
     }
 
@@ -63,6 +64,9 @@ pub(super) fn parse(bytes: &[u8], transport: Transport) -> Option<Result<Request
     if metadata.op_code != OpCode::Query {
         return fault(ResponseCode::NotImp);
     }
+
+    // Check the counts first, so that a header cannot make us allocate for records that it only
+    // claims.
     if (counts.queries, counts.answers, counts.authorities) != (1, 0, 0) {
         return fault(ResponseCode::FormErr);
     }
@@ -72,6 +76,7 @@ pub(super) fn parse(bytes: &[u8], transport: Transport) -> Option<Result<Request
     };
     let question_end = decoder.index();
 
+    // Of the additional records, only EDNS matters.
     let additionals = Message::read_records(
         &mut decoder,
         usize::from(counts.additionals),

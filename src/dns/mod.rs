@@ -137,6 +137,8 @@ impl Dns {
         let (listening, changes) = watch::channel(Listening::new());
         let (jobs, queue) = mpsc::channel(limits::JOBS_MAX);
 
+        // The server has its own thread, so that a flood of queries cannot slow down the control
+        // thread.
         let thread = std::thread::Builder::new().name("dns".to_owned()).spawn({
             let forwarding = forwarding.clone();
             let counters = counters.clone();

@@ -175,6 +175,8 @@ impl Driver {
                 .reconfigure(&mut self.node, settings.service.clone());
         }
 
+        // `configure_streams` reads `self.settings`. It also runs again for a URL that has failed,
+        // because its port may be free by now.
         self.settings = settings;
         if has("stream") || self.reach.has_url_problem() {
             self.rotation.apply_settings(&self.settings);

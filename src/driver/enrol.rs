@@ -106,6 +106,7 @@ pub(super) async fn enrol(
         tcp.then(|| clock::now() + JOINER_STREAM_AFTER),
     );
 
+    // The DHT is a fallback, unless there is no other way to find the issuer.
     let dht_after = if has_only_dht {
         Duration::ZERO
     } else {
@@ -161,11 +162,13 @@ pub(super) async fn enrol(
             }
             JoinOutput::Failed(error) => return Err(error.into()),
             JoinOutput::Wait(until) => {
+                // TCP and the DHT start only while the issuer has not answered.
                 if joiner.answered_by().is_none() {
                     let on_url = |url: &StreamUrl| steps.report(Progress::Dialling(url.clone()));
                     tcp.dial_if_due(joiner.addresses(), on_url, clock::now());
                     if rendezvous.begin_if_due(&mut joiner, udp, clock::now()) {
                         steps.report(Progress::AskingDht);
+                        // The joiner has new outputs, and `until` is outdated.
                         continue;
                     }
                 }

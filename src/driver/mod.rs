@@ -286,6 +286,7 @@ impl Driver {
         let node = &mut self.node;
         match input {
             InputKind::Worker(Some(message)) => self.handle_worker_messages(message),
+            // The workers have ended, so the interface is gone.
             InputKind::Worker(None) => self.stop(Shutdown::Down),
             InputKind::DnsLookup(request) => self.lookups.handle_query(node, request),
             InputKind::Discovery(event) => {
@@ -315,6 +316,7 @@ impl Driver {
             InputKind::Service(event) => self.services.handle_event(node, event),
             InputKind::Heartbeat => self.heartbeat.beat(node),
             InputKind::WallClock => self.handle_wall_clock().await,
+            // These only wake the control loop, which does their work after every input.
             InputKind::Firewall | InputKind::Deadline => {}
         }
     }

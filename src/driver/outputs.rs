@@ -97,6 +97,7 @@ impl Driver {
             }
         }
 
+        // One wake-up covers all packets that were queued above.
         if has_packets {
             self.shared.wake_first();
         }

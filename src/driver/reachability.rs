@@ -323,6 +323,7 @@ impl Reachability {
             ReachabilityEvent::Resolved((name, addresses)) => {
                 self.stun.handle_resolved(&name, &addresses, now)
             }
+            // This only wakes the control loop.
             ReachabilityEvent::StunIsDue => {}
         }
     }

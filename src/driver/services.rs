@@ -198,6 +198,8 @@ impl Services {
                 listener,
                 Listener::Absent | Listener::Left(_) | Listener::Released
             );
+
+            // If the system cannot list its listeners, every server seems absent.
             if !is_absent || !self.listeners.can_list() || service.health == HealthCheck::None {
                 return (!service.sends_proxy_header).then(|| LOOKS_LOCAL.to_owned());
             }
@@ -663,6 +665,7 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
     let (sharing, nodes) = match &service.with[..] {
         [] => (Sharing::Owner, vec![]),
         with if with.iter().any(|node| node == ANY) => (Sharing::Members, vec![]),
+        // The list is filled when the names are resolved to node IDs, at publication.
         with => (Sharing::Nodes(vec![]), with.to_vec()),
     };
 

@@ -503,6 +503,7 @@ async fn create(
         entropy::seed(),
     );
 
+    // A missing file would mean an upgrade from a version whose subnets needed no consent.
     state::save_inherited(directory, &[]);
     directory.write(store_file(StateFile::Network), &network.encode())?;
     Ok(fresh(identity, network, vec![]))

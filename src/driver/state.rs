@@ -187,6 +187,7 @@ pub(crate) fn store_file(file: state::StateFile) -> StateFile {
 
 /// Reads all state files. Returns `None` if this machine is not a member.
 pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
+    // Finish an interrupted key rotation first: it replaces the files that are read below.
     take_new_keys(directory)?;
     let identity = load_identity(directory)?;
     let network = directory.read(store_file(state::StateFile::Network))?;
@@ -217,6 +218,7 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
             Ok(wire::cbor::decode(bytes)?)
         })?,
         records: {
+            // The reserve may hold later records than the file.
             directory.resume_reserve(store_file(state::StateFile::Records));
             load_rebuildable(directory, state::StateFile::Records, state::decode_records)?
         },

@@ -35,6 +35,7 @@ pub(crate) fn check_network(invite: &Invite, reached: &Reached, settings: &Setti
              from another machine"
         );
     }
+
     let zone = settings.dns.zone(invite.network_name.as_str());
     let is_resolved = settings.dns.enabled && settings.dns.host == DnsHost::Auto;
     let is_taken = |domain: &&String| format!(".{domain}").ends_with(&format!(".{zone}"));

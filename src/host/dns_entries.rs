@@ -75,6 +75,8 @@ impl Machine<'_> {
         for (name, values) in &entries.records {
             for value in values {
                 let obstacle = self.add_record(name, value, rules).err();
+
+                // The host's resolver already sends us the names within the zone.
                 if obstacle.is_none() && name.in_zone().is_none() {
                     applied.domains.extend(Zone::new(&name.full(self.zone)));
                 }

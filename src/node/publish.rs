@@ -161,6 +161,7 @@ impl Node {
             ))
         });
 
+        // If the wait fails or is cancelled, dropping `offered` withdraws the service.
         let offered = offered.await?;
         self.await_name(name).await?;
         Ok(offered)

@@ -75,6 +75,7 @@ impl Upstream {
 
     /// Opens a connection for a client. `whois` names the client while the entry exists.
     pub(super) async fn connect(&self, client: Flow) -> Result<(ResetOnDrop, Entry), DialError> {
+        // The server may accept the connection and call `whois` before we learn our own address.
         let entry = self.common.callers.reserve();
         let connection = match &self.destination {
             Destination::Server { target, .. } => self.common.dialer.connect(target).await?,
@@ -95,6 +96,7 @@ impl Upstream {
             ..
         } = self.destination
         {
+            // The header names the published port, not that of a redirected socket.
             let destination = SocketAddr::new(client.destination.ip(), port);
             server
                 .connection()

@@ -79,6 +79,7 @@ impl Thread {
         address: SocketAddr,
         interface: Option<&str>,
     ) -> io::Result<(u16, Arc<Task>)> {
+        // All HTTPS services on a port share one socket, which lasts while any of them uses it.
         let shared_key = sites
             .is_some()
             .then(|| (address, interface.map(str::to_owned)));
@@ -89,6 +90,7 @@ impl Thread {
             return Ok((address.port(), task));
         }
 
+        // The new socket must register with the proxy's runtime, not with the caller's.
         let runtime = self.runtime.clone();
         let _entered = runtime.enter();
         let network = upstream.common.dialer.network().clone();

@@ -64,9 +64,11 @@ impl Header {
         let mut bytes = Vec::with_capacity(HEADER_LENGTH_MAX + payload.len());
 
         if let (IpAddr::V4(source), IpAddr::V4(destination)) = (self.source, self.destination) {
+            // Version 4, and a header of five 32-bit words.
             bytes.extend([0x45, 0]);
             bytes.extend(word(self.length() + payload.len()));
             bytes.extend(&identification[2..]);
+            // Bit 13 is "more fragments", and the offset counts units of 8 bytes.
             bytes.extend(word((more << 13) | (place.offset / 8)));
             bytes.extend([HOP_LIMIT, self.protocol, 0, 0]);
             bytes.extend([source.octets(), destination.octets()].as_flattened());
@@ -75,7 +77,9 @@ impl Header {
             bytes[10..12].copy_from_slice(&checksum);
         } else {
             let is_whole = place == Place::WHOLE;
+            // Version 6, without a traffic class or a flow label.
             bytes.extend([0x60, 0, 0, 0]);
+            // The payload length includes the 8 bytes of a fragment header.
             bytes.extend(word(payload.len() + if is_whole { 0 } else { 8 }));
             bytes.extend([
                 if is_whole {
@@ -93,6 +97,7 @@ impl Header {
 
             if !is_whole {
                 bytes.extend([self.protocol, 0]);
+                // The offset is a multiple of 8, so its lowest bit is free for "more fragments".
                 bytes.extend(word(place.offset | more));
                 bytes.extend(identification);
             }

@@ -115,10 +115,12 @@ impl Table {
                 continue;
             };
             if let Some(segment) = entry.connection.transmit(buffer, now) {
+                // Connections take turns, so that none can starve the others.
                 self.ready.push_back(ends);
                 return Some(segment);
             }
 
+            // The connection has nothing to send, and waits for its next event or its timer.
             entry.is_ready = false;
             let is_finished = entry.connection.is_finished();
             let deadline = entry
@@ -128,6 +130,7 @@ impl Table {
             let timer = if is_finished {
                 None
             } else {
+                // An earlier timer stays, so that it does not move with each segment.
                 deadline.into_iter().chain(entry.timer).min()
             };
 

@@ -113,6 +113,8 @@ impl StreamServer {
             .map_or("localhost", |url| &url.server().host);
         let tls = Arc::new(tls::Acceptor::new(host));
 
+        // If the URL names another port than ours, a reverse proxy may forward the connections.
+        // They then all come from its address, so the limit per address cannot apply yet.
         let is_forwarded = self
             .url
             .as_ref()

@@ -47,6 +47,7 @@ impl WorkerPool {
             1
         };
 
+        // The further queues are opened from `device`, so the first worker takes it last.
         for number in 1..count {
             match further(&device, shared) {
                 Ok((device, lane)) => workers.push((device, Lane::Further { number, lane })),
@@ -69,6 +70,7 @@ impl WorkerPool {
                 shared: shared.clone(),
                 to_node: to_node.clone(),
             };
+            // If a thread cannot start, stop the workers that already run.
             worker_pool.add(worker).inspect_err(|_| shared.stop())?;
         }
         Ok(worker_pool)

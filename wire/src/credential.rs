@@ -239,6 +239,8 @@ impl Chain {
     }
 
     fn verify_credentials(root: [u8; 32], parts: &[ByteVec]) -> Result<Self, CredentialError> {
+        // The number of parts gives the form: five in a provisional chain, two for an admin, and
+        // three for a member.
         if let Ok(parts) = parts.try_into() {
             return Self::verify_provisional(root, parts);
         }
@@ -268,6 +270,7 @@ impl Chain {
         };
 
         chain.check()?;
+        // The binding proves that the node itself has chosen this Noise key.
         let Claims {
             node, noise_key, ..
         } = chain.claims();

@@ -305,6 +305,8 @@ fn walk_extensions(packet: &[u8], mut next: u8) -> Result<Payload, PacketError> 
             .get(offset..)
             .and_then(<[u8]>::first_chunk)
             .ok_or(PacketError::Options)?;
+        // The length field counts units of 8 bytes after the first. In the authentication header,
+        // it counts units of 4 bytes after the first two (RFC 4302 section 2.2).
         offset += match next {
             protocol::FRAGMENT => 8,
             protocol::AUTHENTICATION => (usize::from(header[1]) + 2) * 4,
@@ -315,8 +317,11 @@ fn walk_extensions(packet: &[u8], mut next: u8) -> Result<Payload, PacketError> 
         }
 
         is_fragment |= next == protocol::FRAGMENT;
+        // The upper 13 bits are the fragment's offset.
         let later_fragment = next == protocol::FRAGMENT && be16(header, 2) & 0xfff8 != 0;
         next = header[0];
+        // A later fragment contains no further headers. If it names a routing header, the next
+        // iteration rejects it.
         if later_fragment && next != protocol::ROUTING {
             return Ok(Payload {
                 protocol: next,

@@ -25,6 +25,8 @@ pub fn tcp_reset(offending: &[u8]) -> Option<Vec<u8>> {
     let destination_port = &header[2..4];
     let acknowledged = &header[8..12];
     let control = [HEADER_WORDS << 4, tcp_flag::RST];
+    // The ports are swapped, and the sequence number is the one that the sender has acknowledged.
+    // Acknowledgement, window, checksum and urgent pointer are zero.
     let segment = [
         destination_port,
         source_port,
@@ -43,6 +45,7 @@ pub fn tcp_reset(offending: &[u8]) -> Option<Vec<u8>> {
     )?;
     bytes.extend(segment);
 
+    // The checksum covers the IP addresses, so it is computed last.
     let reset = Packet::parse(&bytes).ok()?;
     Transport::of(&reset, &bytes)?.complete(&reset, &mut bytes);
     Some(bytes)

@@ -109,6 +109,7 @@ fn judge_peers(peers: &[(String, u32)]) -> Option<Outcome> {
     let ours = u32::from(Revision::CURRENT.number());
     let later: Vec<&(String, u32)> = peers.iter().filter(|(_, theirs)| *theirs > ours).collect();
     let latest = later.iter().map(|(_, theirs)| theirs).max()?;
+
     let names: Vec<&str> = later
         .iter()
         .take(NAMED_MAX)
@@ -120,6 +121,7 @@ fn judge_peers(peers: &[(String, u32)]) -> Option<Outcome> {
     } else {
         String::new()
     };
+
     Some(Outcome::warning(
         format!(
             "this machine is older than {}{more}: they support protocol revision {latest}, this \

@@ -118,6 +118,7 @@ impl Model {
             Ok(status) => status,
             Err(sentence) => {
                 self.error = Some(clean(&sentence));
+                // The rows stay on the screen, but rates need two new samples.
                 self.rows.iter_mut().for_each(|row| row.rates = None);
                 self.sample = None;
                 return;

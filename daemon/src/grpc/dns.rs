@@ -79,6 +79,7 @@ impl ControlThread {
                 .zone(driver.node.naming().zone().network.as_str());
             let change = parse(&zone).map_err(invalid)?;
 
+            // The name and the kind of entry select the entries for the reply.
             let (name, is_record) = match &change {
                 Change::Add(name, _)
                     if !name.in_zone().is_none_or(hopmesh::engine::is_answerable) =>

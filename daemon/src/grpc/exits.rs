@@ -36,6 +36,7 @@ impl api::exits_server::Exits for ControlThread {
                 driver
                     .with_host(|host, own, _| {
                         if !force && let Some(node) = node.as_deref() {
+                            // Report a wrong name before any connection that the exit would cut.
                             own.naming().select_exit(node)?;
                             host.check_incoming(allow_lan)?;
                         }
@@ -44,6 +45,7 @@ impl api::exits_server::Exits for ControlThread {
                     .map_err(status)
             })
             .await?;
+        // `use_exit` only requests the change. The control loop applies it afterwards.
         outcome
             .await
             .map_err(|_| shutting_down())?
@@ -64,6 +66,7 @@ impl api::exits_server::Exits for ControlThread {
                 .unwrap_or_default(),
             is_userspace,
         });
+        // The reply is empty if the caller has asked for no exit.
         Ok(Response::new(reply.unwrap_or_default()))
     }
 

@@ -276,6 +276,8 @@ fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) 
         .chain(candidates)
         .collect();
 
+    // Configured and mapped addresses come first, then public before private ones, then IPv4 before
+    // IPv6.
     let rank = |address: &SocketAddr| {
         let is_certain = advertised.contains(address) || Some(*address) == mapped;
         (!is_certain, is_private(address.ip()), address.is_ipv6())
@@ -287,6 +289,7 @@ fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) 
     let names = texts(driver.settings().addresses.advertised_names());
     let is_certain =
         !names.is_empty() || !advertised.is_empty() || mapped.is_some() || netcheck.is_anchor;
+    // A public address without a NAT needs no port forwarding.
     let is_open =
         !netcheck.profile.translates && endpoints.first().is_some_and(|a| !is_private(a.ip()));
     let warning = (!is_certain && !is_open).then(|| {

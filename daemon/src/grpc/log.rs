@@ -117,6 +117,7 @@ fn gap(
             )
         }
         GapReason::Pruned => (
+            // The API has no separate value for this result of too many forks.
             api::GapReason::Forked,
             format!("{name} signed too many conflicting logs, so entries may be gone"),
         ),

@@ -114,6 +114,7 @@ impl api::policy_server::Policy for ControlThread {
     }
 
     async fn allowed(&self, call: Request<api::AllowedRequest>) -> Reply<api::AllowedReply> {
+        // A destination such as `topic:garden/#` is a resource, which grants decide.
         if Resource::has_kind(&call.get_ref().destination) {
             return self.may_use(call.into_inner()).await.map(Response::new);
         }
@@ -130,6 +131,8 @@ impl api::policy_server::Policy for ControlThread {
         let policy = self.policy().await?;
         let files = current_files(&policy)?;
         let document = policy.document.clone();
+
+        // The destination may be a service that the document does not name, in another shard.
         let service = to.strip_prefix("service:").unwrap_or(&to).parse().ok();
         let inventory = self
             .inventory(document.services().cloned().chain(service).collect())
@@ -139,6 +142,7 @@ impl api::policy_server::Policy for ControlThread {
         let questions = table
             .questions(&from, &to, ports.as_ref())
             .map_err(Status::not_found)?;
+        // Rego is evaluated only for the pairs that the question is about.
         let pairs = questions
             .iter()
             .take(REGO_PAIRS_MAX)

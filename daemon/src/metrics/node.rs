@@ -185,6 +185,7 @@ fn busiest_peers(out: &mut Exposition, peers: &[PeerView]) {
         .iter()
         .filter(|peer| peer.state != PeerState::Revoked)
         .collect();
+    // Each peer costs several series, so only those with the most traffic are included.
     peers.sort_by_key(|peer| Reverse(peer.rx_bytes.saturating_add(peer.tx_bytes)));
     peers.truncate(PEERS_MAX);
     peers.sort_by(|one, other| one.name.cmp(&other.name));
@@ -207,6 +208,7 @@ fn busiest_peers(out: &mut Exposition, peers: &[PeerView]) {
     out.gauge("hopmesh_peer_loss_ratio", help)
         .by("peer", losses);
     shaping(out, &connected().copied().collect::<Vec<_>>());
+
     let ages = peers
         .iter()
         .filter_map(|peer| Some((peer.name.as_str(), peer.last_handshake?.as_secs_f64())));
@@ -215,6 +217,7 @@ fn busiest_peers(out: &mut Exposition, peers: &[PeerView]) {
         "Time since the last handshake with a peer.",
     )
     .by("peer", ages);
+
     for (name, help, counter) in TRAFFIC {
         out.counter(name, help).by(
             "peer",

@@ -47,6 +47,7 @@ type Line = Result<Value, String>;
 
 /// Evaluates the documents for each pair of the request.
 pub(crate) async fn evaluate(request: &RegoRequest) -> RegoResults {
+    // A machine paired with itself asks for its grants instead of its ports.
     let input = |(from, to): &(Machine, Machine)| {
         if from == to {
             json!({ "from": describe(from) })
@@ -57,6 +58,7 @@ pub(crate) async fn evaluate(request: &RegoRequest) -> RegoResults {
     let inputs: Vec<_> = request.pairs.iter().map(input).collect();
     let lines = run(&request.documents, &inputs).await;
 
+    // The child does not report which document has decided, so name all with the entry package.
     let is_entry = |text: &str| {
         text.lines()
             .any(|line| line.split_whitespace().take(2).eq(["package", "hopmesh"]))

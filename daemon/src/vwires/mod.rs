@@ -156,6 +156,7 @@ impl Vwires {
         node: &mut Node,
         now: Instant,
     ) -> Result<Option<u32>, Status> {
+        // A guest's wire has no peer to check.
         if let Some(end) = terms.end() {
             let path = node.peering().vwire_path(&end.peer).ok_or_else(|| {
                 Status::not_found(format!(
@@ -174,6 +175,8 @@ impl Vwires {
             verdict.map_err(Status::permission_denied)?;
         }
 
+        // Ports count upwards, so that a queued packet of a closed wire cannot match a new wire in
+        // the same slot.
         let mut next = (1..=ENDS_MAX as u32).map(|step| self.last_port.wrapping_add(step));
         let port = next
             .find(|port| !self.ends.contains_key(&slot_of(*port)))

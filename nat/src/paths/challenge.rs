@@ -134,6 +134,7 @@ impl Paths {
         if now < self.challenge_end(&challenge) || self.primary() == Some(challenge.remote) {
             return None;
         }
+
         self.challenge = None;
         // The peer may be avoiding a lossy path. Unless we count this loss, we would return to that
         // path for ever. An overdue answer is counted already, and one on a very long path may
@@ -147,6 +148,7 @@ impl Paths {
         {
             primary.quality.note(false);
         }
+
         self.promote(challenge.remote, Some(round_trip), now);
         Some(challenge.remote)
     }

@@ -417,6 +417,9 @@ impl Paths {
             .unwrap_or_default();
         let mut is_wanted = matches!(remote, Remote::Udp { socket, .. } if socket.is_uplink());
 
+        // Only probes that were sent after a stall can end it. If the stalled path answers, the
+        // packets stay on it. Otherwise the first alternative that answers becomes the fallback,
+        // once the stalled path has had time to answer too.
         if let Some(stall) = self
             .choice
             .stall
@@ -436,11 +439,15 @@ impl Paths {
             other
                 .quality
                 .note_round_trip(now.saturating_duration_since(sent));
+            // Further answers in the same round must not hide losses, so only one counts. An answer
+            // also counts if the latest probe was lost, or if there was none.
             if std::mem::take(&mut other.awaits_answer) || !other.quality.has_answered() {
                 other.quality.note(true);
             }
         }
 
+        // An answer of the primary path ends a fallback. A chosen path that has become the primary
+        // one is no longer a diversion.
         self.choice
             .chosen
             .take_if(|(chosen, why)| is_primary && (*why == Diversion::Stall || *chosen == remote));

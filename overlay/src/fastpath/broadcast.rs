@@ -132,10 +132,12 @@ fn admit(
         .broadcast_peers
         .get(&session.peer)
         .ok_or(DropReason::Multicast)?;
+    // Only the peer's own address may be the source, which rules out loops.
     if addresses.of(packet.source) != packet.source || !may_cross(packet, bytes) {
         return Err(DropReason::Multicast);
     }
 
+    // The filters know no groups, so they judge a copy that has our address as its destination.
     let own = tables
         .routes
         .own
@@ -159,6 +161,7 @@ fn admit(
         return Err(DropReason::InboundFilter);
     }
 
+    // The budget comes last, so that rejected packets do not use it up.
     if !tables.handshake_limiter.take_share(
         ("broadcasts of", session.peer),
         BROADCASTS_ACCEPTED_PER_SECOND,

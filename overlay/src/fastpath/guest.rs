@@ -34,10 +34,12 @@ pub fn for_guest(
         return Err(malformed);
     };
 
+    // A lower MSS makes the guest send segments that fit the tunnel too.
     if is_syn(&parsed, packet) {
         clamp_mss(&parsed, packet, GUEST_MTU, offload.checksum.is_none());
     }
 
+    // WireGuard cannot mark a checksum as left out, so the guest must get complete ones.
     match fit(offload, parsed, packet, MTU.into())? {
         Form::Whole(kind) => {
             if kind == PlaintextKind::ChecksumOffloaded {

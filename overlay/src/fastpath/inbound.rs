@@ -30,6 +30,7 @@ pub(super) struct Sender<'a> {
 /// Processes one datagram in place.
 pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound {
     match Datagram::parse(datagram) {
+        // Datagrams of sessions and circuits.
         Some(kind @ (Datagram::Data(sealed) | Datagram::ChecksumOffloaded(sealed))) => {
             let is_checksum_offloaded = matches!(kind, Datagram::ChecksumOffloaded(_));
             inbound_data(tables, sealed, is_checksum_offloaded, datagram, remote)
@@ -45,6 +46,9 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
         }
         Some(Datagram::Control(sealed)) => inbound_control(tables, sealed, datagram, remote),
         Some(Datagram::Labelled(labelled)) => inbound_labelled(tables, labelled, datagram),
+
+        // The others belong to no session. They reach the Node only after cheap checks, so that a
+        // flood cannot keep it busy.
         Some(Datagram::Initiation(initiation)) => {
             let has_session = || tables.has_session_at(remote);
             let verdict = tables.handshake_limiter.admit(
@@ -56,6 +60,7 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
             );
             match (verdict, remote) {
                 (Verdict::Admit, _) => slow(Ok(()), datagram, remote),
+                // Only the Node knows the hop through which the reply must return.
                 (Verdict::Reply(bytes), Remote::Circuit(_)) => {
                     Inbound::Slow(SlowInput::Answer(bytes), remote)
                 }
@@ -86,6 +91,8 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
                 remote,
             )
         }
+        // Anyone can know the link of an open network, so under load its joiners must answer a
+        // challenge first.
         Some(Datagram::Enrolment(enrolment))
             if enrolment.invite == wire::open::LINK_ID && remote.is_direct() =>
         {
@@ -107,6 +114,7 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
             slow(tables.address_records.admit(&message), datagram, remote)
         }
         Some(Datagram::WireGuard) => Inbound::WireGuard,
+        // A datagram of no known type may be the answer of a server that we have queried.
         None => slow(
             tables
                 .address_records

@@ -41,6 +41,7 @@ pub fn outbound_vwire(
     let no_vwire = Outbound::Drop(DropReason::NoVwire);
     match tables.vwires.get(&from.peer) {
         None => no_vwire,
+        // Both ends are on this node, so the frame needs no session.
         Some(VwireRoute::Local(ends)) => {
             let port = ends.port(from.address.opposite(), from.is_ethernet);
             port.map_or(no_vwire, |port| Outbound::Deliver(Port::Vwire(port)))
@@ -76,6 +77,8 @@ impl Sealer<'_> {
             return self.opaque(offload, frame);
         };
 
+        // The offsets of the offload count from the start of the frame, but `fit` gets only the IP
+        // packet. Each piece then gets its own copy of the link header.
         let offload = offload.shifted(-(link as i16));
         let room = room(self.way.mtu, link);
         let (link, packet) = frame.split_at_mut(link);
@@ -149,6 +152,8 @@ impl Sealer<'_> {
         write: impl Fn(usize, &mut [u8]),
     ) -> Result<(), Outbound> {
         let whole = usize::from(self.way.mtu.whole());
+        // Two halves need consecutive counters. If the first packet needs two, every packet gets
+        // two, and a packet that is sent whole skips one.
         let step = if link.len() + length(0) > whole { 2 } else { 1 };
         let first = self
             .way
@@ -167,6 +172,7 @@ impl Sealer<'_> {
             if step == 2 && (whole + 1..=HALVED_MAX).contains(&length) {
                 let frame = &mut [0; HALVED_MAX][..length];
                 write(frame);
+                // The header of a half cannot mark the checksum as left out.
                 if form == VwireForm::ChecksumOffloaded {
                     sum(&mut frame[link.len()..]);
                 }
@@ -288,12 +294,14 @@ fn admit(
     frame: Range<usize>,
 ) -> Result<Opened, DropReason> {
     let is_checksum_offloaded = header.form == VwireForm::ChecksumOffloaded;
+    // A wire also carries frames without an IP packet, such as ARP.
     let (link, packet) = ip_packet(&buffer[frame.clone()], header.is_ethernet)
         .unwrap_or_else(|| (0, Packet::opaque(frame.len())));
     let range = frame.start + link..frame.end;
     let bytes = &mut buffer[range.clone()];
 
     let transport = Transport::of(&packet, bytes);
+    // A checksum that was left out can only be completed in a TCP or UDP header.
     if bytes.is_empty() || (is_checksum_offloaded && transport.is_none()) {
         return Err(DropReason::MalformedPacket);
     }

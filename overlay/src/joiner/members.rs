@@ -119,6 +119,8 @@ impl Joiner {
                 ..
             } => {
                 let network = self.membership(&chain, NetworkSecret::new(epoch, secret.into()));
+                // The rest of the answer is unsigned, so it must come from the admin that has
+                // signed our credential.
                 let network =
                     network.filter(|network| self.is_signed_by(&network.chain, responder));
                 network.map(|network| {
@@ -143,6 +145,8 @@ impl Joiner {
             }
             Answer::Offered { offer } => return self.consume_offer(&offer, remote, now),
             Answer::Refused { refusal } => {
+                // The responder may be hostile, so a refusal is not final until we have asked
+                // others.
                 self.note_refusal(refusal, now);
                 None
             }

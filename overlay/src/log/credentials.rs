@@ -117,6 +117,8 @@ struct Evidence {
 
 impl LogSources {
     pub(super) fn credential_events(&self, entries: &[(NodeId, LogEntry)]) -> Vec<LogEvent> {
+        // Group the entries by node. Nodes without any are included, because their credentials then
+        // show unlogged changes.
         let mut nodes: BTreeMap<NodeId, Vec<Logged<'_>>> = self
             .credentials
             .keys()
@@ -155,6 +157,8 @@ impl LogSources {
                 );
             }
 
+            // Add the changes that no entry explains. A void credential proves none: it is
+            // provisional, or a former admin may have signed it after its end.
             if let Some(real) = self
                 .credentials
                 .get(&node)
@@ -379,6 +383,7 @@ fn differences(node: NodeId, before: &Details, after: &Details) -> Vec<Action> {
         }));
     }
 
+    // Routes are approved and rejected one by one, so each has its own action.
     let [old, new] = [before, after].map(|claims| {
         value(claims, ROUTES)
             .split_terminator(',')

@@ -84,12 +84,14 @@ pub(crate) fn statements(invite: &KnownInvite, date_s: impl Fn(&Key) -> u64) -> 
         };
         match fact {
             InviteFact::Made(_) => add(invited(terms), EventSource::Unlogged),
+            // An invite that was closed after its expiry or its last use was not cancelled.
             InviteFact::Status(InviteStatus {
                 closed_s: Some(closed_s),
                 ..
             }) if *closed_s < terms.expires_s && !invite.is_used_up() => {
                 add(cancelled(&terms.id), EventSource::Unlogged);
             }
+            // The machines of an ephemeral invite share one event, which is added below.
             InviteFact::Provisional(chain) if !terms.is_ephemeral => {
                 add(
                     admitted_provisionally(invite, chain.claims()),
@@ -104,6 +106,7 @@ pub(crate) fn statements(invite: &KnownInvite, date_s: impl Fn(&Key) -> u64) -> 
         used_s = unix_s.max(used_s);
     }
 
+    // That event has the date of the invite's latest record.
     let count = |action| Statement {
         unix_s: used_s,
         actor: None,

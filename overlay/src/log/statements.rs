@@ -62,6 +62,7 @@ impl LogSources {
                 .get(&(&action.name, &action.subject))
                 .into_iter()
                 .flatten();
+            // An entry may have more details than the record shows.
             let is_logged = entries.any(|details| {
                 action
                     .details
@@ -69,6 +70,7 @@ impl LogSources {
                     .all(|(name, value)| details.get(name) == Some(value))
             });
 
+            // A former admin can still sign records. They have no effect, so they need no entry.
             let is_void = *source == EventSource::Unlogged
                 && actor.is_some_and(|it| self.is_former_admin(&it));
             if !is_logged && !is_void {

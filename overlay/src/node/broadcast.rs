@@ -104,6 +104,7 @@ impl BroadcastCommands<'_> {
             members.filter(|peer| self.node.broadcast().release_copy(packet, &bytes, peer));
         let receivers: Vec<NodeId> = allowed.map(|peer| peer.node).collect();
 
+        // With this minimum cost, the same budget also limits the number of packets.
         let cost =
             (receivers.len() as u32).max(BROADCAST_COPIES_PER_SECOND / BROADCASTS_PER_SECOND);
         if !self
@@ -126,6 +127,9 @@ impl BroadcastCommands<'_> {
                 peer.need_session(now);
             }
         }
+
+        // Every packet is staged, but stays only for the receivers without a session. The limit
+        // therefore applies after sending.
         self.node.broadcasts.staged.push_back(Staged {
             packet,
             bytes,

@@ -173,6 +173,8 @@ impl Certificates {
         let is_from_admin = context.members.is_admin(&node);
         match message {
             CertificateMessage::Request { zone, subject } => {
+                // The name may be in a shard that we do not hold. The requester retries, and the
+                // lookup lets us decide then.
                 if let Subject::Name(name, _) = &subject
                     && context.is_admin()
                     && !context.members.is_public(&node)
@@ -184,11 +186,14 @@ impl Certificates {
                 self.outputs
                     .extend(answer.map(|answer| CertificatesOutput::Send(node, Box::new(answer))));
             }
+
             CertificateMessage::Issued {
                 authority,
                 intermediate,
                 leaf,
             } => {
+                // Any node may pass on the CA, because the root key has signed it. Only admins
+                // issue the other certificates.
                 let mut is_changed = self.store.accept_authority(authority);
                 is_changed |= match (intermediate, leaf) {
                     _ if !is_from_admin => false,
@@ -205,13 +210,16 @@ impl Certificates {
                         self.consume_leaf(name, leaf, context)
                     }
                 };
+                // After progress, the remaining requests may succeed too, so end the backoff.
                 if is_changed {
                     self.outputs.push_back(CertificatesOutput::Write);
                     self.failed_rounds = 0;
                     self.next_round = self.next_round.min(now + CERTIFICATE_RETRY);
                 }
             }
+
             CertificateMessage::Refused { reason, name } => {
+                // Keeping only the names that we have requested bounds the memory for refusals.
                 if is_from_admin
                     && name
                         .as_ref()

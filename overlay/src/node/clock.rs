@@ -156,6 +156,7 @@ impl ClockQueries<'_> {
         let members = self.node.members();
         let vote = |claims: &Claims, ahead_s: i64| {
             let unix_s = self.node.clock.system_s(now).saturating_add_signed(ahead_s);
+            // A clock that is earlier than its node's own credential must be wrong. It loses a tie.
             let is_plausible = unix_s.saturating_add(CLOCK_SKEW_S) >= claims.not_before_s;
             Vote {
                 ahead_s,

@@ -23,6 +23,7 @@ impl Node {
         self.must_be_invited()?;
         let members = self.members();
         let registry = self.directory.registry();
+
         let credential = |chain: &Chain| {
             let signer = chain
                 .admin()
@@ -41,9 +42,13 @@ impl Node {
             };
             (chain.claims().node, credential)
         };
+
+        // The admissions of public and ephemeral members have no entries, and must not appear as
+        // unlogged changes.
         let chains = members
             .chains()
             .filter(|chain| !chain.claims().roles.has_lease());
+
         let date_s = |key: &Key| {
             registry
                 .get(key)
@@ -55,6 +60,7 @@ impl Node {
         let others = [Kind::Epoch, Kind::GuestRemoval]
             .into_iter()
             .flat_map(|kind| registry.of_kind(kind));
+
         Ok(LogSources {
             entries: self.directory.log_entries().cloned().collect(),
             sealed: self.directory.sealed_logs().collect(),
@@ -81,6 +87,7 @@ impl Node {
         if let Content::Revocation { node, by_root, .. } = content {
             self.log_revocation(*node, *by_root, now);
         }
+
         let (Content::Reissue { chain } | Content::Demotion { chain, .. }) = content else {
             return self.publish_record(content, key, root.as_ref(), now);
         };
@@ -89,12 +96,14 @@ impl Node {
             .chain(&chain.claims().node)
             .filter(|chain| !chain.is_provisional());
         let before = signed.map(|chain| chain.claims().clone());
+
         // Ephemeral members would soon fill the log with their admissions, and with the conflicts
         // that admins settle.
         let is_routine = chain.claims().roles.is_ephemeral
             && before.as_ref().is_none_or(|before| {
                 self.members().has_lost(before) && has_same_access(before, chain.claims())
             });
+
         // The credential comes first, because it may make this node an admin.
         self.publish_record(content, key, root.as_ref(), now);
         if !is_routine {
@@ -121,7 +130,9 @@ impl Node {
         if node == self.identity.node() {
             return;
         }
+
         let members = self.members();
+        // A node that replaces another one keeps its IPv6 address.
         let address = members.chain(&node).map(|chain| chain.claims().ipv6());
         let has_successor = members
             .iter()
@@ -134,6 +145,7 @@ impl Node {
             Verb::Revoked
         };
         let action = verb.of_node(node, members.name_of(&node).as_str());
+
         if members.network.replaces == Some(node) {
             // Our predecessor signed our credential, and stopped at once.
             self.log_credential(None, &self.claims().clone(), now);
@@ -227,6 +239,7 @@ impl Node {
         let members = self.membership.members();
         self.counted_invites
             .retain(|id| members.invite(id).is_some());
+
         let mut counts = vec![];
         for invite in members
             .invites()
@@ -236,6 +249,7 @@ impl Node {
                 invites::counted(invite).filter(|_| self.counted_invites.insert(invite.terms().id)),
             );
         }
+
         for change in counts.into_iter().map(Change::Other) {
             // Another admin may have added it, or this one before a restart.
             if !self

@@ -178,6 +178,7 @@ impl Node {
         {
             return;
         }
+
         let mut settings = self.membership.settings().clone();
         let lacks_pool = |admin: &NodeId| !self.membership.settings().pools.contains(admin);
         for admin in members
@@ -194,6 +195,7 @@ impl Node {
                 None => {}
             }
         }
+
         // The next review tries again.
         let _ = self.publish_settings(&settings, now);
     }
@@ -255,6 +257,7 @@ impl Node {
         let network_s = self.network_s(now);
         let before = std::mem::take(&mut self.sweep.absent);
         let mut gone = vec![];
+
         // A contact whose credential we do not know yet may be our only way into the network. But
         // if stored contacts leave no room for a newcomer, we would stay alone forever.
         let keeps_contacts =
@@ -270,6 +273,7 @@ impl Node {
                 self.sweep.absent.insert(peer.node);
             }
         }
+
         for node in gone {
             self.with_peering(
                 |peering, context| peering.forget_peer(&node, context.transport, now),

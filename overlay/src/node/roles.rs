@@ -136,6 +136,7 @@ impl Node {
         now: Instant,
     ) -> Result<(), CommandError> {
         let Selected { node, name } = &change.selected;
+        // Collect the admin's decisions first, because `end` makes them void.
         let mut signed = self
             .membership
             .chains_resting_on(*node, self.directory.registry());
@@ -157,6 +158,7 @@ impl Node {
         let mut lost = vec![];
         for claims in signed.iter().map(Chain::claims) {
             let current = self.members().credentials(&claims.node);
+            // A credential that we have signed again has a higher serial.
             let is_kept = current.is_some_and(|current| current.serial > claims.serial);
             let names = if is_kept {
                 &mut change.kept_members
@@ -220,11 +222,13 @@ impl Node {
     /// All revocations share one entry, so that the admin cannot flush our log with them.
     fn take_over_revocations(&mut self, admin: NodeId, now: Instant) {
         let mut nodes = self.members().revoked_only_by(&admin);
+        // If there is no room for all, the nodes whose credentials we know come first.
         nodes.sort_by_key(|node| self.members().chain(node).is_none());
         nodes.truncate(self.room_for_take_over(Kind::Revocation));
         if nodes.is_empty() {
             return;
         }
+
         let action = Verb::KeptRevocations.of_node(admin, self.members().name_of(&admin).as_str());
         self.log_action(action.with("count", nodes.len()), now);
         for node in nodes {
@@ -271,6 +275,7 @@ impl Node {
         self.apply(Content::Reissue { chain }, now);
         self.reapply_credentials_signed_by(node, now);
         self.with_membership(|membership, _| membership.review_revocation(), now);
+
         if !self.void_keys(Kind::Policy, node).is_empty() {
             self.access.handle_revoked_records(now);
         }
@@ -283,6 +288,7 @@ impl Node {
         self.forget_invented_nodes(node);
         self.handle_epoch_records(now);
         self.apply_guest_removals(now);
+
         // Reinstate the nodes that only this admin had revoked, and drop those that only it had
         // admitted.
         self.refresh_peers(now);

@@ -180,6 +180,7 @@ impl StatusQueries<'_> {
 
         let (rx_bytes, tx_bytes) = peer.map_or((0, 0), |peer| peer.shared.bytes());
         let (rx_packets, tx_packets) = peer.map_or((0, 0), |peer| peer.shared.packets());
+        // Path, round trip, loss and MTU are shown only while there is a session.
         let connected = peer.filter(|peer| peer.is_connected());
         let mtu = connected
             .map(|peer| peer.path_mtu.mtu())

@@ -184,6 +184,7 @@ impl Places {
             ..
         } = applicant;
 
+        // A closed network still lets its former members return.
         if !share.is_open && former.is_none() && ended.is_none() {
             return Err(EnrolmentRefusal::Closed);
         }
@@ -191,6 +192,7 @@ impl Places {
             return Err(EnrolmentRefusal::Full);
         }
 
+        // Keys cost nothing, so limit the places that one block of underlay addresses can take.
         let part = (share.places / PREFIX_PART).max(PREFIX_PLACES_MIN);
         if self.count(Group::Narrow(prefix)) >= part.min(PREFIX_PLACES_MAX)
             || self.count(Group::Wide(prefix.wide())) >= 2 * part
@@ -198,6 +200,7 @@ impl Places {
             return Err(EnrolmentRefusal::Crowded);
         }
 
+        // A returning member keeps its address if that is still free.
         let former = former
             .filter(|address| share.pool.contains(address) && self.holder(*address).is_none());
         let kept = ended.map(|place| place.address).or(former.map(u32::from));
@@ -205,6 +208,7 @@ impl Places {
             .or_else(|| self.free_address(share.pool))
             .ok_or(EnrolmentRefusal::Full)?;
 
+        // `admit` sets the end of the new lease, and never moves it back.
         let expires_s = ended.map_or(0, |place| place.expires_s);
         Ok(MemberPlace {
             node,

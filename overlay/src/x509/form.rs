@@ -153,6 +153,7 @@ impl Form<'_> {
     }
 
     fn write_extensions(&self, list: &mut DERWriterSeq<'_>) {
+        // Receivers rebuild these bytes to verify the signature, so the order must never change.
         let issuer = key_identifier(issuer_key(self.level, self.key));
         write_extension(list, AUTHORITY_KEY_IDENTIFIER, Critical::No, |value| {
             value.write_sequence(|fields| write_tagged_bytes(fields.next(), 0, &issuer));
@@ -174,6 +175,7 @@ impl Form<'_> {
             DIGITAL_SIGNATURE
         };
         write_extension(list, KEY_USAGE, Critical::Yes, |value| {
+            // Bit 0 is the highest one, and DER omits the zero bits after the last one that is set.
             value.write_bitvec_bytes(&[0x80 >> usage], usage + 1);
         });
         write_extension(list, EXTENDED_KEY_USAGE, Critical::No, |value| {

@@ -63,6 +63,7 @@ impl Inspection<'_> {
                 .flat_map(|range| self.members(*range)),
         );
 
+        // A subnet router or an exit must also forward the packets of members.
         let mut faults = vec![];
         for (&prefix, &subnet) in &self.needs.routes {
             let family = Family::of(prefix);
@@ -88,6 +89,7 @@ impl Inspection<'_> {
 
             let mut found = self.forwarding(range, prefix, subnet, interfaces);
             if prefix.prefix_len() == 0 {
+                // An exit also answers the DNS queries of its users.
                 found.extend(self.names(range));
             }
             if !found.is_empty() {
@@ -96,6 +98,7 @@ impl Inspection<'_> {
                     cause: FaultCause::Firewall,
                 });
             } else if self.needs.two_way.contains(&prefix) {
+                // Blocked connections from the subnet are no fault: members still reach it.
                 found = self.subnet_clients(range, subnet, interfaces);
             }
             obstacles.extend(found);

@@ -107,6 +107,7 @@ fn ruleset(plan: &KillSwitch) -> String {
         .iter()
         .map(|interface| format!("iifname \"{interface}\" accept"));
 
+    // The node marks the datagrams that carry the mesh.
     let mut output = vec![to_mesh.clone(), format!("meta mark {MARK:#x} accept")];
     output.extend(ADDRESS_CONFIGURATION.map(String::from));
     let forward = from_mesh

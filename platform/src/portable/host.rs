@@ -219,6 +219,7 @@ impl Portable {
             .collect();
         if BTreeSet::from_iter(&present) != BTreeSet::from_iter(addresses) {
             self.is_ipv4_only = !link.assign(addresses, &present).await.map_err(failure)?;
+            // The system adds routes for the new addresses.
             snapshot = Snapshot::read().await.map_err(failure)?;
         }
 
@@ -239,6 +240,7 @@ impl Portable {
             &mut self.leak_problem,
             leak_problem(&diversion.leaks(&wanted)),
         );
+        // Drop the IPv6 routes only now, so that the check above does not report them as leaks.
         wanted.retain(|prefix| prefix.addr().is_ipv4() || !self.is_ipv4_only);
         diversion.publish(link.index);
         let present = own.iter().map(|route| route.prefix).collect();

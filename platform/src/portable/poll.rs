@@ -199,6 +199,8 @@ impl SocketSet {
         let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
         loop {
             let sockets = self.sockets.load_full();
+
+            // The first source signals a change of the set. It also fills the unused entries.
             let mut sources: [_; SOURCES_MAX] =
                 std::array::from_fn(|_| PollFd::new(&self.changed.socket, PollFlags::RDNORM));
             let mut end = 1;

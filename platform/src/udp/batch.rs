@@ -119,6 +119,7 @@ pub(super) fn send_in_batches(
         let segments_now = segments.min(fitting.max(1));
         let (batch, rest) =
             bytes.split_at(bytes.len().min(segments_now.saturating_mul(segment_size)));
+
         match send(batch) {
             Ok(()) => bytes = rest,
             Err(_) if segments > 1 && segments_max() == 1 => {}

@@ -85,6 +85,7 @@ impl Spares {
         let mut table = Table::clone(&self.table.load());
         let mut is_changed = false;
         table.retain(|id, half| {
+            // The sockets for hole punching share the table, and have the lower IDs.
             let stays = *id < ADDRESS_FIRST || addresses.contains(&half.local.ip());
             if !stays {
                 set.remove(&half.socket);

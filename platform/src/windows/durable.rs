@@ -64,6 +64,8 @@ impl Replacement {
             ".{}{TEMPORARY}",
             path.file_name().unwrap_or_default().display()
         );
+
+        // The file of a running writer is open and cannot be removed, so only leftovers go.
         let entries = fs::read_dir(directory_of(path))
             .into_iter()
             .flatten()
@@ -82,6 +84,7 @@ impl Replacement {
             _ => File::options()
                 .write(true)
                 .create_new(true)
+                // Without `FILE_SHARE_DELETE`, no other writer can remove it as a leftover.
                 .share_mode(FILE_SHARE_READ)
                 .open(&name)?,
         };

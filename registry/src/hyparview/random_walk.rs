@@ -137,9 +137,12 @@ impl HyParView {
             return;
         }
 
+        // The sender must not be able to lengthen the walk.
         let ttl = ttl.min(WALK_TTL);
         match self.step(&[from, origin]) {
             Some(to) if ttl > 0 => {
+                // The answer returns along the same path, because the last node may have no session
+                // with the origin.
                 self.shuffles
                     .trails
                     .push_back(ReturnPath { origin, from, to });
@@ -156,6 +159,7 @@ impl HyParView {
                 );
             }
             _ => {
+                // The walk ends here: exchange the sample for as many members of our passive view.
                 let answer = self.sample(sample.len());
                 let given: Vec<NodeId> = answer.iter().map(|sampled| sampled.node).collect();
                 self.send(

@@ -22,6 +22,7 @@ impl HyParView {
     }
 
     fn run_timers(&mut self, now: Instant) {
+        // Repeat the unanswered requests to nodes that are not neighbours yet.
         let due = self
             .attempts
             .iter_mut()
@@ -31,6 +32,7 @@ impl HyParView {
             .collect();
         self.send_or_give_up(requests, now);
 
+        // Between neighbours, the same request asks whether the link still exists.
         let due = self
             .active
             .iter_mut()

@@ -190,6 +190,8 @@ impl Queues {
             let flow = self.rotation[position];
             let queue = self.flows.get_mut(&flow)?;
 
+            // Deficit round robin: a flow that has used up its bytes gets new ones, and goes to the
+            // end of the rotation.
             if queue.deficit < 0 {
                 queue.deficit += SEGMENT.cast_signed();
                 self.rotation.remove(position);

@@ -83,6 +83,7 @@ impl Server {
             return Step::Answer(Answer::empty(ResponseCode::Refused));
         }
 
+        // The records that a program has set for a replica take precedence over the zone.
         if let Some(names) = self.forwarder.forwarding.dns_view(source)
             && let Some(found) = names.find(question, self.domain.apex())
         {
@@ -101,9 +102,12 @@ impl Server {
 
         let mut answer = authority.answer(question);
         if answer.code == ResponseCode::Refused {
+            // The authority refuses the names that are not ours.
             return self.step_outside(source, request);
         }
 
+        // The admins' records only fill the names that the zone leaves free. A name exists even if
+        // it only has records of other types, or records below it (RFC 8020).
         if answer.code == ResponseCode::NXDomain {
             let rules = self.forwarder.forwarding.rules();
             match rules.find(question) {

@@ -79,11 +79,13 @@ impl Server {
                 .filter_map(|domain| parse(domain))
                 .collect()
         };
+
         // systemd-resolved searches all domains at once, and never sends a bare name to a DNS
         // server.
         if !forwarding.is_served_host(source) {
             return own(search);
         }
+
         let mut untried = own(&search[self.position_in(search).unwrap_or(0)..]);
         // musl also sends the query to the local server, whose NXDOMAIN arrives first unless the
         // firewall drops that copy. Without a firewall, we therefore wait only if the local network

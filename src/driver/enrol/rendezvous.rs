@@ -87,6 +87,8 @@ impl Rendezvous {
             return false;
         };
 
+        // Earlier datagrams may have made the issuer's NAT block the main socket, so prefer new
+        // sockets.
         self.fresh = params
             .may_move
             .then(|| params.underlay.bind(0).ok())

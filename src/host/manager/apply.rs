@@ -19,6 +19,9 @@ impl HostManager {
         directory: &StateDirectory,
     ) -> Option<HostOutput> {
         self.desired.stage = Stage::Running;
+
+        // A change of exit takes two calls: the first informs the Node, and the second changes the
+        // routes. The caller carries out the Node's outputs in between.
         if let Some(change) = self.exit_change.take() {
             let outcome = match change.is_announced {
                 false => self.begin_exit_change(change.choice, node, directory).await,
@@ -40,6 +43,7 @@ impl HostManager {
             let _caller_may_be_gone = change.done.send(outcome);
             self.is_outdated = true;
             if is_half_done {
+                // The Node already has the new choice, so return it to the saved one.
                 self.resume_exit(node);
                 return Some(HostOutput::ExitChanged);
             }

@@ -114,6 +114,8 @@ impl Exchange {
     }
 
     async fn forward(&self, mut request: Request<Incoming>) -> anyhow::Result<Reply> {
+        // Each request gets its own connection: many servers mistake an unread body for the next
+        // request.
         let (stream, entry) = self.upstream.connect(self.client).await?;
         let (mut sender, connection) = client::conn::http1::Builder::new()
             .max_buf_size(HEAD_LENGTH_MAX)
@@ -121,6 +123,7 @@ impl Exchange {
             .handshake(TokioIo::new(stream.into_inner()))
             .await?;
 
+        // `whois` must name the client for as long as the connection lasts, even as a WebSocket.
         let entry = Arc::new(entry);
         let while_connected = entry.clone();
         let task = tokio::spawn(async move {
@@ -140,6 +143,7 @@ impl Exchange {
 
         let mut response = sender.send_request(request).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            // After a switch, the client's bytes reach the application unchecked.
             anyhow::ensure!(
                 may_upgrade,
                 "the application switched protocols without a request"
@@ -156,6 +160,9 @@ impl Exchange {
 fn rewrite(request: &mut Request<Incoming>, source: IpAddr, caller: Option<Caller>) {
     let length = request.body().size_hint().exact();
     let had_length = request.headers().contains_key(CONTENT_LENGTH);
+
+    // A request for an upgrade lacks `Connection: close`, so the application could mistake its
+    // unread body for the next request.
     if length != Some(0) {
         request.headers_mut().remove(UPGRADE);
     }
@@ -164,6 +171,8 @@ fn rewrite(request: &mut Request<Incoming>, source: IpAddr, caller: Option<Calle
         name.starts_with(OWN_PREFIX) || REMOVED.contains(&name)
     });
 
+    // The length comes from the body as hyper has parsed it, so that the application and we agree
+    // on where the request ends.
     let headers = request.headers_mut();
     match length {
         None => _ = headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked")),

@@ -276,6 +276,7 @@ impl Claims {
         let seconds = |unix_s: u64| Timestamp::WholeSeconds(unix_s.try_into().unwrap_or(i64::MAX));
         let text = |name: &Name| Value::Text(name.to_string());
 
+        // The order of the claims is part of the format: receivers reject any other.
         let mut set = ClaimsSetBuilder::new()
             .subject(self.name.as_str().to_owned())
             .expiration_time(seconds(self.expires_s))
@@ -297,6 +298,7 @@ impl Claims {
         let tags = self.tags.iter().map(text).collect();
         let services = self.services.iter().map(text).collect();
         for (number, values) in [(PREFIXES, prefixes), (TAGS, tags), (SERVICES, services)] {
+            // The canonical encoding omits empty arrays.
             if !values.is_empty() {
                 set = set.private_claim(number, Value::Array(values));
             }

@@ -148,6 +148,7 @@ impl Chain {
         let admin = Credential::verify(admin, &root, network)?;
         let terms = SignedTerms::verify(terms, &admin.claims)?;
 
+        // No admin has signed the place. The node signs it itself, so the terms must permit it.
         let signed: Signed = cbor::decode(signed_place).map_err(|_| CredentialError::Malformed)?;
         let place: Place = cbor::decode(&signed.body).map_err(|_| CredentialError::Malformed)?;
         let claims =
@@ -156,6 +157,8 @@ impl Chain {
             return Err(CredentialError::Signature);
         }
 
+        // The proof shows that the node holds the invite, and the binding that the Noise key is its
+        // own.
         let proof = InviteProof(signature(proof)?.into());
         proof.verify(&terms.terms().key, &network, &place.node, &place.noise_key)?;
         let binding = KeyBinding(signature(binding)?.into());

@@ -113,6 +113,7 @@ impl InviteFact {
             return Ok((invite, Self::Used { node, at_s }));
         }
 
+        // The other two kinds contain signed terms, which name the invite.
         if kind == Kind::Provisional {
             let chain = Chain::verify(payload, network).map_err(|_| RecordError::Malformed)?;
             let invite = chain.terms().ok_or(RecordError::Malformed)?.id;
@@ -123,6 +124,7 @@ impl InviteFact {
         let maker = Chain::verify(&maker, network).map_err(|_| RecordError::Malformed)?;
         let terms =
             SignedTerms::verify(&terms, maker.claims()).map_err(|_| RecordError::Malformed)?;
+        // Only the admin that has signed the terms may publish them.
         if maker.claims().node != owner {
             return Err(RecordError::Authority);
         }

@@ -70,6 +70,7 @@ fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<Problem> {
         (_, _) => {}
     }
 
+    // A NAT that accepts packets from any source is no obstacle, however it maps ports.
     let profile = &view.profile;
     let is_mapped = matches!(reachability.port_mapping, PortMappingView::Mapped { .. });
     let accepts_any_source = is_mapped || profile.filtering == Dependence::EndpointIndependent;

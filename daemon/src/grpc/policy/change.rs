@@ -50,6 +50,7 @@ impl ControlThread {
             })
             .await?;
 
+        // Evaluate both policies for the same pairs, so that only the change causes differences.
         let [before, after] = self.compile(documents).await?;
         let is_partial = after.inventory().machines.len().pow(2) > REGO_PAIRS_MAX
             && files::rego(&files) != files::rego(&current);
@@ -59,6 +60,8 @@ impl ControlThread {
 
         let mut effect = compute(move || effect(&before, &after)).await?;
         let parents = policy.history.heads();
+        // The same files still need a new version if it merges several heads, or if this node lacks
+        // the latest version.
         effect.is_unchanged = files == *current && parents.len() <= 1 && !policy.is_outdated;
         effect.warnings.extend(old_nodes);
         if is_partial {

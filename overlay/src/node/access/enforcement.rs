@@ -187,6 +187,7 @@ impl Enforcement {
 }
 
 fn unrestricted(table: &Table, placement: &Placement) -> BTreeSet<NodeId> {
+    // Find the parties behind each node: itself, its guests, its subnets and its exit.
     let mut behind = BTreeMap::<NodeId, Vec<usize>>::new();
     for (number, party) in table.parties().iter().enumerate() {
         let nodes: Vec<NodeId> = match party {
@@ -204,6 +205,8 @@ fn unrestricted(table: &Table, placement: &Placement) -> BTreeSet<NodeId> {
             .for_each(|node| behind.entry(node).or_default().push(number));
     }
 
+    // We are missing from the inventory while our name belongs to another node. The rules then say
+    // nothing about us, so no peer may skip the filter.
     if table.inventory().position_of(placement.own).is_none() {
         return BTreeSet::new();
     }
@@ -211,6 +214,7 @@ fn unrestricted(table: &Table, placement: &Placement) -> BTreeSet<NodeId> {
         return BTreeSet::new();
     };
 
+    // A peer needs no filter if each of its parties may send everything to each of ours.
     behind.retain(|_, sources| {
         sources
             .iter()

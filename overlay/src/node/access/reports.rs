@@ -108,6 +108,8 @@ impl AccessQueries<'_> {
             match &machine.report {
                 _ if revision < Kind::Policy.revision() => Some(Obstacle::NoPolicies),
                 _ if revision < needed => Some(Obstacle::UnknownRules),
+                // A machine without a report may run an older version, which rejects a number that
+                // is ahead of its clock.
                 None if is_ahead => Some(Obstacle::FutureNumber),
                 None if has_rego => Some(Obstacle::RegoUnknown),
                 Some(report) if has_rego && !report.has_rego => Some(Obstacle::NoRego),
@@ -126,6 +128,8 @@ impl AccessQueries<'_> {
         let mut groups = BTreeMap::<Obstacle, Vec<Name>>::new();
         for machine in self.machine_policies() {
             let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);
+            // These versions can read the rules, but do not fully protect workloads and the names
+            // of services.
             let is_lenient = (needed..Revision::FIFTH).contains(&revision);
             let mut obstacles = Vec::from_iter(obstacle(&machine));
             if is_lenient {

@@ -35,6 +35,8 @@ impl Certificates {
         if zone != self.store.zone {
             return refuse(Refusal::OtherZone);
         }
+        // The request may arrive before our own round has derived the CA or renewed our
+        // intermediate.
         self.sign_own_issuers(context);
         let Some(authority) = self.store.saved.authority else {
             return refuse(Refusal::NoIntermediate);
@@ -56,6 +58,8 @@ impl Certificates {
                 let Some(intermediate) = self.store.saved.intermediate.filter(is_valid) else {
                     return refuse(Refusal::NoIntermediate);
                 };
+                // The budget is checked last, so that refused requests do not use it up. The
+                // requester retries in its next round.
                 if !self.may_sign(node, context, now) {
                     return None;
                 }

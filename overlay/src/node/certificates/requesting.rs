@@ -32,6 +32,7 @@ impl Certificates {
                 .is_none_or(|name| self.store.saved.names.contains_key(name))
         });
 
+        // An admin can sign for itself, and asks peers only for what is still missing then.
         if context.is_admin() {
             self.ask_self(context, now);
         }
@@ -41,6 +42,8 @@ impl Certificates {
         }
         self.ask_peers(&subjects, context);
 
+        // An admin must attest a new name before it signs for it, so the backoff starts later while
+        // a name has no certificate.
         let lacks_name = self.store.saved.names.values().any(Option::is_none);
         let quick_rounds = if lacks_name {
             CERTIFICATE_QUICK_ROUNDS
@@ -117,6 +120,7 @@ impl Certificates {
     fn ask_peers(&mut self, subjects: &[Subject], context: &Context<'_>) {
         self.round = self.round.wrapping_add(1);
         for subject in subjects {
+            // Any peer can pass on the CA, but only admins sign.
             let issuers = if *subject == Subject::Authority {
                 context.capable_peers()
             } else {
@@ -132,6 +136,8 @@ impl Certificates {
             }
         }
 
+        // Connect to admins for the next round. The CA alone justifies no session, unless a user
+        // has asked for it.
         if self.is_authority_wanted || subjects != [Subject::Authority] {
             let is_absent = |node: &NodeId| {
                 context

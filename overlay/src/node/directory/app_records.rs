@@ -141,6 +141,7 @@ impl Directory {
             let value = ByteVec::from(value.to_vec());
             let is_new = self.applications.own.insert(name.clone(), value.clone()) != Some(value);
             self.own_record_changed(name, is_new, context, now);
+            // A lease with the same name would take precedence over this record.
             self.withdraw_app_lease(name, context, now);
             return Ok(());
         };
@@ -152,6 +153,7 @@ impl Directory {
             is_leased: true,
         };
         self.publish_lease(&content, &key, ttl_s, BTreeMap::new(), context, now);
+        // A permanent record with the same name would count again once the lease has ended.
         let was_permanent = self.applications.own.remove(name).is_some();
         self.own_record_changed(name, was_permanent, context, now);
         Ok(())

@@ -40,6 +40,7 @@ impl NamingCommands<'_> {
             return Err(CommandError::GuestElsewhere(guest.name, guest.host_name));
         }
 
+        // Tags and services refer to a guest by its name, so a new name would detach them.
         let files = self
             .node
             .access()

@@ -263,6 +263,7 @@ impl Naming {
                 ipv4: ipv4.map(Ipv4Addr::from),
             };
             if context.content_of(&record).as_ref() != Some(&content) {
+                // A guest's record does not expire, so it has no TTL and needs no renewal.
                 self.publish_record(content, record, 0);
             }
         }
@@ -356,11 +357,13 @@ impl Naming {
 
     /// Grants a host addresses for its guests, if we may and there are any.
     pub(super) fn grant(&mut self, host: NodeId, context: Context<'_>, now: Instant) {
+        // Check again after a pause, in case this attempt does not help the host.
         self.hosting.reviews.insert(host, now + GRANT_PAUSE);
         let Some(mut claims) = context.credentials(&host).cloned() else {
             return;
         };
 
+        // Each requested address that is free becomes a /32 of its own.
         let mut taken = taken(context.members, context.invites, None);
         let mut given: Vec<Ipv4Net> = vec![];
         for requested in self.requested_addresses(&claims) {
@@ -370,6 +373,7 @@ impl Naming {
             }
         }
 
+        // The other guests share a new block, whose size depends on what the host already has.
         let own: Vec<Ipv4Net> = claims.guest_blocks().chain(given.iter().copied()).collect();
         if self.lacks_addresses(&claims) {
             given.extend(allocate_block(
@@ -380,6 +384,7 @@ impl Naming {
             ));
         }
 
+        // A credential has room for only a few prefixes.
         given.truncate(PREFIXES_MAX - claims.prefixes.len().min(PREFIXES_MAX));
         if !given.is_empty() {
             claims.prefixes.extend(given.into_iter().map(IpNet::V4));

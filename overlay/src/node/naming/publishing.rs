@@ -283,6 +283,8 @@ impl Naming {
             _ => {}
         }
 
+        // While we claim the name, we publish even after losing a conflict. Instances without a
+        // renewal time are withdrawn later in this review, by `withdraw_unwanted`.
         if status.is_none_or(|status| matches!(status, NameStatus::Shared(_))) {
             self.renew_instances(name, context, random, now);
         } else {

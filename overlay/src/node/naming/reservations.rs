@@ -70,6 +70,7 @@ impl NamingCommands<'_> {
             return;
         }
 
+        // The target of an alias must keep its owner, like a service name in a rule.
         let document = &self.node.access.policy().document;
         let in_rules = document
             .services()
@@ -81,6 +82,7 @@ impl NamingCommands<'_> {
             for_hosts.entry(name).or_insert_with(name_of_record);
         }
 
+        // The default document stands in for a policy that is missing or unreadable.
         let lacks_policy = **document == Document::default();
         let context = naming::Context::new(
             &self.node.membership,

@@ -524,6 +524,7 @@ impl Naming {
             let offered = offers
                 .filter(|offer| !offer.is_exit())
                 .map(|offer| offer.prefix);
+            // List offers that no admin has approved, and approvals that the node does not offer.
             let prefixes: BTreeSet<IpNet> = offered.chain(claims.routed_prefixes()).collect();
             for prefix in prefixes {
                 views.entry(prefix).or_default().push(RouterView {
@@ -537,6 +538,7 @@ impl Naming {
         }
 
         let view = |(prefix, routers)| {
+            // Only approved prefixes have a state.
             let state = self
                 .subnets
                 .states

@@ -265,6 +265,7 @@ impl Naming {
         ];
         let has_room =
             offered.len() < OWNER_SERVICES_MAX && keys.iter().all(|key| context.has_room_for(key));
+        // Replacing an instance that we already publish needs no more room.
         if !has_room && !offered.contains_key(&(name.clone(), version.clone())) {
             return Err(PublishError::TooMany);
         }
@@ -283,12 +284,15 @@ impl Naming {
         }
 
         match self.name_status_of(name, context) {
+            // If we have only lost a conflict, our claim stays: we get the name when its owner
+            // gives it up.
             NameStatus::Taken(holder) if !self.services.is_claimed_by(name, &own) => {
                 Err(PublishError::Taken {
                     name: name.clone(),
                     holder: context.members.name_of(&holder),
                 })
             }
+            // A public member cannot claim a name, so it would wait for ever.
             NameStatus::Waiting if context.own().roles.is_public() && self.is_settled() => {
                 Err(PublishError::NotShared(name.clone()))
             }

@@ -259,6 +259,7 @@ impl Circuits {
             }
             Some(_) => transport.count_drop(DropReason::Control),
             None => {
+                // We no longer have this circuit, so let the neighbour free its label.
                 let reason = CircuitEnd::Unknown;
                 transport.send(
                     &from,

@@ -97,6 +97,8 @@ impl ConnectionManager {
             kept = open.wanted_peers(topology, context, now);
         }
 
+        // A full mesh needs no regular review. In an open network, sessions with unlisted members
+        // must still end when they are unused.
         let has_idle_peers =
             !self.is_full_mesh(&context.transport.peers) || context.members.is_open();
         self.next = has_idle_peers.then_some(now + CONNECTIONS_INTERVAL);
@@ -110,6 +112,7 @@ impl ConnectionManager {
             }
         }
 
+        // A session that is no longer kept does not end at once: both ends must agree.
         if has_idle_peers {
             let is_listed = context.members.is_listed(&context.own);
             let life = if is_listed {
@@ -168,6 +171,7 @@ impl ConnectionManager {
         context: &Context<'_>,
     ) {
         let own = context.own;
+        // The XOR distance of Kademlia.
         let distance = |node: &NodeId| {
             let mut distance = node.0;
             distance
@@ -179,6 +183,7 @@ impl ConnectionManager {
 
         let is_usable = |peer: &&Peer| topology.is_anchor(&peer.node) && !is_silent(peer);
         let mut anchors: Vec<&Peer> = context.transport.peers.values().filter(is_usable).collect();
+        // `false` sorts first.
         let rank = |peer: &&Peer| {
             (
                 !self.anchors.contains(&peer.node),
@@ -213,6 +218,7 @@ impl ConnectionManager {
 /// they hold all records that we should have.
 fn wanted_replicas(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
     let shard = context.directory.registry().shard();
+    // A node that holds all records has no shard whose members it must find.
     if shard == Shard::WHOLE {
         return vec![];
     }
@@ -220,6 +226,7 @@ fn wanted_replicas(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
     let own = context.directory.registry().position();
     let near_half = Shard::around(own, shard.depth() + 1);
     let position = |peer: &Peer| context.directory.position_of(&peer.node);
+    // Offline peers sort last, and only fill places that would otherwise stay empty.
     let rank = |peer: &Peer| {
         (
             peer.state(now) == PeerState::Offline,
@@ -362,6 +369,7 @@ impl OpenConnections {
 
         self.is_full_mesh = context.directory.is_full_mesh();
         let is_cut_off = !peers.connected().any(|peer| members.is_listed(&peer.node));
+        // Stored contacts, whose credentials we do not know yet, may be our only way in.
         if is_cut_off {
             kept.extend(
                 peers
@@ -370,9 +378,13 @@ impl OpenConnections {
                     .take(CONTACTS_DIALLED_MAX),
             );
         }
+
+        // The owners of the pools are the admins. An entry node relays enrolments to them.
         if is_cut_off || context.membership.is_entry_node() {
             kept.extend(&context.membership.settings().pools);
         }
+
+        // No node dials an unlisted member, so it keeps sessions with a few uplinks.
         if !members.is_listed(&context.own) {
             for peer in peers.missing().filter(|peer| is_silent(peer)) {
                 self.uplinks.handle_failure(peer.node);
@@ -385,6 +397,8 @@ impl OpenConnections {
                     .is_some_and(|it| it.is_hop && it.may_be_dialled())
             };
             let listed = peers.keys().filter(|node| members.is_listed(node));
+            // While records arrive, the best uplinks change faster than handshakes finish, so a
+            // complete choice holds for a while.
             if self.chosen.len() < UPLINKS_TARGET || now >= self.next_choice {
                 self.chosen = self
                     .uplinks

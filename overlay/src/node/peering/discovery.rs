@@ -286,6 +286,7 @@ impl Discovery {
             }
             DhtEvent::Got { seed } => self.dht.end_lookup(&seed),
             DhtEvent::Value { seed, bytes } => {
+                // The value belongs either to the rendezvous of an invite, or to a missing peer.
                 if !self
                     .rendezvous_points
                     .handle_value(&seed, &bytes, context, now)

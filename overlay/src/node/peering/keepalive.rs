@@ -61,6 +61,7 @@ impl Keepalive {
                         count: 1,
                     });
                 }
+
                 LifetimeOutput::Prime => {
                     self.token = context.random.u64();
                     if let Some((node, address)) = self.helper {
@@ -74,8 +75,11 @@ impl Keepalive {
                         );
                     }
                 }
+
                 LifetimeOutput::AskDialBack => {
                     if let (Some((node, _)), Some(port)) = (self.helper, self.port) {
+                        // The ping must come from the port that the spare socket has sent to. Our
+                        // NAT might filter any other, and its loss would prove nothing.
                         let ask = Message::DialBack {
                             token: self.token,
                             port,
@@ -84,12 +88,14 @@ impl Keepalive {
                         context.transport.send(&node, &ask, None);
                     }
                 }
+
                 LifetimeOutput::CloseSocket => {
                     context.transport.emit(Output::CloseSockets {
                         first: SOCKET,
                         count: 1,
                     });
                 }
+
                 LifetimeOutput::Wait(at) => {
                     self.next = at;
                     return Some(self.lifetime.interval());

@@ -84,6 +84,7 @@ pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant
     };
 
     let probe = change_mtu(&node, |path_mtu| path_mtu.poll(&snapshot, now), transport).flatten();
+    // The previous probe was lost. Only a short one can tell an outage from a narrow path.
     if probe.is_some_and(|probe| probe.is_retry)
         && let Some(peer) = transport.peers.get_mut(&node)
     {
@@ -95,6 +96,7 @@ pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant
             transport.seal_control(&node, &Message::measure(probe.token, probe.length.into()))
         && let Some((remote, bytes)) = transport.addressed("measure", path.remote, bytes)
     {
+        // A probe that the host has fragmented would prove nothing.
         transport.emit(Output::TransmitWhole {
             remote,
             bytes,

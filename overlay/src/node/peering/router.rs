@@ -471,6 +471,7 @@ impl Peering {
                     peer.paths.handle_stall(true, now);
                 }
             }
+            // No path may use a socket that exists only for measurements.
             Message::Combine if !is_for_tests(remote) => {
                 if let Some(peer) = transport.peers.get_mut(&node) {
                     peer.paths.handle_offer(remote, now);
@@ -520,6 +521,8 @@ impl Peering {
     /// Does the next step of the work that is due. Returns whether there is another one: carry out
     /// the outputs, then call this again.
     pub(crate) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
+        // `steps` is a stack, so steps are pushed in reverse order. Those that a step adds run
+        // before the rest of the round.
         if self.steps.is_empty() {
             self.steps.extend(steps::ROUND.into_iter().rev());
         }

@@ -34,6 +34,7 @@ impl Staging {
         };
 
         let node = peer.node;
+        // The worker's tables were outdated, or only the budget was used up. A retry renews both.
         if transport.can_send(peer) {
             return transport.push(PeeringOutput::Retry { node, packet });
         }

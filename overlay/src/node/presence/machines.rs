@@ -108,6 +108,7 @@ impl PresenceQueries<'_> {
             .files
             .clone()
             .unwrap_or_default();
+        // Guests come first, because the view of each node lists those that it hosts.
         for guest in self.node.naming().guests() {
             hosted
                 .entry(guest.host)

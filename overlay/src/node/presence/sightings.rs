@@ -163,6 +163,8 @@ impl PresenceCommands<'_> {
             return;
         }
 
+        // Absences outlast the records of their reporters, so merge the known ones with the
+        // reported ones, and drop those whose node has returned.
         let reported = self.node.presence().reported_sightings();
         let known = self
             .node
@@ -180,6 +182,7 @@ impl PresenceCommands<'_> {
         self.node.sightings.absences = absences;
 
         let own = self.node.identity.node();
+        // A member has reported that we are gone.
         if self.node.sightings.absences.remove(&own).is_some() {
             self.refute_absence(now);
         }
@@ -270,6 +273,8 @@ impl PresenceCommands<'_> {
         let by_us = absent_in(&ours);
         let by_others = absent_in(&others);
 
+        // We report only absences that we have observed ourselves. Otherwise a member could make
+        // all nodes publish, by withdrawing its reports again and again.
         let is_observed = |node: &NodeId| {
             self.node.sightings.observed.get(node)
                 == Some(&self.node.presence().link_sequence(*node))
@@ -300,6 +305,7 @@ impl PresenceCommands<'_> {
         let all: Vec<Sighting> = guests.chain(absences.map(|(_, it)| it)).copied().collect();
 
         let mut pages = all.chunks(PAGE_SIGHTINGS_MAX);
+        // Visit all pages, so that those that are no longer needed become empty.
         for page in 0..SIGHTING_PAGES_MAX {
             let key = Key {
                 kind: Kind::Sightings,

@@ -72,11 +72,13 @@ impl Node {
     pub(in crate::node) fn add_filters(&mut self, tables: &mut Tables) {
         let own = self.identity.node();
         let has_private_replica = self.naming.hosts_private_replica();
+        // A private replica needs a filter even in a network without a policy.
         if has_private_replica {
             self.access.require_table();
         }
 
         if self.access.needs_inventory() {
+            // The inventory gets only the services that the rules can match.
             let mut inventory = self.access().inventory();
             let document = &self.access().policy().document;
             let zone = self.naming.zone();
@@ -102,10 +104,12 @@ impl Node {
                 },
                 &mut self.random,
             );
+            // Reservations depend on the grants in the new table.
             self.naming_mut().reserve_names();
         }
 
         let peers = &self.transport.peers;
+        // Rego documents are evaluated for the peers that have a session.
         self.access.handle_sessions(|| {
             let sessions = tables.sessions.iter().flatten();
             sessions.filter_map(|it| peers.at(it.peer)).collect()

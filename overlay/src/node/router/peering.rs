@@ -92,6 +92,7 @@ impl Node {
                 self.naming.handle_reachability(&node);
             }
             PeeringOutput::RefusedBy(node, refusal) => {
+                // A refusal contains the peer's clock too, and our own clock may be its cause.
                 self.clock_mut().handle_clock_reading(&node, now);
                 self.report(Event::RefusedBy(self.name_of(&node), refusal));
             }
@@ -227,7 +228,9 @@ impl Node {
                 },
                 now,
             ),
+            // Workers process all other types themselves.
             Some(_) => self.drops.count(DropReason::Unknown),
+            // The answers of the servers that we query have none of our types.
             None => self.with_peering(
                 |peering, context| peering.handle_server_answer(bytes, remote, context, now),
                 now,

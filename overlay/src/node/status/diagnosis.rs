@@ -325,6 +325,7 @@ impl StatusQueries<'_> {
             .map(|peer| peer.paths.candidates.targets())
             .unwrap_or_default();
 
+        // Collect the facts about both sides, from which the reason and the advice follow.
         let netcheck = self.netcheck(now);
         let topology = self.node.peering.link_states.topology();
         let theirs = Side {
@@ -348,6 +349,7 @@ impl StatusQueries<'_> {
             addresses: targets.len(),
         };
 
+        // List what we have tried, and when we try again.
         let (mut attempts, next_handshake) =
             peer.map_or((vec![], None), |peer| handshakes(peer, targets.len(), now));
         let escalation = peer.map(|peer| &peer.punching.escalation);
@@ -370,6 +372,7 @@ impl StatusQueries<'_> {
             next_handshake.or(next_punch.map(|at| at.saturating_duration_since(now)))
         };
 
+        // Incompatible revisions and a deliberate choice of path explain more than the NATs do.
         let (reason, advice) = match peer.and_then(|peer| self.revision_mismatch(peer, now)) {
             Some(problem) => advice::for_problem(&problem),
             None => match choice_reason(&view.shaping) {

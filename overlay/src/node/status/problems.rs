@@ -137,6 +137,7 @@ impl StatusQueries<'_> {
         }
         if let Some(first) = outdated.first() {
             let machines = outdated.iter().map(|peer| self.name(peer)).collect();
+            // A clock that differs much from ours is the likely cause, so report it too.
             let ahead_s = self
                 .node
                 .clock()

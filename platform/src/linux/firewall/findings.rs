@@ -59,6 +59,7 @@ impl Findings {
             ..audience
         });
 
+        // Obstacles that affect only servers are warnings, because the node itself still works.
         let is_server_only = |it: &&Obstacle| {
             matches!(
                 it.urgency,

@@ -48,6 +48,7 @@ pub(super) fn parse(text: &str, program: &str, family: Family) -> Vec<Chain> {
     let mut chains = BTreeMap::new();
     for line in text.lines() {
         match words(line)[..] {
+            // A chain is declared as `:INPUT DROP [0:0]`, before all rules.
             [declaration, policy, ..] if declaration.starts_with(':') => {
                 let name = &declaration[1..];
                 let chain = Chain {
@@ -68,6 +69,7 @@ pub(super) fn parse(text: &str, program: &str, family: Family) -> Vec<Chain> {
                 let statements = statements(options, family, |target| chains.contains_key(target));
                 if let Some(Chain { rules, .. }) = chains.get_mut(name) {
                     rules.push(Rule {
+                        // iptables numbers the rules of a chain from 1.
                         number: rules.len() as u64 + 1,
                         statements,
                     });

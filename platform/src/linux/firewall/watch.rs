@@ -97,6 +97,7 @@ impl Drop for Watch {
 }
 
 async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings>) {
+    // Subscribe before the first reading, so that no change is missed.
     let mut rule_changes = Changes::of_firewall().ok();
     let mut route_changes = Changes::of_routing().ok();
     let Ok((mut ruleset, mut next_read)) = read().await else {
@@ -118,12 +119,15 @@ async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings
                 Ok(()) = next(&mut rule_changes) => break true,
                 Ok(()) = next(&mut route_changes) => break false,
                 Ok(()) = needs.changed() => break false,
+                // The kernel does not report changes of routes via a gateway, of iptables-legacy or
+                // of servers.
                 () = sleep(POLL_INTERVAL) => if is_router || has_legacy_rules() || servers::list(&current) != listening {
                     break false;
                 }
             }
         };
 
+        // Reading a large ruleset takes seconds, so other changes reuse the previous one.
         if are_rules_outdated || has_legacy_rules() {
             sleep_until(next_read).await;
             let Ok(again) = read().await else { return };

@@ -201,6 +201,8 @@ fn redirect_dns(plan: &ForwardingPlan) -> String {
         let ip = family(own);
         let asked = asked.port();
 
+        // Only this machine may query a loopback address. Other addresses also serve the permitted
+        // clients in the mesh, and containers.
         let clients = plan
             .dns_clients
             .iter()
@@ -257,6 +259,7 @@ fn redirect_services(redirects: &[ServiceRedirect]) -> String {
             Protocol::Udp => "udp",
         };
 
+        // `accept` ends the chain, or the next rule would drop the redirected packet.
         requests.push(format!(
             "{ip} daddr {own} {l4} dport {published} {l4} dport set {port} accept"
         ));

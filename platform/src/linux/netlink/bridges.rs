@@ -40,6 +40,8 @@ pub(super) fn bridges(
         let is_port =
             |port: &&LinkMessage| attribute!(port, LinkAttribute::Controller) == Some(&index);
         let ports: Vec<&LinkMessage> = links.iter().filter(is_port).collect();
+
+        // A bridge with a default route leads to other machines, whatever its name and ports.
         let is_default = |route: &RouteMessage| route.header.destination_prefix_length == 0;
         let is_uplink = routes
             .iter()

@@ -71,6 +71,7 @@ impl Netlink {
             }
         }
 
+        // The routing table of a mesh is recognised by its routes through that mesh's interface.
         let is_ignored = |route: &&RouteMessage| {
             matches!(
                 role_of(output_of(route)),

@@ -66,10 +66,13 @@ impl Underlay for Netlink {
             if addresses.iter().any(|known| known.ip == ip) {
                 continue;
             }
+
+            // The kernel replies from an interface's first address of each family.
             let is_first = firsts.insert((message.header.index, ip.is_ipv4()));
             addresses.push(LocalAddress::new(ip, is_first && *has_neighbours, &outward));
         }
 
+        // The addresses towards the internet come first: there may be dozens of container networks.
         addresses.sort_by_key(|address| !outward.contains(&address.ip));
         Ok(addresses)
     }

@@ -40,11 +40,13 @@ impl HostDns {
         let Some((resolver, _)) = &mut self.managed else {
             return false;
         };
+
         // This is no repair: systemd-resolved writes its file after every change of a link, however
         // often that is.
         resolver.order_search_domains(journal).await;
         let is_lost = resolver.is_lost() || resolver.is_link_reset().await;
         let mut is_outdated = is_lost || self.problem.is_some();
+
         if is_outdated || resolver.may_change_kind() {
             // A different program may manage the host's resolver by now.
             let found = Resolver::detect(System::default()).await;
@@ -53,9 +55,11 @@ impl HostDns {
                 is_outdated = true;
             }
         }
+
         if is_outdated {
             self.configure(journal).await;
         }
+
         // NetworkManager lists no server while the machine is offline. A flapping link must not
         // slow down the repairs.
         is_lost && self.problem.is_none()

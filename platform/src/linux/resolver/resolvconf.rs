@@ -38,6 +38,7 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
     };
 
     let name = record(&plan.interface);
+    // Write the journal first, so that the record can be removed after a crash.
     JOURNAL.write(state, &Undo::Record { name: name.clone() })?;
     run(
         Command::new(&program).args(["-a", &name]),
@@ -45,6 +46,7 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
     )
     .await?;
 
+    // resolvconf chooses which servers it lists, and in which order, so check the result.
     let servers = host.socket_addresses();
     let path = host.resolv_conf().display().to_string();
     ensure!(
@@ -55,6 +57,7 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
     ensure!(servers.len() > 1, "{path} {}", InsertError::NoOtherServer);
 
     if let Some(domain) = &plan.search {
+        // Search domains have the order of their records, so ours needs one that comes last.
         let mut add = Command::new(&program);
         add.args(["-a", &search_record(&plan.interface)])
             .env("IF_METRIC", METRIC_MAX);

@@ -26,6 +26,7 @@ impl Directory {
         let records = self
             .can_answer_for(name)
             .then(|| self.records_about(name, holder, &node));
+        // The budget counts messages: one for each record, or one for an answer without records.
         let length = records.as_ref().map_or(1, |records| records.len().max(1));
 
         let Some(peer) = self.peers.get_mut(&node) else {
@@ -38,6 +39,7 @@ impl Directory {
             return self.push(DirectoryOutput::Dropped(DropReason::Control));
         }
 
+        // No count means that we do not know the name's shard; 0 means that it has no records.
         let count = records.as_ref().map(|records| records.len() as u8);
         let records = records.unwrap_or_default();
         if records.is_empty() {

@@ -206,6 +206,8 @@ impl Relay {
     fn close_idle(&mut self, transport: &mut Transport, now: Instant) {
         let circuits = &mut transport.circuits;
         let labels: Vec<u64> = circuits.relayed().map(|(label, _)| label).collect();
+        // Workers count bytes but do not read the clock. Update all directions first, because a
+        // circuit is idle only if both of its directions are.
         for label in &labels {
             let Some(Circuit::Relayed(relayed)) = circuits.entries.get_mut(*label) else {
                 continue;
@@ -226,6 +228,7 @@ impl Relay {
                 continue;
             };
             if now >= onward.last_used.max(back.last_used) + RELAY_IDLE_TIME {
+                // `close` notifies only the next node, so notify the previous one here.
                 if let Some(label) = back.forward {
                     let previous = back.next;
                     transport.send(&previous, &Message::CircuitClosed { label, reason }, None);

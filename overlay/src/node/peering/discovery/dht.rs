@@ -292,10 +292,13 @@ impl Dht {
                 stream,
                 day,
                 at: now,
+                // `handle_put` corrects this if the DHT reports a failure.
                 is_stored: true,
             });
         }
 
+        // Members that were away know only an earlier secret, so an anchor publishes under each of
+        // those in turn.
         if self
             .earlier_due(reachability, context, now)
             .is_some_and(|at| now >= at)
@@ -303,6 +306,7 @@ impl Dht {
             let count = secrets.earlier().len();
             self.earlier_at =
                 Some(now + DHT_EARLIER_PUT_PAUSE.max(DHT_REPUBLISH_INTERVAL / count as u32));
+            // This cycles from 1 to `count`, because 0 is the current secret.
             self.earlier_place = self.earlier_place % count + 1;
             put_address_record(
                 secrets.in_turn(self.earlier_place),
@@ -319,6 +323,8 @@ impl Dht {
             let searches = pace.tries;
             pace.tried(context.random, now);
             self.meet(reachability, context, now);
+            // Our clock may show another day than those of the other nodes. Undated keys are the
+            // last resort, because DHT nodes can recognize them on later days.
             if searches >= UNDATED_AFTER_SEARCHES {
                 self.publish_undated(reachability, context, now);
             }

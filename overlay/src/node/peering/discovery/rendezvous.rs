@@ -198,6 +198,8 @@ impl RendezvousPoints {
             if self.0.contains_key(&id) {
                 continue;
             }
+            // Only the issuer knows the invite's secret. A member that stands in for it uses the
+            // slots that derive from the MAC key.
             let (to_issuer, to_joiner) = match (mac_key, membership.issued(&id)) {
                 (Some(mac_key), _) => (Slot::to_member(&mac_key), Slot::from_member(&mac_key)),
                 (None, Some(issued)) => (

@@ -242,6 +242,7 @@ impl Initiator {
         let (Ok((suite, revision)), Ok(keys), Some(position)) =
             (outcome, attempt.handshake.finish(), position)
         else {
+            // The attempt has reserved this index, and no session takes it over.
             sessions.indices.free(attempt.local_index);
             context
                 .transport
