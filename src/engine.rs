@@ -58,6 +58,7 @@ pub use crate::driver::{
     ZONES_MAX, ZoneWatch, speedtest, vwire_devices,
 };
 pub use crate::error::{CallError, CallErrorKind, Pending};
+pub use crate::flow_table::FlowTable;
 pub use crate::host::{DnsEntryView, HostManager, NameServiceView, Offers, RequestError};
 pub use crate::net::{Connection, Datagrams, Network};
 pub use crate::proxy::{

@@ -40,6 +40,7 @@ mod dns;
 mod driver;
 pub mod engine;
 mod error;
+mod flow_table;
 #[doc(hidden)]
 pub mod fuzz;
 mod guests;

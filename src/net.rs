@@ -94,6 +94,15 @@ pub enum Connection {
 }
 
 impl Connection {
+    /// The remote address, if this socket is one of the kernel. See [`Network::diverted`].
+    #[must_use]
+    pub fn system_peer(&self) -> Option<SocketAddr> {
+        match self {
+            Self::System(socket) => socket.peer_addr().ok(),
+            Self::Stack(_) => None,
+        }
+    }
+
     /// The address of the other end.
     ///
     /// # Errors
@@ -173,6 +182,15 @@ pub enum Datagrams {
 }
 
 impl Datagrams {
+    /// The remote address, if this socket is one of the kernel. See [`Network::diverted`].
+    #[must_use]
+    pub fn system_peer(&self) -> Option<SocketAddr> {
+        match self {
+            Self::System(socket) => socket.peer_addr().ok(),
+            Self::Stack(..) => None,
+        }
+    }
+
     /// Sends a datagram, and returns its length in bytes.
     ///
     /// # Errors

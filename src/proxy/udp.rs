@@ -1,42 +1,31 @@
 //! UDP: each client, identified by address and port, has its own socket to the target until both
 //! have been idle for a while (RFC 4787 REQ-5). Responses are accepted only from the target.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::coop::consume_budget;
-use tokio::task::{AbortHandle, JoinSet, yield_now};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::Upstream;
 use super::connection_limit::Permit;
 use super::limits::{DATAGRAM_LENGTH_MAX, WAITING_MAX};
 use super::listening::Bound;
 use super::socket::{Flow, UdpSocket};
+use crate::flow_table::FlowTable;
 use crate::net::Datagrams;
 use crate::socket::SOCKET_RETRY_DELAY;
 
 /// A datagram for the target, and its share of the memory for waiting datagrams.
 type Waiting = (Vec<u8>, OwnedSemaphorePermit);
 
-/// A UDP client, as its listening socket's task sees it.
-struct Association {
-    to_target: mpsc::Sender<Waiting>,
-    task: AbortHandle,
-    used: Instant,
-    /// Released as soon as this is removed, even if the task ends later.
-    _permit: Permit,
-}
-
 /// The clients of one listening socket.
 struct Table {
     listener: Arc<Bound<UdpSocket>>,
     upstream: Arc<Upstream>,
-    known: BTreeMap<Flow, Association>,
-    tasks: JoinSet<()>,
+    flows: FlowTable<Flow, Permit, Waiting>,
 }
 
 /// Forwards the datagrams of one socket, forever. Dropping the future drops its clients.
@@ -44,8 +33,7 @@ pub(super) async fn serve(listener: Arc<Bound<UdpSocket>>, upstream: Arc<Upstrea
     let mut table = Table {
         listener,
         upstream,
-        known: BTreeMap::new(),
-        tasks: JoinSet::new(),
+        flows: FlowTable::new(WAITING_MAX),
     };
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
     loop {
@@ -55,9 +43,7 @@ pub(super) async fn serve(listener: Arc<Bound<UdpSocket>>, upstream: Arc<Upstrea
                 Ok(_) => {}
                 Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
             },
-            Some(ended) = table.tasks.join_next_with_id() => if let Ok((id, ())) = ended {
-                table.known.retain(|_, association| association.task.id() != id);
-            },
+            () = table.flows.remove_ended() => {}
         }
     }
 }
@@ -65,56 +51,35 @@ pub(super) async fn serve(listener: Arc<Bound<UdpSocket>>, upstream: Arc<Upstrea
 impl Table {
     /// Forwards a datagram. Drops it if there is no room.
     async fn forward(&mut self, client: Flow, datagram: &[u8]) {
-        if !self.known.contains_key(&client) {
-            self.associate(client);
-        }
-        let Some(association) = self.known.get_mut(&client) else {
+        if self.flows.state_mut(&client).is_none() && !self.associate(client) {
             return self.upstream.count(|counters| counters.refused += 1);
-        };
-        association.used = Instant::now();
-        let length = u32::try_from(datagram.len()).expect("a datagram has less than 64 KiB");
-        if let Ok(share) = self
-            .upstream
-            .common
-            .waiting
-            .clone()
-            .try_acquire_many_owned(length)
-        {
-            let _full = association.to_target.try_send((datagram.to_vec(), share));
         }
-        if association.to_target.capacity() == 0 {
-            // The client's task runs on this thread, and must get its turn before the rest of a
-            // burst is lost.
-            yield_now().await;
+
+        let length = u32::try_from(datagram.len()).expect("a datagram has less than 64 KiB");
+        let memory = self.upstream.common.waiting.clone();
+        if let Ok(share) = memory.try_acquire_many_owned(length) {
+            self.flows.send(&client, (datagram.to_vec(), share)).await;
         }
     }
 
-    /// Creates an association for a client if there is room. At a limit, the oldest association of
-    /// the same source address is dropped to make room.
-    fn associate(&mut self, flow: Flow) {
+    /// Creates an association for a client, or returns `false` if there is no room. At a limit, the
+    /// oldest association of the same source address is dropped to make room.
+    fn associate(&mut self, flow: Flow) -> bool {
         let mut permit = self.upstream.permit(flow.source.ip());
         if permit.is_none() && self.give_up_oldest(flow.source.ip()) {
             self.upstream.count(|counters| counters.refused += 1);
             permit = self.upstream.permit(flow.source.ip());
         }
-        let Some(permit) = permit else { return };
+        let Some(permit) = permit else { return false };
 
-        let (to_target, datagrams) = mpsc::channel(WAITING_MAX);
         let client = Client {
             flow,
             listener: self.listener.clone(),
             upstream: self.upstream.clone(),
         };
-        let task = self.tasks.spawn(client.forward_traffic(datagrams));
-        self.known.insert(
-            flow,
-            Association {
-                to_target,
-                task,
-                used: Instant::now(),
-                _permit: permit,
-            },
-        );
+        self.flows
+            .start(flow, permit, |datagrams| client.forward_traffic(datagrams));
+        true
     }
 
     fn give_up_oldest(&mut self, source: IpAddr) -> bool {
@@ -122,18 +87,11 @@ impl Table {
             source: SocketAddr::new(source, 0),
             destination: (Ipv4Addr::UNSPECIFIED, 0).into(),
         };
-        let of_source = self
-            .known
-            .range(first..)
-            .take_while(|(flow, _)| flow.source.ip() == source);
-        let oldest = of_source.min_by_key(|(_, association)| association.used);
-        let Some(client) = oldest.map(|(client, _)| *client) else {
-            return false;
+        let last = Flow {
+            source: SocketAddr::new(source, u16::MAX),
+            destination: (Ipv6Addr::from_bits(u128::MAX), u16::MAX).into(),
         };
-        if let Some(association) = self.known.remove(&client) {
-            association.task.abort();
-        }
-        true
+        self.flows.end_oldest(first..=last)
     }
 }
 

@@ -144,7 +144,7 @@ impl Visitor {
             Protocol::Tcp => format!("{address} (for a web page: http://{address}/)"),
             Protocol::Udp => format!("{address} (UDP)"),
         };
-        let way = kind(path).name();
+        let way = self.kind(path).name();
         let text =
             format!("The service is at {place}.\nThe path is {way}. Press Ctrl-C to close it.");
         self.report("open", Some(path), &text)?;
@@ -214,9 +214,13 @@ impl Visitor {
             }
             path = next;
             self.steer(path);
-            let way = kind(path).name();
+            let way = self.kind(path).name();
             self.report("moved", Some(path), &format!("Changed to a {way} path."))?;
         }
+    }
+
+    fn kind(&self, path: Path) -> PathKind {
+        PathKind::of(self.search.network.socket.path(path.route))
     }
 
     fn steer(&self, path: Path) {
@@ -226,7 +230,7 @@ impl Visitor {
 
     fn report(&self, event: &str, path: Option<Path>, text: &str) -> Result<()> {
         let protocol = self.search.link.protocol;
-        let way = path.map(kind);
+        let way = path.map(|path| self.kind(path));
         let json =
             json!({ "event": event, "address": self.address, "protocol": protocol, "way": way });
         print_line(if self.is_json {
@@ -341,14 +345,6 @@ async fn handshake(Search { network, link, .. }: &Search, path: SocketAddr) -> R
         .endpoint
         .connect_with(quic::client(link.key)?, path, &name)?
         .await?)
-}
-
-fn kind(path: Path) -> PathKind {
-    if path.route.is_relayed() {
-        PathKind::Relayed
-    } else {
-        PathKind::Direct
-    }
 }
 
 fn refusal(error: ConnectionError) -> Option<Refusal> {

@@ -241,27 +241,10 @@ impl Client {
             .is_ok_and(|addresses| !addresses.contains(&address))
     }
 
-    /// Waits until a connection of this client must end, because it bypasses an exit that was
-    /// chosen later.
-    pub(super) fn diverted(&self, target: &Connection) -> impl Future<Output = ()> + use<> {
-        let outside = if matches!(target, Connection::System(_)) {
-            target.peer_addr().ok()
-        } else {
-            None
-        };
-        self.gate.dialer.network().diverted(outside)
-    }
-
-    /// Like [`Client::diverted`], for a UDP socket with the target `address`.
-    pub(super) fn diverted_udp(
-        &self,
-        target: &Datagrams,
-        address: SocketAddr,
-    ) -> impl Future<Output = ()> + use<> {
-        self.gate
-            .dialer
-            .network()
-            .diverted(matches!(target, Datagrams::System(_)).then_some(address))
+    /// Waits until a socket of the kernel that sends to `peer` must be closed, because it bypasses
+    /// an exit that was chosen later.
+    pub(super) fn diverted(&self, peer: Option<SocketAddr>) -> impl Future<Output = ()> + use<> {
+        self.gate.dialer.network().diverted(peer)
     }
 
     async fn resolve(&self, host: &str, port: OwnPort) -> io::Result<Vec<IpAddr>> {

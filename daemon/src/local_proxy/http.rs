@@ -132,7 +132,7 @@ impl Exchange {
             .client
             .connect(host, port.unwrap_or(DEFAULT_PORT))
             .await?;
-        let diverted = self.client.diverted(&target);
+        let diverted = self.client.diverted(target.system_peer());
 
         let (mut sender, connection) = client::conn::http1::Builder::new()
             .max_buf_size(HEAD_LENGTH_MAX)

@@ -62,7 +62,7 @@ pub(super) async fn relay(
     stream: TcpStream,
     target: Connection,
 ) -> io::Result<()> {
-    let diverted = client.diverted(&target);
+    let diverted = client.diverted(target.system_peer());
     tokio::select! {
         ended = hopmesh::engine::relay(Connection::System(stream), target) => ended,
         () = diverted => Err(io::ErrorKind::NetworkUnreachable.into()),

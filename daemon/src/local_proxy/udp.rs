@@ -1,7 +1,6 @@
 //! UDP for local programs: each pair of a client's socket and a target is a flow with its own
 //! socket.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -10,10 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use fast_socks5::{new_udp_header, parse_udp_request};
-use hopmesh::engine::Datagrams;
+use hopmesh::engine::{Datagrams, FlowTable};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use wire::HostPort;
 use wire::service::Protocol;
@@ -46,9 +44,8 @@ pub(super) enum Target {
 /// The client's address, and the host and port of the target.
 type FlowKey = (SocketAddr, (String, u16));
 
-/// A flow, as the port sees it. Dropping it ends the flow.
-struct Flow {
-    outbound: mpsc::Sender<Vec<u8>>,
+/// The kind of user who has a flow's port, and when we last checked that.
+struct Sender {
     standing: Standing,
     checked: Instant,
 }
@@ -61,14 +58,13 @@ pub(super) async fn serve(socket: UdpSocket, gate: &Gate, target: Target) -> io:
     let mut only_source = None;
 
     let socket = Arc::new(socket);
-    let mut flows: BTreeMap<FlowKey, Flow> = BTreeMap::new();
-    let mut tasks = JoinSet::new();
+    let mut flows: FlowTable<FlowKey, Sender, Vec<u8>> = FlowTable::new(WAITING_MAX);
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
 
     loop {
         let received = tokio::select! {
             received = socket.recv_from(&mut buffer) => received,
-            Some(_) = tasks.join_next() => continue,
+            () = flows.remove_ended() => continue,
         };
         // Windows reports here that an earlier client has ended.
         let Ok((length, source)) = received else {
@@ -83,34 +79,32 @@ pub(super) async fn serve(socket: UdpSocket, gate: &Gate, target: Target) -> io:
 
         let key = (source, to);
         let identify = || gate.standing(Protocol::Udp, source, server);
-        let mut flow = flows.remove(&key).and_then(|flow| flow.renew(identify));
-        if flow.is_none() {
+        let known = flows.state_mut(&key);
+        if !known.is_some_and(|sender| sender.is_unchanged(identify)) {
+            flows.end(&key);
             let standing = identify();
             let Some(client) = gate.admit(standing).filter(|client| client.check().is_ok()) else {
                 continue;
             };
-
-            let (outbound, waiting) = mpsc::channel(WAITING_MAX);
             only_source = has_header.then_some(source);
-            tasks.spawn(carry(
-                client,
-                key.clone(),
-                waiting,
-                socket.clone(),
-                has_header,
-            ));
-            flow = Some(Flow {
-                outbound,
+
+            if flows.count() >= FLOWS_MAX {
+                flows.end_oldest(..);
+            }
+            let sender = Sender {
                 standing,
                 checked: Instant::now(),
+            };
+            flows.start(key.clone(), sender, |waiting| {
+                let carried = carry(client, key.clone(), waiting, socket.clone(), has_header);
+                async move {
+                    // UDP cannot report a failure. The next datagram starts a new flow.
+                    let _failed = carried.await;
+                }
             });
-            make_room(&mut flows);
         }
 
-        if let Some(flow) = flow {
-            let _full = flow.outbound.try_send(payload.to_vec());
-            flows.insert(key, flow);
-        }
+        flows.send(&key, payload.to_vec()).await;
     }
 }
 
@@ -128,25 +122,14 @@ impl Target {
     }
 }
 
-impl Flow {
-    /// Returns `None` if the flow has ended, or its client's port has gone to another kind of user.
-    fn renew(mut self, identify: impl FnOnce() -> Standing) -> Option<Self> {
-        if self.checked.elapsed() >= CHECK_INTERVAL {
-            self.checked = (identify() == self.standing).then(Instant::now)?;
+impl Sender {
+    /// Returns `false` if the client's port has gone to another kind of user.
+    fn is_unchanged(&mut self, identify: impl FnOnce() -> Standing) -> bool {
+        if self.checked.elapsed() < CHECK_INTERVAL {
+            return true;
         }
-        (!self.outbound.is_closed()).then_some(self)
-    }
-}
-
-fn make_room(flows: &mut BTreeMap<FlowKey, Flow>) {
-    flows.retain(|_, flow| !flow.outbound.is_closed());
-    if flows.len() >= FLOWS_MAX
-        && let Some(oldest) = flows
-            .iter()
-            .min_by_key(|(_, flow)| flow.checked)
-            .map(|(key, _)| key.clone())
-    {
-        flows.remove(&oldest);
+        self.checked = Instant::now();
+        identify() == self.standing
     }
 }
 
@@ -169,7 +152,7 @@ async fn carry(
     let mut inbound = vec![0; header.len() + DATAGRAM_LENGTH_MAX];
     inbound[..header.len()].copy_from_slice(&header);
 
-    let mut diverted = pin!(client.diverted_udp(&target, address));
+    let mut diverted = pin!(client.diverted(target.system_peer()));
     let is_unanswered = AtomicBool::new(false);
     let mut moved = pin!(async {
         loop {
