@@ -2,7 +2,10 @@
 // fields.
 AddOn {
     name: "hub",
-    packages: Packages { installed: &["python3-paho-mqtt"], downloaded: &["mosquitto"] },
+    packages: Packages {
+        installed: &["mosquitto-clients", "python3-paho-mqtt"],
+        downloaded: &["mosquitto"],
+    },
     tools: &[],
     sources: &[],
     benchmark: Benchmark { name: "topics", crates: &["hopmesh-hub"] },

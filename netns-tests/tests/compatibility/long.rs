@@ -7,14 +7,14 @@ use std::net::IpAddr;
 
 use hub_netns_tests::Hub;
 use netns_tests::{
-    DEADLINE, Echo, Internet, Lab, Machine, NatKind, Up, hopmesh, oldest_hopmesh, peer, ping,
-    wait_until,
+    AddOn, DEADLINE, Echo, Internet, Lab, Machine, NatKind, Process, Up, await_output, hopmesh,
+    oldest_hopmesh, peer, ping, wait_until, words,
 };
 use nsm_netns_tests::Nsm;
 use share_netns_tests::https::{Browser, DOMAIN, Member, address};
 use share_netns_tests::{Share, Visitor};
 
-use crate::{add_on, await_denied, await_name, await_open, await_output, open, words};
+use crate::{await_denied, await_name, await_open};
 
 /// Every node serves both ports, and a policy allows one of them.
 const PORTS: [u16; 2] = [8001, 8002];
@@ -332,4 +332,13 @@ fn check_revoked(revoked: &Node, remaining: &[&Node]) {
             up.name
         );
     }
+}
+
+/// Starts `hopmesh open` as the visitor that the machine's state directory describes.
+fn open(machine: &Machine, link: &str) -> Process {
+    machine.launch(&[], &["open", "--bootstrap", "127.0.0.1:9", link], None)
+}
+
+fn add_on<'m>(machine: &'m Machine, line: &str) -> AddOn<'m> {
+    AddOn::start(machine, &[], &words(line))
 }

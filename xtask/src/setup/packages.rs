@@ -74,7 +74,7 @@ pub(crate) const LAB: Packages = Packages {
         "libnss3-tools",
         // Contains only the program. The package `miniupnpd` would also start it as a service.
         "miniupnpd-nftables",
-        // Reads the hub's frozen state.
+        // The test of mixed networks covers the whole product, including the hub.
         "mosquitto-clients",
         // Builds a program with the resolver of musl.
         "musl-tools",

@@ -2,6 +2,7 @@
 
 mod channels;
 mod durability;
+mod frozen;
 mod home;
 mod mosquitto;
 mod package;

@@ -1,5 +1,6 @@
 //! Tests of `hopmesh-nsm` in network namespaces. They form one program, because linking takes long.
 
+mod frozen;
 mod helper;
 mod network_services;
 mod package;

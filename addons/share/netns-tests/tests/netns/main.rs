@@ -3,6 +3,7 @@
 
 mod directory;
 mod examples;
+mod frozen;
 mod hard_nats;
 mod hostile;
 mod https;

@@ -5,6 +5,7 @@ mod applications;
 mod commands;
 mod compose;
 mod consensus;
+mod frozen;
 mod internet;
 mod kubectl;
 mod objects;

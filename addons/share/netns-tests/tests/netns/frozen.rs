@@ -1,0 +1,39 @@
+//! The add-on starts with the frozen state of the oldest supported version, and keeps its meaning.
+
+use netns_tests::frozen::Frozen;
+use netns_tests::{DEADLINE, Echo, Machine, Process, wait_until, words};
+use share_netns_tests::{Share, Visitor, https};
+
+#[test]
+fn links_of_the_oldest_version_stay_valid() {
+    let frozen = Frozen::restore();
+    let member = frozen.start("member");
+
+    let (_agent, _echo) = (Share::start(member, &[], &[]), Echo::start(member, 8000));
+    let (friend, other) = (frozen.machine("friend"), frozen.machine("phone"));
+    for (machine, link, reason) in [
+        (other, "share_link", "used up"),
+        (friend, "stopped_link", "stopped sharing"),
+    ] {
+        let done = open(machine, frozen.text(link)).done(DEADLINE);
+        assert!(
+            done.code == Some(1) && done.stderr.contains(reason),
+            "{done:?}"
+        );
+    }
+    Visitor::adopt(friend, open(friend, frozen.text("share_link"))).must_echo();
+
+    let _server = member.start(&["/usr/bin/python3", "-c", https::SERVICE, "8080"]);
+    let (gateway, url) = (member.underlay4().unwrap(), frozen.text("share_url"));
+    let curl = format!(
+        "curl -sL --insecure --noproxy * --connect-to ::{gateway}: -b /dev/null -d x {url}"
+    );
+    wait_until("the link for browsers works", DEADLINE, || {
+        friend.run(&words(&curl)).stdout.find("port 8080")
+    });
+}
+
+/// Starts `hopmesh open` as the visitor that the machine's state directory describes.
+fn open(machine: &Machine, link: &str) -> Process {
+    machine.launch(&[], &["open", "--bootstrap", "127.0.0.1:9", link], None)
+}

@@ -1,0 +1,34 @@
+//! The add-on starts with the frozen state of the oldest supported version, and keeps its meaning.
+
+use netns_tests::frozen::Frozen;
+use netns_tests::{AddOn, await_output, words};
+
+#[test]
+fn workloads_and_kubeconfigs_of_the_oldest_version_stay_valid() {
+    let frozen = Frozen::restore();
+    let member = frozen.start("member");
+
+    let _agent = AddOn::start(member, &[], &words("work agent"));
+    let listed = await_output(member, "work list", "site");
+    assert_eq!(listed["workloads"].as_array().unwrap().len(), 1, "{listed}");
+    let site = &listed["workloads"][0];
+    assert!(
+        site["author"] == "member" && site["replicas"] == 2,
+        "{listed}"
+    );
+    // Its port may have been taken, but not its secret.
+    let secret = frozen
+        .text("kubeconfig")
+        .lines()
+        .find(|line| line.contains("server:"))
+        .unwrap();
+    await_output(
+        member,
+        "work kubeconfig",
+        secret.rsplit('/').next().unwrap(),
+    );
+
+    // An agent with an offer needs systemd, so unit tests of `work` read the files of this one.
+    let host = frozen.machine("host");
+    assert_eq!(host.run_node(&["up"]).name, "host");
+}

@@ -1,0 +1,129 @@
+//! The frozen state of the oldest supported version, on machines that are ready to start.
+//!
+//! Their clocks show the time at which the state was frozen, so nothing in it ever expires.
+
+use std::fs;
+use std::net::IpAddr;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+
+use crate::{Internet, Machine, OwnClock, hopmesh};
+
+/// The folder with the frozen samples of all versions.
+pub const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compatibility");
+/// In the order in which `freeze` created them, which gives them the same addresses.
+const MACHINES: [&str; 10] = [
+    "admin", "member", "gateway", "laptop", "revoked", "phone", "friend", "founder", "stranger",
+    "host",
+];
+
+/// The machines with their state. No node runs yet.
+pub struct Frozen {
+    machines: [Machine; 10],
+    /// The output of the old binaries.
+    pub facts: Value,
+    _internet: Internet,
+}
+
+impl Frozen {
+    /// Creates the machines, and copies their state to them.
+    ///
+    /// # Panics
+    /// If the samples are missing.
+    #[must_use]
+    pub fn restore() -> Self {
+        let facts =
+            fs::read_to_string(format!("{SAMPLES}/3b3775b/facts.json")).expect("the samples exist");
+        let facts: Value = facts.parse().expect("the facts are JSON");
+        let now_s = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .expect("the clock is after 1970")
+            .as_secs();
+        let offset_s = facts["unix_s"].as_i64().expect("the facts have a time") + 60 - now_s as i64;
+        let internet = Internet::new();
+        let machines = MACHINES.map(|name| internet.public(name));
+        for machine in &machines {
+            let clock = OwnClock::new(machine);
+            clock.set(&format!("{offset_s:+}"));
+            machine.install(&clock.wrap(), &hopmesh());
+            if machine.name() != "phone" {
+                copy_state(&format!("3b3775b/{}", machine.name()), machine);
+            }
+        }
+        Self {
+            machines,
+            facts,
+            _internet: internet,
+        }
+    }
+
+    /// The machine with this name.
+    ///
+    /// # Panics
+    /// If there is none.
+    #[must_use]
+    pub fn machine(&self, name: &str) -> &Machine {
+        self.machines
+            .iter()
+            .find(|machine| machine.name() == name)
+            .expect("the machine is one of the frozen ones")
+    }
+
+    /// Starts a node, and checks that it is the same member and has set no file aside.
+    ///
+    /// # Panics
+    /// If it is not.
+    pub fn start(&self, name: &str) -> &Machine {
+        let machine = self.machine(name);
+        let up = machine.run_node(&["up"]);
+        let node = json!({"id": up.id, "name": up.name, "network": up.network, "v4": up.v4.to_string(), "v6": up.v6.to_string()});
+        assert_eq!(node, self.facts["nodes"][name]);
+        let files = machine
+            .run(&[
+                "ls",
+                machine.state_dir().to_str().expect("the path is UTF-8"),
+            ])
+            .ok();
+        assert!(!files.contains("corrupt"), "{files}");
+        machine
+    }
+
+    /// One of the facts.
+    ///
+    /// # Panics
+    /// If it is no text.
+    #[must_use]
+    pub fn text(&self, fact: &str) -> &str {
+        self.facts[fact].as_str().expect("the fact is a text")
+    }
+
+    /// A node's IPv4 address in the mesh.
+    ///
+    /// # Panics
+    /// If the machine has no node.
+    #[must_use]
+    pub fn address(&self, name: &str) -> IpAddr {
+        self.facts["nodes"][name]["v4"]
+            .as_str()
+            .expect("the node has an address")
+            .parse()
+            .expect("the address is valid")
+    }
+}
+
+/// Gives a machine the state directory in this folder of [`SAMPLES`].
+pub fn copy_state(sample: &str, machine: &Machine) {
+    // Git does not store the permissions, which a node checks.
+    let script = r#"cp -r "$0" "$1" && chmod -R u+w,go= "$1""#;
+    let (from, to) = (format!("{SAMPLES}/{sample}"), machine.state_dir());
+    let _ = machine
+        .run(&[
+            "sh",
+            "-c",
+            script,
+            &from,
+            to.to_str().expect("the path is UTF-8"),
+        ])
+        .ok();
+}
