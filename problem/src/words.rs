@@ -107,7 +107,7 @@ impl Problem {
             Self::RenewalRefused { reason } => error(format!(
                 "An admin refuses to renew this membership: {reason}."
             ))
-            .remedy("Try again later, or run `hopmesh leave` and ask an admin for an invite."),
+            .remedy("It keeps trying. Otherwise, run `hopmesh leave` and ask for an invite."),
             Self::RenewalInvalid => error("An admin has sent a lease that is not valid now.")
                 .remedy("Check the clocks of both machines."),
             Self::RenewalUnanswered => warning(
@@ -390,7 +390,7 @@ impl Problem {
             } => error(format!(
                 "Service {service} cannot be proxied to {target}: {reason}."
             ))
-            .remedy("Correct that, or withdraw the service."),
+            .remedy("Free the port, or publish the service with another one."),
             Self::ServiceUnhealthy {
                 service,
                 version,

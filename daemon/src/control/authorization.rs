@@ -129,9 +129,22 @@ impl Caller {
         Err(Status::permission_denied(refusal))
     }
 
-    /// Returns `PERMISSION_DENIED` with an explanation, unless the caller may write application
-    /// records in this namespace.
-    pub(crate) fn check_namespace(&self, namespace: &str) -> Result<(), Status> {
+    /// Returns `PERMISSION_DENIED` with an explanation, unless the caller may write this
+    /// application record.
+    pub(crate) fn check_record(&self, name: &str) -> Result<(), Status> {
+        let mut parts = name.split('/');
+        let namespace = parts.next().unwrap_or_default();
+        self.check_namespace(namespace)?;
+
+        // Programs share this namespace, and the node acts on their behalf. So each may use only
+        // `replicas/PURPOSE/NAMESPACE/…` with a namespace of its own.
+        if namespace == "replicas" {
+            self.check_namespace(parts.nth(1).unwrap_or("NAMESPACE"))?;
+        }
+        Ok(())
+    }
+
+    fn check_namespace(&self, namespace: &str) -> Result<(), Status> {
         match &self.rights {
             Rights::Program(Permissions { namespaces, .. }) if !namespaces.contains(namespace) => {
                 let folder = administrators_folder();
@@ -270,6 +283,27 @@ pub(super) mod tests {
                 .message()
                 .ends_with("run it with sudo")
         );
+    }
+
+    #[test]
+    fn a_program_cannot_reserve_or_lease_for_another_program() {
+        let permissions = Permissions {
+            allow: [Permission::Records].into(),
+            namespaces: ["jobs".to_owned(), "replicas".to_owned()].into(),
+        };
+        let jobs = Caller {
+            uid: Some(990),
+            rights: Rights::Program(permissions),
+        };
+
+        assert!(jobs.check_record("replicas/leased/jobs/0").is_ok());
+        for name in [
+            "replicas/leased/hub/0",
+            "replicas/reserve/work/0",
+            "replicas/other",
+        ] {
+            assert!(jobs.check_record(name).is_err(), "{name}");
+        }
     }
 
     #[test]

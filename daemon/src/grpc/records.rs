@@ -115,7 +115,7 @@ impl Records {
     /// Parses the name of a record that the caller may write.
     fn writable(&self, name: &str) -> Result<AppRecordName, Status> {
         let name = parse_name(name)?;
-        self.caller.check_namespace(name.namespace())?;
+        self.caller.check_record(name.as_str())?;
         Ok(name)
     }
 

@@ -155,8 +155,8 @@ fn any_program_can_reserve_a_name_for_the_hosts_of_its_replicas() {
 
     put(
         &admin,
-        "replicas/reserve/jobs/0",
-        r#"{"name": "web", "generation": 2, "is_deleted": true}"#,
+        "replicas/reserve/jobs/1",
+        r#"{"name": "web", "has_replicas": true, "generation": 2, "is_deleted": true}"#,
     );
     wait_until("the name is free", DEADLINE, || {
         may_publish(&member, "web").then_some(())
