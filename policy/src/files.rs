@@ -136,6 +136,15 @@ pub fn differences(before: &PolicyFiles, after: &PolicyFiles) -> Vec<String> {
     lines
 }
 
+/// Whether the rules or a Rego document differ. Other files contain settings.
+#[must_use]
+pub fn rules_differ(before: &PolicyFiles, after: &PolicyFiles) -> bool {
+    names(before, after)
+        .into_iter()
+        .filter(|name| *name == RULES || is_rego(name))
+        .any(|name| before.get(name) != after.get(name))
+}
+
 fn names<'a>(one: &'a PolicyFiles, other: &'a PolicyFiles) -> BTreeSet<&'a String> {
     one.keys().chain(other.keys()).collect()
 }

@@ -8014,6 +8014,9 @@ pub struct PolicyVersion {
     /// One line for each difference to the parents. Additions start with "+", removals with "-".
     #[prost(string, repeated, tag = "7")]
     pub changes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether it changes access.toml or a Rego document. Other versions change DNS entries, the tags of guests or settings.
+    #[prost(bool, tag = "8")]
+    pub changes_rules: bool,
 }
 /// Request for the policy on each machine.
 #[derive(serde::Serialize)]

@@ -269,7 +269,9 @@ fn files_of(history: &History, id: &str) -> Result<PolicyFiles, Status> {
 
 fn log_entry(history: &History, version: &PolicyVersion) -> api::PolicyVersion {
     let (before, _) = history.merged(&version.header.parents);
-    let mut changes = files::differences(&before, &version.files().unwrap_or_default());
+    let after = version.files().unwrap_or_default();
+
+    let mut changes = files::differences(&before, &after);
     let omitted = changes.len().saturating_sub(LOG_CHANGES_MAX);
     changes.truncate(LOG_CHANGES_MAX);
     changes.extend((omitted > 0).then(|| format!("  and {omitted} more changes")));
@@ -281,6 +283,7 @@ fn log_entry(history: &History, version: &PolicyVersion) -> api::PolicyVersion {
         author_id: version.author.claims().node.to_string(),
         signed_unix: version.header.signed_s,
         changes,
+        changes_rules: files::rules_differ(&before, &after),
     }
 }
 

@@ -108,7 +108,7 @@ function History() {
       cell: (it) => html`<time>${date(it.signed_unix)}</time><small>${shortId(it.id)} by ${it.author}</small>`,
     },
     { title: "Changes", cell: changes },
-    canAdminister && actionColumn((it) => changesRules(it) && buttons(it)),
+    canAdminister && actionColumn((it) => it.changes_rules && buttons(it)),
   ];
   const table = ({ versions }) => html`
     <${Table} columns=${columns} rows=${versions} id=${({ id }) => id} empty="No policy has been signed yet." />
@@ -117,11 +117,6 @@ function History() {
     canAdminister &&
     `Undo takes back one change, and keeps later ones. Restore returns to the ${RULES} of that version.`;
   return html`<${Card} title="Signed versions" lead=${lead}><${Loaded} from=${useQuery("policy_log", { count })}>${table}<//><//>`;
-}
-
-// DNS entries, the tags of guests and some settings are versions of the policy too, but not of its documents.
-function changesRules({ changes }) {
-  return changes.some((line) => /^. (default |allow |expect |access\.toml:|\S+\.rego:)/.test(line));
 }
 
 // Edits the text of this version back to that of its parent. The daemon merges that edit with all later changes.
