@@ -1,5 +1,6 @@
 //! Guests: carries out the user's commands and reports the state of the tunnels.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
@@ -283,7 +284,8 @@ fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) 
         (!is_certain, is_private(address.ip()), address.is_ipv6())
     };
     endpoints.sort_by_key(rank);
-    endpoints.dedup();
+    let mut seen = BTreeSet::new();
+    endpoints.retain(|address| seen.insert(*address));
 
     let port = report.port;
     let names = texts(driver.settings().addresses.advertised_names());
