@@ -83,7 +83,11 @@ impl Node {
         with_root: bool,
         now: Instant,
     ) {
-        let root = self.members().network.root.clone().filter(|_| with_root);
+        let root = if with_root {
+            self.members().network.root.clone()
+        } else {
+            None
+        };
         if let Content::Revocation { node, by_root, .. } = content {
             self.log_revocation(*node, *by_root, now);
         }
@@ -245,9 +249,11 @@ impl Node {
             .invites()
             .filter(|invite| invite.terms().expires_s <= ended_s)
         {
-            counts.extend(
-                invites::counted(invite).filter(|_| self.counted_invites.insert(invite.terms().id)),
-            );
+            if let Some(count) = invites::counted(invite)
+                && self.counted_invites.insert(invite.terms().id)
+            {
+                counts.push(count);
+            }
         }
 
         for change in counts.into_iter().map(Change::Other) {

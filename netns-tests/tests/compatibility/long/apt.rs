@@ -4,11 +4,13 @@ use std::fs;
 use std::path::PathBuf;
 
 use netns_tests::package::{self, add_repository, build};
-use netns_tests::{Booted, DEADLINE, Lab, Machine, Process, hopmesh, oldest_hopmesh, wait_until};
+use netns_tests::{
+    Booted, DEADLINE, Lab, Machine, Process, hopmesh, oldest_hopmesh, wait_until, words,
+};
 use serde_json::Value;
 
 use super::Old;
-use crate::{await_denied, await_open, words};
+use crate::{await_denied, await_open};
 
 const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Copies OpenSSH's server from the downloads of the checkout `$1` to the tree `$2`, and admits the
