@@ -51,7 +51,6 @@ mod node;
 mod proxy;
 mod reach;
 #[cfg(test)]
-#[cfg(target_os = "linux")]
 mod root_tests;
 mod socket;
 mod stack;

@@ -177,3 +177,20 @@ fn for_store(error: &StoreError) -> Option<String> {
     };
     Some(remedy.to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::CallError;
+
+    #[test]
+    fn only_the_remedy_names_a_command() {
+        let unknown = CommandError::NoSuchGuest("nobody".parse().unwrap(), None);
+        let CallError {
+            message, remedy, ..
+        } = unknown.into();
+
+        assert!(!message.contains("hopmesh"), "{message}");
+        assert!(remedy.unwrap().contains("hopmesh guest list"));
+    }
+}

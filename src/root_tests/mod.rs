@@ -6,6 +6,8 @@
 //! so that it cannot affect the host's resolver. Packages are unpacked there;
 //! `cargo xtask test netns` downloads them.
 
+#![cfg(target_os = "linux")]
+
 mod bus;
 mod dns;
 mod file;

@@ -149,6 +149,8 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-policy",
             "hopmesh-wire",
             "hopmesh-problem",
+            // Only for `src/root_tests`.
+            "hopmesh-netns-tests",
         ],
     ),
     above("hopmesh-python", "python", &["hopmesh"]),

@@ -160,7 +160,7 @@ pub(crate) fn is_test(path: &Path) -> bool {
     // The simulator is in the folder `tests`, but obeys the bans.
     let path = path.strip_prefix("tests").unwrap_or(path);
     path.components().any(|part| {
-        ["tests", "tests.rs", "benches", "examples"]
+        ["tests", "tests.rs", "root_tests", "benches", "examples"]
             .iter()
             .any(|name| part.as_os_str() == *name)
     })

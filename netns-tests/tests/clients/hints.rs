@@ -105,7 +105,7 @@ fn command_lines(source: &str) -> Vec<String> {
     // The mark of installed files must never change.
     let lines: Vec<&str> = source
         .lines()
-        .filter(|line| !line.starts_with("const MARK"))
+        .filter(|line| !line.contains("Installed by `hopmesh service install`"))
         .collect();
     let continued: String = lines
         .join("\n")

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use super::*;
+use crate::error::CallError;
 
 /// Writes every state file to the directory.
 fn member(directory: &StateDirectory) {
@@ -93,7 +94,7 @@ fn a_truncated_file_is_skipped_or_reported() {
             match load(&directory) {
                 Ok(loaded) => assert!(loaded.is_some(), "{} of {length} bytes", path.display()),
                 Err(error) => {
-                    let said = error.to_string();
+                    let said = CallError::from(error).to_string();
                     assert!(
                         said.contains(&path.display().to_string()),
                         "{length}: {said}"

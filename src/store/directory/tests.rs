@@ -151,7 +151,7 @@ fn the_error_for_a_corrupt_file_has_a_remedy() {
     ] {
         directory.write(file, b"content").unwrap();
         fs::write(directory.path_of(file), b"HOPMESH1").unwrap();
-        let text = directory.read(file).unwrap_err().to_string();
+        let text = crate::error::CallError::from(directory.read(file).unwrap_err()).to_string();
         assert!(
             text.contains(file.name()) && text.contains("truncated") && text.contains(advice),
             "{text}"

@@ -274,7 +274,7 @@ fn guest_names_and_keys_must_be_unique() {
             node.naming_mut().remove_guest(&name("nobody"), now)
         })
         .unwrap_err();
-    assert!(unknown.to_string().contains("hopmesh guest list"));
+    assert!(matches!(unknown, CommandError::NoSuchGuest(_, None)));
 }
 
 #[test]

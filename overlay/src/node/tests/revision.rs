@@ -336,7 +336,8 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
             ),
         ] {
             let problems = lab.problems(at);
-            let sentence = format!("{}, so there is no session. {}", words[0], words[1]);
+            let reason = format!("{}, so there is no session", words[0]);
+            let sentence = format!("{reason}. {}", words[1]);
             assert!(problems.contains(&sentence), "{asks} asks: {problems:?}");
             let why = lab.machines[at]
                 .node
@@ -345,7 +346,7 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
                 .unwrap();
             assert_eq!(
                 (&why.reason[..], &why.advice[..]),
-                (words[0], &[words[1].to_owned()][..])
+                (&reason[..], &[words[1].to_owned()][..])
             );
             assert_eq!(lab.peer(at, 1 - at).unwrap().revision, None);
         }

@@ -162,7 +162,7 @@ fn problems_are_reported_with_solutions() {
     for (tcp, words) in [
         (Reach::Works, "uses TCP"),
         (Reach::Blocked, "Neither"),
-        (Reach::Unknown, "blocks UDP: allow"),
+        (Reach::Unknown, "blocks UDP. Allow"),
     ] {
         let blocked = said(
             &Netcheck {
