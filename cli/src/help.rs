@@ -34,7 +34,14 @@ const OTHERS: [Group; 10] = [
     ("Watch the network", &["peers", "top", "web", "metrics"]),
     (
         "Find faults",
-        &["doctor", "netcheck", "why", "speedtest", "bug-report"],
+        &[
+            "doctor",
+            "netcheck",
+            "why",
+            "speedtest",
+            "debug",
+            "bug-report",
+        ],
     ),
     ("Back up and replace keys", &["recovery", "rotate-key"]),
     (

@@ -1,7 +1,9 @@
-//! `metrics` and `reload`: print the counters of a node, and reload its configuration.
+//! `metrics`, `reload` and `debug`: print the counters of a node, reload its configuration, and
+//! make it log details.
 
 use clap::Subcommand;
 use cmdline::{Context, Failure};
+use serde_json::json;
 
 use super::client;
 
@@ -19,6 +21,15 @@ pub(super) enum Command {
         The command lists the changes that need a restart. If the new configuration is invalid, \
         the node keeps the current one. On Linux and macOS, SIGHUP does the same.")]
     Reload,
+    /// Make this machine's node log details, until it is reloaded or restarted
+    #[command(after_help = "Example:\n  \
+        hopmesh debug on\n  \
+        hopmesh debug off")]
+    Debug {
+        /// Whether to log details
+        #[arg(value_parser = ["on", "off"])]
+        state: String,
+    },
 }
 
 impl Command {
@@ -37,6 +48,18 @@ impl Command {
                     client.daemon().reload(request).await
                 })?;
                 context.print(&reply, sentences(&reply))
+            }
+            Self::Debug { state } => {
+                let request = api::DebugLogRequest {
+                    is_on: state == "on",
+                };
+                client::call(context, async |client| {
+                    client.daemon().debug_log(request).await
+                })?;
+                context.print(
+                    &json!({ "ok": true }),
+                    [format!("The debug log is {state}.")],
+                )
             }
         }
     }

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use wire::invite::InviteRole;
 
+use crate::command::log;
 use crate::control_thread::{ControlThread, Job, REQUESTS_MAX, ReplySender};
 use crate::grpc::{self, NewGuests, Renaming, Viewers};
 use crate::history::{self, History};
@@ -205,6 +206,7 @@ impl Daemon {
         problems.extend(self.telemetry.problem());
         problems.extend(self.local_proxy.problem());
         problems.extend(self.reload.problem(driver.settings()));
+        problems.extend(log::problem());
         problems.extend(control::problems(CALLER_FOLDERS));
         problems
     }

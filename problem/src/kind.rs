@@ -268,6 +268,8 @@ pub enum Problem {
     StateNotSaved { files: Vec<String>, reason: String },
     /// Changed settings take effect only at a start.
     RestartNeeded { keys: Vec<String> },
+    /// `hopmesh debug on` has raised the level of the log.
+    DebugLogOn,
     /// The SOCKS5 and HTTP proxy cannot listen.
     ProxyCannotListen { reason: String },
     /// The endpoint of the metrics cannot listen.

@@ -558,6 +558,8 @@ impl Problem {
                 warning(format!("The configuration of {keys} has changed."))
                     .remedy("Restart the node to apply it.")
             }
+            Self::DebugLogOn => warning("The node logs details, which can fill the disk.")
+                .remedy("When you have found the fault, run `hopmesh debug off`."),
             Self::ProxyCannotListen { reason } => {
                 error(format!("The proxy cannot listen ({reason})."))
                     .remedy("Change `proxy.listen`, and run `hopmesh reload`.")

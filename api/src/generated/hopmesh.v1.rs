@@ -622,6 +622,20 @@ pub struct ReloadReply {
     #[prost(string, repeated, tag = "3")]
     pub at_joining: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// Request to start or stop logging details.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DebugLogRequest {
+    /// Whether to log them.
+    #[prost(bool, tag = "1")]
+    pub is_on: bool,
+}
+/// The level has changed.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DebugLogReply {}
 /// Request to stop the daemon.
 #[derive(serde::Serialize)]
 #[derive(serde::Deserialize)]
@@ -758,6 +772,29 @@ pub mod daemon_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Daemon", "Reload"));
             self.inner.unary(req, path, codec).await
         }
+        /// Starts or stops logging at the level "debug". A reload or a restart also returns to the configured level.
+        /// FAILED_PRECONDITION: the variable HOPMESH_LOG sets the level.
+        pub async fn debug_log(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DebugLogRequest>,
+        ) -> std::result::Result<tonic::Response<super::DebugLogReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Daemon/DebugLog",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Daemon", "DebugLog"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Stops the daemon. Replies when the interface is removed.
         pub async fn down(
             &mut self,
@@ -817,6 +854,12 @@ pub mod daemon_server {
             &self,
             request: tonic::Request<super::ReloadRequest>,
         ) -> std::result::Result<tonic::Response<super::ReloadReply>, tonic::Status>;
+        /// Starts or stops logging at the level "debug". A reload or a restart also returns to the configured level.
+        /// FAILED_PRECONDITION: the variable HOPMESH_LOG sets the level.
+        async fn debug_log(
+            &self,
+            request: tonic::Request<super::DebugLogRequest>,
+        ) -> std::result::Result<tonic::Response<super::DebugLogReply>, tonic::Status>;
         /// Stops the daemon. Replies when the interface is removed.
         async fn down(
             &self,
@@ -933,6 +976,49 @@ pub mod daemon_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReloadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Daemon/DebugLog" => {
+                    #[allow(non_camel_case_types)]
+                    struct DebugLogSvc<T: Daemon>(pub Arc<T>);
+                    impl<T: Daemon> tonic::server::UnaryService<super::DebugLogRequest>
+                    for DebugLogSvc<T> {
+                        type Response = super::DebugLogReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DebugLogRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Daemon>::debug_log(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DebugLogSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -3,11 +3,14 @@
 
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::{env, fmt};
 
 use cmdline::Failure;
 use config::LogLevel;
 use platform::service::{self, journal};
+use problem::Problem;
+use tonic::Status;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::{Format, Full, Writer};
@@ -21,6 +24,8 @@ use tracing_subscriber::{Registry, reload};
 const VARIABLE: &str = "HOPMESH_LOG";
 /// The filter of the running log.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
+/// Whether the filter passes more than the configured level.
+static IS_RAISED: AtomicBool = AtomicBool::new(false);
 
 /// Starts logging. Further calls in the same process have no effect.
 pub(super) fn start(level: LogLevel) -> Result<(), Failure> {
@@ -53,8 +58,32 @@ pub(super) fn only_problems(level: LogLevel) -> LogLevel {
     }
 }
 
+/// Logs details, or returns to the `configured` level.
+pub(crate) fn set_debug(is_on: bool, configured: LogLevel) -> Result<(), Status> {
+    if env::var(VARIABLE).is_ok_and(|wanted| !wanted.is_empty()) {
+        return Err(Status::failed_precondition(format!(
+            "{VARIABLE} sets the level of the log: start the node without that variable"
+        )));
+    }
+
+    let is_raised = is_on && !matches!(configured, LogLevel::Debug | LogLevel::Trace);
+    set_level(if is_raised {
+        LogLevel::Debug
+    } else {
+        configured
+    });
+    IS_RAISED.store(is_raised, Relaxed);
+    Ok(())
+}
+
+/// A reminder while [`set_debug`] has raised the level.
+pub(crate) fn problem() -> Option<Problem> {
+    IS_RAISED.load(Relaxed).then_some(Problem::DebugLogOn)
+}
+
 /// Applies the level of a reloaded configuration, unless the environment variable overrides it.
 pub(crate) fn set_level(level: LogLevel) {
+    IS_RAISED.store(false, Relaxed);
     let wanted = env::var(VARIABLE).ok();
     if let (Some(running), Ok(filter)) = (FILTER.get(), filter(wanted.as_deref(), level)) {
         let _is_set = running.reload(filter);

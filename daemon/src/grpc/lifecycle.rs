@@ -1,10 +1,11 @@
-//! The service `Daemon` of the API: reloading, stopping and leaving.
+//! The service `Daemon` of the API: reloading, the level of the log, stopping and leaving.
 
 use hopmesh::engine::Shutdown;
 use tonic::{Request, Response};
 
 use super::Reply;
 use super::convert::status;
+use crate::command::log;
 use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
@@ -13,6 +14,13 @@ impl api::daemon_server::Daemon for ControlThread {
         self.ask(|daemon, _, answer| daemon.reload.request(Some(answer)))
             .await
             .map(Response::new)
+    }
+
+    async fn debug_log(&self, call: Request<api::DebugLogRequest>) -> Reply<api::DebugLogReply> {
+        let api::DebugLogRequest { is_on } = call.into_inner();
+        self.run(move |driver| log::set_debug(is_on, driver.settings().log.level))
+            .await?;
+        Ok(Response::new(api::DebugLogReply {}))
     }
 
     async fn down(&self, _: Request<api::DownRequest>) -> Reply<api::DownReply> {

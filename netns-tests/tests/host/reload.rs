@@ -98,3 +98,21 @@ fn a_running_node_reloads_its_configuration_without_interruption() {
     let pings = stop_ping(pings);
     assert_eq!((a.pid(), pings.lost().len()), (pid, 0));
 }
+
+#[test]
+fn the_debug_log_is_a_problem_until_it_is_off_or_the_node_reloads() {
+    let a = Lab::new().machine("a");
+    a.up();
+    let is_reported = || {
+        let problems = a.status()["problem_details"].take();
+        let mut problems = problems.as_array().into_iter().flatten();
+        problems.any(|problem| problem["code"] == "debug-log-on")
+    };
+
+    for ending in [&["debug", "off"][..], &["reload"]] {
+        a.json(&["debug", "on"]);
+        assert!(is_reported());
+        a.json(ending);
+        assert!(!is_reported(), "{ending:?}");
+    }
+}
