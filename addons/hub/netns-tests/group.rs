@@ -8,5 +8,6 @@ AddOn {
     },
     tools: &[],
     sources: &[],
+    formats: &["addons/hub/src/journal.rs"],
     benchmark: Benchmark { name: "topics", crates: &["hopmesh-hub"] },
 }

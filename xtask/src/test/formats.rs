@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+use super::add_on;
 use super::fingerprint::Fingerprint;
 use crate::process::{Failure, cargo, checkout, run};
 
@@ -12,23 +13,12 @@ pub(super) const PROGRAM: &str = "compatibility";
 const OLDEST: &str = "3b3775b";
 /// Contains the fingerprint with which these tests last passed.
 const TESTED: &str = "tests/compatibility/tested";
-/// Sources of formats without derived encodings: the protocols, the policy language, links,
-/// journals and the frame of state files.
-const HANDWRITTEN: [&str; 15] = [
+/// Sources of formats without derived encodings: the protocols, the policy language and the
+/// frame of state files. Each add-on lists its own.
+const HANDWRITTEN: [&str; 4] = [
     "wire/src/",
     "policy/src/",
     "overlay/src/x509/form.rs",
-    "addons/nsm/protocol/src/",
-    "addons/share/src/link.rs",
-    "addons/share/src/location.rs",
-    "addons/share/src/message.rs",
-    "addons/share/src/traversal/offer.rs",
-    "addons/share/src/tunnel.rs",
-    "addons/share/src/web.rs",
-    "addons/share/https/src/greeting.rs",
-    "addons/share/https/src/token.rs",
-    "addons/share/https/src/tunnel.rs",
-    "addons/hub/src/journal.rs",
     "src/store/frame.rs",
 ];
 /// Traits that the types of all other formats derive or implement.
@@ -75,8 +65,13 @@ pub(super) fn untested() -> Option<Fingerprint> {
     Fingerprint::untested(TESTED, defines_format)
 }
 
+fn handwritten() -> impl Iterator<Item = &'static str> {
+    let of_add_ons = add_on::ALL.iter().flat_map(|add_on| add_on.formats);
+    HANDWRITTEN.iter().chain(of_add_ons).copied()
+}
+
 fn defines_format(path: &str, text: &str) -> bool {
-    let is_handwritten = HANDWRITTEN.iter().any(|prefix| path.starts_with(prefix));
+    let is_handwritten = handwritten().any(|prefix| path.starts_with(prefix));
     let is_derived = READERS.iter().any(|name| text.contains(name));
     (is_handwritten || is_derived)
         && path.ends_with(".rs")
@@ -110,8 +105,8 @@ mod tests {
     #[test]
     fn the_listed_sources_and_the_test_program_exist() {
         let program = format!("netns-tests/tests/{PROGRAM}/long.rs");
-        for path in HANDWRITTEN.into_iter().chain([program.as_str()]) {
-            assert!(checkout().join(path).exists(), "{path} has moved");
+        for path in handwritten().map(String::from).chain([program]) {
+            assert!(checkout().join(&path).exists(), "{path} has moved");
         }
     }
 }
