@@ -59,6 +59,7 @@ const COMMANDS: &[&[&str]] = &[
     &["web"],
     &["metrics"],
     &["reload"],
+    &["debug", "on"],
     &["restore-host"],
     &["close-exit"],
     &["set-resolver"],
