@@ -139,7 +139,8 @@ impl Caller {
         // Programs share this namespace, and the node acts on their behalf. So each may use only
         // `replicas/PURPOSE/NAMESPACE/…` with a namespace of its own.
         if namespace == "replicas" {
-            self.check_namespace(parts.nth(1).unwrap_or("NAMESPACE"))?;
+            let own = parts.nth(1).filter(|own| *own != namespace);
+            self.check_namespace(own.unwrap_or("NAMESPACE"))?;
         }
         Ok(())
     }
@@ -300,6 +301,7 @@ pub(super) mod tests {
         for name in [
             "replicas/leased/hub/0",
             "replicas/reserve/work/0",
+            "replicas/leased/replicas/0",
             "replicas/other",
         ] {
             assert!(jobs.check_record(name).is_err(), "{name}");
