@@ -16,7 +16,6 @@ AddOn {
         "addons/share/https/src/greeting.rs",
         "addons/share/https/src/token.rs",
         "addons/share/https/src/tunnel.rs",
-        "addons/share/src/location.rs",
     ],
     benchmark: Benchmark { name: "share", crates: &["hopmesh-share"] },
 }

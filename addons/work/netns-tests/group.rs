@@ -36,6 +36,6 @@ AddOn {
         "src/driver/reservations",
         "src/driver/version_0_2",
     ],
-    formats: &["addons/work/src/new.rs"],
+    formats: &[],
     benchmark: Benchmark { name: "work", crates: &["hopmesh-work", "hopmesh-work-runner", "xtask"] },
 }
