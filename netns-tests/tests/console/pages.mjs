@@ -4,11 +4,13 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { eventually, finish, hopmesh, Tab } from "./browser.mjs";
 
+// On a busy machine, a route through one more relay can be the fastest.
+const VIA_GATEWAY = /Via (\w+, )*gateway/;
 // The texts that each page must show.
 const PAGES = {
-  "/": ["Via gateway", "Guest of gateway", "Waiting for approval: 192.168.9.0/24", "received"],
+  "/": [VIA_GATEWAY, "Guest of gateway", "Waiting for approval: 192.168.9.0/24", "received"],
   "/machines": ["7 machines", "ana-phone", "staff", "Seen "],
-  "/machines/laptop": ["Via gateway", "Why", "Round trip"],
+  "/machines/laptop": [VIA_GATEWAY, "Why", "Round trip"],
   "/machines/nas": ["Direct", "media.home.internal", "Round trip"],
   "/machines/desk": ["This machine", "wiki"],
   "/machines/ana-phone.gateway": ["Guest of gateway"],
@@ -87,7 +89,7 @@ async function switchThemeAndUseMenu() {
 
 async function viewInSecondTab() {
   const second = new Tab(await admin.page.context().newPage());
-  await second.load("/machines/laptop", "can only view", "Via gateway");
+  await second.load("/machines/laptop", "can only view", VIA_GATEWAY);
   assert.equal(await second.page.getByRole("button", { name: ADMIN_ACTIONS }).count(), 0);
   await second.load("/access", "Only the tab that opened");
   await second.page.close();
