@@ -50,7 +50,7 @@ impl Driver {
     }
 
     /// Replaces this machine's keys. When that has succeeded, the node ends with
-    /// [`Shutdown::NewKeys`].
+    /// [`Shutdown::NewKeys`](super::Shutdown::NewKeys).
     ///
     /// # Errors
     /// If an earlier request is unanswered, the invite is for another network, or the new keys
@@ -60,7 +60,7 @@ impl Driver {
             .start(&mut self.node, self.files.directory(), invite)
     }
 
-    /// Revokes this node. Then close it with [`Shutdown::Leave`].
+    /// Revokes this node. Then close it with [`Shutdown::Leave`](super::Shutdown::Leave).
     ///
     /// # Errors
     /// If the disk is read-only, or if only this machine holds the root key and `force` is not set.

@@ -246,8 +246,8 @@ impl ServiceProxy {
     /// version. Does nothing for a service without a target, except for closing the earlier one.
     ///
     /// # Errors
-    /// [`ProxyError`]. The service may then listen on some of the addresses, or the earlier one may
-    /// be closed, so the caller must call [`ServiceProxy::keep`].
+    /// If it cannot listen. The service may then listen on some of the addresses, or the earlier
+    /// one may be closed, so the caller must call [`ServiceProxy::keep`].
     pub fn open(
         &mut self,
         published: &PublishedService,

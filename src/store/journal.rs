@@ -9,7 +9,8 @@ use super::{StateDirectory, StateFile, StoreError};
 /// Opens a state directory as a journal.
 ///
 /// # Errors
-/// See [`StateDirectory::open`].
+/// If a daemon has the directory open, if it belongs to another user, if other users can access it,
+/// or if it cannot be created.
 pub fn open_journal(directory: &Path) -> Result<Box<dyn Journal>, JournalError> {
     Ok(Box::new(StateDirectory::open(directory).map_err(storage)?))
 }
