@@ -101,8 +101,8 @@ impl AccessCommands<'_> {
         Ok(format!("{}@{}", guest.name, guest.host_name))
     }
 
-    /// Questions for the Rego documents. Call it after [`Node::poll_output`], and answer with
-    /// [`crate::AccessCommands::handle_rego`].
+    /// Questions for the Rego documents. Call it after [`crate::Node::poll_output`], and answer
+    /// with [`crate::AccessCommands::handle_rego`].
     pub fn poll_rego(&mut self) -> Option<RegoRequest> {
         self.node.access.poll_rego()
     }
@@ -160,7 +160,7 @@ impl<'a> AccessQueries<'a> {
         self.node.access.policy()
     }
 
-    /// The machines and subnets that rules can name; [`add_service`] adds services.
+    /// The machines and subnets that rules can name; [`crate::add_service`] adds services.
     #[must_use]
     pub fn inventory(self) -> Inventory {
         let files = self.policy().files.clone().unwrap_or_default();
@@ -172,9 +172,9 @@ impl<'a> AccessQueries<'a> {
         )
     }
 
-    /// The compiled policy, for [`Table::grants`]. It changes only with an [`Output::Publish`] or
-    /// [`Output::Zone`]. In a network without a policy, each call may compile a table with the
-    /// default grants.
+    /// The compiled policy, for [`Table::grants`]. It changes only with an
+    /// [`crate::Output::Publish`] or [`crate::Output::Zone`]. In a network without a policy, each
+    /// call may compile a table with the default grants.
     #[must_use]
     pub fn policy_table(self) -> Arc<Table> {
         let compile = || {

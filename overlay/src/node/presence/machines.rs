@@ -138,8 +138,8 @@ impl PresenceQueries<'_> {
         machines
     }
 
-    /// The IPv6 mesh address of a node or guest; see [`Node::select`] and
-    /// [`crate::HostQueries::select_guest`].
+    /// The IPv6 mesh address of a node or guest; see [`crate::Node::select`] and
+    /// [`crate::NamingQueries::select_guest`].
     ///
     /// # Errors
     /// [`CommandError`] if no machine matches, or several do.
