@@ -6,6 +6,7 @@ use cmdline::{Context, Failure};
 use serde_json::json;
 
 use super::client;
+use super::invite::Setting;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -27,8 +28,7 @@ pub(super) enum Command {
         hopmesh debug off")]
     Debug {
         /// Whether to log details
-        #[arg(value_parser = ["on", "off"])]
-        state: String,
+        state: Setting,
     },
 }
 
@@ -50,12 +50,13 @@ impl Command {
                 context.print(&reply, sentences(&reply))
             }
             Self::Debug { state } => {
-                let request = api::DebugLogRequest {
-                    is_on: state == "on",
-                };
+                let is_on = state == Setting::On;
+                let request = api::DebugLogRequest { is_on };
                 client::call(context, async |client| {
                     client.daemon().debug_log(request).await
                 })?;
+
+                let state = if is_on { "on" } else { "off" };
                 context.print(
                     &json!({ "ok": true }),
                     [format!("The debug log is {state}.")],
