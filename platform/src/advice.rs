@@ -9,7 +9,7 @@ pub const ROOT: &str = if cfg!(windows) {
     "root"
 };
 
-/// What a command needs if it needs that user's privileges.
+/// Advice for running a command with that user's privileges.
 pub const PRIVILEGES: &str = if cfg!(windows) { ROOT } else { "sudo" };
 
 /// How to run a program with that user's privileges. It follows words such as "run it".

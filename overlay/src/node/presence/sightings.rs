@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use wire::record::{Content, Key, PAGE_SIGHTINGS_MAX, SIGHTING_PAGES_MAX, Sighting};
 use wire::{Kind, NodeId, Record};
 
-/// What this node has observed of other machines.
+/// This node's observations of other machines.
 #[derive(Default)]
 pub(crate) struct Sightings {
     /// When each machine was last online, in seconds since 1970, by its IPv6 mesh address. That
