@@ -12,6 +12,7 @@ use hub_netns_tests::Hub;
 use netns_tests::{AddOn, DEADLINE, Echo, Guest, Internet, Machine, Up, hopmesh, peer, wait_until};
 use nsm_netns_tests::Nsm;
 use serde_json::{Value, json};
+use share_netns_tests::open_without_dht;
 use share_netns_tests::{Share, Visitor};
 use work_netns_tests::Work;
 
@@ -255,7 +256,7 @@ fn fill_share(member: &Machine, friend: &Machine, facts: &mut Value) {
     let agent = Share::start(member, &[], &[]);
     let _echo = Echo::start(member, 8000);
     let link = agent.create(&["echo", "--port", "8000", "--uses", "1"]);
-    let visitor = friend.launch(&[], &["open", "--bootstrap", "127.0.0.1:9", &link], None);
+    let visitor = open_without_dht(friend, &link);
     Visitor::adopt(friend, visitor).must_echo();
     facts["share_link"] = link.into();
     facts["stopped_link"] = agent.create(&["stopped", "--port", "8000"]).into();

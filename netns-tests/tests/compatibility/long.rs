@@ -7,11 +7,12 @@ use std::net::IpAddr;
 
 use hub_netns_tests::Hub;
 use netns_tests::{
-    AddOn, DEADLINE, Echo, Internet, Lab, Machine, NatKind, Process, Up, await_output, hopmesh,
+    AddOn, DEADLINE, Echo, Internet, Lab, Machine, NatKind, Up, await_output, hopmesh,
     oldest_hopmesh, peer, ping, wait_until, words,
 };
 use nsm_netns_tests::Nsm;
 use share_netns_tests::https::{Browser, DOMAIN, Member, address};
+use share_netns_tests::open_without_dht;
 use share_netns_tests::{Share, Visitor};
 
 use crate::{await_denied, await_name, await_open};
@@ -187,7 +188,11 @@ fn the_add_ons_of_both_versions_work_together() {
         client.await_ping([10, 9, 0, 1].into(), DEADLINE);
 
         let (agent, _echo) = (Share::start(from, &[], &[]), Echo::start(from, 8000));
-        Visitor::adopt(to, open(to, &agent.create(&["echo", "--port", "8000"]))).must_echo();
+        Visitor::adopt(
+            to,
+            open_without_dht(to, &agent.create(&["echo", "--port", "8000"])),
+        )
+        .must_echo();
     }
 }
 
@@ -221,7 +226,7 @@ fn visitors_owners_and_gateways_of_both_versions_work_together() {
             [easy.machine("easy"), hard.machine("hard")].map(|machine| visitor.install(machine));
         let visitors = friends
             .each_ref()
-            .map(|friend| Visitor::adopt(friend, open(friend, &link)));
+            .map(|friend| Visitor::adopt(friend, open_without_dht(friend, &link)));
         visitors[0].await_output("direct");
         visitors
             .iter()
@@ -332,11 +337,6 @@ fn check_revoked(revoked: &Node, remaining: &[&Node]) {
             up.name
         );
     }
-}
-
-/// Starts `hopmesh open` as the visitor that the machine's state directory describes.
-fn open(machine: &Machine, link: &str) -> Process {
-    machine.launch(&[], &["open", "--bootstrap", "127.0.0.1:9", link], None)
 }
 
 fn add_on<'m>(machine: &'m Machine, line: &str) -> AddOn<'m> {

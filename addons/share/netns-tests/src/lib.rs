@@ -7,6 +7,12 @@ use std::net::{SocketAddr, TcpStream};
 use netns_tests::{AddOn, DEADLINE, Echo, Machine, Process, as_nobody, hopmesh};
 use serde_json::Value;
 
+/// Starts `hopmesh open` without the DHT, in the machine's own version of Hopmesh.
+#[must_use]
+pub fn open_without_dht(machine: &Machine, link: &str) -> Process {
+    machine.launch(&[], &["open", "--bootstrap", "127.0.0.1:9", link], None)
+}
+
 /// A running agent. Dropping it kills it.
 pub struct Share<'m> {
     machine: &'m Machine,

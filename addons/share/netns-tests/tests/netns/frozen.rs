@@ -1,7 +1,8 @@
 //! The add-on starts with the frozen state of the oldest supported version, and keeps its meaning.
 
 use netns_tests::frozen::Frozen;
-use netns_tests::{DEADLINE, Echo, Machine, Process, wait_until, words};
+use netns_tests::{DEADLINE, Echo, wait_until, words};
+use share_netns_tests::open_without_dht;
 use share_netns_tests::{Share, Visitor, https};
 
 #[test]
@@ -15,13 +16,13 @@ fn links_of_the_oldest_version_stay_valid() {
         (other, "share_link", "used up"),
         (friend, "stopped_link", "stopped sharing"),
     ] {
-        let done = open(machine, frozen.text(link)).done(DEADLINE);
+        let done = open_without_dht(machine, frozen.text(link)).done(DEADLINE);
         assert!(
             done.code == Some(1) && done.stderr.contains(reason),
             "{done:?}"
         );
     }
-    Visitor::adopt(friend, open(friend, frozen.text("share_link"))).must_echo();
+    Visitor::adopt(friend, open_without_dht(friend, frozen.text("share_link"))).must_echo();
 
     let _server = member.start(&["/usr/bin/python3", "-c", https::SERVICE, "8080"]);
     let (gateway, url) = (member.underlay4().unwrap(), frozen.text("share_url"));
@@ -31,9 +32,4 @@ fn links_of_the_oldest_version_stay_valid() {
     wait_until("the link for browsers works", DEADLINE, || {
         friend.run(&words(&curl)).stdout.find("port 8080")
     });
-}
-
-/// Starts `hopmesh open` as the visitor that the machine's state directory describes.
-fn open(machine: &Machine, link: &str) -> Process {
-    machine.launch(&[], &["open", "--bootstrap", "127.0.0.1:9", link], None)
 }
