@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { eventually, finish, hopmesh, Tab } from "./browser.mjs";
 
 // On a busy machine, a route through one more relay can be the fastest.
-const VIA_GATEWAY = /Via (\w+, )*gateway/;
+const VIA_GATEWAY = /Via ([\w-]+, )*gateway(?![\w,-])/;
 // The texts that each page must show.
 const PAGES = {
   "/": [VIA_GATEWAY, "Guest of gateway", "Waiting for approval: 192.168.9.0/24", "received"],
