@@ -121,8 +121,6 @@ impl<Key: Ord + Clone, State, Datagram> FlowTable<Key, State, Datagram> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     async fn until_a_zero(mut datagrams: mpsc::Receiver<u8>) {
@@ -148,7 +146,9 @@ mod tests {
         for key in ['a', 'b', 'c'] {
             table.start(key, (), until_a_zero);
         }
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        // The clock may not have advanced since `c` was started.
+        let started = Instant::now();
+        while Instant::now() == started {}
         table.send(&'b', 1).await;
 
         assert!(table.end_oldest('b'..));
