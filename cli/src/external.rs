@@ -8,42 +8,10 @@ use std::path::{Path, PathBuf};
 
 use cmdline::Failure;
 use platform::process::{LIBEXEC, is_executable, replace_process};
+use sdk::catalog::ADD_ONS;
 
 /// The prefix of these programs' names.
 const PREFIX: &str = "hopmesh-";
-/// Programs of our add-ons that have the prefix, but are not commands for people.
-const HELPERS: [&str; 2] = ["wire-helper", "work-runner"];
-
-/// Our own add-ons.
-pub(super) const ADD_ONS: [AddOn; 4] = [
-    AddOn {
-        package: "hopmesh-share",
-        commands: &["share", "open", "find"],
-        purpose: "Share one service with people outside the network",
-    },
-    AddOn {
-        package: "hopmesh-hub",
-        commands: &["topic", "hub"],
-        purpose: "MQTT topics and channels for programs",
-    },
-    AddOn {
-        package: "hopmesh-nsm",
-        commands: &["wire", "nsm"],
-        purpose: "Connect containers to network services",
-    },
-    AddOn {
-        package: "hopmesh-work",
-        commands: &["work"],
-        purpose: "Run programs on the machines of the network",
-    },
-];
-
-/// A package that adds commands.
-pub(super) struct AddOn {
-    pub(super) package: &'static str,
-    pub(super) commands: &'static [&'static str],
-    pub(super) purpose: &'static str,
-}
 
 /// The package of ours that provides a command.
 pub(super) fn package_of(command: &str) -> Option<&'static str> {
@@ -114,9 +82,8 @@ pub(super) fn installed(folders: &[PathBuf]) -> BTreeSet<String> {
         let name = name(&path)?;
         is_executable(&path).then_some(name)
     });
-    names
-        .filter(|name| !HELPERS.contains(&name.as_str()))
-        .collect()
+    let is_helper = |name: &str| ADD_ONS.iter().any(|add_on| add_on.helpers.contains(&name));
+    names.filter(|name| !is_helper(name)).collect()
 }
 
 /// Runs `hopmesh NAME ARGUMENTS --json` for a network, and returns its output. The error is a

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{Command, CommandFactory};
+use sdk::catalog::ADD_ONS;
 
 use super::text::{Screen, Table};
 use super::{Cli, external};
@@ -138,7 +139,7 @@ fn named(screen: Screen) -> String {
     for (task, names) in OTHERS {
         table.row([format!("  {task}"), names.join(", ")]);
     }
-    let add_ons: Vec<&str> = external::ADD_ONS
+    let add_ons: Vec<&str> = ADD_ONS
         .iter()
         .flat_map(|add_on| add_on.commands)
         .copied()
@@ -149,7 +150,7 @@ fn named(screen: Screen) -> String {
 
 fn add_ons(screen: Screen) -> String {
     let mut table = Table::new();
-    for add_on in &external::ADD_ONS {
+    for add_on in &ADD_ONS {
         table.row([
             format!("  {}", add_on.commands.join(", ")),
             format!("{} ({})", add_on.purpose, add_on.package),

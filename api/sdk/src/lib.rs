@@ -53,6 +53,7 @@
 
 #[cfg(target_os = "linux")]
 mod arguments;
+pub mod catalog;
 pub mod completion;
 #[cfg(target_os = "linux")]
 pub mod control;
