@@ -6,7 +6,7 @@ use std::thread;
 
 use cmdline::{Context, hint};
 use platform::outcome::Outcome;
-use sdk::report::{self, Health};
+use sdk::report::{self, Health, Problem};
 use serde::Serialize;
 use tokio::runtime::Builder;
 
@@ -22,7 +22,8 @@ pub(super) struct Summary {
     pub(super) name: &'static str,
     pub(super) is_up: bool,
     pub(super) summary: String,
-    pub(super) problems: Vec<String>,
+    #[serde(flatten, with = "sdk::report::two_lists")]
+    pub(super) problems: Vec<Problem>,
 }
 
 impl Summary {
@@ -30,7 +31,7 @@ impl Summary {
     pub(super) fn named_problems(&self) -> impl Iterator<Item = String> {
         self.problems
             .iter()
-            .map(|problem| format!("{}: {problem}", self.name))
+            .map(|problem| format!("{}: {}", self.name, problem.text))
     }
 }
 
@@ -74,7 +75,10 @@ impl AddOns {
                 name,
                 is_up: false,
                 summary: "down".to_owned(),
-                problems: vec![format!("{}: {}", trouble.reason, trouble.to_do)],
+                problems: vec![Problem::new(
+                    "add-on-down",
+                    format!("{}: {}", trouble.reason, trouble.to_do),
+                )],
             },
         };
         self.0.iter().map(summary).collect()
@@ -89,7 +93,7 @@ impl AddOns {
                     let problems = report
                         .problems
                         .iter()
-                        .map(|problem| hint::adapt(problem, program));
+                        .map(|problem| hint::adapt(&problem.text, program));
                     repeat_problems("service", &problems.collect::<Vec<_>>(), program)
                 }
                 Health::Down(trouble) => {

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use hub_broker::TopicSummary;
 use hub_engine::Engine;
 use sdk::control::Caller;
-use sdk::report::{Kind, Report, count};
+use sdk::report::{Kind, Problem, Report, count};
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Subject, device_owner};
@@ -65,8 +65,8 @@ pub(crate) struct Status {
     /// Likely causes of something that may be a problem.
     #[serde(default)]
     pub(crate) hints: Vec<String>,
-    /// Each problem is one sentence that names the remedy.
-    pub(crate) problems: Vec<String>,
+    #[serde(flatten, with = "sdk::report::two_lists")]
+    pub(crate) problems: Vec<Problem>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -252,7 +252,7 @@ fn status(hub: &Hub) -> Status {
         .node
         .client()
         .err()
-        .map(|error| error.message().to_owned());
+        .map(|error| Problem::new("node-unreachable", error.message()));
     let mut status = Status {
         mqtt_port: hub.settings.mqtt_port,
         websocket_port: hub.settings.websocket_port,
@@ -286,25 +286,29 @@ fn status(hub: &Hub) -> Status {
                 is_connected,
             });
         } else {
-            status.problems.push(format!(
+            let text = format!(
                 "{node} and another machine both claim the name {name}: run \
                  `hopmesh hub revoke {name}` on one of the machines"
-            ));
+            );
+            status
+                .problems
+                .push(Problem::new("hub-name-claimed-twice", text));
         }
     }
     status.problems.extend(hub.reports.problems());
     status
 }
 
-fn link_problems(hub: &Hub) -> Vec<String> {
+fn link_problems(hub: &Hub) -> Vec<Problem> {
     let problem = |peer: sdk::Peer| {
         let link = hub.links.state(&peer);
         let error = link.error.as_ref().filter(|_| !link.is_open())?;
         let node = peer.name;
-        Some(format!(
+        let text = format!(
             "no link to {node} on tcp/{LINK_PORT} ({error}): run `hopmesh why {node}` here, and \
              `hopmesh hub status` there"
-        ))
+        );
+        Some(Problem::new("hub-link-missing", text))
     };
     hub.links
         .peers()

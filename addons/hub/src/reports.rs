@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use hub_engine::Report;
+use sdk::report::Problem;
 use tokio::sync::Notify;
 
 use crate::limits::{REPORT_INTERVAL_MAX, REPORT_INTERVAL_MIN, REPORT_LIFETIME, REPORTS_MAX};
@@ -72,15 +73,15 @@ impl Reports {
         self.log_due(Instant::now() + REPORT_INTERVAL_MAX);
     }
 
-    /// The recent problems, each as one sentence.
-    pub(crate) fn problems(&self) -> Vec<String> {
+    /// The recent problems.
+    pub(crate) fn problems(&self) -> Vec<Problem> {
         let describe = |(text, event): (&String, &Event)| {
             let times = format!(
                 "{} ×, last {} s ago",
                 event.count,
                 event.last.elapsed().as_secs()
             );
-            annotate(text, &[&times, &event.detail])
+            Problem::new("hub-recent-error", annotate(text, &[&times, &event.detail]))
         };
         self.problems.borrow().0.iter().map(describe).collect()
     }

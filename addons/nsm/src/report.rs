@@ -3,7 +3,7 @@
 use api::WireRole;
 use nsm_protocol::permanent::Permanent;
 use sdk::report::Kind::{Counter, Gauge};
-use sdk::report::{Report, count};
+use sdk::report::{Problem, Report, count};
 
 use crate::directory::Directory;
 use crate::end::Key;
@@ -30,7 +30,9 @@ pub(crate) fn report(table: &Table, directory: &Directory, handlers: &Handlers) 
         let problem = "the helper that creates the devices of wires is not running: run \
             `sudo systemctl start hopmesh-wire-helper.socket`, or `sudo hopmesh-wire-helper` with \
             the manager's --state-dir";
-        report.problems.push(problem.to_owned());
+        report
+            .problems
+            .push(Problem::new("wire-helper-not-running", problem));
     }
     for permanent in Permanent::all(&handlers.clients.gateway.options) {
         let Permanent {
@@ -51,10 +53,13 @@ pub(crate) fn report(table: &Table, directory: &Directory, handlers: &Handlers) 
         };
         if !is_up {
             let unit = permanent.unit();
-            report.problems.push(format!(
+            let text = format!(
                 "the permanent {kind} {id} of the service {service} is down: see \
                  `journalctl -u {unit}`, or run `sudo hopmesh wire close {id}`"
-            ));
+            );
+            report
+                .problems
+                .push(Problem::new("permanent-wire-down", text));
         }
     }
     report.add(

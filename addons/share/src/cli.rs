@@ -203,7 +203,7 @@ fn describe_new(share: &Summary) -> String {
         share
             .problems
             .iter()
-            .map(|problem| format!("warning: {problem}")),
+            .map(|problem| format!("warning: {}", problem.text)),
     );
     parts.join("\n\n")
 }
@@ -239,7 +239,7 @@ fn describe(share: &Summary, screen: Screen) -> String {
     share
         .problems
         .iter()
-        .for_each(|problem| row("problem", problem.clone()));
+        .for_each(|problem| row("problem", problem.text.clone()));
     let headline = format!("{}  {}  {}", share.name, share.id, terms(share));
     table
         .render(screen)

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result, ensure};
 use sdk::control::Caller;
+use sdk::report::Problem;
 use sdk::{random, unix_time};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_local;
@@ -64,8 +65,8 @@ pub(crate) struct Summary {
     pub(crate) uses: Option<usize>,
     pub(crate) uses_max: Option<u32>,
     pub(crate) visits: Vec<VisitEntry>,
-    /// One sentence for each problem, including the remedy.
-    pub(crate) problems: Vec<String>,
+    #[serde(flatten, with = "sdk::report::two_lists")]
+    pub(crate) problems: Vec<Problem>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -206,9 +207,8 @@ pub(crate) fn summarize(agent: &Agent, shared: &Shared) -> Summary {
     let location = &link.location;
     let mut problems = vec![];
     if state == ShareState::Open && agent.is_paused() {
-        problems.push(
-            "the link admits nobody while the node is down: run `sudo hopmesh up`".to_owned(),
-        );
+        let text = "the link admits nobody while the node is down: run `sudo hopmesh up`";
+        problems.push(Problem::new("share-paused", text));
     }
     if state == ShareState::Open
         && [&location.direct, &location.gateways, &location.reflexive]
@@ -220,12 +220,14 @@ pub(crate) fn summarize(agent: &Agent, shared: &Shared) -> Summary {
         } else {
             "has no public address and does not use the DHT"
         };
-        problems.push(format!(
+        let text = format!(
             "most visitors cannot reach this machine, because it {cause}: run hopmesh-share on a \
              member with a public address"
-        ));
+        );
+        problems.push(Problem::new("share-unreachable", text));
     }
-    problems.extend(shared.tunnel.borrow().clone().and_then(Result::err));
+    let tunnel_error = shared.tunnel.borrow().clone().and_then(Result::err);
+    problems.extend(tunnel_error.map(|text| Problem::new("share-gateway-failed", text)));
     problems.extend(directory::problem(agent, shared));
     Summary {
         id: share.id(),

@@ -8,6 +8,7 @@ mod known;
 
 use dht::limits::{ENTRY_LIFETIME, NAME_BYTES_MAX, REPUBLISH};
 use dht::{Entry, Topic};
+use sdk::report::Problem;
 use sdk::{Invite, InviteRole, unix_time};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -32,7 +33,7 @@ pub(crate) async fn advertise(agent: &Agent, shared: &Shared) {
 }
 
 /// The problem of a public share that is missing from the directory.
-pub(crate) fn problem(agent: &Agent, shared: &Shared) -> Option<String> {
+pub(crate) fn problem(agent: &Agent, shared: &Shared) -> Option<Problem> {
     let cause = if agent.settings.no_dht {
         "remove HOPMESH_SHARE_NO_DHT from the agent's settings"
     } else {
@@ -41,7 +42,8 @@ pub(crate) fn problem(agent: &Agent, shared: &Shared) -> Option<String> {
     let is_missing = shared.share.listing.is_some()
         && shared.end().is_none()
         && shared.is_listed.get() != Some(true);
-    is_missing.then(|| format!("the share is not in the public directory yet: {cause}"))
+    let text = format!("the share is not in the public directory yet: {cause}");
+    is_missing.then(|| Problem::new("share-not-listed", text))
 }
 
 async fn publish(agent: &Agent, shared: &Shared, listing: &Listing) -> ! {

@@ -1,7 +1,7 @@
 //! The agent's part of `hopmesh status`, `hopmesh doctor` and the node's metrics.
 
 use sdk::report::Kind::{Counter, Gauge};
-use sdk::report::{Report, count};
+use sdk::report::{Problem, Report, count};
 
 use crate::agent::Agent;
 use crate::commands::{ShareState, summarize};
@@ -30,10 +30,9 @@ pub(crate) fn report(agent: &Agent) -> Report {
     };
     for share in &open {
         report.problems.extend(
-            share
-                .problems
-                .iter()
-                .map(|problem| format!("{}: {problem}", share.name)),
+            share.problems.iter().map(|Problem { code, text }| {
+                Problem::new(code, format!("{}: {text}", share.name))
+            }),
         );
     }
     report.add(Gauge, "links", "Shares that admit visitors.", open.len());

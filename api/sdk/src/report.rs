@@ -7,6 +7,7 @@
 
 #[cfg(target_os = "linux")]
 mod socket;
+pub mod two_lists;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,10 +24,30 @@ pub use socket::serve;
 pub struct Report {
     /// A few words for its line, like `2 clients`. Every local user may read them.
     pub summary: String,
-    /// One sentence for each problem, including the remedy. Only operators may read them.
-    pub problems: Vec<String>,
+    /// What is wrong. Only operators may read that.
+    #[serde(flatten, with = "two_lists")]
+    pub problems: Vec<Problem>,
     /// The metrics, by their names after `hopmesh_PROGRAM_`. Every local user may read them.
     pub metrics: BTreeMap<String, Metric>,
+}
+
+/// Something that is wrong with a service. `docs/reference/problems.md` lists those of our add-ons.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Problem {
+    /// The stable name of its kind, such as `wire-helper-not-running`.
+    pub code: String,
+    /// One sentence, including the remedy. The words may change.
+    pub text: String,
+}
+
+impl Problem {
+    /// A problem with this code and this sentence.
+    pub fn new(code: &str, text: impl Into<String>) -> Self {
+        Self {
+            code: code.to_owned(),
+            text: text.into(),
+        }
+    }
 }
 
 /// One value for Prometheus.

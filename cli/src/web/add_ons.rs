@@ -30,10 +30,9 @@ pub(super) async fn overview(selection: &Selection) -> Value {
         .await
         .summaries();
     let problems = services.iter().flat_map(|service| {
-        service
-            .problems
-            .iter()
-            .map(|text| json!({ "add_on": service.name, "text": text }))
+        service.problems.iter().map(
+            |problem| json!({ "add_on": service.name, "code": problem.code, "text": problem.text }),
+        )
     });
     json!({ "lists": lists, "problems": Vec::from_iter(problems) })
 }

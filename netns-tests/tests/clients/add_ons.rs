@@ -74,6 +74,8 @@ fn status_doctor_and_metrics_follow_the_services_of_add_ons() {
             .contains("hopmesh-wire-helper.socket"),
         "{without_helper}"
     );
+    let manager = &a.status()["add_ons"][1];
+    assert_eq!(manager["problem_codes"][0], "wire-helper-not-running");
 
     let _helper = AddOn::start(&a, &["unshare", "--net"], &["wire-helper"]);
     let _ = a

@@ -164,7 +164,7 @@ fn describe(status: &Status, screen: sdk::Screen) -> String {
     status
         .problems
         .iter()
-        .for_each(|problem| row("problem", problem.clone()));
+        .for_each(|problem| row("problem", problem.text.clone()));
     table
         .render(screen)
         .iter()

@@ -10,13 +10,12 @@ use tokio::net::UnixStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{Health, Report};
+use super::{Health, Problem, Report};
+use crate::catalog::ADD_ONS;
 use crate::control::{self, Caller};
 use crate::limits::{REPORT_MAX, REPORT_PROBLEM_LENGTH_MAX, REPORT_PROBLEMS_MAX, REPORT_TIMEOUT};
 use crate::{Options, Paths, Socket, abbreviate};
 
-/// The programs whose services report.
-const PROGRAMS: [&str; 3] = ["hub", "nsm", "share"];
 /// The folder in which `systemctl enable` links a unit.
 const ENABLED_UNITS: &str = "/etc/systemd/system/multi-user.target.wants";
 const EXTENSION: &str = "report.sock";
@@ -26,15 +25,14 @@ pub async fn serve(options: &Options, program: &str, report: impl Fn() -> Report
     let answer = async move |(): (), mut caller: Caller| {
         let mut report = report();
         if caller.require_operator().is_err() && !report.problems.is_empty() {
-            report.problems =
-                vec!["only operators may see its problems: run `sudo hopmesh status`".to_owned()];
+            let text = "only operators may see its problems: run `sudo hopmesh status`";
+            report.problems = vec![Problem::new("problems-hidden", text)];
         }
 
         report.problems.truncate(REPORT_PROBLEMS_MAX);
-        report
-            .problems
-            .iter_mut()
-            .for_each(|text| *text = abbreviate(text, REPORT_PROBLEM_LENGTH_MAX));
+        for problem in &mut report.problems {
+            problem.text = abbreviate(&problem.text, REPORT_PROBLEM_LENGTH_MAX);
+        }
         caller.reply(Ok(report)).await;
     };
 
@@ -54,7 +52,7 @@ pub(super) async fn gather(
     state_dir: Option<&Path>,
 ) -> BTreeMap<&'static str, Health> {
     let mut checks = JoinSet::new();
-    for program in PROGRAMS {
+    for program in ADD_ONS.iter().filter_map(|add_on| add_on.reporter) {
         let unit = format!("hopmesh-{program}@{network}");
         let service = Service {
             program,

@@ -27,7 +27,7 @@ async fn a_report_arrives_even_if_the_service_has_countless_problems() {
         Arguments::parse_from(["test", "--state-dir", folder.path().to_str().unwrap()]).options;
     let mut sent = Report {
         summary: "2 clients".into(),
-        problems: vec!["a ".repeat(9000); 99],
+        problems: vec![Problem::new("long", "a ".repeat(9000)); 99],
         ..<_>::default()
     };
     sent.add(Kind::Gauge, "clients", "Clients.", 2);
