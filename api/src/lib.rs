@@ -27,3 +27,4 @@ pub use connect::{Client, ConnectError, connect};
 pub use generated::*;
 pub use json::Named;
 pub use platform::descriptors::{DescriptorStream, Descriptors};
+pub use problems::ERROR_LINE;

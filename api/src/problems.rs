@@ -1,8 +1,17 @@
-//! Converts problems to their messages.
+//! Converts problems and warnings to their messages.
 
 use problem::Description;
 
-use crate::{Problem, Severity};
+use crate::{Notice, Problem, Severity};
+
+/// The key in the metadata of an error that says in which line of a document the mistake is.
+pub const ERROR_LINE: &str = "hopmesh-error-line";
+
+impl From<problem::Notice> for Notice {
+    fn from(problem::Notice { code, fields, text }: problem::Notice) -> Self {
+        Self { code, fields, text }
+    }
+}
 
 impl From<&problem::Problem> for Problem {
     fn from(problem: &problem::Problem) -> Self {

@@ -109,6 +109,7 @@ impl Add {
             reply = api::AddGuestReply {
                 endpoints: vec![endpoint.to_string()],
                 warning: None,
+                warning_details: vec![],
                 ..reply
             };
         }
@@ -123,6 +124,7 @@ impl Add {
                 "configuration": *configuration.text(),
                 "endpoints": reply.endpoints,
                 "warning": reply.warning,
+                "warning_details": reply.warning_details,
             }));
         }
 

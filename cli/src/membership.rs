@@ -79,6 +79,7 @@ impl Command {
                     id,
                     former_name,
                     warnings,
+                    ..
                 } = &reply;
                 let line = if node == former_name {
                     format!("{node} already has this name")

@@ -105,7 +105,8 @@ impl Route {
 
                 let line = format!("{} is approved as a router for {prefix}", reply.node);
                 let json = json!({
-                    "node": reply.node, "id": reply.id, "prefix": prefix.to_string(), "warnings": reply.warnings,
+                    "node": reply.node, "id": reply.id, "prefix": prefix.to_string(),
+                    "warnings": reply.warnings, "warning_details": reply.warning_details,
                 });
                 context.print(&json, text::with_warnings(line, &reply.warnings))
             }
@@ -120,7 +121,8 @@ impl Route {
 
                 let line = format!("{} is no longer a router for {prefix}", reply.node);
                 let json = json!({
-                    "node": reply.node, "id": reply.id, "prefix": prefix.to_string(), "warnings": reply.warnings,
+                    "node": reply.node, "id": reply.id, "prefix": prefix.to_string(),
+                    "warnings": reply.warnings, "warning_details": reply.warning_details,
                 });
                 context.print(&json, text::with_warnings(line, &reply.warnings))
             }

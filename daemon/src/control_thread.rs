@@ -10,6 +10,7 @@ use hopmesh::engine::CallError;
 use hopmesh::engine::{Driver, Pending};
 use overlay::{CommandError, Node, Selected};
 use platform::clock;
+use problem::Warning;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
@@ -94,7 +95,7 @@ impl ControlThread {
     pub(crate) async fn amend(
         &self,
         command: impl FnOnce(&mut Node, Instant) -> Result<Selected, CommandError> + Send + 'static,
-    ) -> Result<(Selected, Vec<String>), Status> {
+    ) -> Result<(Selected, Vec<Warning>), Status> {
         self.change(|node, now| {
             let selected = command(node, now)?;
             let warnings = node.demotion_warnings(&selected.node);

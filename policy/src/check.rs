@@ -5,6 +5,7 @@ use crate::document::{Section, SectionKind};
 use crate::selector::{Destination, Selector};
 use crate::table::{Origin, RowSet};
 use crate::{Party, Ports, Question, Resource, Table};
+use problem::Warning;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::Name;
 
@@ -13,10 +14,10 @@ use wire::Name;
 pub struct Findings {
     /// Number of `[[expect]]` sections that match at least one pair.
     pub expectations: usize,
-    /// One sentence for each of them that fails.
-    pub failures: Vec<String>,
-    /// One sentence for each probable mistake.
-    pub warnings: Vec<String>,
+    /// Those of them that fail.
+    pub failures: Vec<Warning>,
+    /// Probable mistakes.
+    pub warnings: Vec<Warning>,
 }
 
 /// A change of access: each source gains or loses the same access to each destination.
@@ -42,25 +43,18 @@ impl Table {
                 .find_map(|(from, to)| self.failure(section, from, to))
         };
 
-        let renamed = |(former, current)| {
-            format!(
-                "{former} is now called {current}, and rules with the old name will stop matching"
-            )
+        let renamed = |(former, current): (&Name, &Name)| Warning::RuleUsesFormerName {
+            former: former.to_string(),
+            current: current.to_string(),
         };
-        let mut warnings: Vec<String> = self.outdated_names().map(renamed).collect();
+        let mut warnings: Vec<Warning> = self.outdated_names().map(renamed).collect();
 
-        // The default "allow" gives members everything except the grants for workloads.
-        let is_idle = |to: &Destination| {
-            !to.selector
-                .resource()
-                .is_some_and(Resource::is_for_workloads)
-        };
+        // The default "allow" gives members everything except the privileged grants.
+        let is_idle =
+            |to: &Destination| !to.selector.resource().is_some_and(Resource::is_privileged);
         if self.document.allows_all && self.document.rules().flat_map(|rule| &rule.to).any(is_idle)
         {
-            warnings.push(
-                r#"rules other than deploy: and host: have no effect, because the default is "allow""#
-                    .to_owned(),
-            );
+            warnings.push(Warning::RulesWithoutEffect);
         }
         warnings.extend(self.rego_errors.values().next().cloned());
 
@@ -72,10 +66,10 @@ impl Table {
             let unmatched = section
                 .selectors()
                 .filter(|it| !matches(it) && seen.insert(*it));
-            warnings
-                .extend(unmatched.map(|it| {
-                    format!("line {}: {it} matches nothing at the moment", section.line)
-                }));
+            warnings.extend(unmatched.map(|it| Warning::SelectorMatchesNothing {
+                line: section.line,
+                selector: it.to_string(),
+            }));
         }
 
         let is_testable = |section: &&Section| {
@@ -121,7 +115,7 @@ impl Table {
     }
 
     /// Describes a pair of parties for which an expectation fails.
-    fn failure(&self, section: &Section, from: &Selector, to: &Destination) -> Option<String> {
+    fn failure(&self, section: &Section, from: &Selector, to: &Destination) -> Option<Warning> {
         let expects_allowed = section.kind == SectionKind::Expect { is_allowed: true };
         let reason = match to.selector.resource() {
             Some(resource) => self.resource_failure(from, resource, expects_allowed)?,
@@ -130,11 +124,11 @@ impl Table {
                     .reason
             }
         };
-        let expected = if expects_allowed { "allowed" } else { "denied" };
-        Some(format!(
-            "line {} expects \"{expected}\" for {reason}",
-            section.line
-        ))
+        Some(Warning::ExpectationUnmet {
+            line: section.line,
+            expects_allowed,
+            reason,
+        })
     }
 
     fn counterexample(

@@ -143,10 +143,10 @@ impl Document {
 
     /// Whether a rule grants `deploy` or `host`.
     #[must_use]
-    pub fn grants_workloads(&self) -> bool {
+    pub fn grants_privileges(&self) -> bool {
         self.rules()
             .flat_map(Section::resources)
-            .any(Resource::is_for_workloads)
+            .any(Resource::is_privileged)
     }
 
     /// The first protocol revision whose nodes can read this document. Older nodes deny all

@@ -152,7 +152,7 @@ impl Table {
         // No rule can open a private replica, so the closest rule would mislead.
         if !is_allowed && !self.is_private[to] {
             details.extend(self.closest_rule(question));
-            details.extend(self.rego_errors.get(&(from, to)).cloned());
+            details.extend(self.rego_errors.get(&(from, to)).map(ToString::to_string));
         }
 
         let subject = format!("{} → {} {ports}", self.label(from), self.label(to));

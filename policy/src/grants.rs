@@ -103,9 +103,8 @@ impl Table {
         };
 
         let allows_all = self.document.allows_all;
-        // Workloads run programs and hold secrets, so no default gives them to every member.
-        let is_default =
-            |grant: &Grant| allows_all && (holder.is_admin || !grant.is_for_workloads());
+        // Privileged grants run programs and read secrets, so no default gives them to all.
+        let is_default = |grant: &Grant| allows_all && (holder.is_admin || !grant.is_privileged());
         let defaults = Grant::everything().filter(is_default);
         let mut held: Vec<_> = defaults.map(|grant| (grant, Cause::Default)).collect();
 
@@ -121,7 +120,7 @@ impl Table {
             {
                 for to in rule
                     .resources()
-                    .filter(|to| !allows_all || to.is_for_workloads())
+                    .filter(|to| !allows_all || to.is_privileged())
                 {
                     let cause = Cause::Rule {
                         line: rule.line,
@@ -142,7 +141,7 @@ impl Table {
             held.extend(grants.map(|grant| (grant, Cause::Rego(&result.document))));
         }
 
-        held.retain(|(grant, _)| !(holder.is_provisional && grant.is_for_workloads()));
+        held.retain(|(grant, _)| !(holder.is_provisional && grant.is_privileged()));
         held
     }
 
@@ -180,8 +179,7 @@ impl Table {
                 vec![],
             ),
             Err(missing)
-                if missing.is_for_workloads()
-                    && self.inventory.machines[machine].is_provisional =>
+                if missing.is_privileged() && self.inventory.machines[machine].is_provisional =>
             {
                 (
                     (
@@ -195,7 +193,10 @@ impl Table {
 
             Err(missing) => {
                 // Rego's answer about the grants of a machine is stored for its pair with itself.
-                let error = self.rego_errors.get(&(machine, machine)).cloned();
+                let error = self
+                    .rego_errors
+                    .get(&(machine, machine))
+                    .map(ToString::to_string);
                 let for_admins = (
                     "only admins have this grant unless a rule gives it".to_owned(),
                     None,

@@ -41,8 +41,8 @@ pub struct Machine {
     pub is_exit: bool,
     /// Whether it is a node with the admin role.
     pub is_admin: bool,
-    /// Whether that node is a provisional member. It then gets no grants for workloads, which hold
-    /// secrets.
+    /// Whether that node is a provisional member. It then gets no privileged grants, which give
+    /// access to secrets.
     pub is_provisional: bool,
 }
 

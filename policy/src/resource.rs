@@ -146,7 +146,7 @@ impl Resource {
         })
     }
 
-    pub(crate) fn is_for_workloads(&self) -> bool {
+    pub(crate) fn is_privileged(&self) -> bool {
         *self.kind.links == AGENTS
     }
 
@@ -286,7 +286,7 @@ impl Grant {
 
     /// Whether it lets a machine run programs on others, or read their secrets.
     #[must_use]
-    pub fn is_for_workloads(&self) -> bool {
+    pub fn is_privileged(&self) -> bool {
         self.uses(&AGENTS)
     }
 

@@ -13,6 +13,7 @@ use crate::resource::{LINKS, Links};
 use crate::selector::{Destination, Selector};
 use crate::{Document, Grant, Inventory, Machine, Party, Ports, Traffic};
 use ipnet::IpNet;
+use problem::Warning;
 use routing::RouteTable;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -109,7 +110,7 @@ pub struct Table {
     pub(crate) has_unknown_service: Vec<bool>,
     /// Whether a party is a private replica. Neither the default nor a rule opens it.
     pub(crate) is_private: Vec<bool>,
-    pub(crate) rego_errors: BTreeMap<(usize, usize), String>,
+    pub(crate) rego_errors: BTreeMap<(usize, usize), Warning>,
     pub(crate) rego_grants: BTreeMap<usize, RegoResult>,
 }
 
@@ -210,9 +211,11 @@ impl Table {
             match ports {
                 Ok(ports) => self.add_row(&[from], &[to], ports, Origin::Rego(document.clone())),
                 Err(error) => {
-                    _ = self
-                        .rego_errors
-                        .insert((from, to), format!("{document} failed: {error}"))
+                    let failure = Warning::RegoDocumentFails {
+                        document: document.clone(),
+                        reason: error.to_string(),
+                    };
+                    self.rego_errors.insert((from, to), failure);
                 }
             }
         }

@@ -1,25 +1,32 @@
 //! The problems that a node reports, as data.
 //!
 //! Every crate that finds a problem returns a [`Problem`]. The API and `--json` carry its code and
-//! its fields, and only the edges turn it into words. Nothing may parse those words.
+//! its fields, and only the edges turn it into words. Nothing may parse those words. The same
+//! holds for a [`Warning`] of a command, and for the [`PathReason`] and [`PathAdvice`] of `why`.
 //!
 //! To add a problem, add a variant in `kind.rs`, its words in `words.rs`, and a row in
 //! `docs/reference/problems.md`.
 
 mod detail;
 mod kind;
+mod path;
+mod phrases;
+mod warning;
 mod words;
 
 use std::collections::BTreeMap;
 use std::fmt;
 
+use serde::Serialize;
 use serde_json::Value;
 
 pub use detail::{
     CertificateError, ExitAbsence, ForwardingObstacle, HostPart, ListenObstacle, Loss, Traffic,
 };
 pub use kind::Problem;
-pub use words::{accept_setting, firewall_reason, firewall_remedy};
+pub use path::{PathAdvice, PathReason};
+pub use phrases::{accept_setting, firewall_reason, firewall_remedy};
+pub use warning::{PolicyObstacle, Warning};
 
 /// How serious a problem is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,23 +52,70 @@ impl Problem {
     /// The stable name of this kind of problem, such as `no-peer-answers`.
     #[must_use]
     pub fn code(&self) -> String {
-        text(&self.to_json()["code"])
+        code(self)
     }
 
     /// The fields that have a value, by name. A list or an object is written as JSON.
     #[must_use]
     pub fn fields(&self) -> BTreeMap<String, String> {
-        let json = self.to_json();
-        let fields = json["fields"].as_object().into_iter().flatten();
-        let present = fields.filter(|(_, value)| !value.is_null());
-        present
-            .map(|(name, value)| (name.clone(), text(value)))
-            .collect()
+        fields(self)
     }
+}
 
-    fn to_json(&self) -> Value {
-        serde_json::to_value(self).expect("no problem contains a map")
+/// A [`Warning`], a [`PathReason`] or a [`PathAdvice`], in the form in which programs get it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notice {
+    /// The stable name of its kind, such as `server-absent`.
+    pub code: String,
+    /// The fields that have a value, by name. A list or an object is written as JSON.
+    pub fields: BTreeMap<String, String>,
+    /// The words for people. They may change.
+    pub text: String,
+}
+
+impl Notice {
+    fn new(value: &(impl Serialize + fmt::Display)) -> Self {
+        Self {
+            code: code(value),
+            fields: fields(value),
+            text: value.to_string(),
+        }
     }
+}
+
+impl From<&Warning> for Notice {
+    fn from(warning: &Warning) -> Self {
+        Self::new(warning)
+    }
+}
+
+impl From<&PathReason> for Notice {
+    fn from(reason: &PathReason) -> Self {
+        Self::new(reason)
+    }
+}
+
+impl From<&PathAdvice> for Notice {
+    fn from(advice: &PathAdvice) -> Self {
+        Self::new(advice)
+    }
+}
+
+fn code(value: &impl Serialize) -> String {
+    text(&to_json(value)["code"])
+}
+
+fn fields(value: &impl Serialize) -> BTreeMap<String, String> {
+    let json = to_json(value);
+    let fields = json["fields"].as_object().into_iter().flatten();
+    let present = fields.filter(|(_, value)| !value.is_null());
+    present
+        .map(|(name, value)| (name.clone(), text(value)))
+        .collect()
+}
+
+fn to_json(value: &impl Serialize) -> Value {
+    serde_json::to_value(value).expect("no field contains a map")
 }
 
 fn text(value: &Value) -> String {
@@ -106,6 +160,19 @@ mod tests {
 
         assert_eq!(Problem::Ipv6Off.code(), "ipv6-off");
         assert!(Problem::Ipv6Off.fields().is_empty());
+    }
+
+    #[test]
+    fn a_warning_has_its_line_as_a_field() {
+        let warning = Warning::SelectorMatchesNothing {
+            line: 3,
+            selector: "tag:x".into(),
+        };
+
+        let notice = Notice::from(&warning);
+        assert_eq!(notice.code, "selector-matches-nothing");
+        assert_eq!(notice.fields["line"], "3");
+        assert_eq!(notice.text, "line 3: tag:x matches nothing at the moment");
     }
 
     #[test]

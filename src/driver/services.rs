@@ -1,35 +1,30 @@
 //! Services that the user or the configuration publishes: their proxies and health checks.
 
+mod declaration;
+mod error;
+mod warning;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::Context;
 use arc_swap::ArcSwap;
 use overlay::{
-    HealthCheck, HostedGuest, HostedGuests, Node, PublishError, PublishedService, Sharing, Target,
-    Zone,
+    HealthCheck, HostedGuest, HostedGuests, Node, PublishError, PublishedService, Sharing, Zone,
 };
 use platform::clock;
 use problem::Problem;
 use wire::Name;
 use wire::record::AdvertisedRoute;
-use wire::service::{Protocol, Version};
+use wire::service::Version;
 
+use self::declaration::parse_declared;
+use self::error::cannot_proxy;
 use crate::error::{CallError, CallErrorKind};
 use crate::health::{Checker, Listener, Listeners, Verdict};
 use crate::net::Network;
-use crate::proxy::{DialError, Identity, ProxyError, ServiceProxy, UpstreamDialer, identity};
-
-/// The value in the configuration that lets every member publish under the same name.
-const ANY: &str = "any";
-/// The port of HTTPS services, unless the user chooses another.
-const HTTPS_PORT: u16 = 443;
-/// The warning for a server that members reach only through the proxy.
-const LOOKS_LOCAL: &str = "Hopmesh proxies to the server, so all callers look local to it: make \
-    sure that it does not trust them for that. `hopmesh whois` and --proxy-protocol tell it who \
-    is calling.";
+use crate::proxy::{Identity, ServiceProxy, UpstreamDialer, identity};
 
 /// The result of withdrawing a service.
 #[derive(Debug, Clone, Copy)]
@@ -175,70 +170,6 @@ impl Services {
             versions: selected.len(),
             is_configured,
         })
-    }
-
-    /// What the user must know about where the server of a published service listens.
-    #[must_use]
-    pub fn warning(&self, service: &PublishedService) -> Option<String> {
-        if service.is_https() {
-            return application_warning(service.target.as_ref()?, service.port, &self.proxy);
-        }
-
-        let port = service.port;
-        let listener = self.listeners.of(service)?;
-        if self.listeners.always_proxies(service) {
-            if !self.is_reachable(&self.listeners.adapt(service)) {
-                return Some(
-                    "Hopmesh cannot proxy to the server: `hopmesh status` shows the reason."
-                        .to_owned(),
-                );
-            }
-
-            let is_absent = matches!(
-                listener,
-                Listener::Absent | Listener::Left(_) | Listener::Released
-            );
-
-            // If the system cannot list its listeners, every server seems absent.
-            if !is_absent || !self.listeners.can_list() || service.health == HealthCheck::None {
-                return (!service.sends_proxy_header).then(|| LOOKS_LOCAL.to_owned());
-            }
-        }
-
-        match listener {
-            Listener::Absent | Listener::Left(_) | Listener::Released
-                if service.proxies_loopback && service.health != HealthCheck::None =>
-            {
-                Some(format!(
-                    "Nothing listens on port {port} yet. Members can connect as soon as a server \
-                     does, even if it listens only on 127.0.0.1. All callers then look local to \
-                     it: make sure that it does not trust them for that."
-                ))
-            }
-            Listener::Absent | Listener::Left(_) | Listener::Released
-                if service.health != HealthCheck::None =>
-            {
-                Some(format!(
-                    "Nothing listens on port {port} yet. The name resolves as soon as a server \
-                     does."
-                ))
-            }
-            Listener::Loopback(ip) if self.is_reachable(&self.listeners.adapt(service)) => {
-                Some(format!(
-                    "The server listens only on {ip}, so Hopmesh proxies to it. All callers look \
-                     local to the server: make sure that it does not trust them for that."
-                ))
-            }
-            Listener::Loopback(ip) => Some(format!(
-                "The server listens only on {ip}, and Hopmesh cannot proxy to it: \
-                 `hopmesh status` shows the reason."
-            )),
-            Listener::Absent
-            | Listener::Left(_)
-            | Listener::Released
-            | Listener::Ipv4Only
-            | Listener::Mesh => None,
-        }
     }
 
     /// The proxies of services on other hosts.
@@ -594,162 +525,10 @@ fn check_shared_server(node: &Node, new: &PublishedService) -> Result<(), CallEr
     Err(CallError::new(CallErrorKind::Precondition, message))
 }
 
-/// Warns if the application of an HTTPS service runs on this machine, and is absent or can be
-/// reached directly.
-fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -> Option<String> {
-    let port = target.port();
-    let is_local = matches!(target.host(), overlay::Host::Name(name) if name == "localhost");
-    if !is_local {
-        return None;
-    }
-
-    let listed = platform::listeners::list(Protocol::Tcp).ok()?;
-    let mut sockets: Vec<_> = listed.iter().map(|socket| socket.address).collect();
-    let redirects = proxy
-        .redirects()
-        .into_iter()
-        .filter(|redirect| redirect.protocol == Protocol::Tcp);
-    sockets.extend(redirects.map(|redirect| redirect.published));
-    sockets.retain(|socket| socket.port() == port);
-
-    if sockets.iter().any(|socket| socket.ip().is_unspecified()) {
-        return Some(format!(
-            "The application listens on all addresses, so callers can bypass HTTPS at port \
-             {port}, and forge the header Hopmesh-Caller. Make it listen only on 127.0.0.1."
-        ));
-    }
-
-    // This includes our own proxy for another service, but not the one for HTTPS.
-    let other = sockets
-        .iter()
-        .map(|socket| socket.ip().to_canonical())
-        .find(|ip| !ip.is_loopback());
-    if port != https_port
-        && let Some(ip) = other
-    {
-        return Some(format!(
-            "Port {port} is also open at {ip}, so callers can bypass HTTPS, and forge the header \
-             Hopmesh-Caller. Make the application listen only on 127.0.0.1, and unpublish other \
-             services with that port."
-        ));
-    }
-
-    let mut loopback: Vec<IpAddr> = sockets
-        .iter()
-        .map(|socket| socket.ip().to_canonical())
-        .collect();
-    loopback.retain(IpAddr::is_loopback);
-    if loopback.is_empty() {
-        return Some(format!(
-            "Nothing listens on 127.0.0.1:{port} yet. The name resolves when a server does."
-        ));
-    }
-    loopback.iter().all(IpAddr::is_ipv6).then(|| {
-        format!(
-            "The application listens only on ::1, so any local user can listen on \
-             127.0.0.1:{port} and receive its requests. Make it listen on 127.0.0.1."
-        )
-    })
-}
-
 fn publish_configured(
     node: &mut Node,
     service: PublishedService,
     now: Instant,
 ) -> Result<(), PublishError> {
     node.naming_mut().publish_configured(service, now)
-}
-
-/// Converts a declaration to a service, and lists the nodes that may publish under the same name.
-fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService, Vec<String>)> {
-    let (sharing, nodes) = match &service.with[..] {
-        [] => (Sharing::Owner, vec![]),
-        with if with.iter().any(|node| node == ANY) => (Sharing::Members, vec![]),
-        // The list is filled when the names are resolved to node IDs, at publication.
-        with => (Sharing::Nodes(vec![]), with.to_vec()),
-    };
-
-    let version = service.version.as_ref().map(|version| version.parse());
-    let target: Option<Target> = service
-        .to
-        .as_ref()
-        .map(|to| to.to_string().parse())
-        .transpose()?;
-    let protocol = match service.protocol {
-        config::Protocol::Tcp => Protocol::Tcp,
-        config::Protocol::Udp => Protocol::Udp,
-    };
-
-    let is_https = service.https || service.https_port.is_some();
-    let proxies_loopback =
-        (service.proxy_loopback || service.proxy_protocol || is_https) && target.is_none();
-
-    let mut published = PublishedService {
-        name: service.name.parse()?,
-        version: version.transpose()?,
-        protocol,
-        port: service.port,
-        labels: service.labels.clone(),
-        ttl_s: service.ttl_s,
-        sharing,
-        health: match &service.health {
-            Some(health) => health.parse()?,
-            None => HealthCheck::usual(protocol, target.as_ref(), proxies_loopback),
-        },
-        target,
-        proxies_loopback,
-        has_https_guard: false,
-        sends_proxy_header: false,
-    };
-
-    if service.proxy_protocol {
-        published = published
-            .with_proxy_header()
-            .context("the PROXY protocol needs the protocol tcp")?;
-    }
-
-    if !is_https {
-        return Ok((published, nodes));
-    }
-    let published = published.with_https(service.https_port.map_or(HTTPS_PORT, u16::from));
-    Ok((published.context("HTTPS needs the protocol tcp")?, nodes))
-}
-
-fn cannot_proxy(error: &ProxyError) -> CallError {
-    let kind = match error {
-        ProxyError::UpstreamDialer(DialError::Node(_)) => CallErrorKind::InvalidArgument,
-        ProxyError::Thread(_) => CallErrorKind::Internal,
-        ProxyError::UpstreamDialer(_)
-        | ProxyError::InUse(..)
-        | ProxyError::InUseOnStack(_)
-        | ProxyError::NotPermitted(..)
-        | ProxyError::HttpsInUse(_)
-        | ProxyError::HttpsNotPermitted(_)
-        | ProxyError::OtherVersion(..)
-        | ProxyError::NoRedirect
-        | ProxyError::TooMany
-        | ProxyError::Os(..) => CallErrorKind::Precondition,
-    };
-    CallError::new(kind, error.to_string())
-}
-
-impl From<PublishError> for CallError {
-    fn from(error: PublishError) -> Self {
-        let kind = match error {
-            PublishError::Port
-            | PublishError::Ttl
-            | PublishError::Label(_)
-            | PublishError::TooLong => CallErrorKind::InvalidArgument,
-            PublishError::NotPublished(_) => CallErrorKind::NotFound,
-            PublishError::Revoked
-            | PublishError::NodeName(_)
-            | PublishError::GuestName(_)
-            | PublishError::ReservedName(_)
-            | PublishError::Taken { .. }
-            | PublishError::TooManyShared
-            | PublishError::NotShared(_)
-            | PublishError::TooMany => CallErrorKind::Precondition,
-        };
-        Self::of(kind, &error)
-    }
 }

@@ -52,7 +52,7 @@ pub(crate) const CRATES: &[Crate] = &[
     below(
         "hopmesh-policy",
         "policy",
-        &["hopmesh-routing", "hopmesh-wire"],
+        &["hopmesh-problem", "hopmesh-routing", "hopmesh-wire"],
     ),
     below("hopmesh-shaper", "shaper", &["hopmesh-wire"]),
     below(

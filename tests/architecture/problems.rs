@@ -1,7 +1,9 @@
-//! Checks that the reference has exactly one row for each code of a problem. So a code cannot
-//! change unnoticed.
+//! Checks that the reference has exactly one row for each code of a problem or a warning. So a
+//! code cannot change unnoticed.
 
-use crate::{root, text};
+use std::collections::BTreeSet;
+
+use crate::{root, sources_below, text};
 
 /// The code of the variant that a line of the enum declares.
 fn code(line: &str) -> Option<String> {
@@ -24,29 +26,83 @@ fn code(line: &str) -> Option<String> {
     Some(code)
 }
 
+/// The codes of an enum in the crate `problem`, in their order.
+fn codes(file: &str, name: &str) -> Vec<String> {
+    let source = text(&root().join("problem/src").join(file));
+    let start = format!("pub enum {name} {{");
+    let lines = source.lines().skip_while(|line| *line != start);
+    lines
+        .take_while(|line| *line != "}")
+        .filter_map(code)
+        .collect()
+}
+
+/// The rows of all tables, from their first code on.
+fn rows(page: &str) -> impl Iterator<Item = &str> {
+    page.lines().filter_map(|line| line.strip_prefix("| `"))
+}
+
+fn listed(page: &str) -> Vec<&str> {
+    rows(page).filter_map(|row| row.split('`').next()).collect()
+}
+
+/// The parts of the reference about the node's problems, and about those of add-ons.
+fn reference() -> [String; 2] {
+    let page = text(&root().join("docs/reference/problems.md"));
+    let parts = page
+        .split_once("## Add-ons")
+        .expect("the page has this heading");
+    [parts.0.to_owned(), parts.1.to_owned()]
+}
+
 #[test]
 fn the_reference_lists_every_problem_with_a_remedy() {
-    let source = text(&root().join("problem/src/kind.rs"));
-    let (_, variants) = source
-        .split_once("pub enum Problem")
-        .expect("the file defines the enum");
-    let codes: Vec<String> = variants.lines().filter_map(code).collect();
-
-    let reference = text(&root().join("docs/reference/problems.md"));
-    let rows: Vec<&str> = reference
-        .lines()
-        .filter_map(|line| line.strip_prefix("| `"))
-        .collect();
-    let listed: Vec<&str> = rows
-        .iter()
-        .filter_map(|row| row.split('`').next())
-        .collect();
+    let [node, add_ons] = reference();
 
     assert_eq!(
-        listed, codes,
+        listed(&node),
+        codes("kind.rs", "Problem"),
         "docs/reference/problems.md must list the problems in the order of the enum"
     );
-    for row in rows {
+    for row in rows(&node).chain(rows(&add_ons)) {
         assert!(row.ends_with(". |"), "the remedy is missing in {row}");
     }
+}
+
+#[test]
+fn the_reference_lists_every_problem_of_an_add_on() {
+    let mut used = BTreeSet::new();
+    for path in sources_below(root())
+        .iter()
+        .filter(|path| !path.ends_with("tests.rs"))
+    {
+        let source = text(path);
+        let production = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        for call in production.split(concat!("Problem", "::new(")).skip(1) {
+            let literal = call.trim_start().strip_prefix('"');
+            used.extend(
+                literal
+                    .and_then(|rest| rest.split('"').next())
+                    .map(str::to_owned),
+            );
+        }
+    }
+
+    let [_, add_ons] = reference();
+    let listed: BTreeSet<_> = listed(&add_ons).into_iter().map(str::to_owned).collect();
+    assert_eq!(listed, used);
+}
+
+#[test]
+fn the_reference_lists_every_warning_and_finding() {
+    let page = text(&root().join("docs/reference/warnings.md"));
+    let all = [
+        codes("warning.rs", "Warning"),
+        codes("warning.rs", "PolicyObstacle"),
+        codes("detail.rs", "CertificateError"),
+        codes("path.rs", "PathReason"),
+        codes("path.rs", "PathAdvice"),
+    ];
+
+    assert_eq!(listed(&page), all.concat());
 }

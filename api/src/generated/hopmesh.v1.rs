@@ -478,7 +478,7 @@ pub struct Guest {
 }
 /// A node that routes internet traffic for others.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Exit {
     /// Name of the node.
     #[prost(string, tag = "1")]
@@ -506,6 +506,9 @@ pub struct Exit {
     #[prost(string, tag = "7")]
     #[serde(serialize_with = "crate::json::text")]
     pub problem: ::prost::alloc::string::String,
+    /// The same problem as data; absent if there is none.
+    #[prost(message, optional, tag = "8")]
+    pub problem_detail: ::core::option::Option<Problem>,
 }
 /// The admission of public members to an open network.
 #[derive(serde::Serialize)]
@@ -523,6 +526,53 @@ pub struct AdmissionState {
     /// Number of those places that are taken.
     #[prost(uint32, tag = "4")]
     pub places_taken: u32,
+}
+/// A condition that the owner of the machine should know about. docs/reference/problems.md lists them all.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Problem {
+    /// Stable name of its kind, such as no-peer-answers.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub code: ::prost::alloc::string::String,
+    /// How serious it is.
+    #[prost(enumeration = "Severity", tag = "2")]
+    #[serde(serialize_with = "crate::json::name::<Severity, _>")]
+    #[serde(deserialize_with = "crate::json::number::<Severity, _>")]
+    pub severity: i32,
+    /// Its details, by name. A list or an object is written as JSON.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub fields: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// What is wrong, in whole sentences. The words may change.
+    #[prost(string, tag = "4")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub summary: ::prost::alloc::string::String,
+    /// What to do, in whole sentences.
+    #[prost(string, tag = "5")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub remedy: ::prost::alloc::string::String,
+}
+/// A warning of a command, or a finding of Why. docs/reference/warnings.md lists them all.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Notice {
+    /// Stable name of its kind, such as server-absent.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub code: ::prost::alloc::string::String,
+    /// Its details, by name. A list or an object is written as JSON.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub fields: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The words for people. They may change.
+    #[prost(string, tag = "3")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub text: ::prost::alloc::string::String,
 }
 /// Transport protocol of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -598,6 +648,39 @@ impl ExitState {
             "EXIT_STATE_NOT_AN_EXIT" => Some(Self::NotAnExit),
             "EXIT_STATE_REMOVED" => Some(Self::Removed),
             "EXIT_STATE_IDLE" => Some(Self::Idle),
+            _ => None,
+        }
+    }
+}
+/// How serious a problem is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Severity {
+    /// Unknown.
+    Unspecified = 0,
+    /// The node works, but less well, or not for long.
+    Warning = 1,
+    /// Something does not work.
+    Error = 2,
+}
+impl Severity {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SEVERITY_UNSPECIFIED",
+            Self::Warning => "SEVERITY_WARNING",
+            Self::Error => "SEVERITY_ERROR",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SEVERITY_UNSPECIFIED" => Some(Self::Unspecified),
+            "SEVERITY_WARNING" => Some(Self::Warning),
+            "SEVERITY_ERROR" => Some(Self::Error),
             _ => None,
         }
     }
@@ -1254,34 +1337,6 @@ pub struct StatusReply {
     #[prost(message, optional, tag = "28")]
     pub newer_version: ::core::option::Option<NewerVersion>,
 }
-/// A condition that the owner of the machine should know about. docs/reference/problems.md lists them all.
-#[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Problem {
-    /// Stable name of its kind, such as no-peer-answers.
-    #[prost(string, tag = "1")]
-    #[serde(serialize_with = "crate::json::text")]
-    pub code: ::prost::alloc::string::String,
-    /// How serious it is.
-    #[prost(enumeration = "Severity", tag = "2")]
-    #[serde(serialize_with = "crate::json::name::<Severity, _>")]
-    #[serde(deserialize_with = "crate::json::number::<Severity, _>")]
-    pub severity: i32,
-    /// Its details, by name. A list or an object is written as JSON.
-    #[prost(btree_map = "string, string", tag = "3")]
-    pub fields: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-    /// What is wrong, in whole sentences. The words may change.
-    #[prost(string, tag = "4")]
-    #[serde(serialize_with = "crate::json::text")]
-    pub summary: ::prost::alloc::string::String,
-    /// What to do, in whole sentences.
-    #[prost(string, tag = "5")]
-    #[serde(serialize_with = "crate::json::text")]
-    pub remedy: ::prost::alloc::string::String,
-}
 /// A version of Hopmesh. Members report their versions themselves, so it need not exist.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1298,7 +1353,7 @@ pub struct NewerVersion {
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Firewall {
-    /// Those of the node's problems that the firewall causes, each with the command that solves it.
+    /// Those of the node's problems that the firewall causes, each with the command that solves it. Their code is firewall-drops.
     #[prost(string, repeated, tag = "1")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Whether other machines must be able to send to the node's ports first.
@@ -1979,6 +2034,12 @@ pub struct WhyReply {
     /// The choice of the path and the shaping of the packets; absent without a path.
     #[prost(message, optional, tag = "10")]
     pub shaping: ::core::option::Option<Shaping>,
+    /// The reason as data.
+    #[prost(message, optional, tag = "11")]
+    pub reason_detail: ::core::option::Option<Notice>,
+    /// The advice as data.
+    #[prost(message, repeated, tag = "12")]
+    pub advice_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// One attempt to find a direct path.
 #[derive(serde::Serialize)]
@@ -2070,39 +2131,6 @@ pub struct SpeedtestReply {
     /// Bytes of payload that have arrived since then.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
-}
-/// How serious a problem is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum Severity {
-    /// Unknown.
-    Unspecified = 0,
-    /// The node works, but less well, or not for long.
-    Warning = 1,
-    /// Something does not work.
-    Error = 2,
-}
-impl Severity {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "SEVERITY_UNSPECIFIED",
-            Self::Warning => "SEVERITY_WARNING",
-            Self::Error => "SEVERITY_ERROR",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "SEVERITY_UNSPECIFIED" => Some(Self::Unspecified),
-            "SEVERITY_WARNING" => Some(Self::Warning),
-            "SEVERITY_ERROR" => Some(Self::Error),
-            _ => None,
-        }
-    }
 }
 /// Why packets take their path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -3850,7 +3878,7 @@ pub struct SelectExitRequest {
 }
 /// The exit in use.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SelectExitReply {
     /// Name of the exit; empty if no exit is in use.
     #[prost(string, tag = "1")]
@@ -3870,6 +3898,9 @@ pub struct SelectExitReply {
     /// Whether the node runs in userspace, so that only the connections of its proxy and its tunnels use the exit.
     #[prost(bool, tag = "5")]
     pub is_userspace: bool,
+    /// The same problem as data; absent if there is none.
+    #[prost(message, optional, tag = "6")]
+    pub problem_detail: ::core::option::Option<Problem>,
 }
 /// Request for all exits.
 #[derive(serde::Serialize)]
@@ -4374,6 +4405,9 @@ pub struct AddGuestReply {
     /// One sentence with the solution if the guest may not reach this node from other networks; otherwise absent.
     #[prost(string, optional, tag = "8")]
     pub warning: ::core::option::Option<::prost::alloc::string::String>,
+    /// The warning as data.
+    #[prost(message, repeated, tag = "9")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Request for all guests.
 #[derive(serde::Serialize)]
@@ -4402,7 +4436,7 @@ pub struct RemoveGuestRequest {
 }
 /// The removed guest.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RemoveGuestReply {
     /// Name of the guest.
     #[prost(string, tag = "1")]
@@ -4411,6 +4445,9 @@ pub struct RemoveGuestReply {
     /// One sentence with the solution for each group of machines that would not enforce the removal.
     #[prost(string, repeated, tag = "2")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "3")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Generated client implementations.
 pub mod guests_client {
@@ -5775,7 +5812,7 @@ pub struct DemoteRequest {
 }
 /// The node with its new role.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RoleReply {
     /// Name of the node.
     #[prost(string, tag = "1")]
@@ -5794,6 +5831,9 @@ pub struct RoleReply {
     /// One sentence with the solution for each unwanted effect, such as machines that would not enforce the change.
     #[prost(string, repeated, tag = "5")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "6")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Generated client implementations.
 pub mod machines_client {
@@ -6476,7 +6516,7 @@ pub struct RenameRequest {
 }
 /// The renamed node.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RenameReply {
     /// New name.
     #[prost(string, tag = "1")]
@@ -6493,6 +6533,9 @@ pub struct RenameReply {
     /// One sentence with the solution for each group of machines that would ignore the change.
     #[prost(string, repeated, tag = "4")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "5")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Request to assign a mesh address to a node.
 #[derive(serde::Serialize)]
@@ -6511,7 +6554,7 @@ pub struct AssignRequest {
 }
 /// The node with its new mesh address.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AssignReply {
     /// Name of the node.
     #[prost(string, tag = "1")]
@@ -6528,6 +6571,9 @@ pub struct AssignReply {
     /// One sentence with the solution for each group of machines that would ignore the change.
     #[prost(string, repeated, tag = "4")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "5")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Request to reserve service names for a node.
 #[derive(serde::Serialize)]
@@ -6545,7 +6591,7 @@ pub struct DelegateRequest {
 }
 /// The node with its reserved service names.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DelegateReply {
     /// Name of the node.
     #[prost(string, tag = "1")]
@@ -6561,6 +6607,9 @@ pub struct DelegateReply {
     /// One sentence with the solution for each group of machines that would ignore the change.
     #[prost(string, repeated, tag = "4")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "5")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Request to revoke a node.
 #[derive(serde::Serialize)]
@@ -6575,7 +6624,7 @@ pub struct RevokeRequest {
 }
 /// The revoked node.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RevokeReply {
     /// Name of the node.
     #[prost(string, tag = "1")]
@@ -6595,6 +6644,9 @@ pub struct RevokeReply {
     /// One sentence with the solution for each unwanted effect, such as machines that would not enforce the revocation.
     #[prost(string, repeated, tag = "5")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "6")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Request for copies of the root key.
 #[derive(serde::Serialize)]
@@ -8018,6 +8070,12 @@ pub struct PolicyEffect {
     #[prost(string, tag = "7")]
     #[serde(serialize_with = "crate::json::text")]
     pub version: ::prost::alloc::string::String,
+    /// The first 1,000 failures as data.
+    #[prost(message, repeated, tag = "8")]
+    pub failure_details: ::prost::alloc::vec::Vec<Notice>,
+    /// The first 1,000 warnings as data.
+    #[prost(message, repeated, tag = "9")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Each of the sources gains or loses the same access to each of the destinations.
 #[derive(serde::Serialize)]
@@ -8244,7 +8302,7 @@ pub struct TagRequest {
 }
 /// The machine and its tags.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TagReply {
     /// Name of the node or guest.
     #[prost(string, tag = "1")]
@@ -8256,6 +8314,9 @@ pub struct TagReply {
     /// One sentence with the solution for each group of machines that would ignore the change.
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "4")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// How the policy on a machine compares with the latest one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -8411,7 +8472,7 @@ pub mod policy_client {
             self.inner.unary(req, path, codec).await
         }
         /// Checks a document and returns its effect without changing anything. INVALID_ARGUMENT: the document is malformed; the
-        /// message names the line.
+        /// message names the line, and so does the metadata hopmesh-error-line.
         pub async fn test(
             &mut self,
             request: impl tonic::IntoRequest<super::PolicyChange>,
@@ -8615,7 +8676,7 @@ pub mod policy_server {
             request: tonic::Request<super::GetPolicyRequest>,
         ) -> std::result::Result<tonic::Response<super::GetPolicyReply>, tonic::Status>;
         /// Checks a document and returns its effect without changing anything. INVALID_ARGUMENT: the document is malformed; the
-        /// message names the line.
+        /// message names the line, and so does the metadata hopmesh-error-line.
         async fn test(
             &self,
             request: tonic::Request<super::PolicyChange>,
@@ -10081,7 +10142,7 @@ pub struct ApproveRouteRequest {
 }
 /// The approved router.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ApproveRouteReply {
     /// Name of the node.
     #[prost(string, tag = "1")]
@@ -10094,6 +10155,9 @@ pub struct ApproveRouteReply {
     /// One sentence with the solution for each group of machines that would ignore the change.
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "4")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Request to revoke the approval of a router.
 #[derive(serde::Serialize)]
@@ -10112,7 +10176,7 @@ pub struct RejectRouteRequest {
 }
 /// The router whose approval was revoked.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RejectRouteReply {
     /// Name of the node.
     #[prost(string, tag = "1")]
@@ -10125,6 +10189,9 @@ pub struct RejectRouteReply {
     /// One sentence with the solution for each group of machines that would ignore the change.
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "4")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Request for all subnet routes.
 #[derive(serde::Serialize)]
@@ -10167,7 +10234,7 @@ pub struct Route {
 }
 /// A node that advertises a route or is approved for it.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubnetRouter {
     /// Name of the node.
     #[prost(string, tag = "1")]
@@ -10193,6 +10260,9 @@ pub struct SubnetRouter {
     #[prost(string, tag = "7")]
     #[serde(serialize_with = "crate::json::text")]
     pub problem: ::prost::alloc::string::String,
+    /// The same problem as data; absent if there is none.
+    #[prost(message, optional, tag = "8")]
+    pub problem_detail: ::core::option::Option<Problem>,
 }
 /// State of a route on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -10900,7 +10970,7 @@ pub struct PublishRequest {
 }
 /// The published instance.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PublishReply {
     /// Name of the service.
     #[prost(string, tag = "1")]
@@ -10931,6 +11001,9 @@ pub struct PublishReply {
     /// Whether the server receives a PROXY header. An older daemon ignores that request.
     #[prost(bool, tag = "9")]
     pub proxy_protocol: bool,
+    /// The parts of the warning as data.
+    #[prost(message, repeated, tag = "10")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Request to withdraw instances of a service from this node.
 #[derive(serde::Serialize)]
@@ -11865,7 +11938,7 @@ pub struct ForwardRequest {
 }
 /// The state of a forwarded port.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForwardReply {
     /// The local port, as ADDRESS:PORT.
     #[prost(string, tag = "1")]
@@ -11875,6 +11948,9 @@ pub struct ForwardReply {
     #[prost(string, tag = "2")]
     #[serde(serialize_with = "crate::json::text")]
     pub problem: ::prost::alloc::string::String,
+    /// The same as data; empty in the first message.
+    #[prost(message, repeated, tag = "3")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Request for one connection.
 #[derive(serde::Serialize)]

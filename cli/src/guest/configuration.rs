@@ -139,6 +139,7 @@ mod tests {
             domain: "home.internal".to_owned(),
             mtu: 1280,
             warning: Some("No peer has reached this machine.".to_owned()),
+            warning_details: vec![],
         }
     }
 

@@ -115,6 +115,8 @@ fn why() -> api::WhyReply {
         next_attempt_s: Some(250.0),
         reason: text("both NATs are hard"),
         advice: vec![text("Forward a port."), text("Give both IPv6.")],
+        reason_detail: None,
+        advice_details: vec![],
     }
 }
 
@@ -194,6 +196,8 @@ fn why_as_json() {
             "next_attempt_s": 250.0,
             "reason": "both NATs are hard",
             "advice": ["Forward a port.", "Give both IPv6."],
+            "reason_detail": null,
+            "advice_details": [],
             "shaping": null,
             "access": [],
         })

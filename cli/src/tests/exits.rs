@@ -13,6 +13,7 @@ fn exits() -> api::ListExitsReply {
         ipv6,
         is_selected,
         problem: String::new(),
+        problem_detail: None,
     };
     api::ListExitsReply {
         exits: vec![
@@ -57,7 +58,7 @@ office       reachable        -                  IPv4
         listed["exits"][0],
         json!({
             "node": "home-server", "id": "home-server0home-server1", "state": "unreachable", "ipv4": true, "ipv6": true,
-            "is_selected": true, "problem": null,
+            "is_selected": true, "problem": null, "problem_detail": null,
         })
     );
     let none = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(api::ListExitsReply::default()));
@@ -97,7 +98,7 @@ fn exit_use_selects_an_exit_or_none() {
     let json = daemon.run(&["exit", "use", "b", "--json"]).json();
     assert_eq!(
         json,
-        json!({ "node": "b", "id": "b0b1", "allow_lan": false, "problem": null, "is_userspace": false })
+        json!({ "node": "b", "id": "b0b1", "allow_lan": false, "problem": null, "problem_detail": null, "is_userspace": false })
     );
     assert_eq!(
         daemon.run(&["exit", "use", "none"]).out,

@@ -50,7 +50,7 @@ fn status_and_peers() {
             "proxied_services": vec![json!({ "name": "printer", "version": "2", "protocol": "tcp", "port": 631,
                 "to": "192.168.1.9:80", "connections": 3, "proxied": 40, "refused": 7, "unreachable": 0 }); 4],
             "exit": { "node": "b", "id": "b0b1b2", "state": "reachable", "ipv4": true, "ipv6": false, "is_selected": true,
-                "problem": null },
+                "problem": null, "problem_detail": null },
             "nat64_prefix": null,
             "allow_lan": true,
             "is_exit": false,
@@ -194,15 +194,18 @@ fn invite_assign_revoke_down_leave() {
         ),
         (
             &["assign", "b", "10.7.0.9"],
-            json!({ "node": "b", "id": "b0", "address": "10.7.0.9", "warnings": [] }),
+            json!({ "node": "b", "id": "b0", "address": "10.7.0.9", "warnings": [],
+                    "warning_details": [] }),
         ),
         (
             &["delegate", "b", "web"],
-            json!({ "node": "b", "id": "b0", "services": ["web"], "warnings": [] }),
+            json!({ "node": "b", "id": "b0", "services": ["web"], "warnings": [],
+                    "warning_details": [] }),
         ),
         (
             &["revoke", "b"],
-            json!({ "ok": true, "node": "b", "id": "b0", "keeps_key": false, "host": null, "warnings": [] }),
+            json!({ "ok": true, "node": "b", "id": "b0", "keeps_key": false, "host": null, "warnings": [],
+                    "warning_details": [] }),
         ),
         (&["down"], json!({ "ok": true })),
         (&["leave"], json!({ "ok": true })),
@@ -282,6 +285,7 @@ pub(super) fn admin() -> FakeDaemon {
                 id: id(),
                 address,
                 warnings: vec![],
+                warning_details: vec![],
             })
         })
         .on(move |api::DelegateRequest { node, services }| {
@@ -290,6 +294,7 @@ pub(super) fn admin() -> FakeDaemon {
                 id: id(),
                 services,
                 warnings: vec![],
+                warning_details: vec![],
             })
         })
         .on(move |api::RevokeRequest { node }| {

@@ -47,6 +47,7 @@ fn added(public_key: Vec<u8>) -> api::AddGuestReply {
         domain: "home.internal".to_owned(),
         mtu: 1280,
         warning: None,
+        warning_details: vec![],
     }
 }
 
@@ -240,6 +241,7 @@ fn guest_remove_succeeds_or_names_the_guests_host() {
         "phone" => Ok(api::RemoveGuestReply {
             name,
             warnings: vec![],
+            warning_details: vec![],
         }),
         _ => Err(Status::not_found(
             "tablet is a guest of nas: remove it there",
@@ -250,7 +252,11 @@ fn guest_remove_succeeds_or_names_the_guests_host() {
         "removed guest phone\n"
     );
     let json = daemon.run(&["guest", "remove", "phone", "--json"]).json();
-    assert_eq!(json, json!({ "ok": true, "name": "phone", "warnings": [] }));
+    assert_eq!(
+        json,
+        json!({ "ok": true, "name": "phone", "warnings": [],
+            "warning_details": [] })
+    );
     let done = daemon.run(&["guest", "remove", "tablet"]);
     assert_eq!(
         (done.code, done.err.as_str()),

@@ -93,6 +93,7 @@ fn changes_that_older_machines_ignore_print_a_warning() {
             is_changed: true,
             kept_members,
             warnings: warnings(),
+            warning_details: vec![],
         })
     };
     let revoke = move |api::RevokeRequest { node }| {

@@ -87,6 +87,7 @@ fn exit() -> api::Exit {
         ipv6: false,
         is_selected: true,
         problem: String::new(),
+        problem_detail: None,
     }
 }
 

@@ -67,6 +67,7 @@ fn route_commands_print_their_results() {
                 node,
                 id: id(),
                 warnings: vec![],
+                warning_details: vec![],
             })
         })
         .on(move |api::RejectRouteRequest { node, .. }| {
@@ -74,6 +75,7 @@ fn route_commands_print_their_results() {
                 node,
                 id: id(),
                 warnings: vec![],
+                warning_details: vec![],
             })
         });
     let listed = daemon.run(&["route", "list", "--json"]).json();
@@ -83,11 +85,11 @@ fn route_commands_print_their_results() {
             "prefix": "10.50.1.0/24", "state": "active", "via": "b", "reason": null,
             "routers": [
                 { "node": "b", "id": "b0b1", "is_approved": true, "is_advertised": true,
-                  "behind": "192.168.1.0/24", "no_snat": true, "problem": null },
+                  "behind": "192.168.1.0/24", "no_snat": true, "problem": null, "problem_detail": null },
                 { "node": "c", "id": "c0c1", "is_approved": true, "is_advertised": true, "behind": null, "no_snat": false,
-                  "problem": null },
+                  "problem": null, "problem_detail": null },
                 { "node": "d", "id": "d0d1", "is_approved": false, "is_advertised": true, "behind": null, "no_snat": false,
-                  "problem": null },
+                  "problem": null, "problem_detail": null },
             ],
         })
     );
@@ -119,7 +121,8 @@ fn route_commands_print_their_results() {
         );
         assert_eq!(
             daemon.run(&[&["--json"], &arguments[..]].concat()).json(),
-            json!({ "node": "b", "id": "b0b1", "prefix": "10.50.1.0/24", "warnings": [] })
+            json!({ "node": "b", "id": "b0b1", "prefix": "10.50.1.0/24", "warnings": [],
+                    "warning_details": [] })
         );
     }
     assert_eq!(

@@ -70,18 +70,44 @@ pub(super) struct Edit {
     base: String,
 }
 
+/// Why an action has failed, as the page gets it.
+#[derive(Debug, Serialize)]
+pub(super) struct ActionError {
+    /// A message for the user.
+    error: String,
+    /// The line of the mistake, if it is in a document.
+    line: Option<u32>,
+}
+
+impl From<String> for ActionError {
+    fn from(error: String) -> Self {
+        Self { error, line: None }
+    }
+}
+
+impl From<Status> for ActionError {
+    fn from(status: Status) -> Self {
+        let line = status.metadata().get(api::ERROR_LINE);
+        Self {
+            error: client::describe(&status),
+            line: line.and_then(|line| line.to_str().ok()?.parse().ok()),
+        }
+    }
+}
+
 impl Action {
-    /// Runs the action once and returns its reply. The error is a message for the user.
+    /// Runs the action once and returns its reply.
     pub(super) async fn run(
         self,
         mut daemon: Reconnecting,
         selection: &Selection,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, ActionError> {
         let client = daemon.client().await?;
         let result = tokio::time::timeout(ACTION_TIMEOUT, self.call(&client, selection)).await;
-        let result =
-            result.map_err(|_| "the daemon does not answer, but may still act: check its log")?;
-        result.map_err(|error| client::describe(&error))
+        let result = result.map_err(|_| {
+            "the daemon does not answer, but may still act: check its log".to_owned()
+        })?;
+        Ok(result?)
     }
 
     async fn call(self, client: &Client, selection: &Selection) -> Result<Value, Status> {
@@ -159,6 +185,7 @@ async fn add_guest(client: &Client, name: String, full_tunnel: bool) -> Result<V
     Ok(json!({
         "guest": reply.guest,
         "warning": reply.warning,
+        "warning_details": reply.warning_details,
         "endpoints": reply.endpoints,
         "configuration": *text,
         "qr": if configuration.is_complete() { qr::modules(&text) } else { vec![] },

@@ -120,7 +120,10 @@ async fn act(shared: &Shared, body: Incoming) -> HttpResponse {
     };
     match action.run(shared.daemon.another(), &shared.selection).await {
         Ok(report) => text(JSON, report.to_string().into()),
-        Err(sentence) => failed(StatusCode::UNPROCESSABLE_ENTITY, &sentence),
+        Err(error) => with_status(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            text(JSON, json!(error).to_string().into()),
+        ),
     }
 }
 

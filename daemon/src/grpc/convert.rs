@@ -71,6 +71,15 @@ pub(crate) fn status(error: impl Into<CallError>) -> Status {
     Status::new(code, error.to_string())
 }
 
+/// Converts a warning, or a finding of `why`.
+pub(super) fn notice(value: impl Into<problem::Notice>) -> api::Notice {
+    value.into().into()
+}
+
+pub(super) fn notices(values: impl IntoIterator<Item: Into<problem::Notice>>) -> Vec<api::Notice> {
+    values.into_iter().map(notice).collect()
+}
+
 /// The status for a request that would fail in any state.
 pub(crate) fn invalid(message: impl ToString) -> Status {
     Status::invalid_argument(message.to_string())

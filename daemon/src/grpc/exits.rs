@@ -64,6 +64,7 @@ impl api::exits_server::Exits for ControlThread {
                 .as_ref()
                 .map(ToString::to_string)
                 .unwrap_or_default(),
+            problem_detail: problem.as_ref().map(Into::into),
             is_userspace,
         });
         // The reply is empty if the caller has asked for no exit.
@@ -107,5 +108,6 @@ fn exit(view: &ExitView) -> api::Exit {
             .as_ref()
             .map(ToString::to_string)
             .unwrap_or_default(),
+        problem_detail: view.problem.as_ref().map(Into::into),
     }
 }

@@ -9,12 +9,13 @@ use overlay::fastpath::GUEST_MTU;
 use overlay::{GuestRequest, HostedGuest, PortMappingView, RouteState, RouteView, ZoneGuest};
 use platform::clock;
 use platform::host::everything;
+use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::Name;
 use wire::address::is_private;
 
 use super::Reply;
-use super::convert::{invalid, parse_address, parse_node, status, texts};
+use super::convert::{invalid, notices, parse_address, parse_node, status, texts};
 use super::machines::removal_warnings;
 use crate::control_thread::{ControlThread, ReplySender};
 
@@ -79,9 +80,11 @@ impl api::guests_server::Guests for ControlThread {
             .change(move |node, now| node.naming_mut().revoke_guest(&guest, now))
             .await?;
         let name = revocation.guest.name.to_string();
+        let warnings = removal_warnings(&revocation);
         Ok(Response::new(api::RemoveGuestReply {
             name,
-            warnings: removal_warnings(&revocation),
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
         }))
     }
 }
@@ -215,7 +218,8 @@ fn added(driver: &Driver, guest: &HostedGuest, full_tunnel: bool) -> api::AddGue
         domain,
         dns,
         mtu: GUEST_MTU.into(),
-        warning,
+        warning: warning.as_ref().map(ToString::to_string),
+        warning_details: notices(&warning),
     }
 }
 
@@ -255,7 +259,7 @@ pub(crate) fn guest_network(driver: &Driver) -> GuestNetwork {
 
 /// The names and addresses at which this machine can be dialled, best first, and a warning if they
 /// may not work.
-fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) {
+fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<Warning>) {
     let netcheck = driver.node.status().netcheck(clock::now());
     let mapped = match report.reachability.port_mapping {
         PortMappingView::Mapped { external, .. } => Some(external),
@@ -294,14 +298,7 @@ fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) 
     // A public address without a NAT needs no port forwarding.
     let is_open =
         !netcheck.profile.translates && endpoints.first().is_some_and(|a| !is_private(a.ip()));
-    let warning = (!is_certain && !is_open).then(|| {
-        format!(
-            "No peer has reached this machine from outside, so the guest may only be able to \
-                 connect from this machine's local network: forward UDP port {port} on the \
-                 router, or set `addresses.advertise` in the configuration to a public address or \
-                 DNS name, or add the guest on another machine."
-        )
-    });
+    let warning = (!is_certain && !is_open).then_some(Warning::GuestEndpointUnconfirmed { port });
     ([names, texts(&endpoints)].concat(), warning)
 }
 

@@ -2,10 +2,11 @@
 
 use overlay::{GuestRevocation, MachineDetails, MachineView, Node, RoleChange};
 use platform::clock;
+use problem::Warning;
 use tonic::{Request, Response, Status};
 
 use super::Reply;
-use super::convert::{parse_node, status, texts};
+use super::convert::{notices, parse_node, status, texts};
 use super::diagnosis::roles;
 use crate::control_thread::ControlThread;
 
@@ -117,21 +118,20 @@ fn role_reply(change: RoleChange) -> api::RoleReply {
         id: selected.node.to_string(),
         is_changed,
         kept_members: texts(&kept_members),
-        warnings,
+        warnings: texts(&warnings),
+        warning_details: notices(&warnings),
     }
 }
 
 /// Names the machines that a removed guest can still reach.
-pub(super) fn removal_warnings(revocation: &GuestRevocation) -> Vec<String> {
+pub(super) fn removal_warnings(revocation: &GuestRevocation) -> Vec<Warning> {
     let GuestRevocation { guest, outdated } = revocation;
     if outdated.is_empty() {
         return vec![];
     }
-    let names = texts(outdated).join(", ");
-    let name = &guest.name;
-    let host = &guest.host_name;
-    vec![format!(
-        "an older Hopmesh on {names} still accepts {name}: upgrade {host}, or run \
-         `hopmesh guest remove {name}` there"
-    )]
+    vec![Warning::GuestRemovalIgnored {
+        guest: guest.name.to_string(),
+        host: guest.host_name.to_string(),
+        machines: texts(outdated),
+    }]
 }

@@ -11,7 +11,9 @@ use wire::recovery::SHARES;
 use wire::{Invite, Name, RecoveryKey, Revision};
 use zeroize::Zeroizing;
 
-use super::convert::{invalid, parse_address, parse_names, parse_node, parse_tags, status, texts};
+use super::convert::{
+    invalid, notices, parse_address, parse_names, parse_node, parse_tags, status, texts,
+};
 use super::machines::removal_warnings;
 use super::{Reply, invites};
 use crate::control_thread::{ControlThread, ReplySender};
@@ -119,7 +121,8 @@ impl api::membership_server::Membership for ControlThread {
             node: name.to_string(),
             id: node.to_string(),
             address,
-            warnings,
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
         }))
     }
 
@@ -135,7 +138,8 @@ impl api::membership_server::Membership for ControlThread {
             node: name.to_string(),
             id: node.to_string(),
             services,
-            warnings,
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
         }))
     }
 
@@ -297,12 +301,14 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
 fn revoke(node: &mut Node, machine: &str, now: Instant) -> Result<api::RevokeReply, CommandError> {
     if node.naming().is_guest(machine) {
         let revocation = node.naming_mut().revoke_guest(machine, now)?;
+        let warnings = removal_warnings(&revocation);
         return Ok(api::RevokeReply {
             node: revocation.guest.name.to_string(),
             id: String::new(),
             keeps_key: true,
             host: revocation.guest.host_name.to_string(),
-            warnings: removal_warnings(&revocation),
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
         });
     }
 
@@ -316,7 +322,8 @@ fn revoke(node: &mut Node, machine: &str, now: Instant) -> Result<api::RevokeRep
         id: revoked.node.to_string(),
         keeps_key: node.claims().roles.admission != wire::Admission::Private,
         host: String::new(),
-        warnings,
+        warnings: texts(&warnings),
+        warning_details: notices(&warnings),
     })
 }
 
@@ -435,11 +442,13 @@ fn rename_guest(driver: &mut Driver, guest: &str, name: Name) -> Result<api::Ren
 }
 
 fn renamed_to(selected: &Selected, name: &Name, node: &Node) -> api::RenameReply {
+    let warnings = node.demotion_warnings(&selected.node);
     api::RenameReply {
         node: name.to_string(),
         id: selected.node.to_string(),
         former_name: selected.name.to_string(),
-        warnings: node.demotion_warnings(&selected.node),
+        warnings: texts(&warnings),
+        warning_details: notices(&warnings),
     }
 }
 

@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 use wire::policy::{PolicyFiles, PolicyVersion};
 use wire::{ChunkId, Kind, Name};
 
-use super::convert::{invalid, parse_node, parse_tags, status, texts};
+use super::convert::{invalid, notices, parse_node, parse_tags, status, texts};
 use super::{Replies, Reply};
 use crate::control_thread::ControlThread;
 use crate::rego;
@@ -181,11 +181,13 @@ impl api::policy_server::Policy for ControlThread {
             let name = node.access_mut().tag(&machine, tags, now)?;
             let warnings = node
                 .select(&machine)
-                .map(|selected| node.demotion_warnings(&selected.node));
+                .map(|selected| node.demotion_warnings(&selected.node))
+                .unwrap_or_default();
             Ok(api::TagReply {
                 machine: name,
                 tags: names,
-                warnings: warnings.unwrap_or_default(),
+                warnings: texts(&warnings),
+                warning_details: notices(&warnings),
             })
         });
         reply.await.map(Response::new)

@@ -8,7 +8,7 @@ use wire::credential::is_routable;
 use wire::record::AdvertisedRoute;
 
 use super::Reply;
-use super::convert::{invalid, parse_node, status};
+use super::convert::{invalid, notices, parse_node, status, texts};
 use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
@@ -66,7 +66,8 @@ impl api::routes_server::Routes for ControlThread {
         Ok(Response::new(api::ApproveRouteReply {
             node: name.to_string(),
             id: node.to_string(),
-            warnings,
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
         }))
     }
 
@@ -80,7 +81,8 @@ impl api::routes_server::Routes for ControlThread {
         Ok(Response::new(api::RejectRouteReply {
             node: name.to_string(),
             id: node.to_string(),
-            warnings,
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
         }))
     }
 
@@ -170,6 +172,7 @@ fn router(view: &RouterView) -> api::SubnetRouter {
             .as_ref()
             .map(ToString::to_string)
             .unwrap_or_default(),
+        problem_detail: view.problem.as_ref().map(Into::into),
     }
 }
 

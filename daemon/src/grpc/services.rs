@@ -13,13 +13,14 @@ use std::sync::Arc;
 
 use hopmesh::engine::{Driver, ZoneWatch};
 use overlay::{HealthCheck, PublishedService, Sharing, Target, Zone};
+use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::Name;
 use wire::record::SHARED_NODES_MAX;
 use wire::service::{Protocol, Version};
 
 use self::zone::Query;
-use super::convert::{invalid, parse_node, status, texts};
+use super::convert::{invalid, notice, notices, parse_node, status, texts};
 use super::{Replies, Reply, certificates};
 use crate::control_thread::ControlThread;
 
@@ -51,15 +52,9 @@ impl api::services_server::Services for ControlThread {
                 .await_certificate(move |node, now| node.certificates().certificate(&name, now))
                 .await?
         {
-            let other = reply
-                .warning
-                .take()
-                .map(|warning| format!(" {warning}"))
-                .unwrap_or_default();
-            reply.warning = Some(format!(
-                "It has no certificate yet, because {error}. HTTPS starts as soon as the \
-                 certificate arrives.{other}"
-            ));
+            let pending = notice(&Warning::CertificatePending { cause: error });
+            reply.warning_details.insert(0, pending);
+            reply.warning = joined(&reply.warning_details);
         }
         Ok(Response::new(reply))
     }
@@ -181,6 +176,7 @@ fn publish(
     } else {
         format!(":{}", definition.port)
     };
+    let warning_details = notices(&driver.services.warning(&definition));
     Ok(api::PublishReply {
         url: definition
             .is_https()
@@ -191,9 +187,19 @@ fn publish(
         to: definition.target.as_ref().map(ToString::to_string),
         dns_name,
         port: definition.port.into(),
-        warning: driver.services.warning(&definition),
+        warning: joined(&warning_details),
+        warning_details,
         proxy_protocol: definition.sends_proxy_header,
     })
+}
+
+/// The words of all warnings as one text; `None` if there is no warning.
+fn joined(warnings: &[api::Notice]) -> Option<String> {
+    let words: Vec<&str> = warnings
+        .iter()
+        .map(|warning| warning.text.as_str())
+        .collect();
+    (!words.is_empty()).then(|| words.join(" "))
 }
 
 fn start_watch(driver: &Driver) -> Result<ZoneWatch, Status> {

@@ -10,7 +10,7 @@ use platform::advice::{ROOT, USE_PRIVILEGES};
 use tonic::{Request, Response, Status};
 use wire::service::Protocol;
 
-use super::convert::{invalid, shutting_down};
+use super::convert::{invalid, notices, shutting_down};
 use super::{Replies, Reply};
 use crate::control_thread::ControlThread;
 use crate::local_proxy::Tunnels;
@@ -61,12 +61,16 @@ impl api::tunnels_server::Tunnels for TunnelService {
         let (listen, mut problems) = opened.map_err(failed)?;
 
         // The first reply has no problem, and only reports the address.
-        let replies = once(ready(String::new()))
-            .chain(poll_fn(move |context| problems.poll_recv(context)))
+        let replies = once(ready(None))
+            .chain(poll_fn(move |context| problems.poll_recv(context)).map(Some))
             .map(move |problem| {
                 Ok(api::ForwardReply {
                     listen: listen.to_string(),
-                    problem,
+                    problem: problem
+                        .as_ref()
+                        .map(ToString::to_string)
+                        .unwrap_or_default(),
+                    warning_details: notices(&problem),
                 })
             })
             .chain(once(ready(Err(shutting_down()))));

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use problem::Warning;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -35,13 +36,15 @@ impl Tunnels {
         listen: SocketAddr,
         to: HostPort,
         protocol: Protocol,
-    ) -> anyhow::Result<(SocketAddr, mpsc::Receiver<String>)> {
+    ) -> anyhow::Result<(SocketAddr, mpsc::Receiver<Warning>)> {
         let Self { runtime, gate } = self;
         let (problems, receiver) = mpsc::channel(PROBLEMS_MAX);
 
         // A service may appear later, so this is no reason to fail.
         if let Ok(Err(error)) = timeout(NAME_CHECK_TIMEOUT, gate.dialer.resolve(&to.host)).await {
-            let _has_room = problems.try_send(error.to_string());
+            let _has_room = problems.try_send(Warning::TargetUnresolved {
+                reason: error.to_string(),
+            });
         }
 
         let _entered = runtime.enter();
@@ -125,13 +128,16 @@ async fn forward_client(
     stream: TcpStream,
     client: Client,
     to: HostPort,
-    problems: mpsc::Sender<String>,
+    problems: mpsc::Sender<Warning>,
 ) -> anyhow::Result<()> {
     match client.connect(&to.host, to.port).await {
         Ok(target) => tcp::relay(&client, stream, target).await?,
         Err(error) => {
             platform::proxy::reset_when_closed(&stream);
-            let _full = problems.try_send(format!("cannot connect a client to {to}: {error}"));
+            let _full = problems.try_send(Warning::TargetUnreachable {
+                target: to.to_string(),
+                reason: error.to_string(),
+            });
         }
     }
     Ok(())

@@ -100,6 +100,14 @@ pub(crate) async fn check(documents: &PolicyFiles) -> Result<(), String> {
         .try_for_each(|line| line.map(drop))
 }
 
+/// The line of a mistake in this document. regorus reports it only as `DOCUMENT:LINE:COLUMN`.
+pub(crate) fn line_of(error: &str, document: &str) -> Option<usize> {
+    error.split_whitespace().find_map(|word| {
+        let position = word.strip_prefix(document)?.strip_prefix(':')?;
+        position.split(':').next()?.parse().ok()
+    })
+}
+
 /// The main function of the child.
 pub(crate) fn serve() -> anyhow::Result<()> {
     #[cfg(feature = "rego")]
@@ -224,6 +232,13 @@ fn grants(value: &Value) -> Result<Vec<Grant>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_mistake_in_the_same_document_has_a_line() {
+        let error = "teams.rego:3:1: error: expecting expression";
+        assert_eq!(line_of(error, "teams.rego"), Some(3));
+        assert_eq!(line_of(error, "ms.rego"), None);
+    }
 
     #[test]
     fn only_booleans_and_rows_allow_anything() {

@@ -119,6 +119,8 @@ fn a_service_gets_https_and_no_client_can_forge_its_caller() {
             .contains("no admin is online"),
         "{waiting}"
     );
+    assert_eq!(waiting["warning_details"][0]["code"], "certificate-pending");
+    assert_eq!(waiting["warning_details"][0]["fields"]["cause"], "no-admin");
     assert!(
         b.status()["problems"]
             .to_string()

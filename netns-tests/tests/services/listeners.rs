@@ -72,6 +72,7 @@ fn a_server_on_loopback_is_proxied_and_can_restart_on_all_addresses() {
         reply["warning"].as_str().unwrap().contains("look local"),
         "{reply}"
     );
+    assert_eq!(reply["warning_details"][0]["code"], "server-absent");
     await_health(&b, "app", false);
     wait_until("status reports the missing server", DEADLINE, || {
         a.status()["problems"]

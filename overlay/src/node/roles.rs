@@ -4,6 +4,7 @@
 use super::membership::{Context, Membership};
 use super::{CommandError, Node, Selected};
 use crate::log::Verb;
+use problem::Warning;
 use std::collections::BTreeSet;
 use std::time::Instant;
 use wire::record::{Content, Key, OWNER_VERDICTS_MAX};
@@ -18,8 +19,8 @@ pub struct RoleChange {
     pub is_changed: bool,
     /// The members whose credentials a former admin had signed, and this node has signed again.
     pub kept_members: Vec<Name>,
-    /// One sentence with the solution for each unwanted effect.
-    pub warnings: Vec<String>,
+    /// The unwanted effects.
+    pub warnings: Vec<Warning>,
 }
 
 impl RoleChange {
@@ -110,7 +111,7 @@ impl Node {
     /// Names the machines for which a demoted admin is still an admin. They keep its credential
     /// from the root key, which outranks all later ones. Empty for other nodes.
     #[must_use]
-    pub fn demotion_warnings(&self, node: &NodeId) -> Vec<String> {
+    pub fn demotion_warnings(&self, node: &NodeId) -> Vec<Warning> {
         let older = if self.members().is_demoted(node) {
             self.peering().machines_before(Revision::SIXTH)
         } else {
@@ -119,12 +120,10 @@ impl Node {
         if older.is_empty() {
             return vec![];
         }
-        let name = self.name_of(node);
-        vec![format!(
-            "an older Hopmesh on {} still treats {name} as an admin, and ignores changes to it: \
-             upgrade it",
-            list(&older)
-        )]
+        vec![Warning::DemotionIgnored {
+            admin: self.name_of(node).to_string(),
+            machines: older.iter().map(ToString::to_string).collect(),
+        }]
     }
 
     /// Runs `end`, which revokes or demotes an admin, and adds the effects on the admin's decisions
@@ -168,23 +167,19 @@ impl Node {
             names.push(claims.name.clone());
         }
         if !lost.is_empty() {
-            change.warnings.push(format!(
-                "this machine cannot sign the credentials of {} again, so they return to earlier \
-                 ones or are no longer members: check them with `hopmesh machines`",
-                list(&lost)
-            ));
+            change.warnings.push(Warning::CredentialsLost {
+                machines: lost.iter().map(ToString::to_string).collect(),
+            });
         }
         if dropped > 0 {
-            change.warnings.push(format!(
-                "there is no room to keep {dropped} of the revocations by {name}, so these \
-                 machines can return: watch `hopmesh machines`, and revoke them again"
-            ));
+            change.warnings.push(Warning::RevocationsLost {
+                admin: name.to_string(),
+                count: dropped,
+            });
         }
-        change.warnings.push(format!(
-            "browsers that trust this network's CA accept certificates from {name} for up to two \
-             more years: if {name} is in the wrong hands, run `hopmesh trust --remove` on their \
-             machines"
-        ));
+        change.warnings.push(Warning::CertificatesOutliveAdmin {
+            admin: name.to_string(),
+        });
         Ok(())
     }
 
@@ -314,12 +309,4 @@ impl Node {
             }
         }
     }
-}
-
-fn list(names: &[Name]) -> String {
-    names
-        .iter()
-        .map(Name::as_str)
-        .collect::<Vec<_>>()
-        .join(", ")
 }

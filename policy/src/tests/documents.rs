@@ -135,7 +135,7 @@ fn an_expectation_fails_if_any_pair_or_port_contradicts_it() {
         .check()
         .warnings;
     assert_eq!(
-        warnings,
+        warnings.iter().map(ToString::to_string).collect::<Vec<_>>(),
         ["line 2: tag:stuff matches nothing at the moment"]
     );
 }

@@ -68,7 +68,8 @@ async function send(path, options, messageIfLost) {
   const response = await fetch(path, options).catch(() => Promise.reject(new Error(messageIfLost)));
   if (response.ok) return response.json();
   const isJson = response.headers.get("Content-Type") === "application/json";
-  throw new Error(isJson ? (await response.json()).error : await response.text());
+  const { error, line } = isJson ? await response.json() : { error: await response.text() };
+  throw Object.assign(new Error(error), { line });
 }
 
 function useUpdates(id, load, intervalMs) {

@@ -9,7 +9,7 @@ use problem::Problem;
 use wire::{Dependence, NatProfile, NodeId, Ports};
 
 use super::status::path;
-use crate::grpc::convert::{milliseconds, texts};
+use crate::grpc::convert::{milliseconds, notice, notices, texts};
 
 /// The NAT, the addresses and the reachability of this node.
 pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::NetcheckReply {
@@ -112,8 +112,10 @@ pub(super) fn why(view: &Why, reachability: &Reachability) -> api::WhyReply {
         remote_nat: view.theirs.as_ref().map(nat),
         attempts: view.attempts.iter().map(attempt).collect(),
         next_attempt_s: view.next_try.as_ref().map(Duration::as_secs_f64),
-        reason: view.reason.clone(),
-        advice: view.advice.clone(),
+        reason: view.reason.to_string(),
+        reason_detail: Some(notice(&view.reason)),
+        advice: texts(&view.advice),
+        advice_details: notices(&view.advice),
         shaping: super::status::shaping(&view.shaping, &view.path),
     }
 }

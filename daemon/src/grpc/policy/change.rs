@@ -8,18 +8,21 @@ use overlay::limits::REGO_PAIRS_MAX;
 use platform::clock;
 use policy::files::{self, RULES};
 use policy::{AccessChange, Document, Findings, Table, compare};
+use problem::Warning;
 use tonic::Status;
 use wire::ChunkId;
 use wire::policy::PolicyFiles;
 
 use super::{compute, current_files, with_rego};
 use crate::control_thread::ControlThread;
-use crate::grpc::convert::invalid;
+use crate::grpc::convert::{invalid, notices, texts};
 use crate::rego;
 
 /// Maximum number of names in the list of changes, which keeps the reply far below the 4 MiB that
 /// gRPC clients accept.
 const LISTED_NAMES_MAX: usize = 20_000;
+/// Maximum number of failures, and of warnings, that are also sent as data, for the same reason.
+const DETAILS_MAX: usize = 1000;
 
 /// A change that is ready to be signed, unless its effect lists failures.
 pub(super) struct Tested {
@@ -36,12 +39,12 @@ impl ControlThread {
         let files = apply(&change, &current).await?;
         let documents = [
             policy.document.clone(),
-            Arc::new(parse(files::rules(&files))?),
+            Arc::new(Document::parse(files::rules(&files)).map_err(invalid)?),
         ];
 
         let new_files = files.clone();
         let new_rules = documents[1].clone();
-        let old_nodes = self
+        let mut warnings = self
             .run(move |driver| {
                 Ok(driver
                     .node
@@ -58,17 +61,17 @@ impl ControlThread {
         let before = with_rego(before, &current, pairs.clone()).await;
         let after = with_rego(after, &files, pairs).await;
 
-        let mut effect = compute(move || effect(&before, &after)).await?;
+        if is_partial {
+            warnings.push(Warning::RegoPartlyEvaluated {
+                pairs: REGO_PAIRS_MAX,
+            });
+        }
+
+        let mut effect = compute(move || effect(&before, &after, warnings)).await?;
         let parents = policy.history.heads();
         // The same files still need a new version if it merges several heads, or if this node lacks
         // the latest version.
         effect.is_unchanged = files == *current && parents.len() <= 1 && !policy.is_outdated;
-        effect.warnings.extend(old_nodes);
-        if is_partial {
-            effect.warnings.push(format!(
-                "Rego was only evaluated for {REGO_PAIRS_MAX} pairs of machines"
-            ));
-        }
 
         Ok(Tested {
             files,
@@ -125,14 +128,15 @@ async fn apply(change: &api::PolicyChange, current: &PolicyFiles) -> Result<Poli
     let edited = files::with(current, name, &change.text);
 
     if name == RULES {
-        parse(&change.text)?;
+        Document::parse(&change.text).map_err(|error| mistake(&error, Some(error.line)))?;
     } else if !files::is_rego(name) {
         let message = format!(
             "{name:?} is not the name of a document: use {RULES}, or a name such as teams.rego"
         );
         return Err(invalid(message));
     } else if !change.text.is_empty() {
-        rego::check(&files::rego(&edited)).await.map_err(invalid)?;
+        let checked = rego::check(&files::rego(&edited)).await;
+        checked.map_err(|error| mistake(&error, rego::line_of(&error, name)))?;
     }
 
     let Some(base) = &change.base else {
@@ -147,8 +151,13 @@ async fn apply(change: &api::PolicyChange, current: &PolicyFiles) -> Result<Poli
     )))
 }
 
-fn parse(text: &str) -> Result<Document, Status> {
-    Document::parse(text).map_err(invalid)
+/// The error for a mistake in the changed document. Editors get its line from the metadata.
+fn mistake(message: &impl ToString, line: Option<usize>) -> Status {
+    let mut status = invalid(message.to_string());
+    if let Some(line) = line {
+        status.metadata_mut().insert(api::ERROR_LINE, line.into());
+    }
+    status
 }
 
 /// The pairs of the expectations, and as many other pairs of machines as the limit permits.
@@ -162,18 +171,22 @@ fn rego_pairs(table: &Table) -> BTreeSet<(usize, usize)> {
         .collect()
 }
 
-fn effect(before: &Table, after: &Table) -> api::PolicyEffect {
+fn effect(before: &Table, after: &Table, other_warnings: Vec<Warning>) -> api::PolicyEffect {
     let Findings {
         expectations,
         failures,
-        warnings,
+        mut warnings,
     } = after.check();
+    warnings.extend(other_warnings);
+
     let (changes, changes_omitted) = abridge(compare(before, after));
     let expectations = expectations as u32;
     api::PolicyEffect {
         expectations,
-        failures,
-        warnings,
+        failures: texts(&failures),
+        failure_details: notices(failures.iter().take(DETAILS_MAX)),
+        warnings: texts(&warnings),
+        warning_details: notices(warnings.iter().take(DETAILS_MAX)),
         changes,
         changes_omitted,
         ..Default::default()

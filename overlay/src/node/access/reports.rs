@@ -3,6 +3,7 @@
 use crate::node::AccessCommands;
 use crate::node::AccessQueries;
 use policy::{Document, files};
+use problem::{PolicyObstacle, Warning};
 use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::credential::CLOCK_SKEW_S;
@@ -90,7 +91,7 @@ impl AccessQueries<'_> {
         }
     }
 
-    /// One sentence for each group of machines that would not apply a new version with these files
+    /// One warning for each group of machines that would not apply a new version with these files
     /// as it is written. `document` contains the rules of `files`.
     #[must_use]
     pub fn policy_warnings(
@@ -98,7 +99,7 @@ impl AccessQueries<'_> {
         files: &PolicyFiles,
         document: &Document,
         now: Instant,
-    ) -> Vec<String> {
+    ) -> Vec<Warning> {
         let needed = document.revision();
         let has_rego = !files::rego(files).is_empty();
         let is_ahead = self.node.access.required()
@@ -106,46 +107,49 @@ impl AccessQueries<'_> {
         let obstacle = |machine: &MachinePolicy| {
             let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);
             match &machine.report {
-                _ if revision < Kind::Policy.revision() => Some(Obstacle::NoPolicies),
-                _ if revision < needed => Some(Obstacle::UnknownRules),
+                _ if revision < Kind::Policy.revision() => Some(PolicyObstacle::NoPolicies),
+                _ if revision < needed => Some(PolicyObstacle::UnknownRules),
                 // A machine without a report may run an older version, which rejects a number that
                 // is ahead of its clock.
-                None if is_ahead => Some(Obstacle::FutureNumber),
-                None if has_rego => Some(Obstacle::RegoUnknown),
-                Some(report) if has_rego && !report.has_rego => Some(Obstacle::NoRego),
+                None if is_ahead => Some(PolicyObstacle::FutureNumber),
+                None if has_rego => Some(PolicyObstacle::RegoUnknown),
+                Some(report) if has_rego && !report.has_rego => Some(PolicyObstacle::NoRego),
                 None | Some(_) => None,
             }
         };
 
-        let workloads = if document.allows_all() {
-            Obstacle::OpenWorkloads
+        let privileges = if document.allows_all() {
+            PolicyObstacle::PrivilegesOpen
         } else {
-            Obstacle::WeakWorkloads
+            PolicyObstacle::PrivilegesWeak
         };
-        let workloads = document.grants_workloads().then_some(workloads);
-        let services = document.services().next().map(|_| Obstacle::FreeNames);
+        let privileges = document.grants_privileges().then_some(privileges);
+        let services = document
+            .services()
+            .next()
+            .map(|_| PolicyObstacle::FreeNames);
 
-        let mut groups = BTreeMap::<Obstacle, Vec<Name>>::new();
+        let mut groups = BTreeMap::<PolicyObstacle, Vec<String>>::new();
         for machine in self.machine_policies() {
             let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);
-            // These versions can read the rules, but do not fully protect workloads and the names
-            // of services.
+            // These versions can read the rules, but do not fully protect privileged grants and
+            // the names of services.
             let is_lenient = (needed..Revision::FIFTH).contains(&revision);
             let mut obstacles = Vec::from_iter(obstacle(&machine));
             if is_lenient {
-                obstacles.extend(workloads.into_iter().chain(services));
+                obstacles.extend(privileges.into_iter().chain(services));
             }
             for obstacle in obstacles {
                 groups
                     .entry(obstacle)
                     .or_default()
-                    .push(machine.name.clone());
+                    .push(machine.name.to_string());
             }
         }
 
         groups
-            .iter()
-            .map(|(obstacle, names)| obstacle.sentence(names))
+            .into_iter()
+            .map(|(cause, machines)| Warning::PolicyNotApplied { machines, cause })
             .collect()
     }
 
@@ -164,71 +168,5 @@ pub(crate) fn key_of_report(owner: NodeId) -> Key {
         kind: Kind::PolicyReport,
         owner,
         name: String::new(),
-    }
-}
-
-/// Why a machine would not apply a policy as it is written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Obstacle {
-    NoPolicies,
-    UnknownRules,
-    /// An older admin numbered a version by its fast clock, and older nodes reject numbers that are
-    /// ahead of theirs.
-    FutureNumber,
-    NoRego,
-    RegoUnknown,
-    OpenWorkloads,
-    WeakWorkloads,
-    FreeNames,
-}
-
-impl Obstacle {
-    fn sentence(self, names: &[Name]) -> String {
-        let names = names
-            .iter()
-            .map(Name::as_str)
-            .collect::<Vec<_>>()
-            .join(", ");
-        match self {
-            Self::NoPolicies => {
-                format!(
-                    "the older Hopmesh on {names} ignores policies and allows all traffic: \
-                     upgrade it first"
-                )
-            }
-            Self::UnknownRules => {
-                format!(
-                    "the older Hopmesh on {names} cannot read these rules and would deny all \
-                     traffic: upgrade it first"
-                )
-            }
-            Self::FutureNumber => format!(
-                "an earlier version was signed with a fast clock, so an older Hopmesh on {names} \
-                 would ignore this one: upgrade it first"
-            ),
-            Self::NoRego => {
-                format!(
-                    "Hopmesh on {names} was built without Rego, so Rego documents would allow \
-                     nothing there"
-                )
-            }
-            Self::RegoUnknown => format!(
-                "Hopmesh on {names} does not report whether it evaluates Rego; if not, Rego \
-                 documents allow nothing there"
-            ),
-            Self::OpenWorkloads => format!(
-                "the older Hopmesh on {names} ignores deploy: and host: while the default is \
-                 \"allow\", so every member can run programs and read secrets there: upgrade it \
-                 first"
-            ),
-            Self::WeakWorkloads => format!(
-                "the older Hopmesh on {names} does not protect the names of workloads, or its \
-                 topics from their authors: upgrade it first"
-            ),
-            Self::FreeNames => format!(
-                "the older Hopmesh on {names} lets any member take the name in a service: rule \
-                 once its owner withdraws it: upgrade it first"
-            ),
-        }
     }
 }

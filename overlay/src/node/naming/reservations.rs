@@ -128,7 +128,7 @@ impl Grants {
             table
                 .grants(at)
                 .into_iter()
-                .filter(Grant::is_for_workloads)
+                .filter(Grant::is_privileged)
                 .collect::<Vec<_>>()
         };
         let all = nodes.map(|(at, machine)| (machine.node, of_node(at)));

@@ -15,6 +15,7 @@ use crate::node::{ShapingState, ShapingView};
 use crate::peer::{ConnectState, Peer, PeerState};
 use advice::{Side, Situation, advise, reason};
 use nat::{Diversion, PunchResult, Remote};
+use problem::{PathAdvice, PathReason};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -175,10 +176,10 @@ pub struct Why {
     pub attempts: Vec<WhyAttempt>,
     /// Time until the next attempt.
     pub next_try: Option<Duration>,
-    /// Why the path is as it is: one sentence without a full stop.
-    pub reason: String,
-    /// Ways to get a direct path, one per sentence. Each is sufficient.
-    pub advice: Vec<String>,
+    /// Why the path is as it is.
+    pub reason: PathReason,
+    /// Ways to get a direct path. Each is sufficient.
+    pub advice: Vec<PathAdvice>,
 }
 
 /// An attempt to reach a peer directly.
@@ -374,7 +375,12 @@ impl StatusQueries<'_> {
 
         // Incompatible revisions and a deliberate choice of path explain more than the NATs do.
         let (reason, advice) = match peer.and_then(|peer| self.revision_mismatch(peer, now)) {
-            Some(problem) => advice::for_problem(&problem),
+            Some(problem) => {
+                let upgrade = PathAdvice::Upgrade {
+                    problem: problem.clone(),
+                };
+                (PathReason::Incompatible { problem }, vec![upgrade])
+            }
             None => match choice_reason(&view.shaping) {
                 Some(reason) => (reason, vec![]),
                 None => (reason(&situation), advise(&situation)),
@@ -400,24 +406,18 @@ impl StatusQueries<'_> {
 }
 
 /// Why packets do not simply use the primary path, if they do not.
-fn choice_reason(shaping: &ShapingView) -> Option<String> {
+fn choice_reason(shaping: &ShapingView) -> Option<PathReason> {
     Some(match (shaping.diversion, shaping.state) {
-        (Some(Diversion::Loss(per_mille)), _) => {
-            format!(
-                "the usual path lost {} % of the probes, so packets take a detour",
-                per_mille.div_ceil(10)
-            )
-        }
-        (Some(Diversion::Delay(round_trip)), _) => {
-            format!(
-                "the usual path has a round trip of {} ms, so packets take a shorter one",
-                round_trip.as_millis()
-            )
-        }
-        (Some(Diversion::Stall), _) => "the usual path has stopped answering".to_owned(),
-        (None, ShapingState::On(paths @ 2..)) => {
-            format!("packets are spread over {paths} combined uplinks")
-        }
+        (Some(Diversion::Loss(per_mille)), _) => PathReason::DetourForLoss {
+            percent: per_mille.div_ceil(10).into(),
+        },
+        (Some(Diversion::Delay(round_trip)), _) => PathReason::DetourForDelay {
+            round_trip_ms: round_trip.as_millis() as u64,
+        },
+        (Some(Diversion::Stall), _) => PathReason::DetourForStall,
+        (None, ShapingState::On(count @ 2..)) => PathReason::CombinedUplinks {
+            count: count.into(),
+        },
         (None, _) => return None,
     })
 }

@@ -136,7 +136,10 @@ fn a_policy_that_an_older_admin_numbered_by_a_fast_clock_can_be_replaced() {
             .access()
             .policy_warnings(&files, &Default::default(), lab.now);
     assert!(
-        warnings.len() == 1 && warnings[0].contains("Hopmesh on old would ignore"),
+        warnings.len() == 1
+            && warnings[0]
+                .to_string()
+                .contains("Hopmesh on old would ignore"),
         "{warnings:?}"
     );
     publish(&mut lab, 0, &only(&["node:b"])).unwrap();

@@ -69,6 +69,9 @@ fn nodes_that_would_not_apply_a_policy_are_named() {
             .node
             .access()
             .policy_warnings(&files, &document, lab.now)
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
             .join("\n")
     };
     let plain = warnings(files::RULES, &only(&["node:a"]));

@@ -344,8 +344,9 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
                 .status()
                 .why(&lab.id(1 - at), lab.now)
                 .unwrap();
+            let advice: Vec<_> = why.advice.iter().map(ToString::to_string).collect();
             assert_eq!(
-                (&why.reason[..], &why.advice[..]),
+                (&why.reason.to_string()[..], &advice[..]),
                 (&reason[..], &[words[1].to_owned()][..])
             );
             assert_eq!(lab.peer(at, 1 - at).unwrap().revision, None);

@@ -270,7 +270,7 @@ fn the_decisions_of_a_demoted_admin_stay_in_force() {
     let change = demote(&mut lab);
     assert_eq!(change.kept_members, [name("kept")]);
     assert!(
-        matches!(&change.warnings[..], [only] if only.starts_with("browsers ")),
+        matches!(&change.warnings[..], [only] if only.to_string().starts_with("browsers ")),
         "{change:?}"
     );
     lab.run(2 * POLICY_HANDOVER);
@@ -395,7 +395,9 @@ fn a_demotion_names_older_nodes_and_causes_no_endless_comparisons() {
     lab.run(20 * SECOND);
     let warning = demote(&mut lab).warnings.pop().unwrap();
     assert!(
-        warning.starts_with("an older Hopmesh on c still treats b as an admin"),
+        warning
+            .to_string()
+            .starts_with("an older Hopmesh on c still treats b as an admin"),
         "{warning}"
     );
     let warnings = |at| lab.machines[FOUNDER].node.demotion_warnings(&lab.id(at));
@@ -495,10 +497,15 @@ fn revoking_an_admin_warns_of_browsers_and_of_revocations_that_find_no_room() {
         .unwrap()
         .warnings;
     assert!(
-        warnings[0].contains("3 of the revocations by b"),
+        warnings[0]
+            .to_string()
+            .contains("3 of the revocations by b"),
         "{warnings:?}"
     );
-    assert!(warnings[1].starts_with("browsers "), "{warnings:?}");
+    assert!(
+        warnings[1].to_string().starts_with("browsers "),
+        "{warnings:?}"
+    );
     assert!(
         lab.command(FOUNDER, |node, now| node.revoke("c", now))
             .unwrap()
@@ -530,7 +537,8 @@ fn a_member_whose_credential_no_longer_fits_is_not_listed_as_kept() {
     lab.run(2 * SECOND);
     let change = demote(&mut lab);
     assert!(
-        change.kept_members.is_empty() && change.warnings[0].contains("credentials of c "),
+        change.kept_members.is_empty()
+            && change.warnings[0].to_string().contains("credentials of c "),
         "{change:?}"
     );
 }

@@ -74,7 +74,7 @@ function Document({ name, signed, exists }) {
   const tested = useTest(edit, signed);
   // The lines of failures and warnings are those of the rules, after any merge.
   const hasLines = tested?.error || (name === RULES && base === signed);
-  const findings = findingsOf(tested ?? {}).map((it) => ({ ...it, line: hasLines ? lineOf(it.text) : undefined }));
+  const findings = findingsOf(tested ?? {}).map((it) => ({ ...it, line: hasLines ? it.line : undefined }));
   const state = exists ? "In force." : "Removed.";
   const textarea = useRef();
   const sign = () => review("Sign this policy?", edit, () => setEdit(null)).catch(reportFailure);
@@ -136,7 +136,7 @@ function useTest(edit, signed) {
     let isLatest = true;
     const test = async () => {
       const [{ value, reason }] = await Promise.allSettled([act("test_policy", edit)]);
-      if (isLatest) setResult({ effect: value, error: reason?.message });
+      if (isLatest) setResult({ effect: value, error: reason });
     };
     const timer = setTimeout(test, TEST_DELAY_MS);
     return () => {
@@ -148,15 +148,16 @@ function useTest(edit, signed) {
 }
 
 function findingsOf({ effect, error }) {
-  const errors = error ? [error] : (effect?.failures ?? []);
-  const warnings = effect?.warnings ?? [];
-  return [...errors.map((text) => ({ tone: "bad", text })), ...warnings.map((text) => ({ tone: "warning", text }))];
+  if (error) return [{ tone: "bad", text: error.message, line: error.line ?? undefined }];
+  return [
+    ...withLines("bad", effect?.failures, effect?.failure_details),
+    ...withLines("warning", effect?.warnings, effect?.warning_details),
+  ];
 }
 
-// Messages about the rules begin with `line 3`, and those about Rego contain `teams.rego:3:1`.
-function lineOf(message) {
-  const found = message.match(/(?:^line |\.rego:)(\d+)/);
-  return found ? Number(found[1]) : undefined;
+// An older daemon sends only the texts.
+function withLines(tone, texts = [], details = []) {
+  return texts.map((text, index) => ({ tone, text, line: Number(details[index]?.fields.line) || undefined }));
 }
 
 function Effect({ changes, changes_omitted, expectations, failures, is_unchanged }) {

@@ -2,6 +2,7 @@ use super::*;
 use std::net::SocketAddr;
 
 use overlay::{AnchorView, DhtView, Ipv6View, Observed, PathView, Reach, Remote};
+use problem::{PathAdvice, PathReason};
 use wire::{Candidate, Name, NodeId};
 
 fn address(text: &str) -> SocketAddr {
@@ -246,8 +247,8 @@ fn the_why_reply_includes_the_attempts() {
             ago: 4 * second,
         }],
         next_try: Some(5 * second),
-        reason: "so".to_owned(),
-        advice: vec!["Do.".to_owned()],
+        reason: PathReason::Direct,
+        advice: vec![PathAdvice::EnableIpv6OnBoth],
     };
     let reply = why(&view, &Reachability::default());
     assert_eq!(
@@ -281,8 +282,13 @@ fn the_why_reply_includes_the_attempts() {
     );
     assert_eq!(
         (reply.reason.as_str(), reply.advice),
-        ("so", vec!["Do.".to_owned()])
+        (
+            "the path is direct",
+            vec!["Enable IPv6 on both machines.".to_owned()]
+        )
     );
+    assert_eq!(reply.reason_detail.unwrap().code, "direct");
+    assert_eq!(reply.advice_details[0].code, "enable-ipv6-on-both");
 }
 
 #[test]

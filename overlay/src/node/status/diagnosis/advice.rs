@@ -1,4 +1,4 @@
-//! Texts for the user: what a NAT does, why a path is not direct, and how to get a direct one.
+//! Findings for the user: what a NAT does, why a path is not direct, and how to get a direct one.
 //!
 //! All functions are pure and depend only on the facts about both ends. They follow the strategies
 //! of hole punching (`nat::Escalation`): where these may fail, the user needs a port mapping, IPv6
@@ -7,7 +7,7 @@
 use super::{PathView, Reach};
 use crate::peer::PeerState;
 use nat::Remote;
-use problem::Problem;
+use problem::{PathAdvice, PathReason};
 use wire::{Dependence, Name, NatProfile, Ports};
 
 /// Two blocks of ports can be searched if the product of their sizes is at most this. With 6,000
@@ -27,7 +27,7 @@ pub(super) struct Side {
     pub(super) has_port_mapping: bool,
 }
 
-/// All facts that the texts depend on.
+/// All facts that the findings depend on.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Situation<'a> {
     pub(super) peer: &'a Name,
@@ -147,17 +147,8 @@ pub fn describe_nat(profile: &NatProfile) -> &'static str {
     }
 }
 
-/// The reason and the advice for a peer that has no path because of a problem.
-pub(super) fn for_problem(problem: &Problem) -> (String, Vec<String>) {
-    let description = problem.describe();
-    (
-        description.summary.trim_end_matches('.').to_owned(),
-        vec![description.remedy],
-    )
-}
-
-/// Explains the current path: one sentence without a full stop.
-pub(super) fn reason(situation: &Situation<'_>) -> String {
+/// Explains the current path.
+pub(super) fn reason(situation: &Situation<'_>) -> PathReason {
     let Situation {
         peer,
         path,
@@ -166,56 +157,41 @@ pub(super) fn reason(situation: &Situation<'_>) -> String {
         theirs,
         addresses,
         ..
-    } = situation;
+    } = *situation;
+    let peer = peer.to_string();
 
     match path {
-        _ if *state == PeerState::Revoked => return format!("{peer} was removed from the network"),
+        _ if state == PeerState::Revoked => return PathReason::PeerRemoved { peer },
         PathView::Direct {
             remote: Remote::Stream(_),
-        } => {
-            return "UDP is blocked, so datagrams use a TCP connection".to_owned();
-        }
-        PathView::Direct { .. } => return "the path is direct".to_owned(),
-        PathView::None if *addresses == 0 => return format!("no address of {peer} is known yet"),
+        } => return PathReason::Stream,
+        PathView::Direct { .. } => return PathReason::Direct,
+        PathView::None if addresses == 0 => return PathReason::AddressUnknown { peer },
         PathView::None | PathView::Via { .. } => {}
     }
 
     if ours.udp == Reach::Blocked {
-        return "this machine's network blocks UDP".to_owned();
+        return PathReason::UdpBlockedHere;
     }
     if theirs.udp == Reach::Blocked {
-        return format!("{peer}'s network blocks UDP");
+        return PathReason::UdpBlockedThere { peer };
     }
 
-    match prospects(ours, theirs) {
-        Prospects::Hopeless => {
-            "the NATs on both sides use a different port for every peer, and neither side can \
-             predict the other's"
-                .to_owned()
+    match prospects(&ours, &theirs) {
+        Prospects::Hopeless => PathReason::HardNats,
+        Prospects::Unknown | Prospects::Plain | Prospects::Search if *path == PathView::None => {
+            PathReason::Unanswered { peer, addresses }
         }
-        Prospects::Unknown | Prospects::Plain | Prospects::Search if **path == PathView::None => {
-            match addresses {
-                1 => format!("{peer} does not answer at its only known address"),
-                _ => format!("{peer} does not answer at any of its {addresses} known addresses"),
-            }
-        }
-        Prospects::Unknown => "the behaviour of the NATs on both sides is not known yet".to_owned(),
-        Prospects::Search => {
-            "one of the NATs uses a different port for every peer, which has to be found by \
-             trying"
-                .to_owned()
-        }
-        Prospects::Plain => {
-            "no obstacle is known, and a direct path is still being tried".to_owned()
-        }
+        Prospects::Unknown => PathReason::NatsUnknown,
+        Prospects::Search => PathReason::PortSearch,
+        Prospects::Plain => PathReason::StillTrying,
     }
 }
 
-/// Ways to get a direct path, or any path at all, one per sentence. Each is sufficient. Empty if
-/// the path is direct or will become direct without help.
-pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
+/// Ways to get a direct path, or any path at all. Each is sufficient. Empty if the path is direct
+/// or will become direct without help.
+pub(super) fn advise(situation: &Situation<'_>) -> Vec<PathAdvice> {
     let Situation {
-        peer,
         path,
         state,
         ours,
@@ -223,13 +199,11 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
         has_anchor,
         has_web_port,
         ..
-    } = situation;
+    } = *situation;
+    let peer = || situation.peer.to_string();
 
-    if *state == PeerState::Revoked {
-        return vec![
-            "To readmit it, run `hopmesh leave` there, then `hopmesh join` with a new invite."
-                .to_owned(),
-        ];
+    if state == PeerState::Revoked {
+        return vec![PathAdvice::Readmit];
     }
     if matches!(
         path,
@@ -243,56 +217,39 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
     let mut advice = vec![];
     let is_stream = matches!(path, PathView::Direct { .. });
     if ours.udp == Reach::Blocked {
-        advice.push("Allow outgoing UDP on this machine's network.".to_owned());
+        advice.push(PathAdvice::AllowUdpHere);
     }
     if theirs.udp == Reach::Blocked {
-        advice.push(format!("Allow outgoing UDP on {peer}'s network."));
+        advice.push(PathAdvice::AllowUdpThere { peer: peer() });
     }
     if is_stream && advice.is_empty() {
-        advice.push(format!(
-            "Allow UDP between this machine and {peer}, on both networks."
-        ));
+        advice.push(PathAdvice::AllowUdpOnBoth { peer: peer() });
     }
     if !advice.is_empty() {
         // Nothing else can help while UDP does not get out.
         return advice;
     }
 
-    let prospects = prospects(ours, theirs);
-    if **path == PathView::None && prospects != Prospects::Hopeless {
-        advice.push(format!(
-            "Check that {peer} is up and connected to a network: run `hopmesh status` there."
-        ));
+    let prospects = prospects(&ours, &theirs);
+    let is_unanswered = *path == PathView::None && prospects != Prospects::Hopeless;
+    if is_unanswered {
+        advice.push(PathAdvice::CheckPeer { peer: peer() });
     }
     if matches!(prospects, Prospects::Hopeless | Prospects::Search) {
-        advice.push(
-            "Turn on UPnP, PCP or NAT-PMP on one of the two routers, or forward a UDP port to the \
-             machine behind it and add it to `addresses.advertise`."
-                .to_owned(),
-        );
+        advice.push(PathAdvice::ForwardPort);
         advice.push(match (ours.has_ipv6, theirs.has_ipv6) {
-            (true, _) => format!("Enable IPv6 on {peer}; this machine already has it."),
-            (false, true) => format!("Enable IPv6 on this machine; {peer} already has it."),
-            (false, false) => "Enable IPv6 on both machines.".to_owned(),
+            (true, _) => PathAdvice::EnableIpv6There { peer: peer() },
+            (false, true) => PathAdvice::EnableIpv6Here { peer: peer() },
+            (false, false) => PathAdvice::EnableIpv6OnBoth,
         });
     }
-
-    if **path == PathView::None && prospects != Prospects::Hopeless && !has_web_port {
-        advice.push(
-            "If one of the two networks only allows web traffic, set `stream.url` on a machine \
-             that is reachable from outside."
-                .to_owned(),
-        );
+    if is_unanswered && !has_web_port {
+        advice.push(PathAdvice::SetStreamUrl);
     }
 
-    let needs_anchor = **path == PathView::None || prospects == Prospects::Unknown;
+    let needs_anchor = *path == PathView::None || prospects == Prospects::Unknown;
     if needs_anchor && !has_anchor {
-        advice.push(
-            "Keep one node running that is reachable from outside, with a public address or a \
-             forwarded UDP port: it automatically becomes an anchor that helps the others to \
-             connect."
-                .to_owned(),
-        );
+        advice.push(PathAdvice::AddAnchor);
     }
 
     advice

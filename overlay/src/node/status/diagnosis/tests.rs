@@ -16,7 +16,7 @@ fn a_connected_peer_is_direct_and_needs_no_advice() {
         .unwrap();
     assert_eq!((why.name.as_str(), &why.path), ("b", &path));
     assert_eq!(
-        (why.reason.as_str(), why.advice.len(), why.next_try),
+        (&*why.reason.to_string(), why.advice.len(), why.next_try),
         ("the path is direct", 0, None)
     );
     assert_eq!(why.round_trip, Some(2 * lab.latency));
@@ -44,8 +44,15 @@ fn a_silent_peer_shows_its_attempts_and_next_retry() {
         .status()
         .why(&lab.id(1), lab.now)
         .unwrap();
-    assert_eq!(why.reason, "b does not answer at its only known address");
-    assert!(why.advice[0].contains("b is up"), "{:?}", why.advice);
+    assert_eq!(
+        why.reason.to_string(),
+        "b does not answer at its only known address"
+    );
+    assert!(
+        why.advice[0].to_string().contains("b is up"),
+        "{:?}",
+        why.advice
+    );
     let [attempt] = &why.attempts[..] else {
         panic!("{:?}", why.attempts)
     };
@@ -76,7 +83,7 @@ fn why_excludes_unknown_nodes_and_ourselves_and_revoked_nodes_have_no_retry() {
         .why(&lab.id(1), lab.now)
         .unwrap();
     assert_eq!(
-        (why.reason.as_str(), why.next_try),
+        (&*why.reason.to_string(), why.next_try),
         ("b was removed from the network", None)
     );
 }

@@ -29,7 +29,7 @@ fn may_host(lab: &Lab, at: usize, other: usize) -> bool {
     table
         .grants(machine)
         .iter()
-        .any(policy::Grant::is_for_workloads)
+        .any(policy::Grant::is_privileged)
 }
 
 #[test]

@@ -112,7 +112,13 @@ fn said(path: &PathView, ours: Side, theirs: Side) -> (String, Vec<String>) {
         has_web_port: true,
         addresses: 2,
     };
-    (reason(&situation), advise(&situation))
+    in_words(&situation)
+}
+
+/// The reason and the advice, as a user reads them.
+fn in_words(situation: &Situation<'_>) -> (String, Vec<String>) {
+    let advice = advise(situation).iter().map(ToString::to_string).collect();
+    (reason(situation).to_string(), advice)
 }
 
 #[test]
@@ -286,8 +292,8 @@ fn the_first_advice_for_a_silent_peer_is_to_check_that_it_is_up() {
         has_web_port: true,
         addresses: 0,
     };
-    assert_eq!(super::reason(&alone), "no address of b is known yet");
-    let advice = advise(&alone);
+    let (reason, advice) = in_words(&alone);
+    assert_eq!(reason, "no address of b is known yet");
     assert!(
         advice[0].contains("is up") && advice[1].contains("becomes an anchor"),
         "{advice:?}"
@@ -307,8 +313,8 @@ fn the_only_advice_for_a_removed_node_is_a_new_invite() {
         has_web_port: true,
         addresses: 0,
     };
-    assert_eq!(reason(&removed), "b was removed from the network");
-    let advice = advise(&removed);
+    let (reason, advice) = in_words(&removed);
+    assert_eq!(reason, "b was removed from the network");
     assert!(
         advice.len() == 1 && advice[0].contains("new invite"),
         "{advice:?}"

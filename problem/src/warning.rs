@@ -1,0 +1,311 @@
+//! Every warning of a command, and its words.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::CertificateError;
+
+/// An unwanted effect of a command, or a probable mistake in it. Unlike a [`Problem`], it is
+/// reported only once, to the caller.
+///
+/// The name of a variant is its code in a [`Notice`], and scripts rely on it and on its fields:
+/// never rename either. Its `Display` has the words for people.
+///
+/// [`Problem`]: crate::Problem
+/// [`Notice`]: crate::Notice
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(tag = "code", content = "fields", rename_all = "kebab-case")]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the comment of a variant explains its fields")]
+pub enum Warning {
+    // Membership.
+    /// These machines run an older version, for which a demoted admin is still an admin.
+    DemotionIgnored {
+        admin: String,
+        machines: Vec<String>,
+    },
+    /// These machines lose the credentials that a former admin has signed.
+    CredentialsLost { machines: Vec<String> },
+    /// This many revocations by a former admin end with it.
+    RevocationsLost { admin: String, count: usize },
+    /// Browsers still accept the certificates that a former admin signs.
+    CertificatesOutliveAdmin { admin: String },
+    /// These machines run an older version, which still accepts a removed guest.
+    GuestRemovalIgnored {
+        guest: String,
+        host: String,
+        machines: Vec<String>,
+    },
+    /// A new guest may reach this machine only from its local network.
+    GuestEndpointUnconfirmed { port: u16 },
+
+    // The access policy.
+    /// The expectation in this line does not hold.
+    ExpectationUnmet {
+        line: usize,
+        expects_allowed: bool,
+        reason: String,
+    },
+    /// A selector in this line matches nothing.
+    SelectorMatchesNothing { line: usize, selector: String },
+    /// A rule calls a machine by its former name.
+    RuleUsesFormerName { former: String, current: String },
+    /// Rules have no effect, because the default allows everything.
+    RulesWithoutEffect,
+    /// A Rego document fails for some machines.
+    RegoDocumentFails { document: String, reason: String },
+    /// The test of a change has covered only this many pairs of machines.
+    RegoPartlyEvaluated { pairs: usize },
+    /// These machines would not apply the policy as it is written.
+    PolicyNotApplied {
+        machines: Vec<String>,
+        cause: PolicyObstacle,
+    },
+
+    // Services and tunnels.
+    /// Nothing listens on the port of a service. If `is_proxied`, callers will look local.
+    ServerAbsent { port: u16, is_proxied: bool },
+    /// All callers look local to the server. `loopback` is its address, if that is the reason.
+    CallersLookLocal { loopback: Option<String> },
+    /// Members need a proxy to reach the server, and that has failed.
+    ServerNotProxied { loopback: Option<String> },
+    /// Nothing listens on the port behind an HTTPS service.
+    ApplicationAbsent { port: u16 },
+    /// Callers can reach an application without HTTPS: at `address`, or everywhere if that is absent.
+    HttpsCanBeBypassed { port: u16, address: Option<String> },
+    /// An application leaves its port on 127.0.0.1 to other local users.
+    ApplicationOnlyOnIpv6 { port: u16 },
+    /// An HTTPS service has no certificate yet.
+    CertificatePending { cause: CertificateError },
+    /// The target of a forwarded port does not resolve.
+    TargetUnresolved { reason: String },
+    /// A client of a forwarded port could not be connected.
+    TargetUnreachable { target: String, reason: String },
+}
+
+/// Why a machine would not apply a policy as it is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PolicyObstacle {
+    /// Its version has no policies.
+    NoPolicies,
+    /// Its version cannot read these rules.
+    UnknownRules,
+    /// An older admin numbered a version by its fast clock, and older nodes reject numbers that are
+    /// ahead of theirs.
+    FutureNumber,
+    /// It was built without Rego.
+    NoRego,
+    /// It does not report whether it evaluates Rego.
+    RegoUnknown,
+    /// Its version gives privileged grants to every member if the default is `allow`.
+    PrivilegesOpen,
+    /// Its version does not protect the names that privileged grants cover.
+    PrivilegesWeak,
+    /// Its version does not protect the names of services in rules.
+    FreeNames,
+}
+
+impl fmt::Display for Warning {
+    #[expect(
+        clippy::too_many_lines,
+        reason = "a table with one row for each warning"
+    )]
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            // Membership.
+            Self::DemotionIgnored { admin, machines } => write!(
+                f,
+                "an older Hopmesh on {} still treats {admin} as an admin, and ignores changes to \
+                 it: upgrade it",
+                machines.join(", ")
+            ),
+            Self::CredentialsLost { machines } => write!(
+                f,
+                "this machine cannot sign the credentials of {} again, so they return to earlier \
+                 ones or are no longer members: check them with `hopmesh machines`",
+                machines.join(", ")
+            ),
+            Self::RevocationsLost { admin, count } => write!(
+                f,
+                "there is no room to keep {count} of the revocations by {admin}, so these \
+                 machines can return: watch `hopmesh machines`, and revoke them again"
+            ),
+            Self::CertificatesOutliveAdmin { admin } => write!(
+                f,
+                "browsers that trust this network's CA accept certificates from {admin} for up to \
+                 two more years: if {admin} is in the wrong hands, run `hopmesh trust --remove` \
+                 on their machines"
+            ),
+            Self::GuestRemovalIgnored {
+                guest,
+                host,
+                machines,
+            } => write!(
+                f,
+                "an older Hopmesh on {} still accepts {guest}: upgrade {host}, or run \
+                 `hopmesh guest remove {guest}` there",
+                machines.join(", ")
+            ),
+            Self::GuestEndpointUnconfirmed { port } => write!(
+                f,
+                "No peer has reached this machine from outside, so the guest may only be able to \
+                 connect from this machine's local network: forward UDP port {port} on the \
+                 router, or set `addresses.advertise` in the configuration to a public address or \
+                 DNS name, or add the guest on another machine."
+            ),
+
+            // The access policy.
+            Self::ExpectationUnmet {
+                line,
+                expects_allowed,
+                reason,
+            } => {
+                let expected = if *expects_allowed {
+                    "allowed"
+                } else {
+                    "denied"
+                };
+                write!(f, "line {line} expects \"{expected}\" for {reason}")
+            }
+            Self::SelectorMatchesNothing { line, selector } => {
+                write!(f, "line {line}: {selector} matches nothing at the moment")
+            }
+            Self::RuleUsesFormerName { former, current } => write!(
+                f,
+                "{former} is now called {current}, and rules with the old name will stop matching"
+            ),
+            Self::RulesWithoutEffect => f.write_str(
+                "rules other than deploy: and host: have no effect, because the default is \
+                 \"allow\"",
+            ),
+            Self::RegoDocumentFails { document, reason } => {
+                write!(f, "{document} failed: {reason}")
+            }
+            Self::RegoPartlyEvaluated { pairs } => {
+                write!(f, "Rego was only evaluated for {pairs} pairs of machines")
+            }
+            Self::PolicyNotApplied { machines, cause } => {
+                f.write_str(&cause.sentence(&machines.join(", ")))
+            }
+
+            // Services and tunnels.
+            Self::ServerAbsent {
+                port,
+                is_proxied: false,
+            } => write!(
+                f,
+                "Nothing listens on port {port} yet. The name resolves as soon as a server does."
+            ),
+            Self::ServerAbsent {
+                port,
+                is_proxied: true,
+            } => write!(
+                f,
+                "Nothing listens on port {port} yet. Members can connect as soon as a server \
+                 does, even if it listens only on 127.0.0.1. All callers then look local to it: \
+                 make sure that it does not trust them for that."
+            ),
+            Self::CallersLookLocal { loopback: None } => f.write_str(
+                "Hopmesh proxies to the server, so all callers look local to it: make sure that \
+                 it does not trust them for that. `hopmesh whois` and --proxy-protocol tell it \
+                 who is calling.",
+            ),
+            Self::CallersLookLocal { loopback: Some(ip) } => write!(
+                f,
+                "The server listens only on {ip}, so Hopmesh proxies to it. All callers look \
+                 local to the server: make sure that it does not trust them for that."
+            ),
+            Self::ServerNotProxied { loopback: None } => f.write_str(
+                "Hopmesh cannot proxy to the server: `hopmesh status` shows the reason.",
+            ),
+            Self::ServerNotProxied { loopback: Some(ip) } => write!(
+                f,
+                "The server listens only on {ip}, and Hopmesh cannot proxy to it: \
+                 `hopmesh status` shows the reason."
+            ),
+            Self::ApplicationAbsent { port } => write!(
+                f,
+                "Nothing listens on 127.0.0.1:{port} yet. The name resolves when a server does."
+            ),
+            Self::HttpsCanBeBypassed {
+                port,
+                address: None,
+            } => write!(
+                f,
+                "The application listens on all addresses, so callers can bypass HTTPS at port \
+                 {port}, and forge the header Hopmesh-Caller. Make it listen only on 127.0.0.1."
+            ),
+            Self::HttpsCanBeBypassed {
+                port,
+                address: Some(ip),
+            } => write!(
+                f,
+                "Port {port} is also open at {ip}, so callers can bypass HTTPS, and forge the \
+                 header Hopmesh-Caller. Make the application listen only on 127.0.0.1, and \
+                 unpublish other services with that port."
+            ),
+            Self::ApplicationOnlyOnIpv6 { port } => write!(
+                f,
+                "The application listens only on ::1, so any local user can listen on \
+                 127.0.0.1:{port} and receive its requests. Make it listen on 127.0.0.1."
+            ),
+            Self::CertificatePending { cause } => write!(
+                f,
+                "It has no certificate yet, because {cause}. HTTPS starts as soon as the \
+                 certificate arrives."
+            ),
+            Self::TargetUnresolved { reason } => f.write_str(reason),
+            Self::TargetUnreachable { target, reason } => {
+                write!(f, "cannot connect a client to {target}: {reason}")
+            }
+        }
+    }
+}
+
+impl PolicyObstacle {
+    fn sentence(self, names: &str) -> String {
+        match self {
+            Self::NoPolicies => {
+                format!(
+                    "the older Hopmesh on {names} ignores policies and allows all traffic: \
+                     upgrade it first"
+                )
+            }
+            Self::UnknownRules => {
+                format!(
+                    "the older Hopmesh on {names} cannot read these rules and would deny all \
+                     traffic: upgrade it first"
+                )
+            }
+            Self::FutureNumber => format!(
+                "an earlier version was signed with a fast clock, so an older Hopmesh on {names} \
+                 would ignore this one: upgrade it first"
+            ),
+            Self::NoRego => {
+                format!(
+                    "Hopmesh on {names} was built without Rego, so Rego documents would allow \
+                     nothing there"
+                )
+            }
+            Self::RegoUnknown => format!(
+                "Hopmesh on {names} does not report whether it evaluates Rego; if not, Rego \
+                 documents allow nothing there"
+            ),
+            Self::PrivilegesOpen => format!(
+                "the older Hopmesh on {names} ignores deploy: and host: while the default is \
+                 \"allow\", so every member can run programs and read secrets there: upgrade it \
+                 first"
+            ),
+            Self::PrivilegesWeak => format!(
+                "the older Hopmesh on {names} does not protect the names of workloads, or its \
+                 topics from their authors: upgrade it first"
+            ),
+            Self::FreeNames => format!(
+                "the older Hopmesh on {names} lets any member take the name in a service: rule \
+                 once its owner withdraws it: upgrade it first"
+            ),
+        }
+    }
+}
