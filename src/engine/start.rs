@@ -1,5 +1,6 @@
 //! The steps of a start, with either kind of device.
 
+use futures_util::future::LocalBoxFuture;
 use platform::system_host;
 use platform::tun::Tun;
 
@@ -76,10 +77,15 @@ impl Member {
     ///
     /// # Errors
     /// If the interface cannot be configured, or a thread or a file descriptor cannot be created.
-    pub async fn start(self) -> Result<Driver, CallError> {
-        Ok(match self.0 {
-            ByMode::Tun(member) => Driver::start(*member).await?,
-            ByMode::Userspace(member) => Driver::start(*member).await?,
+    #[must_use]
+    pub fn start(self) -> LocalBoxFuture<'static, Result<Driver, CallError>> {
+        // The body of an `async fn` is compiled in the caller's crate, and the workers with it.
+        // The box keeps the packet path in this crate, which is optimised for it.
+        Box::pin(async move {
+            Ok(match self.0 {
+                ByMode::Tun(member) => Driver::start(*member).await?,
+                ByMode::Userspace(member) => Driver::start(*member).await?,
+            })
         })
     }
 }

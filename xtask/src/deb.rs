@@ -42,8 +42,8 @@ pub(crate) struct Build {
     date: String,
 }
 
-/// Builds the named packages, or all, and prints their paths. `--profile release` gives smaller,
-/// faster programs. `--binary FILE` uses an existing `hopmesh` and the programs beside it.
+/// Builds the named packages, or all, and prints their paths. `--profile release` gives smaller
+/// programs. `--binary FILE` uses an existing `hopmesh` and the programs beside it.
 /// `--output FOLDER` replaces `target/package`.
 ///
 /// # Errors

@@ -34,7 +34,7 @@ Usage: cargo xtask COMMAND
                      `bench tunnels`: only the comparison;
                      `bench NAME`: one of the measurements in CONTRIBUTING.md
   deb [PACKAGE...]   builds the Debian packages and prints their paths; it reuses the build of `up`;
-                     `--profile release` takes longer, and gives smaller, faster programs
+                     `--profile release` takes longer, and gives smaller programs
   dist [PART...]     builds a release in target/dist: programs, packages, a container image, a bill of
                      materials and checksums; PART is x86_64, aarch64, armv7, windows, python or macos;
                      `--key FILE`: signs it with an OpenPGP secret key, and makes it an apt repository;
