@@ -259,7 +259,8 @@ pub fn firewall_reason(traffic: Traffic, target: &str, culprit: &str) -> String 
     format!("({culprit}) drops {effect}")
 }
 
-/// How to open a firewall, as a clause. The arguments are those of [`Problem::FirewallDrops`].
+/// How to open a firewall, as a clause. The arguments are those of
+/// [`Problem::FirewallDrops`](crate::Problem::FirewallDrops).
 #[must_use]
 pub fn firewall_remedy(commands: &[String], is_permanent: bool, is_optional: bool) -> String {
     let mut remedy = format!("run `{}` as root", commands.join(" && "));

@@ -415,9 +415,7 @@ fn choice_reason(shaping: &ShapingView) -> Option<PathReason> {
             round_trip_ms: round_trip.as_millis() as u64,
         },
         (Some(Diversion::Stall), _) => PathReason::DetourForStall,
-        (None, ShapingState::On(count @ 2..)) => PathReason::CombinedUplinks {
-            count: count.into(),
-        },
+        (None, ShapingState::On(count @ 2..)) => PathReason::CombinedUplinks { count },
         (None, _) => return None,
     })
 }
