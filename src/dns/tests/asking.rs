@@ -169,9 +169,12 @@ fn names_that_depend_on_a_service_look_up_that_service() {
 fn pending_queries_are_limited() {
     let (served, mut asked) = served();
     let udp = served.udp();
+    let other = served.udp();
     for id in 0..300 {
         udp.send(&service(id, format!("far-{id}").as_bytes()))
             .unwrap();
+        // Wait until the server has read it: a burst can overflow the socket's buffer.
+        assert_eq!(outcome(&ask(&other, &laptop(id))), (0, 1));
     }
     let mut answer = [0; 1232];
     for _ in 0..300 - 256 {
