@@ -184,7 +184,7 @@ fn curl_and_chromium_accept_mesh_names_and_reject_all_others() {
         "Firefox must have the CA once"
     );
     assert_eq!(
-        desktop.shell("find /srv/ada ! -user ada").ok(),
+        desktop.shell("find /srv/ada ! -uid 4711").ok(),
         "",
         "the user must own all files in the home"
     );
