@@ -141,7 +141,7 @@ impl Document {
             .any(|selector| *selector == Selector::Service(None))
     }
 
-    /// Whether a rule grants `deploy` or `host`.
+    /// Whether a rule has a privileged grant: `deploy` or `host`.
     #[must_use]
     pub fn grants_privileges(&self) -> bool {
         self.rules()

@@ -17,7 +17,7 @@ const FIND_PORT: &str = cfg_select! {
     _ => { "ss -lnp sport = :" }
 };
 
-/// What is wrong. Only a remedy turns it into a [`Description`], so no problem lacks one.
+/// The summary of a problem. Only a remedy turns it into a [`Description`], so none lacks one.
 pub(crate) struct Summary {
     severity: Severity,
     text: String,
@@ -233,7 +233,7 @@ pub(crate) fn dns_cannot_listen(address: &str, cause: &ListenObstacle) -> Descri
     }
 }
 
-/// What a firewall does, as words that continue "the firewall". `target` is a port or an interface.
+/// The effect of a firewall, as words after "the firewall". `target` is a port or an interface.
 #[must_use]
 pub fn firewall_reason(traffic: Traffic, target: &str, culprit: &str) -> String {
     let effect = match traffic {

@@ -24,7 +24,7 @@ pub use socket::serve;
 pub struct Report {
     /// A few words for its line, like `2 clients`. Every local user may read them.
     pub summary: String,
-    /// What is wrong. Only operators may read that.
+    /// The current problems. Only operators may read them.
     #[serde(flatten, with = "two_lists")]
     pub problems: Vec<Problem>,
     /// The metrics, by their names after `hopmesh_PROGRAM_`. Every local user may read them.

@@ -11,7 +11,7 @@ use crate::health::Listener;
 use crate::proxy::ServiceProxy;
 
 impl Services {
-    /// What the user must know about where the server of a published service listens.
+    /// A warning if the server of a published service is absent, proxied, or exposed without HTTPS.
     #[must_use]
     pub fn warning(&self, service: &PublishedService) -> Option<Warning> {
         if service.is_https() {
