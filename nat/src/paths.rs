@@ -288,7 +288,11 @@ impl Paths {
     fn record_incoming_path(&mut self, remote: Remote) {
         match remote {
             Remote::Circuit(_) => {
-                self.circuit.get_or_insert(remote);
+                // A hop may have closed our circuit while its notice could not reach us.
+                let is_dead = self.is_circuit_silent() && self.circuit != Some(remote);
+                if self.circuit.is_none() || is_dead {
+                    (self.circuit, self.has_circuit_answered) = (Some(remote), false);
+                }
                 self.peer_circuit = Some(remote);
                 self.note_detour(remote);
             }
