@@ -40,6 +40,8 @@ pub enum CallErrorKind {
     Denied,
     /// The current state, or the role of this node, does not permit the call.
     Precondition,
+    /// The call needs the root key, which this node neither holds nor has borrowed.
+    NeedsRootKey,
     /// No response arrived in time.
     Timeout,
     /// A limit is reached.
@@ -144,30 +146,36 @@ fn of_command(error: &CommandError) -> CallError {
     let kind = match error {
         CommandError::NoSuchNode(_)
         | CommandError::Ambiguous(_)
+        | CommandError::AmbiguousName(..)
         | CommandError::UnknownGuest(_)
         | CommandError::IsGuest(..)
         | CommandError::AmbiguousGuest(..)
         | CommandError::NoSuchInvite(_)
         | CommandError::AmbiguousInvite(_)
+        | CommandError::NoSuchEntry(_)
+        | CommandError::AmbiguousEntry(_)
         | CommandError::NoSuchGuest(..)
         | CommandError::NoSuchRoute(..) => CallErrorKind::NotFound,
         CommandError::Expiry
+        | CommandError::LoanTooLong
         | CommandError::TooManyServices
         | CommandError::PolicyTooLong
         | CommandError::TooManyTags
         | CommandError::Uses
         | CommandError::SingleUse
         | CommandError::Prefix(_) => CallErrorKind::InvalidArgument,
+        CommandError::NotRoot | CommandError::RootKeyElsewhere(_) => CallErrorKind::NeedsRootKey,
         CommandError::NotAdmin
-        | CommandError::NotRoot
-        | CommandError::RootKeyElsewhere(_)
+        | CommandError::NotWaiting(_)
+        | CommandError::NoRootCopy
+        | CommandError::LedgerFull
+        | CommandError::LedgerMissing
         | CommandError::HoldsRootKey(_)
         | CommandError::Unconfirmed(_)
         | CommandError::GuestAddress(..)
         | CommandError::GuestElsewhere(..)
         | CommandError::GuestNameInUse(_)
         | CommandError::TransientGuest(_)
-        | CommandError::TooManyRemovals(_)
         | CommandError::GuestKeyRemoved
         | CommandError::Revoked
         | CommandError::NameTaken(_)
@@ -186,7 +194,6 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::NotOpen
         | CommandError::Public(_)
         | CommandError::PolicyMissing
-        | CommandError::PolicyAhead
         | CommandError::NameInPolicy(_)
         | CommandError::FormerNameInPolicy(_)
         | CommandError::RenamedRecently(_)

@@ -6,8 +6,10 @@ use std::path::Path;
 use hyper_util::rt::TokioIo;
 use platform::descriptors::{Descriptor, Descriptors};
 use platform::socket::Connection;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::SudoUser;
 use crate::generated::certificates_client::CertificatesClient;
 use crate::generated::daemon_client::DaemonClient;
 use crate::generated::diagnosis_client::DiagnosisClient;
@@ -25,101 +27,104 @@ use crate::generated::services_client::ServicesClient;
 use crate::generated::tunnels_client::TunnelsClient;
 use crate::generated::wires_client::WiresClient;
 
+/// The connection that the clients of all services share.
+type Transport = InterceptedService<Channel, SudoUser>;
+
 /// A client of the daemon behind one socket, with a client for each of its services.
 ///
 /// The client is bound to one connection. After that connection closes, calls fail with
 /// `UNAVAILABLE` and never reach another daemon that listens on the same socket by then.
 #[derive(Debug, Clone)]
-pub struct Client(Channel, Descriptors);
+pub struct Client(Transport, Descriptors);
 
 impl Client {
     /// The state of the node, its metrics and its connectivity.
     #[must_use]
-    pub fn diagnosis(&self) -> DiagnosisClient<Channel> {
+    pub fn diagnosis(&self) -> DiagnosisClient<Transport> {
         DiagnosisClient::new(self.0.clone())
     }
 
     /// The identity behind a mesh address.
     #[must_use]
-    pub fn identity(&self) -> IdentityClient<Channel> {
+    pub fn identity(&self) -> IdentityClient<Transport> {
         IdentityClient::new(self.0.clone())
     }
 
     /// The machines of the network, and the keys.
     #[must_use]
-    pub fn membership(&self) -> MembershipClient<Channel> {
+    pub fn membership(&self) -> MembershipClient<Transport> {
         MembershipClient::new(self.0.clone())
     }
 
-    /// The event log. The quotas of its records limit the length of a reply.
+    /// The event log. The limits of the ledger bound the length of a reply.
     #[must_use]
-    pub fn log(&self) -> LogClient<Channel> {
+    pub fn log(&self) -> LogClient<Transport> {
         LogClient::new(self.0.clone()).max_decoding_message_size(usize::MAX)
     }
 
     /// The access policy, and tags.
     #[must_use]
-    pub fn policy(&self) -> PolicyClient<Channel> {
+    pub fn policy(&self) -> PolicyClient<Transport> {
         PolicyClient::new(self.0.clone())
     }
 
     /// Services of all nodes.
     #[must_use]
-    pub fn services(&self) -> ServicesClient<Channel> {
+    pub fn services(&self) -> ServicesClient<Transport> {
         ServicesClient::new(self.0.clone())
     }
 
     /// Certificates for HTTPS.
     #[must_use]
-    pub fn certificates(&self) -> CertificatesClient<Channel> {
+    pub fn certificates(&self) -> CertificatesClient<Transport> {
         CertificatesClient::new(self.0.clone())
     }
 
     /// Application records of all nodes.
     #[must_use]
-    pub fn records(&self) -> RecordsClient<Channel> {
+    pub fn records(&self) -> RecordsClient<Transport> {
         RecordsClient::new(self.0.clone())
     }
 
     /// All nodes and guests, and their roles.
     #[must_use]
-    pub fn machines(&self) -> MachinesClient<Channel> {
+    pub fn machines(&self) -> MachinesClient<Transport> {
         MachinesClient::new(self.0.clone())
     }
 
     /// WireGuard clients.
     #[must_use]
-    pub fn guests(&self) -> GuestsClient<Channel> {
+    pub fn guests(&self) -> GuestsClient<Transport> {
         GuestsClient::new(self.0.clone())
     }
 
     /// DNS records and name servers.
     #[must_use]
-    pub fn dns(&self) -> DnsClient<Channel> {
+    pub fn dns(&self) -> DnsClient<Transport> {
         DnsClient::new(self.0.clone())
     }
 
     /// Routes to subnets.
     #[must_use]
-    pub fn routes(&self) -> RoutesClient<Channel> {
+    pub fn routes(&self) -> RoutesClient<Transport> {
         RoutesClient::new(self.0.clone())
     }
 
     /// Routes to the internet.
     #[must_use]
-    pub fn exits(&self) -> ExitsClient<Channel> {
+    pub fn exits(&self) -> ExitsClient<Transport> {
         ExitsClient::new(self.0.clone())
     }
 
     /// Local ports that lead to other hosts.
     #[must_use]
-    pub fn tunnels(&self) -> TunnelsClient<Channel> {
+    pub fn tunnels(&self) -> TunnelsClient<Transport> {
         TunnelsClient::new(self.0.clone())
     }
 
     /// Virtual wires.
     #[must_use]
-    pub fn wires(&self) -> WiresClient<Channel> {
+    pub fn wires(&self) -> WiresClient<Transport> {
         WiresClient::new(self.0.clone())
     }
 
@@ -132,7 +137,7 @@ impl Client {
 
     /// The daemon itself.
     #[must_use]
-    pub fn daemon(&self) -> DaemonClient<Channel> {
+    pub fn daemon(&self) -> DaemonClient<Transport> {
         DaemonClient::new(self.0.clone())
     }
 }
@@ -177,7 +182,9 @@ pub async fn connect(path: &Path) -> Result<Client, ConnectError> {
         .connect_with_connector(connector)
         .await
         .map_err(|e| ConnectError::Os(io::Error::other(e)))?;
-    Ok(Client(channel, descriptors))
+
+    let transport = InterceptedService::new(channel, SudoUser::of_this_process());
+    Ok(Client(transport, descriptors))
 }
 
 fn refused(error: io::Error) -> ConnectError {

@@ -11,6 +11,7 @@
 mod connect;
 mod json;
 mod problems;
+mod sudo;
 
 #[expect(
     clippy::too_many_lines,
@@ -27,4 +28,5 @@ pub use connect::{Client, ConnectError, connect};
 pub use generated::*;
 pub use json::Named;
 pub use platform::descriptors::{DescriptorStream, Descriptors};
-pub use problems::ERROR_LINE;
+pub use problems::{ERROR_LINE, NEEDS_ROOT_KEY};
+pub use sudo::{SUDO_USER, SudoUser};

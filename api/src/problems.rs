@@ -6,6 +6,8 @@ use crate::{Notice, Problem, Severity};
 
 /// The key in the metadata of an error that says in which line of a document the mistake is.
 pub const ERROR_LINE: &str = "hopmesh-error-line";
+/// The key in the metadata of an error that says that the call needs the root key.
+pub const NEEDS_ROOT_KEY: &str = "hopmesh-needs-root-key";
 
 impl From<problem::Notice> for Notice {
     fn from(problem::Notice { code, fields, text }: problem::Notice) -> Self {

@@ -10,15 +10,25 @@ use super::{text, value};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Set the tags of a node or guest, in place of those it had
-    #[command(after_help = "Example:\n  hopmesh tag nas server backup\n  hopmesh tag nas --clear")]
+    /// Set, add or remove the tags of a node or guest
+    #[command(after_help = "Example:\n  \
+            hopmesh tag nas server backup\n  \
+            hopmesh tag nas --add media --remove backup\n  \
+            hopmesh tag nas --clear")]
     Tag {
         /// Name or mesh address of a node or guest, or ID prefix of a node
         #[arg(value_name = "MACHINE", value_parser = value::node)]
         machine: String,
-        /// All tags that the machine shall have
-        #[arg(value_name = "TAG", value_parser = value::tag, required_unless_present = "clear")]
+        /// All tags that the machine shall have, in place of those it had
+        #[arg(value_name = "TAG", value_parser = value::tag)]
+        #[arg(required_unless_present_any = ["add", "remove", "clear"])]
         tags: Vec<String>,
+        /// Add this tag, and keep the others; can be repeated
+        #[arg(long, value_name = "TAG", value_parser = value::tag, conflicts_with_all = ["tags", "clear"])]
+        add: Vec<String>,
+        /// Remove this tag, and keep the others; can be repeated
+        #[arg(long, value_name = "TAG", value_parser = value::tag, conflicts_with_all = ["tags", "clear"])]
+        remove: Vec<String>,
         /// Remove all tags
         #[arg(long, conflicts_with = "tags")]
         clear: bool,
@@ -43,10 +53,25 @@ pub(super) enum Command {
 impl Command {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         match self {
-            Self::Tag { machine, tags, .. } => {
-                let request = api::TagRequest { machine, tags };
-                let reply =
-                    client::call(context, async |client| client.policy().tag(request).await)?;
+            Self::Tag {
+                machine,
+                tags,
+                add,
+                remove,
+                ..
+            } => {
+                let reply = client::call(context, async |client| {
+                    if add.is_empty() && remove.is_empty() {
+                        client.policy().tag(api::TagRequest { machine, tags }).await
+                    } else {
+                        let request = api::ChangeTagsRequest {
+                            machine,
+                            add,
+                            remove,
+                        };
+                        client.policy().change_tags(request).await
+                    }
+                })?;
 
                 let line = match &reply.tags[..] {
                     [] => format!("{} now has no tags", reply.machine),

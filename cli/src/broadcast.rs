@@ -46,6 +46,7 @@ impl Broadcast {
                 `hopmesh peers` shows as connected.";
             lines.extend(text::problem(problem, context.screen));
         }
+        lines.extend(text::warnings(&reply.warnings).map(Line::from));
 
         context.print(&reply, lines)
     }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use cmdline::{Context, Failure};
 
 use super::client;
-use super::text::{self, Table};
+use super::text::{self, Line, Table};
 
 /// Add DNS records, and send domains to name servers in the mesh
 #[derive(Debug, Args)]
@@ -120,7 +120,7 @@ impl Dns {
         })?;
 
         if reply.entries.is_empty() {
-            return context.print(&reply, [if_empty]);
+            return context.print(&reply, text::with_warnings(if_empty, &reply.warnings));
         }
 
         let mut lines = table(&reply.entries).render(context.screen);
@@ -129,6 +129,7 @@ impl Dns {
                 .iter()
                 .flat_map(|problem| text::problem(problem, context.screen)),
         );
+        lines.extend(text::warnings(&reply.warnings).map(Line::from));
         context.print(&reply, lines)
     }
 }

@@ -31,7 +31,10 @@ const OTHERS: [Group; 10] = [
         "Phones, subnets, internet",
         &["guest", "route", "exit", "broadcast"],
     ),
-    ("Control access", &["policy", "can", "network"]),
+    (
+        "Control access",
+        &["policy", "can", "network", "approve", "dismiss"],
+    ),
     ("Watch the network", &["peers", "top", "web", "metrics"]),
     (
         "Find faults",
@@ -164,7 +167,7 @@ fn footer(program: &Command) -> String {
         .get_arguments()
         .filter_map(|option| Some(format!("--{}", option.get_long()?)));
     format!(
-        "Options of every command: {}\n\
+        "Global options: {}\n\
         `hopmesh COMMAND --help` has examples. `hopmesh --help --wide` describes all.",
         options.collect::<Vec<_>>().join(", ")
     )

@@ -10,7 +10,7 @@ use cmdline::{Context, Failure};
 use platform::advice::privileged;
 
 use super::text::{self, Table, Tone};
-use super::{client, value};
+use super::{client, root_key, value};
 
 /// Characters of an id in the table: enough to tell the invites of a network apart.
 const ID_SHOWN: usize = 8;
@@ -36,7 +36,8 @@ pub(super) struct Invite {
     /// IPv4 mesh address of the new machine (default: a free one)
     #[arg(long, value_name = "A")]
     address: Option<IpAddr>,
-    /// Role of the new machine; an admin can invite, assign and revoke
+    /// Role of the new machine; an admin can invite, assign and revoke, and its invite needs the
+    /// root key
     #[arg(long, value_enum, default_value_t = Role::Member)]
     role: Role,
     /// How long the invite is valid: 30s, 10m, 1h, 7d
@@ -131,16 +132,15 @@ impl Invite {
             uses: self.uses,
             is_reusable: self.reusable,
         };
-        let reply = client::call(context, async |client| {
-            client.membership().invite(request).await
+        let reply = root_key::call(context, err, async |client| {
+            client.membership().invite(request.clone()).await
         })?;
 
         if !reply.older_machines.is_empty() {
             let names = sdk::clean(&reply.older_machines.join(", "));
             let _closed = writeln!(
                 err,
-                "Warning: an ephemeral machine cannot reach an older Hopmesh. These machines run \
-                 one, or have not reported their version: {names}."
+                "Warning: the new machine cannot reach the older Hopmesh on {names}: upgrade it"
             );
         }
 
@@ -222,7 +222,8 @@ fn list(all: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     context.print(&reply, table.render(context.screen))
 }
 
-fn short_id(id: &str) -> String {
+/// The beginning of an invite's ID, as people see it.
+pub(super) fn short_id(id: &str) -> String {
     id.chars().take(ID_SHOWN).collect()
 }
 
@@ -279,6 +280,7 @@ fn cancel(invite: String, context: &mut Context<'_>) -> Result<(), Failure> {
                 .to_owned(),
         );
     }
+    lines.extend(text::warnings(&reply.warnings));
 
     context.print_ok(&reply, &lines)
 }
@@ -295,5 +297,8 @@ fn provisional(setting: Option<Setting>, context: &mut Context<'_>) -> Result<()
     } else {
         "provisional admission is off: an invite works only while an admin is online"
     };
-    context.print(&reply, [line])
+    context.print(
+        &reply,
+        text::with_warnings(line.to_owned(), &reply.warnings),
+    )
 }

@@ -35,9 +35,13 @@ mod observe;
 mod ping;
 mod policy;
 mod publish;
+mod question;
 mod record;
 mod recovery;
 mod redact;
+mod review;
+mod revoke;
+mod root_key;
 mod rotation;
 mod route;
 mod service;
@@ -101,6 +105,9 @@ enum Command {
     BugReport(bug_report::BugReport),
     #[command(flatten)]
     Membership(membership::Command),
+    Revoke(revoke::Revoke),
+    #[command(flatten)]
+    Review(review::Command),
     Log(log::Log),
     #[command(subcommand)]
     Network(network::Network),
@@ -242,14 +249,16 @@ fn dispatch(
         Command::Lifecycle(command) => command.run(context, command_line, err),
         Command::Observe(command) => command.run(context),
         Command::Ip(command) => command.run(context),
-        Command::Machines(command) => command.run(context),
+        Command::Machines(command) => command.run(context, err),
         Command::Top(command) => command.run(context),
         Command::Ping(command) => command.run(context),
         Command::Speedtest(command) => command.run(context),
         Command::Diagnosis(command) => command.run(context),
         Command::Doctor(command) => command.run(context),
         Command::BugReport(command) => command.run(context),
-        Command::Membership(command) => command.run(context),
+        Command::Membership(command) => command.run(context, err),
+        Command::Revoke(command) => command.run(context, err),
+        Command::Review(command) => command.run(context, err),
         Command::Log(command) => command.run(context),
         Command::Network(command) => command.run(context),
         Command::Policy(command) => command.run(context),

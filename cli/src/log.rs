@@ -13,7 +13,11 @@ const COUNT_DEFAULT: u32 = 20;
 
 /// Show who admitted, revoked or changed what, and when
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh log\n  hopmesh log laptop --since 7d")]
+#[command(
+    after_help = "Example:\n  hopmesh log\n  hopmesh log laptop --since 7d\n\n\
+    BY is the machine that signed an entry. ASKED BY is the account there that ran the command, or \
+    another machine. An entry that is marked [void] does not count."
+)]
 pub(super) struct Log {
     /// Only events in which this machine acted or was affected, also if it is gone
     #[arg(value_name = "NODE", value_parser = value::node)]
@@ -55,34 +59,49 @@ fn lines(reply: &api::LogReply, screen: Screen) -> Vec<Line> {
             &format!("({} earlier; --count 0 shows all)", reply.earlier),
         ));
     }
-    lines.extend(
-        reply
-            .gaps
-            .iter()
-            .flat_map(|gap| text::problem(&format!("Gap: {}.", gap.text), screen)),
-    );
     lines
 }
 
 /// Times are in UTC, so that all machines print the same log.
-fn table(events: &[api::LogEvent], screen: Screen) -> Table<6> {
-    let headings = ["TIME (UTC)", "BY", "BY ID", "ENTRY", "MACHINE ID", "EVENT"];
-    let mut table = Table::with_headings(headings).wide_only(&["BY ID", "ENTRY", "MACHINE ID"]);
+fn table(events: &[api::LogEvent], screen: Screen) -> Table<8> {
+    let headings = [
+        "TIME (UTC)",
+        "ENTRY",
+        "BY",
+        "BY ID",
+        "KEY",
+        "ASKED BY",
+        "MACHINE ID",
+        "EVENT",
+    ];
+    let mut table = Table::with_headings(headings).wide_only(&["BY ID", "KEY", "MACHINE ID"]);
+
+    let short = |id: Option<&str>| text::cell(id.filter(|id| !id.is_empty()).map(text::short_id));
     for event in events {
-        let mark = if event.is_unlogged { "[no entry] " } else { "" };
+        let key = if event.is_of_root { "root" } else { "own" };
+        let mark = if event.is_void { "[void] " } else { "" };
         table.row([
             text::utc(event.time_unix, screen.is_wide),
+            short(Some(&event.entry_id)),
             text::cell(event.by.as_ref()),
-            text::cell(event.by_id.as_deref().map(text::short_id)),
-            text::cell(event.entry),
-            text::cell(event.subject_id.as_deref().map(text::short_id)),
+            short(event.by_id.as_deref()),
+            key.to_owned(),
+            text::cell(asker(event)),
+            short(event.subject_id.as_deref()),
             format!("{mark}{}", event.text),
         ]);
-        if event.is_unlogged {
+        if event.is_void {
             table.colour("EVENT", Tone::Warning);
         }
     }
     table
+}
+
+/// An account on the machine that signed, or another machine as `node:NAME`.
+fn asker(event: &api::LogEvent) -> Option<String> {
+    let machine = event.asked_by_machine.as_ref();
+    let machine = machine.map(|name| format!("node:{name}"));
+    machine.or_else(|| event.asked_by_user.clone())
 }
 
 /// A duration before now, or the start of a day in UTC, as seconds since 1970.

@@ -1,11 +1,12 @@
 //! `machines`, `promote` and `demote`: list all nodes and guests, and change their roles.
 
+use std::io::Write;
+
 use clap::Subcommand;
 use cmdline::{Context, Failure};
 
-use super::client;
 use super::text::{self, Table, Tone};
-use super::value;
+use super::{client, root_key, value};
 
 /// The table shows one role: the first of these that a machine has, or else `admin`, `member` or
 /// `guest`.
@@ -31,7 +32,8 @@ pub(super) enum Command {
     },
     /// Make an admin a member; needs the root key
     #[command(after_help = "Example:\n  hopmesh demote laptop\n\n\
-        The machines that it has admitted stay members, and its other decisions stay in force.")]
+        The machines that it has admitted stay members, and its other decisions stay in force. Those \
+        that this machine has not received become void, and `hopmesh status` reports them.")]
     Demote {
         /// Name, mesh address or ID prefix of a node
         #[arg(value_name = "NODE", value_parser = value::node)]
@@ -51,7 +53,7 @@ pub(super) enum Machines {
 }
 
 impl Command {
-    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+    pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
         match self {
             Self::Machines { command: None } => {
                 let reply = list(None, context)?;
@@ -68,15 +70,15 @@ impl Command {
             }
             Self::Promote { node } => {
                 let request = api::PromoteRequest { node };
-                let reply = client::call(context, async |client| {
-                    client.machines().promote(request).await
+                let reply = root_key::call(context, err, async |client| {
+                    client.machines().promote(request.clone()).await
                 })?;
                 context.print_ok(&reply, &role_lines(&reply, "an admin"))
             }
             Self::Demote { node } => {
                 let request = api::DemoteRequest { node };
-                let reply = client::call(context, async |client| {
-                    client.machines().demote(request).await
+                let reply = root_key::call(context, err, async |client| {
+                    client.machines().demote(request.clone()).await
                 })?;
                 context.print_ok(&reply, &role_lines(&reply, "a member"))
             }

@@ -1,16 +1,12 @@
-//! `rename`, `assign`, `delegate` and `revoke`: manage the machines of a network.
+//! `rename`, `assign` and `delegate`: manage the machines of a network.
 
+use std::io::Write;
 use std::net::IpAddr;
-use std::time::Duration;
 
 use clap::Subcommand;
 use cmdline::{Context, Failure};
 
-use super::client::{self, Daemon};
-use super::{text, value};
-
-/// The daemon tries to reach an admin for 10 s.
-const RENAME_TIMEOUT: Duration = Duration::from_secs(20);
+use super::{client, root_key, text, value};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -49,30 +45,19 @@ pub(super) enum Command {
         #[arg(value_name = "NAME", value_parser = value::label)]
         services: Vec<String>,
     },
-    /// Remove a machine or a guest from the network permanently
-    #[command(
-        after_help = "Example:\n  hopmesh revoke laptop\n  hopmesh revoke phone\n\n\
-        To bring a machine back, run `hopmesh leave` on it, and join with a new invite."
-    )]
-    Revoke {
-        /// Name, mesh address or ID prefix of a node or guest
-        #[arg(value_name = "MACHINE", value_parser = value::node)]
-        node: String,
-    },
 }
 
 impl Command {
-    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+    pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
         match self {
             Self::Rename { other, name, node } => {
                 let request = api::RenameRequest {
                     name,
                     node: other.or(node),
                 };
-                let reply = Daemon::reach(context)?
-                    .call_within(RENAME_TIMEOUT, async |client| {
-                        client.membership().rename(request).await
-                    })?;
+                let reply = root_key::call(context, err, async |client| {
+                    client.membership().rename(request.clone()).await
+                })?;
 
                 let api::RenameReply {
                     node,
@@ -100,8 +85,8 @@ impl Command {
                     node,
                     address: address.to_string(),
                 };
-                let reply = client::call(context, async |client| {
-                    client.membership().assign(request).await
+                let reply = root_key::call(context, err, async |client| {
+                    client.membership().assign(request.clone()).await
                 })?;
 
                 let line = format!("{} now has the address {}", reply.node, reply.address);
@@ -119,28 +104,6 @@ impl Command {
                 };
                 context.print(&reply, text::with_warnings(line, &reply.warnings))
             }
-            Self::Revoke { node } => {
-                let request = api::RevokeRequest { node };
-                let reply = client::call(context, async |client| {
-                    client.membership().revoke(request).await
-                })?;
-                context.print_ok(&reply, &revocation_lines(&reply))
-            }
         }
     }
-}
-
-fn revocation_lines(reply: &api::RevokeReply) -> Vec<String> {
-    let api::RevokeReply { node, id, host, .. } = reply;
-    let rotation = if reply.keeps_key {
-        ""
-    } else {
-        "; rotating the network key"
-    };
-    let done = if host.is_empty() {
-        format!("revoked {node} (id {id}){rotation}")
-    } else {
-        format!("removed {node}, a guest of {host}")
-    };
-    text::with_warnings(done, &reply.warnings)
 }

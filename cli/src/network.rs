@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use cmdline::{Context, Failure};
 
-use super::client;
+use super::{client, text};
 
 /// Manage a network that anyone can join
 #[derive(Debug, Subcommand)]
@@ -53,7 +53,7 @@ impl Network {
                 "this machine has not received the settings yet: try again in a moment".to_owned()
             }
         };
-        context.print(&reply, [line])
+        context.print(&reply, text::with_warnings(line, &reply.warnings))
     }
 }
 

@@ -1,31 +1,53 @@
-//! `recovery create` and `recovery use`: back up the network's root key on paper, and restore it.
+//! `recovery`: moves the network's root key to paper, uses it from there, and restores it.
 
 use std::io::Write;
+use std::time::Duration;
 
 use clap::Subcommand;
 use cmdline::input::ask_line;
 use cmdline::{Context, Failure};
 use sdk::qr;
-use wire::RecoveryKey;
+use serde_json::json;
 
 use super::client::{self, Daemon};
-use super::value;
+use super::root_key::{self, Lender};
+use super::{machines, question, value};
+
+/// How long `renew` lends the key: enough for the connected admins to ask for their intermediates.
+const RENEWAL_TIME: Duration = Duration::from_secs(5);
 
 /// Back up the network's root key on paper, or restore it
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Example:\n  \
         hopmesh recovery create\n  \
         hopmesh recovery create --shares anna,ben,cleo\n  \
+        hopmesh recovery create --erase\n  \
         hopmesh recovery use\n\n\
         Only the root key can create and revoke admins. It is on the machine that created the \
-        network: print a copy before that machine is lost.")]
+        network: print a copy before that machine is lost. After it is erased there, commands that \
+        need it ask for it, or read it with --root-key FILE.")]
 pub(super) enum Recovery {
     /// Print a copy of the root key, or three shares, any two of which are enough
     Create {
         /// Names of three people who each get a share; any two shares together recover the key
         #[arg(long, value_name = "NAME,NAME,NAME", value_delimiter = ',', value_parser = value::label)]
         shares: Vec<String>,
+        /// Then erase the key from this machine, so that a thief of the machine does not get it
+        #[arg(long)]
+        erase: bool,
+        /// Do not ask before erasing
+        #[arg(long, short = 'y', requires = "erase")]
+        yes: bool,
     },
+    /// Erase the root key from this machine, after a copy was printed
+    Erase {
+        /// Do not ask first
+        #[arg(long, short = 'y')]
+        yes: bool,
+    },
+    /// Renew the intermediate HTTPS certificates of this machine and the connected admins; needs
+    /// the root key
+    Renew,
     /// Restore the root key on this machine, from a copy or two shares, and make it an admin
     Use,
 }
@@ -33,7 +55,24 @@ pub(super) enum Recovery {
 impl Recovery {
     pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
         match self {
-            Self::Create { shares } => create(shares, context),
+            Self::Create { shares, erase, yes } => {
+                // The key is erased only after its copy has been written out.
+                create(shares, context)?;
+                if !erase {
+                    return Ok(());
+                }
+                erase_key(yes, context, err)?;
+                if context.json() {
+                    return Ok(());
+                }
+                context.print_line("")?;
+                context.print_lines(erased_lines())
+            }
+            Self::Erase { yes } => {
+                erase_key(yes, context, err)?;
+                context.print(&json!({ "ok": true }), erased_lines())
+            }
+            Self::Renew => renew(context, err),
             Self::Use => recover(context, err),
         }
     }
@@ -85,22 +124,75 @@ fn explanation(network: &str, is_whole: bool) -> [String; 3] {
     [what, care.to_owned(), purpose.to_owned()]
 }
 
+fn erase_key(yes: bool, context: &Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+    let question = "Without the copy, the root key is lost for good. Is the copy written down, so \
+        that the key can be erased?";
+    if !yes && question::can_ask() && !question::confirm(question, err)? {
+        let erase = context.command_line("recovery erase");
+        return Err(Failure::Failed(format!(
+            "the root key stays on this machine: `{erase}` erases it later"
+        )));
+    }
+
+    let request = api::EraseRootKeyRequest {};
+    client::call(context, async |client| {
+        client.membership().erase_root_key(request).await
+    })?;
+    Ok(())
+}
+
+fn erased_lines() -> [&'static str; 2] {
+    [
+        "The root key is erased from this machine. Earlier backups of its state still contain it.",
+        "Commands that need it ask for it, or read it with --root-key FILE.",
+    ]
+}
+
+fn renew(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+    let machines = machines::list(None, context)?.machines;
+    if machines.iter().any(|it| it.is_self && it.has_root_key) {
+        let line = "This machine holds the root key, so it renews the intermediates by itself.";
+        return context.print(&json!({ "ok": true }), [line]);
+    }
+
+    let mut lender = Lender::reach(context)?;
+    if !lender.has_key() && !lender.ask(err)? {
+        let message = "this needs the root key: give its printed copy with --root-key FILE";
+        return Err(Failure::Failed(message.to_owned()));
+    }
+    lender.lend(|daemon| {
+        daemon.pause(RENEWAL_TIME);
+        Ok(())
+    })?;
+
+    let is_missed =
+        |it: &&api::Machine| it.roles.iter().any(|role| role == "admin") && !it.is_online();
+    let missed = machines.iter().filter(is_missed).map(|it| it.name.as_str());
+    let missed = Vec::from_iter(missed);
+
+    let mut lines = vec![
+        "Renewed the intermediate certificates that were due, here and on the connected admins."
+            .to_owned(),
+    ];
+    if !missed.is_empty() {
+        let names = missed.join(", ");
+        lines.push(format!(
+            "Warning: run this again when {names} can be reached"
+        ));
+    }
+    context.print_ok(&json!({ "offline_admins": missed }), &lines)
+}
+
 fn recover(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
     let daemon = Daemon::reach(context)?;
-    let first = ask_line("Recovery key, or one of two shares", err)?;
-    let key: RecoveryKey = first
-        .parse()
-        .map_err(|error| Failure::Failed(format!("{error}")))?;
-    let second = key
-        .holder()
-        .map(|holder| ask_line(&format!("This is the share of {holder}. Second share"), err));
+    let key = match root_key::read_option(context)? {
+        Some(key) => key,
+        None => root_key::complete(&ask_line("Recovery key, or one of two shares", err)?, err)?,
+    };
 
-    let lines = [Some(first), second.transpose()?].into_iter().flatten();
-    let lines = lines
-        .filter(|line| !line.trim().is_empty())
-        .map(|line| line.to_string())
-        .collect();
-    let request = api::UseRecoveryKeyRequest { lines };
+    let request = api::UseRecoveryKeyRequest {
+        lines: key.to_vec(),
+    };
     let reply = daemon.call(async |client| client.membership().use_recovery_key(request).await)?;
 
     let revoke = context.command_line("revoke NODE");

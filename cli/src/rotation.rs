@@ -8,8 +8,10 @@ use cmdline::input::ask_line;
 use cmdline::{Context, Failure};
 use platform::clock;
 use serde_json::json;
+use wire::RecoveryKey;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
+use super::root_key::{self, Lender};
 
 /// The daemon waits for the admin's node for up to 20 s.
 const ROTATE_TIMEOUT: Duration = Duration::from_secs(40);
@@ -22,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
     hopmesh rotate-key\n\n\
     An admin must approve the new keys, because a thief with the old ones could request them, \
     too: run `hopmesh invite --replace NODE` on an admin's machine, and paste its output when \
-    asked. A machine that holds the network's root key needs no invite.")]
+    asked. A machine that holds the network's root key needs no invite, and neither does an \
+    admin with --root-key FILE.")]
 pub(super) struct RotateKey {}
 
 impl RotateKey {
@@ -31,22 +34,17 @@ impl RotateKey {
         context: &mut Context<'_>,
         err: &mut dyn Write,
     ) -> Result<(), Failure> {
-        let daemon = Daemon::reach(context)?;
-        let mut reply = rotate(&daemon, None)?;
+        let mut lender = Lender::reach(context)?;
+        let mut reply = if lender.has_key() {
+            lender.lend(|daemon| rotate(daemon, None))?
+        } else {
+            rotate(&lender.daemon, None)?
+        };
         if reply.needs_invite {
-            let prompt = "An admin must approve the new keys: run `hopmesh invite --replace NODE` \
-                on an admin's machine, and paste its output";
-            let invite = ask_line(prompt, err)?;
-            if invite.trim().is_empty() {
-                let advice = "an admin must approve the new keys: run \
-                    `hopmesh invite --replace NODE` on an admin's machine, and pass its output to \
-                    this command";
-                return Err(Failure::Usage(advice.to_owned()));
-            }
-            reply = rotate(&daemon, Some(invite.trim().to_owned()))?;
+            reply = rotate_with_approval(&mut lender, err)?;
         }
 
-        let name = await_node(context, &daemon, &reply.id)?;
+        let name = await_node(context, &lender.daemon, &reply.id)?;
 
         let mut lines = vec![format!(
             "{name} has new keys (id {}). Its name and addresses are unchanged.",
@@ -60,6 +58,27 @@ impl RotateKey {
 
         context.print(&json!({ "ok": true, "node": name, "id": reply.id }), lines)
     }
+}
+
+/// Asks for an invite that replaces this machine. The printed root key is accepted too.
+fn rotate_with_approval(
+    lender: &mut Lender,
+    err: &mut dyn Write,
+) -> Result<api::RotateKeyReply, Failure> {
+    let prompt = "An admin must approve the new keys: run `hopmesh invite --replace NODE` on an \
+        admin's machine, and paste its output (on an admin, the root key works too)";
+    let answer = ask_line(prompt, err)?;
+    if answer.trim().is_empty() {
+        let advice = "an admin must approve the new keys: run `hopmesh invite --replace NODE` on \
+            an admin's machine, and pass its output to this command";
+        return Err(Failure::Usage(advice.to_owned()));
+    }
+
+    if answer.parse::<RecoveryKey>().is_err() {
+        return rotate(&lender.daemon, Some(answer.trim().to_owned()));
+    }
+    lender.set_key(root_key::complete(&answer, err)?);
+    lender.lend(|daemon| rotate(daemon, None))
 }
 
 fn rotate(daemon: &Daemon, invite: Option<String>) -> Result<api::RotateKeyReply, Failure> {

@@ -4,11 +4,11 @@
 //! [`Job`], a closure that the loop runs, and awaits the result. Each file in `grpc` implements a
 //! service for [`ControlThread`].
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use hopmesh::engine::CallError;
 use hopmesh::engine::{Driver, Pending};
-use overlay::{CommandError, Node, Selected};
+use overlay::{CommandError, Node};
 use platform::clock;
 use problem::Warning;
 use tokio::sync::{mpsc, oneshot};
@@ -26,6 +26,11 @@ const ROOT_RESERVE_DIVISOR: usize = 8;
 /// Viewers get a place only while fewer jobs than this wait, so that they cannot lock out operators
 /// and programs.
 const VIEWER_REQUESTS_MAX: usize = 16;
+/// How long a command waits for the ledger of a peer. A node that has just started needs a handshake
+/// and a few round trips.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time between two checks during that wait.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Work for the control thread.
 pub(crate) type Job = Box<dyn FnOnce(&mut Daemon, &mut Driver) + Send>;
@@ -42,6 +47,8 @@ pub(crate) struct ControlThread {
     reserved: usize,
     /// Whether the user may only look, and must see no secret.
     pub(crate) is_viewer: bool,
+    /// The account that the log names for the decisions of these calls.
+    account: Option<String>,
 }
 
 impl ControlThread {
@@ -56,6 +63,7 @@ impl ControlThread {
             jobs,
             reserved,
             is_viewer: false,
+            account: None,
         }
     }
 
@@ -66,7 +74,13 @@ impl ControlThread {
             jobs,
             reserved,
             is_viewer: true,
+            account: None,
         }
+    }
+
+    /// Names the account that the log shows for the decisions of these calls.
+    pub(crate) fn asked_by(self, account: Option<String>) -> Self {
+        Self { account, ..self }
     }
 
     /// Runs `work` with the driver, and returns its result.
@@ -90,18 +104,24 @@ impl ControlThread {
         .await
     }
 
-    /// Like [`ControlThread::change`], for a command that changes the credential of a node. Also
-    /// returns the warnings about machines that would ignore that.
-    pub(crate) async fn amend(
+    /// Like [`ControlThread::change`], for a command that writes a decision. Also returns the
+    /// warnings about machines that would ignore it.
+    pub(crate) async fn decide<T: Send + 'static>(
         &self,
-        command: impl FnOnce(&mut Node, Instant) -> Result<Selected, CommandError> + Send + 'static,
-    ) -> Result<(Selected, Vec<Warning>), Status> {
-        self.change(|node, now| {
-            let selected = command(node, now)?;
-            let warnings = node.demotion_warnings(&selected.node);
-            Ok((selected, warnings))
-        })
-        .await
+        command: impl FnOnce(&mut Node, Instant) -> Result<T, CommandError> + Send + 'static,
+    ) -> Result<(T, Vec<Warning>), Status> {
+        self.change(|node, now| Ok((command(node, now)?, node.upgrade_warnings())))
+            .await
+    }
+
+    /// Waits a moment for the entries that this node has missed. The end of an admin makes those of
+    /// its entries void that have not arrived.
+    pub(crate) async fn catch_up(&self) -> Result<(), Status> {
+        let until = clock::now() + CATCH_UP_TIMEOUT;
+        while clock::now() < until && !self.run(|driver| Ok(driver.node.is_caught_up())).await? {
+            tokio::time::sleep(CATCH_UP_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Starts a command of the driver, and waits for its result.
@@ -133,8 +153,15 @@ impl ControlThread {
         if !self.jobs.is_closed() && self.jobs.capacity() <= self.reserved {
             return Err(busy());
         }
+
         let (answer, result) = oneshot::channel();
-        let job: Job = Box::new(|daemon, driver| work(daemon, driver, answer));
+        let account = self.account.clone();
+        let job: Job = Box::new(|daemon, driver| {
+            driver.node.set_caller(account);
+            work(daemon, driver, answer);
+            driver.node.set_caller(None);
+        });
+
         self.jobs.try_send(job).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => busy(),
             mpsc::error::TrySendError::Closed(_) => shutting_down(),

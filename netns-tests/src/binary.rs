@@ -33,11 +33,11 @@ pub fn hopmesh() -> PathBuf {
     })
 }
 
-/// The binary under test, and the `hopmeshd` beside it. The oldest supported version has none.
+/// The binary under test, and the `hopmeshd` beside it.
 pub(crate) fn programs() -> Vec<PathBuf> {
     let command = hopmesh();
-    let daemon = Some(command.with_file_name("hopmeshd")).filter(|daemon| daemon.is_file());
-    [command].into_iter().chain(daemon).collect()
+    let daemon = command.with_file_name("hopmeshd");
+    vec![command, daemon]
 }
 
 /// A `hopmesh` whose `hopmeshd` runs the network code of Windows and macOS.

@@ -1,4 +1,4 @@
-//! The frozen state of the oldest supported version, on machines that are ready to start.
+//! The frozen state of earlier versions, on machines that are ready to start.
 //!
 //! Their clocks show the time at which the state was frozen, so nothing in it ever expires.
 
@@ -12,6 +12,10 @@ use crate::{Internet, Machine, OwnClock, hopmesh};
 
 /// The folder with the frozen samples of all versions.
 pub const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compatibility");
+/// The folder of version 0.1.0 in [`SAMPLES`].
+pub const VERSION_0_1: &str = "3b3775b";
+/// The folder of version 0.2.0, the oldest supported version.
+pub const VERSION_0_2: &str = "34f3ec42";
 /// In the order in which `freeze` created them, which gives them the same addresses.
 const MACHINES: [&str; 10] = [
     "admin", "member", "gateway", "laptop", "revoked", "phone", "friend", "founder", "stranger",
@@ -27,14 +31,14 @@ pub struct Frozen {
 }
 
 impl Frozen {
-    /// Creates the machines, and copies their state to them.
+    /// Creates the machines, and copies to them the state of a version, such as [`VERSION_0_2`].
     ///
     /// # Panics
     /// If the samples are missing.
     #[must_use]
-    pub fn restore() -> Self {
-        let facts =
-            fs::read_to_string(format!("{SAMPLES}/3b3775b/facts.json")).expect("the samples exist");
+    pub fn restore(version: &str) -> Self {
+        let facts = fs::read_to_string(format!("{SAMPLES}/{version}/facts.json"))
+            .expect("the samples exist");
         let facts: Value = facts.parse().expect("the facts are JSON");
         let now_s = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -48,7 +52,7 @@ impl Frozen {
             clock.set(&format!("{offset_s:+}"));
             machine.install(&clock.wrap(), &hopmesh());
             if machine.name() != "phone" {
-                copy_state(&format!("3b3775b/{}", machine.name()), machine);
+                copy_state(&format!("{version}/{}", machine.name()), machine);
             }
         }
         Self {

@@ -1,5 +1,6 @@
 //! Two nodes in one process, which exchange datagrams directly.
 
+use ledger::{Admission, Cause, Decision, Ledger, Scope, Statement};
 use overlay::fastpath::{Inbound, Opened, SegmentBatch, SegmentBatches, inbound, outbound};
 use overlay::state::{Contact, Network};
 use overlay::{HopParams, Identity, Node, Output, Params, Port, Remote, Tables};
@@ -40,7 +41,7 @@ pub(crate) fn memberships() -> [(Identity, Network); 2] {
     let [a, b] = [1, 2].map(|n| Identity::generate([n; 32]));
     let name = "home".parse().expect("the literal is a valid name");
     let range = "10.7.0.0/24".parse().expect("the literal is a valid range");
-    let network = overlay::found(
+    let mut network = overlay::found(
         name,
         "a".parse().expect("the literal is a valid name"),
         range,
@@ -62,12 +63,35 @@ pub(crate) fn memberships() -> [(Identity, Network); 2] {
         .chain
         .extend(claims, b.binding(&network.id()), &a.signing)
         .expect("an admin may sign a member");
+    admit(&mut network, &chain, &a);
     let member = Network {
         chain,
         root: None,
         ..network.clone()
     };
     [(a, network), (b, member)]
+}
+
+/// Adds the admission of a member to the entries with which both nodes start.
+fn admit(network: &mut Network, member: &Chain, founder: &Identity) {
+    let mut ledger = Ledger::new(Scope {
+        root: *member.root(),
+        range: member.claims().ipv4.trunc(),
+        pools: vec![],
+    });
+    for entry in &network.entries {
+        ledger.insert(entry.clone()).expect("parents come first");
+    }
+
+    let admission = Admission::of(member.claims(), member.binding());
+    let statement = Statement {
+        decision: Decision::Admit(Box::new(admission)),
+        cause: Cause::Duty,
+        through: None,
+    };
+    let written = ledger.write(&statement, &founder.signing, UNIX_S);
+    written.expect("the ledger has room");
+    network.entries = ledger.entries().cloned().collect();
 }
 
 impl Pair {
@@ -246,6 +270,7 @@ fn node(identity: Identity, network: Network, suite: Suite, now: Instant) -> Nod
     let params = Params {
         identity,
         network,
+        ledger: overlay::state::StoredLedger::default(),
         invites: vec![],
         records: vec![],
         contacts: vec![],

@@ -433,7 +433,7 @@ impl Joiner {
             secrets,
             root: None,
             has_root_copy: false,
-            replaces: None,
+            entries: vec![],
             policy_number: None,
         })
     }

@@ -65,7 +65,7 @@ pub use node::{
     ShapingState, ShapingView, View, WaitReason, WhoIs, Why, WhyAttempt, add_service, describe_nat,
 };
 pub use node::{Certificate, CertificateError, SavedCertificates};
-pub use node::{GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};
+pub use node::{Dismissal, GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;
 pub use registry::limits::GUEST_ANSWER_TTL_S_MAX;

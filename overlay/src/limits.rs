@@ -14,6 +14,7 @@ pub use certificates::*;
 pub use clock::*;
 pub use discovery::*;
 pub use invites::*;
+pub use ledger::limits::FORMER_NAME_LIFE_S;
 pub use open::*;
 pub use presence::*;
 pub use wire::record::LINKS_ADVERTISED_MAX;
@@ -73,18 +74,11 @@ pub const STAGED_PACKETS_MAX: usize = 64;
 /// Staged packets for all peers together.
 pub const STAGED_PACKETS_TOTAL_MAX: usize = 1024;
 
-/// The former name of a renamed machine resolves for this long, in seconds (30 days): scripts and
-/// bookmarks still use it.
-pub const FORMER_NAME_LIFE_S: u64 = 30 * 24 * 3600;
 /// Minimum time between two renames of a member, in seconds.
 pub const RENAME_PAUSE_S: u64 = 60;
-/// An admin whose log has this many entries about a member's credential no longer renames it on
-/// request. It also logs at most this many certificates of one member. A member can therefore
-/// displace only an eighth of the log.
+/// Admins rename a member on its own request at most this often, and each notes at most this many
+/// of its certificates. A member therefore cannot fill the ledger.
 pub const REQUESTED_ENTRIES_MAX: usize = 64;
-/// An admin logs the number of an ephemeral invite's machines this many seconds after its expiry,
-/// when the last reports have arrived.
-pub const EPHEMERAL_COUNT_DELAY_S: u64 = 3600;
 /// A node that wants another name asks one admin after the other, at this interval.
 pub const RENAME_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A rename fails after this long: a user is waiting for it.
@@ -148,6 +142,9 @@ pub const EARLIER_COOKIE_REPLIES_MAX: u32 = 15;
 /// peer may have been offline during a revocation. Eight retries cover all sixteen; after that,
 /// each retry tries one.
 pub const EARLIER_TRIED: usize = 2;
+/// Every this many retries, beacons or asks, one uses the permanent secret. It is for a member that
+/// has missed more secrets than its peers keep.
+pub const PERMANENT_SECRET_INTERVAL: usize = 4;
 /// After this many unanswered initiations to a peer with a session, previous secrets are tried as
 /// well: the peer may have lost the session and its latest secret.
 pub const EARLIER_IN_USE_AFTER: usize = 3;
@@ -379,18 +376,12 @@ pub const APP_RECORDS_PAUSE_PER_RECORD: Duration = Duration::from_micros(10);
 pub const REJECTIONS_MAX: u32 = 100;
 /// See [`REJECTIONS_MAX`].
 pub const REJECTION_INTERVAL: Duration = Duration::from_secs(1);
-/// New tags raise a credential's serial by this much. They then outrank the renewals and renames
-/// that another admin signs automatically, with the old tags, during a partition.
-pub const TAG_SERIAL_STEP: u64 = 1 << 16;
-/// A demotion voids an admin's credentials up to this far above the latest known serial, so that it
-/// includes those that another holder of the root key has signed during a partition.
-pub const DEMOTION_SERIAL_STEP: u64 = 16 * TAG_SERIAL_STEP;
+/// Every version of the policy whose number is a multiple of this has all files. The others have
+/// only their changes, so this limits the work of reading one.
+pub const POLICY_SNAPSHOT_INTERVAL: u64 = 32;
 /// Time after a start in which forbidden connections are not reset, because their services may not
 /// be known yet.
 pub const RESET_DELAY: Duration = Duration::from_secs(10);
-/// How long the rules of a revoked admin stay while the admin that revoked it publishes them again.
-/// Anti-entropy repairs several losses in this time.
-pub const POLICY_HANDOVER: Duration = Duration::from_secs(30);
 /// Maximum number of pairs of machines for which Rego documents are evaluated. Further pairs get no
 /// access from them.
 pub const REGO_PAIRS_MAX: usize = 4096;

@@ -1,223 +1,87 @@
-//! The event log: who changed what in the network, and when.
+//! The ledger as a log: who changed what in the network, and when.
 //!
-//! ```text
-//! entries of admins ─────────────────────┬─▶ events
-//! credentials, revocations, invites ─────┤   (compared with the entries: a change without one is a gap)
-//! versions of the policy ────────────────┴─▶ gaps
-//! ```
-//!
-//! The log is a pure function of signed records. It must depend neither on the order in which they
-//! arrived, nor on the node that reads them or its clock.
+//! The log depends only on the entries: neither on the order in which they arrived, nor on the node
+//! that reads them or its clock.
 
-mod credentials;
-mod entries;
-pub(crate) mod invites;
+mod decisions;
 mod policies;
-pub(crate) mod reliance;
-mod statements;
 mod verb;
 
-pub(crate) use credentials::{Credential, credential_change};
-pub(crate) use statements::Statement;
-pub(crate) use verb::Verb;
+use std::collections::BTreeSet;
 
-use policy::History;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use wire::record::{Action, Change, LogEntry};
-use wire::{NodeId, Record};
+use ledger::{Cause, Decided};
+pub use wire::record::Action;
+use wire::{EntryId, NodeId};
 
-/// A snapshot of the records that make up the log.
-#[derive(Debug, Clone)]
-pub struct LogSources {
-    pub(crate) entries: Vec<Record>,
-    /// The admins whose logs are sealed, with the number of their last entry.
-    pub(crate) sealed: BTreeMap<NodeId, u64>,
-    /// The admins whose seals had no room for another entry.
-    pub(crate) full_seals: BTreeSet<NodeId>,
-    pub(crate) former_admins: BTreeSet<NodeId>,
-    /// The latest credentials of all permanent members, also of former ones.
-    pub(crate) credentials: BTreeMap<NodeId, Credential>,
-    pub(crate) revocations: Vec<Record>,
-    pub(crate) statements: Vec<Statement>,
-    pub(crate) policies: Arc<History>,
-}
+use self::decisions::Reader;
+use crate::members::Members;
 
-/// The event log of a network.
+/// The decisions of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Log {
-    /// The events, oldest first.
+    /// The events, oldest first. Each comes after those that its signer knew.
     pub events: Vec<LogEvent>,
-    /// The reasons to believe that the events are not the whole truth.
-    pub gaps: Vec<Gap>,
 }
 
-/// One line of the log.
+/// One line of the log. A decision may have several.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEvent {
     /// When it happened according to its signer, in seconds since 1970.
     pub unix_s: u64,
-    /// The machine that did it; `None` if the records do not show that.
+    /// The machine that has signed it, or has used the root key for it.
     pub actor: Option<Actor>,
     /// The action.
     pub action: Action,
-    /// The record that it was taken from.
-    pub source: EventSource,
+    /// Its entry.
+    pub entry: EntryId,
+    /// Who has asked for it, by the word of the signer.
+    pub asked_by: Option<Asker>,
+    /// Whether the root key has signed it.
+    pub is_of_root: bool,
+    /// Whether it does not count.
+    pub is_void: bool,
 }
 
-/// A machine that has signed something.
+/// A machine that has signed or requested something.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Actor {
     /// Its id.
     pub node: NodeId,
-    /// The name in its latest credential. Entries do not contain it, so that no admin can pose as
-    /// another.
+    /// Its latest name.
     pub name: String,
 }
 
-/// The origin of an event. Events of one second are listed in this order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum EventSource {
-    /// The founder's credential.
-    Foundation,
-    /// A record that should have an entry, but has none.
-    Unlogged,
-    /// The actor's entry with this number.
-    Entry(u64),
-    /// The version of the policy with this number.
-    Policy(u64),
-    /// Another record that needs no entry.
-    Record,
-}
-
-/// A part of the history that is missing or doubtful.
+/// Who has asked for a decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Gap {
-    /// The admin that it concerns, if that is known.
-    pub admin: Option<Actor>,
-    /// The type of the gap.
-    pub reason: GapReason,
-    /// Number of entries, changes or versions that it affects, as far as that is known.
-    pub count: u64,
-}
-
-/// The type of a [`Gap`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GapReason {
-    /// The admin's quota is full, so new entries displace its oldest ones.
-    Displaced,
-    /// Entries were skipped or withheld, or have not arrived yet.
-    Missing,
-    /// Entries are dated before earlier ones.
-    Backdated,
-    /// Entries repeat the numbers of others, so their dates cannot be checked.
-    Forked,
-    /// The seal names as many last entries as it can. Any further ones were deleted, with their
-    /// ancestors.
-    Pruned,
-    /// Signed changes have no entry.
-    Unlogged,
-    /// The admin was revoked or demoted, but the root key has not sealed its log.
-    Unsealed,
-    /// Versions of the policy are missing.
-    PolicyVersions,
-}
-
-impl LogSources {
-    /// Builds the log.
-    #[must_use]
-    pub fn read(&self) -> Log {
-        let parse = |record: &Record| Some((record.body().owner, record.log_entry()?));
-        let entries: Vec<(NodeId, LogEntry)> = self.entries.iter().filter_map(parse).collect();
-        let mut events = self.credential_events(&entries);
-        events.extend(self.logged_actions(&entries));
-        let unlogged = [
-            self.revocation_events(&events),
-            self.statement_events(&events),
-        ];
-        events.extend(unlogged.into_iter().flatten());
-        events.extend(self.policy_events());
-        // The sort is stable, and all sources are ordered by their keys.
-        events.sort_by_key(|event| (event.unix_s, event.source));
-        let mut gaps = self.entry_gaps(&entries);
-        gaps.extend(unlogged_gaps(&events));
-        gaps.extend(self.policy_gap());
-        Log { events, gaps }
-    }
-
-    /// The events of the entries that are not about credentials.
-    fn logged_actions(&self, entries: &[(NodeId, LogEntry)]) -> Vec<LogEvent> {
-        let mut events = vec![];
-        for (admin, entry) in entries {
-            let Change::Other(action) = &entry.change else {
-                continue;
-            };
-            let mut action = action.clone();
-            // An entry must not hide a revocation behind a false name.
-            if let Some(node) = action.node
-                && Verb::is_revocation(&action)
-                && let Some(credential) = self.credentials.get(&node)
-            {
-                action.subject = credential.claims.name.to_string();
-            }
-
-            events.push(self.event(
-                entry.signed_s,
-                Some(*admin),
-                action,
-                EventSource::Entry(entry.number),
-            ));
-        }
-        events
-    }
-
-    fn event(
-        &self,
-        unix_s: u64,
-        actor: Option<NodeId>,
-        action: Action,
-        source: EventSource,
-    ) -> LogEvent {
-        LogEvent {
-            unix_s,
-            actor: actor.map(|node| self.actor(node)),
-            action,
-            source,
-        }
-    }
-
-    fn actor(&self, node: NodeId) -> Actor {
-        Actor {
-            node,
-            name: self.name_of(node),
-        }
-    }
-
-    fn name_of(&self, node: NodeId) -> String {
-        self.credentials.get(&node).map_or_else(
-            || node.short(),
-            |credential| credential.claims.name.to_string(),
-        )
-    }
-}
-
-/// One gap for each signer of changes that have no entry.
-fn unlogged_gaps(events: &[LogEvent]) -> impl Iterator<Item = Gap> {
-    let mut counts = BTreeMap::<Option<Actor>, u64>::new();
-    for event in events
-        .iter()
-        .filter(|event| event.source == EventSource::Unlogged)
-    {
-        *counts.entry(event.actor.clone()).or_default() += 1;
-    }
-    counts.into_iter().map(|(admin, count)| Gap {
-        admin,
-        reason: GapReason::Unlogged,
-        count,
-    })
+pub enum Asker {
+    /// This account on the signer's machine.
+    User(String),
+    /// Another machine.
+    Machine(Actor),
 }
 
 impl Log {
+    pub(crate) fn of(members: &Members) -> Self {
+        let history = members.ledger.history();
+        let mut reader = Reader::new(members);
+        let mut events = vec![];
+        for (at, decided) in history.iter().enumerate() {
+            let actions = reader.actions(decided, history.get(at + 1));
+            events.extend(actions.into_iter().map(|it| event(decided, it, &reader)));
+        }
+        Self { events }
+    }
+
+    /// The name of an entry's signer, and what the entry says.
+    pub(crate) fn describe(&self, entry: &EntryId) -> (String, String) {
+        let events: Vec<&LogEvent> = self.events.iter().filter(|it| it.entry == *entry).collect();
+        let Some(actor) = events.first().and_then(|event| event.actor.as_ref()) else {
+            return ("An admin".to_owned(), "took a decision".to_owned());
+        };
+        let sentences: Vec<String> = events.iter().map(|event| event.sentence()).collect();
+        (actor.name.clone(), sentences.join(" and "))
+    }
+
     /// Keeps the events in which a machine acted or was affected, also under its other names and
     /// after it is gone. `selector` is a name that it had, or its short or whole id. `node` is the
     /// member that the selector names now.
@@ -239,6 +103,39 @@ impl Log {
             event.action.subject == selector
                 || event.machines().any(|(node, _)| nodes.contains(&node))
         });
+    }
+}
+
+fn event(decided: &Decided<'_>, action: Action, reader: &Reader<'_>) -> LogEvent {
+    let Decided {
+        entry,
+        statement,
+        void,
+    } = decided;
+    let is_of_root = entry.signer() == reader.ledger().scope().root_id();
+    let signer = if is_of_root {
+        statement.and_then(|it| it.through)
+    } else {
+        Some(entry.signer())
+    };
+    let actor = |node| Actor {
+        node,
+        name: reader.latest_name(&node),
+    };
+    let asked_by = match statement.map(|statement| &statement.cause) {
+        Some(Cause::Command { user }) => user.clone().map(Asker::User),
+        Some(Cause::Request(node)) => Some(Asker::Machine(actor(*node))),
+        Some(Cause::Duty | Cause::Conflict { .. }) | None => None,
+    };
+
+    LogEvent {
+        unix_s: entry.time_s(),
+        actor: signer.map(actor),
+        action,
+        entry: entry.id(),
+        asked_by,
+        is_of_root,
+        is_void: void.is_some(),
     }
 }
 

@@ -1,115 +1,64 @@
-//! Membership: the credentials of all nodes, and revocations.
-//!
-//! Every node computes the same result from the same records, whatever their order. If a node has
-//! several credentials, one that the root key signed takes precedence, then the one with the
-//! highest serial. If two nodes have the same address or name, [`Claims::precedence`] decides.
+//! The members as this node sees them: the ledger's machines, and the nodes with a lease or a pending
+//! join. The crate `ledger` has the rules. This module turns its results into [`Claims`], which the
+//! other components read.
 
-mod demotion;
+mod founding;
 mod invites;
 mod open;
 mod provisional;
+mod records;
 
-pub(crate) use invites::{InvalidUse, KnownInvite, is_outdated_invite, is_remembered, may_admit};
-pub use open::found_open;
-pub(crate) use open::has_lease_ended;
-pub(crate) use provisional::{Objection, PROVISIONAL_OFF};
-
-use crate::identity::Identity;
-use crate::limits::CREDENTIAL_LIFE_S;
-use crate::random::Random;
-use crate::secrets::Secrets;
-use crate::state::Network;
-use ed25519_dalek::SigningKey;
-use ipnet::{IpNet, Ipv4Net};
-use routing::{AddressBook, Taken};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use wire::credential::{Chain, Claims, Roles, SERIAL_BITS};
-use wire::{InviteId, Name, NetworkId, NetworkSecret, NodeId, Revisions};
 
-/// Creates a network with this node as its founder: the root key, the network secret and the
-/// founder's credential.
-///
-/// # Panics
-/// If `range` has no host address. The configuration only allows prefixes up to /30.
-#[must_use]
-pub fn found(
-    network_name: Name,
-    node_name: Name,
-    range: Ipv4Net,
-    identity: &Identity,
-    unix_s: u64,
-    seed: [u8; 32],
-) -> Network {
-    let mut random = Random::new(seed);
-    let root = SigningKey::from_bytes(&random.bytes());
-    let secret = NetworkSecret::new(1, random.bytes());
-    let first = range.hosts().next().expect("a range has host addresses");
-    let network = NetworkId::of_root(&root.verifying_key().to_bytes());
-    let claims = Claims {
-        network,
-        node: identity.node(),
-        noise_key: identity.noise_key(),
-        name: node_name,
-        ipv4: Ipv4Net::new(first, range.prefix_len()).expect("the range's own length"),
-        kept_ipv6: None,
-        former_name: None,
-        prefixes: vec![],
-        tags: vec![],
-        services: vec![],
-        roles: Roles {
-            admin: true,
-            ..Roles::default()
-        },
-        serial: serial(unix_s, &mut random),
-        not_before_s: unix_s,
-        expires_s: unix_s + CREDENTIAL_LIFE_S,
-    };
-    let chain = Chain::of_root(claims, identity.binding(&network), &root);
-    let secrets = Secrets::new(secret);
-    Network {
-        name: network_name,
-        chain,
-        secrets,
-        root: Some(root),
-        has_root_copy: false,
-        replaces: None,
-        policy_number: None,
-    }
+use ipnet::{IpNet, Ipv4Net};
+use ledger::{Changes, Importer, Item, Ledger, Machine, MachineState, Standing, StoredLedger};
+use routing::{AddressBook, Taken};
+use wire::{Admission, Chain, Claims, Name, NetworkId, NodeId, Revisions, Roles};
+
+pub use self::founding::{found, found_open};
+pub(crate) use self::founding::{grant, scope_of, serial};
+pub(crate) use self::invites::{may_admit, seconds_left};
+pub(crate) use self::open::has_lease_ended;
+pub(crate) use self::provisional::{Objection, PROVISIONAL_OFF};
+use crate::limits::NEVER_S;
+use crate::state::Network;
+
+/// What a node is to us.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Status {
+    /// A member.
+    Member,
+    /// It may exchange entries and records, but no packets; see [`Standing::Undecided`].
+    Undecided,
+    /// It gets no session.
+    Refused,
 }
 
-/// The serial of a node's first credential. The lower bits are random, because two admins may issue
-/// credentials in the same second.
-pub(crate) fn serial(unix_s: u64, random: &mut Random) -> u64 {
-    unix_s << SERIAL_BITS | u64::from(random.u32() >> (u32::BITS - SERIAL_BITS))
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Known {
+    claims: Claims,
+    status: Status,
 }
 
-/// The nodes and keys that revoked a node.
-#[derive(Debug, Clone, Default)]
-struct Revocation {
-    by_itself: bool,
-    by_root: bool,
-    /// Each admin with the serial of the credential that it has used.
-    admins: BTreeMap<NodeId, u64>,
-}
-
-/// All known credentials and revocations, including our own.
+/// All present and former members, including this node.
 pub(crate) struct Members {
     pub(crate) network: Network,
+    /// Call [`Members::refresh`] after a change of this or the next field.
+    pub(crate) ledger: Ledger,
+    pub(crate) importer: Importer,
+    /// The credential that each node has shown.
     chains: BTreeMap<NodeId, Chain>,
-    revocations: BTreeMap<NodeId, Revocation>,
-    /// Demoted admins, each with the highest serial of its void credentials.
-    demotions: BTreeMap<NodeId, u64>,
-    /// Number of void revocations that count without being in `revocations`.
-    untracked_revocations: u32,
+    known: BTreeMap<NodeId, Known>,
     book: AddressBook<NodeId>,
     /// Public members whose member record we hold, and when its credential expires, in seconds
     /// since 1970.
     listed: BTreeMap<NodeId, u64>,
-    invites: BTreeMap<InviteId, KnownInvite>,
-    /// Nodes whose provisional chains do not make them members at present.
-    suspended: BTreeSet<NodeId>,
-    /// Whether something has changed that may affect invites or provisional members.
+    /// What has changed since [`Members::take_changes`]. Its nodes are those that differ here.
+    changes: Changes,
+    /// [`Members::lacks_ledger`] at the last refresh.
+    has_lacked_ledger: bool,
+    /// Whether something has changed that may affect provisional members.
     pub(crate) needs_review: bool,
     /// Node names in the rules of the access policy.
     pub(crate) policy_names: BTreeSet<Name>,
@@ -117,93 +66,58 @@ pub(crate) struct Members {
     pub(crate) allows_provisional: Option<bool>,
 }
 
+/// Changes.
 impl Members {
-    pub(crate) fn new(network: Network) -> Self {
+    pub(crate) fn new(network: Network, stored: &StoredLedger) -> Self {
         let chain = network.chain.clone();
         let mut members = Self {
+            ledger: Ledger::restore(scope_of(&chain), stored),
             network,
+            importer: Importer::default(),
             chains: BTreeMap::new(),
-            revocations: BTreeMap::new(),
-            demotions: BTreeMap::new(),
-            untracked_revocations: 0,
+            known: BTreeMap::new(),
             book: AddressBook::default(),
             listed: BTreeMap::new(),
-            invites: BTreeMap::new(),
-            suspended: BTreeSet::new(),
+            changes: Changes::default(),
+            has_lacked_ledger: false,
             needs_review: false,
             policy_names: BTreeSet::new(),
             allows_provisional: None,
         };
         members.note_chain(chain);
+        members.refresh();
         members
     }
 
-    pub(crate) fn own(&self) -> &Chain {
-        &self.network.chain
-    }
-
-    /// Those of our revisions in which peers can read our credential.
-    pub(crate) fn usable(&self, supported: Revisions) -> Revisions {
-        supported.at_least(self.own().revision())
-    }
-
-    pub(crate) fn id(&self) -> NetworkId {
-        self.network.id()
-    }
-
-    pub(crate) fn range(&self) -> Ipv4Net {
-        self.own().claims().ipv4.trunc()
-    }
-
-    /// Whether this is a mesh address.
-    pub(crate) fn is_inside(&self, ip: IpAddr) -> bool {
-        self.own().claims().is_of_network(&ip.into())
-    }
-
-    /// Adds a verified credential. Returns true if it takes precedence over the known one.
-    pub(crate) fn note_chain(&mut self, chain: Chain) -> bool {
+    /// Adds a verified credential, unless we know a better one of its node.
+    pub(crate) fn note_chain(&mut self, chain: Chain) {
         let node = chain.claims().node;
-        let better = self
-            .chains
-            .get(&node)
-            .is_none_or(|known| self.outranks(&chain, known));
-        if better {
-            self.book.remove(node);
-            self.needs_review = true;
-            self.suspended.remove(&node);
-            if self.suspends(&chain) {
-                self.suspended.insert(node);
-            }
-            if !self.is_revoked(&chain) {
-                self.book.claim(
-                    node,
-                    chain.claims().precedence(),
-                    &chain.claims().exclusive_prefixes(),
-                );
-            }
-            self.chains.insert(node, chain);
+        if !chain.claims().roles.has_lease() && !self.ledger.verdict().is_upgraded {
+            self.importer.note_credential(&chain);
         }
-        better
+
+        let known = self.chains.get(&node);
+        if known.is_none_or(|known| self.outranks(&chain, known)) {
+            self.chains.insert(node, chain);
+            self.needs_review = true;
+            self.review(node);
+        }
     }
 
-    /// Whether the first of two credentials of a node takes precedence. Those of a revoked or
-    /// demoted admin rank lowest, then provisional ones, those signed by the root key highest, and
-    /// otherwise the higher serial wins. A permanent member never becomes ephemeral.
+    /// Whether the first of two credentials of a node is the better one.
     pub(crate) fn outranks(&self, first: &Chain, second: &Chain) -> bool {
         let rank = |chain: &Chain| {
             let Claims { roles, serial, .. } = *chain.claims();
+            let has_guarantor = !self.ledger.is_former_admin(&chain.guarantor());
             (
-                !self.signer_is_revoked(chain),
+                has_guarantor,
                 !roles.is_provisional,
-                chain.is_of_root(),
-                !roles.is_ephemeral,
+                !roles.has_lease(),
                 serial,
             )
         };
-        // Two admins may use the same serial for one node. Then any order will do that all nodes
-        // compute alike.
-        rank(first)
-            .cmp(&rank(second))
+        let order = rank(first).cmp(&rank(second));
+        order
             .then_with(|| first.encode().cmp(&second.encode()))
             .is_gt()
     }
@@ -217,242 +131,347 @@ impl Members {
             .unwrap_or(shown)
     }
 
-    /// Forgets the credential of a node. Its revocation, if any, stays.
+    /// Forgets the credential of a node. What the ledger says about it stays.
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.chains.remove(node);
-        self.suspended.remove(node);
-        self.book.remove(*node);
+        self.needs_review = true;
+        self.review(*node);
     }
 
     /// Replaces our own credential.
     pub(crate) fn adopt(&mut self, chain: Chain) {
+        let own = chain.claims().node;
         self.network.chain = chain.clone();
+        self.chains.remove(&own);
         self.note_chain(chain);
     }
 
-    /// Adds a revocation from a record. `serial` is that of the signer's credential.
-    pub(crate) fn note_revocation(&mut self, node: NodeId, by: NodeId, serial: u64, by_root: bool) {
-        let revocation = self.revocations.entry(node).or_default();
-        revocation.by_itself |= by == node;
-        if by != node {
-            let known = revocation.admins.entry(by).or_default();
-            *known = serial.max(*known);
+    /// Applies the changes of the ledger.
+    pub(crate) fn refresh(&mut self) {
+        let Changes {
+            mut nodes,
+            offices,
+            invites,
+            guests,
+            versions,
+            network_key,
+            setbacks,
+        } = self.ledger.take_changes();
+
+        if offices {
+            nodes.extend(self.ledger.verdict().offices.keys());
         }
-        revocation.by_root |= by_root;
-        self.needs_review = true;
-        self.rebuild_book();
-    }
-
-    fn rebuild_book(&mut self) {
-        let mut book = AddressBook::default();
-        for claims in self.iter() {
-            book.claim(
-                claims.node,
-                claims.precedence(),
-                &claims.exclusive_prefixes(),
-            );
+        if offices || invites || setbacks {
+            let is_outside = |node: &&NodeId| self.ledger.machine_of(node).is_none();
+            nodes.extend(self.chains.keys().filter(is_outside));
         }
-        self.book = book;
+        self.needs_review |= !nodes.is_empty();
+        nodes.into_iter().for_each(|node| self.review(node));
+
+        // The invite of a provisional member arrives without a change of its claims.
+        let lacks_ledger = self.lacks_ledger();
+        if std::mem::replace(&mut self.has_lacked_ledger, lacks_ledger) != lacks_ledger {
+            self.changes.nodes.insert(self.own_id());
+        }
+
+        let changes = &mut self.changes;
+        changes.offices |= offices;
+        changes.invites |= invites;
+        changes.guests |= guests;
+        changes.versions |= versions;
+        changes.network_key |= network_key;
+        changes.setbacks |= setbacks;
     }
 
-    /// Number of known revocations. Revocations of one node count once if it left by itself, once
-    /// if any admin revoked it, and once if the root key did. The number only grows, and nodes that
-    /// know the same revocations have the same number.
-    pub(crate) fn revocation_count(&self) -> u32 {
-        let count = |revocation: &Revocation| {
-            let Revocation {
-                by_itself,
-                by_root,
-                admins,
-            } = revocation;
-            u32::from(*by_itself) + u32::from(!admins.is_empty()) + u32::from(*by_root)
+    /// What has changed since the last call.
+    pub(crate) fn take_changes(&mut self) -> Changes {
+        std::mem::take(&mut self.changes)
+    }
+
+    /// Finds the claims and the status of one node again.
+    fn review(&mut self, node: NodeId) {
+        let known = self.find(node);
+        // A revoked public member may be unknown here, and still have a place.
+        let is_unknown_and_removed = known.is_none() && self.is_removed(&node);
+        if self.known.get(&node) == known.as_ref() && !is_unknown_and_removed {
+            return;
+        }
+
+        self.book.remove(node);
+        if let Some(Known {
+            claims,
+            status: Status::Member,
+        }) = &known
+        {
+            self.book
+                .claim(node, claims.precedence(), &claims.exclusive_prefixes());
+        }
+        match known {
+            Some(known) => self.known.insert(node, known),
+            None => self.known.remove(&node),
         };
-        self.revocations
-            .values()
-            .map(count)
-            .fold(self.untracked_revocations, u32::saturating_add)
+        self.changes.nodes.insert(node);
     }
 
-    /// Whether a credential is invalid because the node left or was revoked, or because the admin
-    /// that signed it was revoked or demoted. Only the root key can revoke an admin. A suspended
-    /// provisional member counts as revoked.
-    pub(crate) fn is_revoked(&self, chain: &Chain) -> bool {
-        let is_suspended = chain.is_provisional() && self.suspended.contains(&chain.claims().node);
-        is_suspended || self.is_revoked_itself(chain.claims()) || self.signer_is_revoked(chain)
-    }
-
-    /// Whether a node has revoked itself.
-    pub(crate) fn has_left(&self, node: &NodeId) -> bool {
-        self.revocations
-            .get(node)
-            .is_some_and(|revocation| revocation.by_itself)
-    }
-
-    /// Whether the node itself left or was revoked, so that no new credential can restore it.
-    /// Revocations by an admin that the root key revoked or demoted do not count, because that
-    /// admin could continue to issue them.
-    pub(crate) fn is_revoked_itself(&self, claims: &Claims) -> bool {
-        self.has_left(&claims.node) || self.is_revoked_by_others(&claims.node, claims.roles.admin)
-    }
-
-    /// Whether others have revoked a node. If it is an admin, the credentials that it signed are
-    /// then invalid too, unlike after it left by itself.
-    pub(crate) fn is_revoked_by_others(&self, node: &NodeId, is_admin: bool) -> bool {
-        let Some(own) = self.revocations.get(node) else {
-            return false;
+    fn find(&self, node: NodeId) -> Option<Known> {
+        let chain = self.chains.get(&node);
+        let claims = match self.ledger.machine_of(&node) {
+            // An ephemeral machine exists only while it runs.
+            Some(machine) if !machine.is_ephemeral || chain.is_some() => {
+                self.claims_in(machine, node)
+            }
+            Some(_) | None => {
+                let mut claims = chain?.claims().clone();
+                claims.roles.admin = false;
+                claims
+            }
         };
-        let by_admin = || {
-            own.admins
-                .iter()
-                .any(|(admin, serial)| self.may_revoke(admin, *serial))
+
+        // This node never doubts itself: it may only lack some entries.
+        let status = match node == self.own_id() {
+            true if self.is_removed(&node) => Status::Refused,
+            true => Status::Member,
+            false => self.status_of(&node, chain),
         };
-        own.by_root || (!is_admin && by_admin())
+        Some(Known { claims, status })
     }
 
-    /// Whether a member may know more about a node that was revoked by admins but not by the root
-    /// key: those admins may have been revoked themselves. This is only assumed of members whose
-    /// credential the root key signed, and not of those admins.
-    pub(crate) fn may_know_better(&self, member: &NodeId, revoked: &NodeId) -> bool {
-        let Some(revocation) = self.revocations.get(revoked) else {
-            return false;
+    /// The claims of a machine's present or former keys.
+    pub(crate) fn claims_in(&self, machine: &Machine, node: NodeId) -> Claims {
+        let network = self.id();
+        let mut claims = Claims {
+            network,
+            node,
+            noise_key: machine.keys.noise_key,
+            name: machine.name.clone(),
+            former_name: machine.former_name.clone(),
+            ipv4: Ipv4Net::new_assert(machine.ipv4, self.range().prefix_len()),
+            kept_ipv6: Some(machine.ipv6)
+                .filter(|ipv6| *ipv6 != wire::address::ipv6_address(&network, &node)),
+            prefixes: vec![],
+            tags: vec![],
+            services: vec![],
+            roles: Roles {
+                admin: self.ledger.is_admin(&node),
+                admission: self.admission_of_invited(),
+                is_ephemeral: machine.is_ephemeral,
+                needs_ledger: true,
+                ..Roles::default()
+            },
+            serial: machine.serial,
+            not_before_s: machine.joined_s,
+            expires_s: NEVER_S,
+            invite: None,
         };
-        let is_final =
-            revocation.by_itself || revocation.by_root || revocation.admins.contains_key(member);
-        !is_final && self.chains.get(member).is_some_and(Chain::is_of_root)
+
+        for item in self.ledger.items_of(machine).cloned() {
+            match item {
+                Item::Tag(tag) => claims.tags.push(tag),
+                Item::Service(name) => claims.services.push(name),
+                Item::Prefix(prefix) => claims.prefixes.push(prefix),
+            }
+        }
+        claims
     }
 
-    /// Whether the root key has revoked or demoted the admin that signed a credential, or voided
-    /// the credential itself.
-    pub(crate) fn signer_is_revoked(&self, chain: &Chain) -> bool {
-        chain
-            .admin()
-            .is_some_and(|admin| self.is_revoked_by_root(&admin.node))
-            || self.is_void(chain)
+    pub(crate) fn admission_of_invited(&self) -> Admission {
+        if self.is_open() {
+            Admission::Invited
+        } else {
+            Admission::Private
+        }
     }
 
-    fn may_revoke(&self, admin: &NodeId, serial: u64) -> bool {
-        !self.is_revoked_by_root(admin) && !self.is_void_serial(admin, serial)
-    }
-
-    fn is_revoked_by_root(&self, node: &NodeId) -> bool {
-        self.revocations
-            .get(node)
-            .is_some_and(|revocation| revocation.by_root)
-    }
-
-    /// Nodes whose revocation is only valid because of this admin.
-    pub(crate) fn revoked_only_by(&self, admin: &NodeId) -> Vec<NodeId> {
-        let is_only = |revocation: &Revocation| {
-            let valid = revocation
-                .admins
-                .iter()
-                .filter(|(by, serial)| self.may_revoke(by, **serial));
-            valid.map(|(by, _)| by).eq([admin]) && !revocation.by_itself && !revocation.by_root
+    /// The status of a node with this credential.
+    pub(crate) fn status_of(&self, node: &NodeId, chain: Option<&Chain>) -> Status {
+        let is_member = match (self.ledger.standing(node, chain), chain) {
+            (Standing::Undecided, _) => return Status::Undecided,
+            (Standing::Member(_) | Standing::Leased, _) => true,
+            (Standing::Pending(_), Some(chain)) => self.objection(chain).is_none(),
+            (Standing::PendingInRecords, Some(chain)) => {
+                if !self.importer.admits(chain) {
+                    // The record of its admission may be on its way.
+                    return Status::Undecided;
+                }
+                self.objection(chain).is_none()
+            }
+            (Standing::Refused | Standing::Pending(_) | Standing::PendingInRecords, _) => false,
         };
-        // Its revocations of other admins were never valid.
-        let revoked = self
-            .revocations
-            .iter()
-            .filter(|(node, it)| is_only(it) && !self.has_admin_role(node));
-        revoked.map(|(node, _)| *node).collect()
+        if is_member {
+            Status::Member
+        } else {
+            Status::Refused
+        }
+    }
+}
+
+/// This node.
+impl Members {
+    /// Our credential, which handshakes show. Its claims may be outdated.
+    pub(crate) fn credential(&self) -> &Chain {
+        &self.network.chain
     }
 
-    /// Whether an admin has revoked any node.
-    pub(crate) fn has_revoked_others(&self, admin: &NodeId) -> bool {
-        self.revocations
-            .values()
-            .any(|revocation| revocation.admins.contains_key(admin))
+    pub(crate) fn own_id(&self) -> NodeId {
+        self.credential().claims().node
     }
 
+    /// Our present claims.
+    pub(crate) fn own(&self) -> &Claims {
+        self.claims_of(&self.own_id())
+            .unwrap_or(self.credential().claims())
+    }
+
+    /// Whether our ledger lacks the entry on which our own membership rests. It then lacks the
+    /// earlier revocations too.
+    pub(crate) fn lacks_ledger(&self) -> bool {
+        let own = self.own_id();
+        self.ledger.machine_of(&own).is_none()
+            && self.ledger.standing(&own, Some(self.credential())) == Standing::Undecided
+    }
+
+    /// Those of our revisions in which peers can read our credential.
+    pub(crate) fn usable(&self, supported: Revisions) -> Revisions {
+        supported.at_least(self.credential().revision())
+    }
+
+    pub(crate) fn id(&self) -> NetworkId {
+        self.network.id()
+    }
+
+    pub(crate) fn range(&self) -> Ipv4Net {
+        self.ledger.scope().range
+    }
+
+    /// Whether this is a mesh address.
+    pub(crate) fn is_inside(&self, ip: IpAddr) -> bool {
+        self.credential().claims().is_of_network(&ip.into())
+    }
+}
+
+/// Any node.
+impl Members {
+    /// The credential that a node has shown.
     pub(crate) fn chain(&self, node: &NodeId) -> Option<&Chain> {
         self.chains.get(node)
     }
 
-    /// The credentials of all nodes, also of former members.
+    /// The credentials that nodes have shown.
     pub(crate) fn chains(&self) -> impl Iterator<Item = &Chain> {
         self.chains.values()
     }
 
-    /// The claims in a node's credential; `None` if it is not a member.
+    /// The claims of a member; `None` for other nodes.
     pub(crate) fn credentials(&self, node: &NodeId) -> Option<&Claims> {
-        let chain = self.chain(node)?;
-        (!self.is_revoked(chain)).then(|| chain.claims())
+        let known = self.known.get(node)?;
+        (known.status == Status::Member).then_some(&known.claims)
     }
 
-    /// Whether a node is an admin now: it has neither left, nor been revoked or demoted.
+    /// The claims of any node that we know, also of a former member.
+    pub(crate) fn claims_of(&self, node: &NodeId) -> Option<&Claims> {
+        Some(&self.known.get(node)?.claims)
+    }
+
+    /// The id of a node's machine in the ledger.
+    pub(crate) fn machine_id(&self, node: &NodeId) -> NodeId {
+        self.ledger
+            .machine_of(node)
+            .map_or(*node, |machine| machine.id)
+    }
+
+    /// Whether a node is an admin now.
     pub(crate) fn is_admin(&self, node: &NodeId) -> bool {
         self.credentials(node)
             .is_some_and(|claims| claims.roles.admin)
     }
 
-    /// Whether a node's credential has the admin role, even if it was revoked.
-    pub(crate) fn has_admin_role(&self, node: &NodeId) -> bool {
-        self.chain(node)
-            .is_some_and(|chain| chain.claims().roles.admin)
+    /// The present admins, in the order of their ids.
+    pub(crate) fn admins(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let nodes = self.ledger.verdict().offices.keys().copied();
+        nodes.filter(|node| self.is_admin(node))
+    }
+
+    /// The credential with which an admin signs those of others.
+    pub(crate) fn admin_credential(&self, admin: NodeId) -> Option<Chain> {
+        let shown = self.chain(&admin).filter(|chain| chain.is_of_root());
+        shown
+            .cloned()
+            .or_else(|| self.ledger.granted_credential(admin))
     }
 
     /// Whether we know a node to be ephemeral.
     pub(crate) fn is_ephemeral(&self, node: &NodeId) -> bool {
-        self.chain(node)
-            .is_some_and(|chain| chain.claims().roles.is_ephemeral)
+        self.claims_of(node)
+            .is_some_and(|claims| claims.roles.is_ephemeral)
     }
 
     /// The ephemeral nodes, including revoked ones.
     pub(crate) fn ephemerals(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.chains
-            .iter()
-            .filter(|(_, chain)| chain.claims().roles.is_ephemeral)
-            .map(|(node, _)| *node)
+        let claims = self.known.values().map(|known| &known.claims);
+        claims.filter(|it| it.roles.is_ephemeral).map(|it| it.node)
     }
 
-    /// Whether we know a node's credential to be revoked. If an admin revokes another admin without
-    /// the root key, that has no effect.
+    /// Whether a node gets no session.
     pub(crate) fn is_former(&self, node: &NodeId) -> bool {
-        self.chain(node).is_some_and(|chain| self.is_revoked(chain))
+        let known = self.known.get(node);
+        known.map_or_else(|| self.is_removed(node), |it| it.status == Status::Refused)
     }
 
-    /// A node's name, or its short id if we do not have its credential.
-    pub(crate) fn name_of(&self, node: &NodeId) -> Name {
-        let short = || node.short().parse().expect("base32 digits make a label");
-        self.chain(node)
-            .map_or_else(short, |chain| chain.claims().name.clone())
-    }
-
-    /// Whether it is this admin's task to sign the successor of a credential. An ephemeral member
-    /// does not live long enough to wait for a particular admin.
-    pub(crate) fn signs(&self, chain: &Chain) -> bool {
-        match chain.admin() {
-            Some(_) if chain.is_provisional() => false,
-            Some(_) if chain.claims().roles.is_ephemeral => true,
-            Some(admin) => admin.node == self.own().claims().node,
-            None => self.network.root.is_some(),
+    /// Whether these keys have left, or were revoked or replaced.
+    pub(crate) fn is_removed(&self, node: &NodeId) -> bool {
+        match self.ledger.machine_of(node) {
+            Some(it) => it.keys.node != *node || it.state != MachineState::Member,
+            None => self.ledger.verdict().revoked_keys.contains(node),
         }
     }
 
-    /// All nodes with a valid credential, including this one, in the order of their ids.
+    /// A node's name, or its short id if we do not know it.
+    pub(crate) fn name_of(&self, node: &NodeId) -> Name {
+        let in_ledger = || self.ledger.machine_of(node).map(|machine| &machine.name);
+        let name = self.claims_of(node).map(|it| &it.name).or_else(in_ledger);
+        let short = || node.short().parse().expect("base32 digits make a label");
+        name.cloned().unwrap_or_else(short)
+    }
+
+    /// The admin that has admitted a node; `None` for the root key.
+    pub(crate) fn admitter_of(&self, node: &NodeId) -> Option<NodeId> {
+        match self.ledger.machine_of(node) {
+            Some(machine) => machine.admitted_by,
+            None => self.chain(node)?.admin().map(|admin| admin.node),
+        }
+    }
+
+    /// Whether this admin acts for a member before the others do.
+    pub(crate) fn is_responsible_for(&self, node: &NodeId) -> bool {
+        match self.ledger.machine_of(node).filter(|it| !it.is_ephemeral) {
+            Some(Machine {
+                admitted_by: Some(admin),
+                ..
+            }) => *admin == self.own_id(),
+            Some(_) => self.network.root.is_some(),
+            // An ephemeral member does not live long enough to wait for a particular admin.
+            None => self.is_ephemeral(node),
+        }
+    }
+
+    /// All members, including this one, in the order of their ids.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Claims> {
-        self.chains
-            .values()
-            .filter(|chain| !self.is_revoked(chain))
-            .map(Chain::claims)
+        self.with_status(Status::Member)
     }
 
-    /// Former members.
+    /// The nodes that get no session.
     pub(crate) fn revoked(&self) -> impl Iterator<Item = &Claims> {
-        self.chains
-            .values()
-            .filter(|chain| self.is_revoked(chain))
-            .map(Chain::claims)
+        self.with_status(Status::Refused)
     }
 
-    /// The credentials that an admin has signed.
-    pub(crate) fn chains_signed_by(&self, admin: NodeId) -> Vec<Chain> {
-        let is_signed = |chain: &&Chain| {
-            !chain.is_provisional() && chain.admin().is_some_and(|a| a.node == admin)
-        };
-        self.chains.values().filter(is_signed).cloned().collect()
+    pub(crate) fn with_status(&self, status: Status) -> impl Iterator<Item = &Claims> {
+        let known = self.known.values().filter(move |it| it.status == status);
+        known.map(|known| &known.claims)
     }
+}
 
+/// Names and addresses.
+impl Members {
     /// Prefixes outside the network's own, and the nodes whose credentials permit them to route
     /// each of them, in order.
     pub(crate) fn routers(&self) -> BTreeMap<IpNet, Vec<NodeId>> {
@@ -467,7 +486,7 @@ impl Members {
 
     /// The first of the network's own prefixes that overlaps with a prefix.
     pub(crate) fn overlapping_network(&self, prefix: &IpNet) -> Option<IpNet> {
-        let prefixes = self.own().claims().network_prefixes();
+        let prefixes = self.own().network_prefixes();
         prefixes
             .into_iter()
             .find(|own| own.contains(prefix) || prefix.contains(own))
@@ -485,32 +504,6 @@ impl Members {
         self.book.owner(prefix) == Some(*node) && !self.is_enclosed(prefix, node)
     }
 
-    /// Whether a prefix of an ephemeral member lies in a guest block that another node has got
-    /// while it was away.
-    fn is_enclosed(&self, prefix: IpNet, node: &NodeId) -> bool {
-        let claims = self.chain(node).map(Chain::claims);
-        let Some(claims) = claims.filter(|it| it.roles.is_ephemeral && prefix.addr().is_ipv4())
-        else {
-            return false;
-        };
-        let blocks = std::iter::successors(prefix.supernet(), IpNet::supernet);
-        let mut hosts = blocks.filter_map(|block| self.chain(&self.book.owner(block)?));
-        hosts.any(|host| host.claims().precedence() < claims.precedence())
-    }
-
-    /// Addresses and blocks of the network's range that are in use.
-    pub(crate) fn taken(&self) -> Taken {
-        let pools = crate::open::pools(self.range()).filter(|_| self.is_open());
-        Taken {
-            addresses: self.iter().map(|claims| claims.ipv4.addr()).collect(),
-            blocks: self
-                .iter()
-                .flat_map(Claims::guest_blocks)
-                .chain(pools)
-                .collect(),
-        }
-    }
-
     /// The node that owns a name. Services and guests are not considered.
     pub(crate) fn holder_of_name(&self, name: &Name) -> Option<NodeId> {
         self.iter()
@@ -519,21 +512,56 @@ impl Members {
             .map(|c| c.node)
     }
 
-    /// Nodes whose name or address belongs to another node.
-    pub(crate) fn losers(&self) -> Vec<NodeId> {
-        self.invited()
-            .filter(|claims| self.has_lost(claims))
-            .map(|claims| claims.node)
-            .collect()
-    }
-
     /// Whether the name or an address in these claims belongs to another node.
     pub(crate) fn has_lost(&self, claims: &Claims) -> bool {
         let is_others = |prefix: IpNet| !self.owns(&claims.node, prefix);
         self.holder_of_name(&claims.name) != Some(claims.node)
             || claims.exclusive_prefixes().into_iter().any(is_others)
     }
-}
 
-#[cfg(test)]
-mod tests;
+    /// Whether a prefix of an ephemeral member lies in a guest block that another node has got
+    /// while it was away.
+    fn is_enclosed(&self, prefix: IpNet, node: &NodeId) -> bool {
+        let claims = self.claims_of(node);
+        let Some(claims) = claims.filter(|it| it.roles.is_ephemeral && prefix.addr().is_ipv4())
+        else {
+            return false;
+        };
+        let blocks = std::iter::successors(prefix.supernet(), IpNet::supernet);
+        let mut hosts = blocks.filter_map(|block| self.claims_of(&self.book.owner(block)?));
+        hosts.any(|host| host.precedence() < claims.precedence())
+    }
+
+    /// Addresses and blocks of the network's range that are in use, or claimed in the ledger.
+    pub(crate) fn taken(&self) -> Taken {
+        let claimants = || self.iter().chain(self.held());
+        let addresses = claimants().map(|claims| claims.ipv4.addr());
+        let lost = self.ledger.displaced().map(|(.., address)| address);
+        let pools = self.ledger.scope().pools.iter().copied();
+        Taken {
+            addresses: addresses.chain(lost).collect(),
+            blocks: claimants()
+                .flat_map(Claims::guest_blocks)
+                .chain(pools)
+                .collect(),
+        }
+    }
+
+    /// The machine that claims a name in the ledger although it cannot use it: it has lost a
+    /// conflict, or we hold its revocation.
+    pub(crate) fn claimant_of_name(&self, name: &Name) -> Option<NodeId> {
+        let held = self.held().map(|claims| (claims.node, &claims.name));
+        let machines = &self.ledger.verdict().machines;
+        let lost = self.ledger.displaced();
+        let lost = lost.filter_map(|(id, name, _)| Some((machines.get(&id)?.keys.node, name)));
+        held.chain(lost)
+            .find(|(_, it)| *it == name)
+            .map(|(node, _)| node)
+    }
+
+    /// The machines whose revocation is void, but held here.
+    fn held(&self) -> impl Iterator<Item = &Claims> {
+        let undecided = self.with_status(Status::Undecided);
+        undecided.filter(|claims| self.ledger.machine_of(&claims.node).is_some())
+    }
+}

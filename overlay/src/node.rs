@@ -18,7 +18,7 @@
 //! * `peering`: sessions, and paths to other nodes. It borrows `transport`, the tables of peers and
 //!   circuits.
 //! * `directory`: records, and how they spread.
-//! * `membership`: credentials, invites, revocations and network secrets.
+//! * `membership`: the ledger, enrolments and network secrets.
 //! * `naming`: names, services, guests, and routes to subnets and exits.
 //! * `access`: the access policy, the owner's inbound filter, and the workers' filters.
 //! * `certificates`: the certificates of mesh names.
@@ -28,7 +28,7 @@
 //! changes nothing.
 //!
 //! The commands of membership are still methods of `Node`, in `administration`, `invites`, `roles`,
-//! `open`, `ephemeral` and `log`. `command` contains the errors of all commands.
+//! `root_key`, `open` and `ephemeral`. `command` contains the errors of all commands.
 
 mod access;
 mod administration;
@@ -40,7 +40,6 @@ mod command;
 mod directory;
 mod ephemeral;
 mod invites;
-mod log;
 mod membership;
 mod naming;
 mod open;
@@ -48,6 +47,7 @@ mod output;
 mod peering;
 mod presence;
 mod roles;
+mod root_key;
 mod router;
 mod status;
 
@@ -61,7 +61,7 @@ pub use certificates::{Certificate, CertificateError, SavedCertificates};
 pub use certificates::{CertificatesCommands, CertificatesQueries};
 pub(crate) use clock::ClockReading;
 pub use clock::{ClockCommands, ClockQueries};
-pub use command::{CommandError, InviteRequest, Selected};
+pub use command::{CommandError, Dismissal, InviteRequest, Selected};
 pub use directory::AppRecordError;
 pub use directory::{DirectoryCommands, DirectoryQueries};
 pub use invites::{InviteState, InviteView};
@@ -100,6 +100,7 @@ use crate::guest::Guest;
 use crate::identity::Identity;
 use crate::random::Random;
 use crate::service::PublishedService;
+use crate::state::StoredLedger;
 use crate::state::{Contact, IssuedInvite, LastSeen, Leases, Network};
 use access::Access;
 use clock::Clock;
@@ -110,11 +111,11 @@ use nat::{Remote, Source};
 use peering::{Peering, Transport};
 use registry::Zone;
 use router::{StateFiles, TableState};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::handshake::Suite;
-use wire::{InviteId, Kind, Record, Revision, Revisions};
+use wire::{Kind, Record, Revision, Revisions};
 
 /// The initial state and the settings of a Node.
 pub struct Params {
@@ -122,6 +123,8 @@ pub struct Params {
     pub identity: Identity,
     /// Its membership.
     pub network: Network,
+    /// Its ledger.
+    pub ledger: StoredLedger,
     /// Invites that it issued.
     pub invites: Vec<IssuedInvite>,
     /// Records that it held.
@@ -186,8 +189,6 @@ pub struct Node {
     certificates: Option<certificates::Certificates>,
     broadcasts: broadcast::Broadcasts,
     sweep: open::Sweep,
-    /// The ephemeral invites whose number of machines is in the log.
-    counted_invites: BTreeSet<InviteId>,
     sightings: presence::Sightings,
 }
 
@@ -195,7 +196,9 @@ impl Node {
     /// Creates a Node. At the first poll it starts handshakes with the known peers that it wants to
     /// keep.
     #[must_use]
-    pub fn new(params: Params, now: Instant) -> Self {
+    pub fn new(mut params: Params, now: Instant) -> Self {
+        let root = *params.network.chain.root();
+        params.network.secrets.add_permanent(&root);
         let mut random = Random::new(params.seed);
         // The serial starts at the current time in seconds, so that it also grows across restarts.
         let zone = Zone {
@@ -211,6 +214,7 @@ impl Node {
             now,
         );
         let peering = Peering::new(&params, &mut random, now);
+        let membership = Membership::new(&params, &mut random, now);
 
         let mut node = Self {
             clock: Clock::new(params.unix_s, now),
@@ -231,9 +235,8 @@ impl Node {
             certificates: None,
             broadcasts: broadcast::Broadcasts::default(),
             sweep: open::Sweep::default(),
-            counted_invites: BTreeSet::new(),
             sightings: presence::Sightings::new(&params.last_seen),
-            membership: Membership::new(params.network, params.invites, now),
+            membership,
             naming: Naming::new(
                 zone,
                 params.published_services,
@@ -252,7 +255,7 @@ impl Node {
 
     fn restore(
         &mut self,
-        mut records: Vec<Record>,
+        records: Vec<Record>,
         mut leases: Leases,
         contacts: &[Contact],
         now: Instant,
@@ -266,24 +269,7 @@ impl Node {
             self.directory.handle_public(self.identity.node());
         }
 
-        // Demotions come first, so that no void record takes effect even for a moment.
-        records.sort_by_key(|record| record.body().kind != Kind::Demotion);
-        // The member record of a provisional member is valid only with the records of its invite.
-        records.sort_by_key(|record| {
-            record.body().kind == Kind::Member && record.revision() > Revision::FIRST
-        });
-        for record in records {
-            self.with_directory(
-                |directory, context| directory.restore(record, context, now),
-                now,
-            );
-        }
-
-        self.with_membership(
-            |membership, context| membership.restore_reliances(context),
-            now,
-        );
-        self.restore_issued(now);
+        self.restore_records(records, now);
         self.with_directory(
             |directory, context| directory.restore_leases(leases, context, now),
             now,
@@ -301,22 +287,19 @@ impl Node {
             |directory, context| directory.publish_app_records(context, now),
             now,
         );
-        self.with_directory(
-            |directory, context| directory.reveal_own_records(context, now),
-            now,
-        );
 
         let known = self.directory.known_shard();
-        let network_s = self.network_s(now);
+        let system_s = self.clock.system_s(now);
         // Callers may read the zone before the first poll. The next one is due without a pause.
         self.with_naming(
-            |naming, context| naming.make_zone(context, known, network_s),
+            |naming, context| naming.make_zone(context, known, system_s),
             now,
         );
 
         self.run_access(now);
         self.access_mut().report_policy(now);
         self.start_open_network(now);
+        self.review_upgrade(now);
 
         for output in std::mem::take(&mut self.outputs) {
             // The caller starts with the current state, but changes must still reach the disk.
@@ -326,6 +309,35 @@ impl Node {
         }
         self.outputs_for_programs.clear();
         self.naming.resend_routes();
+    }
+
+    /// Applies the stored records. Those of version 0.2 come first, because they may say who the
+    /// members are.
+    fn restore_records(&mut self, mut records: Vec<Record>, now: Instant) {
+        // The member record of a provisional member is valid only with the records of its invite.
+        records.sort_by_key(|it| it.body().kind == Kind::Member && it.revision() > Revision::FIRST);
+        let (old, new) = records
+            .into_iter()
+            .partition(|it| it.revision() < Revision::NINTH);
+        let restore = |node: &mut Self, records: Vec<Record>| {
+            for record in records {
+                node.with_directory(
+                    |directory, context| directory.restore(record, context, now),
+                    now,
+                );
+            }
+        };
+
+        restore(self, old);
+        self.with_membership(|membership, _| membership.end_restoring(), now);
+        self.with_membership(
+            |membership, context| membership.store_first_entries(context),
+            now,
+        );
+        restore(self, new);
+
+        // We have no member record of a machine that has never run.
+        self.refresh_peers(now);
     }
 
     /// Handles input that a worker could not decide.

@@ -1,11 +1,12 @@
-//! The current network secret and previous ones.
+//! The current network secret, previous ones, and the permanent one.
 //!
 //! A member that was offline during a revocation returns with a previous secret. It can still
-//! connect with that, within narrow limits, and then receives the latest one. Therefore a limited
-//! number of previous secrets is kept. They do not expire, because a wrong clock would then lock
-//! such a member out.
+//! connect with that, within narrow limits, and then receives the latest one. If its peers no longer
+//! have that secret, it uses the permanent one, within the same limits. None of them proves
+//! membership.
 
 use crate::limits::EARLIER_SECRETS_MAX;
+use crate::limits::PERMANENT_SECRET_INTERVAL;
 use wire::NetworkSecret;
 
 /// A secret that was replaced.
@@ -23,6 +24,8 @@ pub struct Secrets {
     current: NetworkSecret,
     /// The latest first, at most [`EARLIER_SECRETS_MAX`].
     earlier: Vec<PreviousSecret>,
+    /// See [`NetworkSecret::permanent`]. It is not stored.
+    permanent: Option<NetworkSecret>,
 }
 
 impl Secrets {
@@ -32,12 +35,31 @@ impl Secrets {
         Self {
             current,
             earlier: vec![],
+            permanent: None,
         }
     }
 
     pub(crate) fn with_earlier(current: NetworkSecret, mut earlier: Vec<PreviousSecret>) -> Self {
         earlier.truncate(EARLIER_SECRETS_MAX);
-        Self { current, earlier }
+        Self {
+            earlier,
+            ..Self::new(current)
+        }
+    }
+
+    /// Adds the permanent secret of the network with this root key.
+    pub(crate) fn add_permanent(&mut self, root: &[u8; 32]) {
+        self.permanent = Some(NetworkSecret::permanent(root));
+    }
+
+    pub(crate) fn permanent(&self) -> Option<&NetworkSecret> {
+        self.permanent.as_ref()
+    }
+
+    /// The permanent secret, if the attempt with this number should use it. Attempt 0 does not.
+    pub(crate) fn permanent_for(&self, attempt: usize) -> Option<&NetworkSecret> {
+        let is_due = (attempt + 1).is_multiple_of(PERMANENT_SECRET_INTERVAL);
+        self.permanent().filter(|_| is_due)
     }
 
     /// The secret in use.
@@ -50,16 +72,19 @@ impl Secrets {
         &self.earlier
     }
 
-    /// All secrets, the one in use first.
+    /// All secrets: the one in use, previous ones, and the permanent one.
     pub fn all(&self) -> impl Iterator<Item = &NetworkSecret> {
-        std::iter::once(&self.current).chain(self.earlier.iter().map(|earlier| &earlier.secret))
+        let earlier = self.earlier.iter().map(|earlier| &earlier.secret);
+        std::iter::once(&self.current)
+            .chain(earlier)
+            .chain(&self.permanent)
     }
 
     /// The secret for an attempt with this number, if attempts try all of them in turn. Attempt 0
     /// uses the current one.
     pub(crate) fn in_turn(&self, attempt: usize) -> &NetworkSecret {
         self.all()
-            .nth(attempt % (self.earlier.len() + 1))
+            .nth(attempt % self.all().count())
             .unwrap_or(&self.current)
     }
 

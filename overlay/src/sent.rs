@@ -80,6 +80,8 @@ pub(crate) fn kind_of(message: &Message) -> &'static str {
         Message::Duplicate => "duplicate",
         Message::Rename { .. } => "rename",
         Message::Certificate(_) => "certificate",
+        Message::Ledger(_) => "ledger",
+        Message::WantCredential | Message::Credential { .. } => "credential",
     }
 }
 

@@ -1,19 +1,21 @@
-//! State that survives a restart: eleven files, each of which is one canonical CBOR value.
+//! State that survives a restart: twelve files, each of which is one canonical CBOR value.
 //!
 //! The caller writes the files and verifies their integrity, so this module only decodes complete
 //! contents. Keys and secrets are in `identity`, `network` and `invites`. `services`, `guests` and
 //! `app-records` contain what the user and programs have published and added on this machine.
-//! `records`, `contacts`, `leases`, `last-seen` and `certificates` can be received again from other
+//! `ledger`, `records`, `contacts`, `leases`, `last-seen` and `certificates` can be received again from other
 //! nodes.
 
 mod lease;
 
 pub use lease::{Leases, decode_leases, encode_leases};
+pub use ledger::StoredLedger;
 pub use wire::enrolment::Contact;
 
 use crate::identity::Identity;
 use crate::secrets::{PreviousSecret, Secrets};
 use ed25519_dalek::{SIGNATURE_LENGTH, SigningKey};
+use ledger::Entry;
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -31,6 +33,8 @@ pub enum StateFile {
     Network,
     /// Invites that we issued.
     Invites,
+    /// The entries of the ledger, and this node's holds.
+    Ledger,
     /// All records.
     Records,
     /// Addresses where peers were reached.
@@ -58,6 +62,7 @@ impl StateFile {
             Self::Identity => "identity",
             Self::Network => "network",
             Self::Invites => "invites",
+            Self::Ledger => "ledger",
             Self::Records => "records",
             Self::Contacts => "contacts",
             Self::Services => "services",
@@ -157,7 +162,7 @@ impl Identity {
 pub struct Network {
     /// The network's name.
     pub name: Name,
-    /// Our credential.
+    /// Our credential, for handshakes. The ledger may have changed its name, address and role.
     pub chain: Chain,
     /// The current network secret and previous ones.
     pub secrets: Secrets,
@@ -166,9 +171,9 @@ pub struct Network {
     pub root: Option<SigningKey>,
     /// Whether a copy of the root key was ever printed.
     pub has_root_copy: bool,
-    /// The former id of this machine, if it replaced its keys without needing an invite. That node
-    /// must be revoked.
-    pub replaces: Option<NodeId>,
+    /// The entries that make this node a member, if it has signed them with the root key before its
+    /// first start: as the founder, or as its own successor.
+    pub entries: Vec<Entry>,
     /// The number of the latest version of the access policy, if there is one. Without that
     /// version, the node denies everything.
     pub policy_number: Option<u64>,
@@ -195,10 +200,13 @@ struct NetworkForm {
     /// `Some(true)` or `None`.
     #[n(7)]
     has_root_copy: Option<bool>,
+    /// Only version 0.2 has used this.
     #[n(8)]
     replaces: Option<NodeId>,
     #[n(9)]
     policy_number: Option<u64>,
+    #[n(10)]
+    entries: Option<Vec<ByteVec>>,
 }
 
 impl Network {
@@ -223,8 +231,10 @@ impl Network {
             root: self.root.as_ref().map(|root| root.to_bytes().into()),
             earlier: (!earlier.is_empty()).then(|| earlier.iter().map(stored).collect()),
             has_root_copy: self.has_root_copy.then_some(true),
-            replaces: self.replaces,
+            replaces: None,
             policy_number: self.policy_number,
+            entries: (!self.entries.is_empty())
+                .then(|| self.entries.iter().map(Entry::encode).collect()),
         };
         encode(&form)
     }
@@ -254,6 +264,9 @@ impl Network {
             return Err(StateError::Credential);
         }
 
+        let entries = form.entries.iter().flatten();
+        let entries: Result<_, _> = entries.map(|it| Entry::verify(it, &form.id)).collect();
+
         let current = NetworkSecret::new(form.epoch, form.secret.into());
         let previous = |(epoch, secret, until_s): (u32, ByteArray<32>, u64)| PreviousSecret {
             secret: NetworkSecret::new(epoch, secret.into()),
@@ -272,7 +285,7 @@ impl Network {
             secrets: Secrets::with_earlier(current, earlier),
             root,
             has_root_copy: form.has_root_copy == Some(true),
-            replaces: form.replaces,
+            entries: entries.map_err(|_| StateError::Credential)?,
             policy_number: form.policy_number,
         })
     }
@@ -308,11 +321,10 @@ pub struct IssuedInvite {
     /// The IPv4 mesh address that it assigns.
     #[n(5)]
     pub ipv4: Option<u32>,
-    /// The node that used it, if it is for one machine. Records count the uses of other invites.
+    /// The node that used it in version 0.2, if it is for one machine.
     #[n(6)]
     pub used_by: Option<NodeId>,
-    /// The credential that this node received, so that it is known before the node's first record
-    /// arrives, even after a restart.
+    /// Only version 0.2 has used this.
     #[n(7)]
     pub chain: Option<ByteVec>,
     /// The service names that it delegates, if any.
@@ -331,9 +343,12 @@ pub struct IssuedInvite {
     /// How many machines may use it: `None` for one, and 0 for any number.
     #[n(12)]
     pub uses: Option<u32>,
-    /// `Some(true)` if it was cancelled on this machine, or else `None`.
+    /// `Some(true)` if it was cancelled before it had an entry, or else `None`.
     #[n(13)]
     pub is_cancelled: Option<bool>,
+    /// Its entry in the ledger; `None` if version 0.2 has made it, and it has none yet.
+    #[n(14)]
+    pub entry: Option<wire::EntryId>,
 }
 
 impl IssuedInvite {
@@ -359,6 +374,14 @@ pub struct LastSeen {
     /// Seconds since 1970.
     #[n(1)]
     pub unix_s: u64,
+}
+
+/// Decodes [`StateFile::Ledger`].
+///
+/// # Errors
+/// [`StateError::Malformed`].
+pub fn decode_ledger(bytes: &[u8]) -> Result<StoredLedger, StateError> {
+    Ok(cbor::decode(bytes)?)
 }
 
 /// Encodes [`StateFile::Records`].
@@ -421,6 +444,7 @@ mod tests {
                 .collect()
         };
         let first = *network.secrets.current().bytes();
+        network.entries.clear();
         // An array of six elements is the format from before epochs existed.
         assert_eq!(network.encode()[0], 0x86);
         assert_eq!(epochs(&network), [(1, first)]);
@@ -461,6 +485,7 @@ mod tests {
             is_ephemeral: None,
             uses: None,
             is_cancelled: None,
+            entry: None,
         };
         let read = decode::<IssuedInvite>(&encode(&vec![invite.clone()])).unwrap();
         assert_eq!(read[0].address(), Some(Ipv4Addr::new(10, 7, 0, 9)));

@@ -114,6 +114,37 @@ pub fn merge(
     (merged, conflicts)
 }
 
+/// The files that differ from `before`, with an empty text for each that is removed.
+#[must_use]
+pub fn changes(before: &PolicyFiles, after: &PolicyFiles) -> PolicyFiles {
+    let names = names(before, after).into_iter();
+    let changed = names.filter(|name| before.get(*name) != after.get(*name));
+    changed
+        .map(|name| (name.clone(), after.get(name).cloned().unwrap_or_default()))
+        .collect()
+}
+
+/// A copy of `ours` that allows only what `theirs` allow too. Settings and DNS entries stay.
+#[must_use]
+pub fn intersection(ours: &PolicyFiles, theirs: &PolicyFiles) -> PolicyFiles {
+    let mut files = ours.clone();
+    for name in changes(ours, theirs).into_keys() {
+        let [our, their] = [ours, theirs].map(|files| text(files, &name));
+        let common = if name == RULES {
+            merge::intersect(our, their).unwrap_or_else(|| our.to_owned())
+        } else if is_rego(&name) {
+            String::new()
+        } else if guest_of(&name).is_some() {
+            let tags = our.lines().filter(|tag| their.lines().any(|it| it == *tag));
+            tags.map(|tag| format!("{tag}\n")).collect()
+        } else {
+            continue;
+        };
+        files = with(&files, &name, &common);
+    }
+    files
+}
+
 /// One line for each difference. Removals start with `-`, additions with `+`.
 #[must_use]
 pub fn differences(before: &PolicyFiles, after: &PolicyFiles) -> Vec<String> {

@@ -9,37 +9,56 @@ use crate::limits::HEADS_MAX;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use wire::policy::{PolicyChunk, PolicyFiles, PolicyVersion};
-use wire::{ChunkId, NetworkId};
+use wire::ChunkId;
+use wire::policy::{PolicyFiles, PolicyVersion};
 
-/// All complete versions that a node holds.
+/// The versions that count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
     versions: BTreeMap<ChunkId, Arc<PolicyVersion>>,
 }
 
 impl History {
-    /// The history that consists of these chunks. Versions that `self` contains are not verified
-    /// again.
+    /// The history of these versions.
     #[must_use]
-    pub fn updated(&self, chunks: impl Iterator<Item = PolicyChunk>, network: &NetworkId) -> Self {
-        let chunks: BTreeMap<ChunkId, PolicyChunk> =
-            chunks.map(|chunk| (chunk.id(), chunk)).collect();
-        let assemble =
-            |id| PolicyVersion::assemble(id, &chunks, network).filter(|new| new.files().is_some());
-        let version = |id| {
-            self.versions
-                .get(&id)
-                .cloned()
-                .or_else(|| assemble(id).map(Arc::new))
+    pub fn new(versions: BTreeMap<ChunkId, Arc<PolicyVersion>>) -> Self {
+        Self { versions }
+    }
+
+    /// A copy with further versions.
+    #[must_use]
+    pub fn with(&self, more: &[PolicyVersion]) -> Self {
+        let mut versions = self.versions.clone();
+        versions.extend(more.iter().map(|it| (it.id, Arc::new(it.clone()))));
+        Self { versions }
+    }
+
+    /// All files of a version. Most versions contain only those that differ from their parent.
+    #[must_use]
+    pub fn files(&self, version: &PolicyVersion) -> PolicyFiles {
+        let parent = |version: &&PolicyVersion| {
+            let parent = version
+                .header
+                .parents
+                .first()
+                .filter(|_| version.is_difference)?;
+            self.versions.get(parent).map(Arc::as_ref)
         };
-        let ids = chunks
-            .iter()
-            .filter(|(_, chunk)| chunk.is_first)
-            .map(|(id, _)| *id);
-        Self {
-            versions: ids.filter_map(|id| Some((id, version(id)?))).collect(),
+
+        let mut files = PolicyFiles::new();
+        for version in std::iter::successors(Some(version), parent) {
+            for (name, text) in version.files.open().unwrap_or_default() {
+                files.entry(name).or_insert(text);
+            }
         }
+        files.retain(|_, text| !text.is_empty());
+        files
+    }
+
+    /// The version with this id.
+    #[must_use]
+    pub fn version(&self, id: &ChunkId) -> Option<&PolicyVersion> {
+        self.versions.get(id).map(Arc::as_ref)
     }
 
     /// All versions, latest first.
@@ -57,8 +76,8 @@ impl History {
             .max()
     }
 
-    /// Whether a parent of this version is missing: it has not arrived yet, or newer versions have
-    /// displaced it.
+    /// Whether a parent of this version is missing: Hopmesh 0.2 keeps only the latest
+    /// versions.
     #[must_use]
     pub fn follows_gap(&self, version: &PolicyVersion) -> bool {
         !version
@@ -71,17 +90,19 @@ impl History {
     /// The versions that apply, latest first.
     #[must_use]
     pub fn heads(&self) -> Vec<ChunkId> {
+        let parents = self.versions.values().flat_map(|it| &it.header.parents);
+        let replaced: BTreeSet<&ChunkId> = parents.collect();
+
         let mut heads = vec![];
-        let mut replaced = BTreeSet::<ChunkId>::new();
         for version in self.versions() {
             if !replaced.contains(&version.id) {
                 heads.push(version.id);
             }
             // The missing version may have replaced any older one, whose rules must not return.
-            if self.follows_gap(version) || heads.len() == HEADS_MAX {
+            let hides_older = self.follows_gap(version) && !heads.is_empty();
+            if hides_older || heads.len() == HEADS_MAX {
                 break;
             }
-            replaced.extend(&version.header.parents);
         }
         heads
     }
@@ -89,9 +110,8 @@ impl History {
     /// The merged files of these versions, and the names of files that could not be merged.
     #[must_use]
     pub fn merged(&self, ids: &[ChunkId]) -> (PolicyFiles, Vec<String>) {
-        let files_of = |version: Option<&PolicyVersion>| {
-            version.and_then(PolicyVersion::files).unwrap_or_default()
-        };
+        let files_of =
+            |version: Option<&PolicyVersion>| version.map(|it| self.files(it)).unwrap_or_default();
         let mut versions = self.latest_first(ids).into_iter().take(HEADS_MAX);
         let Some(latest) = versions.next() else {
             return Default::default();
@@ -116,7 +136,7 @@ impl History {
         let latest =
             |ids: BTreeSet<ChunkId>| self.latest_first(&ids).first().map(|version| version.id);
         let files_of = |id: Option<ChunkId>| {
-            id.and_then(|id| self.versions.get(&id)?.files())
+            id.and_then(|id| Some(self.files(self.versions.get(&id)?)))
                 .unwrap_or_default()
         };
 

@@ -92,6 +92,32 @@ pub(crate) fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
     Some(merged.join("\n") + "\n").filter(|text| Document::parse(text).is_ok())
 }
 
+/// A document that allows only what both of these allow. `None` if one is not valid.
+pub(crate) fn intersect(ours: &str, theirs: &str) -> Option<String> {
+    let our = Document::parse(ours).ok()?;
+    let their = Document::parse(theirs).ok()?;
+
+    // Start from one that denies by default. The default of the other one covers no privileges.
+    let (text, document, other) = if our.allows_all && !their.allows_all {
+        (theirs, &their, &our)
+    } else {
+        (ours, &our, &their)
+    };
+    let in_other = Statements::of(other);
+    let keep = |subject: &Subject<'_>, ports: Ports| {
+        let (kind, _, to, _) = subject;
+        let is_privileged = to.resource().is_some_and(|it| it.is_privileged());
+        if *kind != SectionKind::Allow || (other.allows_all && !is_privileged) {
+            return ports;
+        }
+        ports.intersection(&in_other.ports(subject))
+    };
+
+    let head = text.lines().take(document.default_line).map(str::to_owned);
+    let lines: Vec<String> = head.chain(sections(text, document, keep)).collect();
+    Some(lines.join("\n") + "\n").filter(|text| Document::parse(text).is_ok())
+}
+
 /// One line for the default and for each statement.
 pub(crate) fn summary(document: &Document) -> BTreeSet<String> {
     let line = |kind, from: &Selector, to: &str| match kind {

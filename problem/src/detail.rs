@@ -4,6 +4,24 @@ use std::fmt;
 
 use serde::Serialize;
 
+/// Why an entry of the ledger does not count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum VoidCause {
+    /// Its signer was no longer an admin, or was removed by a machine that did not have the entry.
+    SignerNotAdmin,
+    /// It is about an admin, and was not signed with the root key.
+    MachineIsAdmin,
+    /// It depends on another void entry, such as an invite or a version of the policy.
+    RestsOnVoid,
+    /// Its invite was cancelled.
+    InviteCancelled,
+    /// Other machines have used up its invite.
+    InviteUsedUp,
+    /// Its invite had expired, and an admin had closed it.
+    InviteClosed,
+}
+
 /// Why an exit is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]

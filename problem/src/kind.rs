@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use crate::{
     CertificateError, ExitAbsence, ForwardingObstacle, HostPart, ListenObstacle, Loss, Traffic,
+    VoidCause,
 };
 
 /// A condition that the owner of a machine should know about. It lasts until its cause ends.
@@ -27,8 +28,6 @@ pub enum Problem {
         machines: Vec<String>,
         ahead_s: Option<i64>,
     },
-    /// Our credentials expire soon for these machines, which run an older version.
-    CredentialsExpireSoon { left_s: u64, machines: Vec<String> },
     /// Another machine runs with the keys of this one.
     OwnKeysDuplicated,
     /// Two machines run with the keys of this peer.
@@ -57,6 +56,56 @@ pub enum Problem {
     RenewalUnanswered,
     /// An open network has no room for another member that publishes.
     TooManyPublishers,
+
+    // The ledger. `decision` is the sentence of the log, and `entry` is the short ID of its entry.
+    /// This machine has not received the ledger yet, so it denies all traffic.
+    LedgerMissing,
+    /// The admission of this machine is void, so it waits for an admin's approval.
+    AdmissionVoid { cause: VoidCause },
+    /// The admissions of these machines are void. If a former admin has signed them, `entry` is
+    /// the latest one.
+    MachinesWait {
+        machines: Vec<String>,
+        cause: VoidCause,
+        entry: Option<String>,
+    },
+    /// A decision that takes something away is void. `machine` is present for a revocation. If
+    /// `is_held`, this machine still enforces the decision.
+    RemovalVoid {
+        decision: String,
+        signer: String,
+        entry: String,
+        machine: Option<String>,
+        cause: VoidCause,
+        is_held: bool,
+    },
+    /// Any other decision is void.
+    DecisionVoid {
+        decision: String,
+        signer: String,
+        entry: String,
+        cause: VoidCause,
+    },
+    /// A concurrent decision has won against this one.
+    DecisionOverruled {
+        decision: String,
+        signer: String,
+        entry: String,
+    },
+    /// Another machine has got the name `wanted`, so this one has a derived name.
+    NameChanged { machine: String, wanted: String },
+    /// Another machine has got the address `wanted`, so this one has a derived address.
+    AddressChanged {
+        machine: String,
+        address: String,
+        wanted: String,
+    },
+    /// This many further decisions do not hold.
+    MoreDecisionsVoid { count: usize },
+    /// An admin has left, and the root key has not confirmed that yet.
+    AdminLeft { admin: String },
+    /// The root key is on no machine, and HTTPS needs it within this many days.
+    RootKeyNeeded { days: u32 },
 
     // Clocks and versions.
     /// This machine's clock is earlier than its own credentials.
@@ -119,8 +168,6 @@ pub enum Problem {
     PolicyUnreadable { file: String, reason: String },
     /// Two admins changed this file of the policy at the same time.
     PolicyConflict { file: String },
-    /// A revoked admin's last changes to the policy were dropped.
-    PolicyRolledBack,
     /// An expectation of the policy does not hold.
     ExpectationFails { failure: String },
     /// Rules call a machine by its former name.

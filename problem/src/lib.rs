@@ -9,6 +9,7 @@
 
 mod detail;
 mod kind;
+mod ledger;
 mod path;
 mod phrases;
 mod warning;
@@ -22,6 +23,7 @@ use serde_json::Value;
 
 pub use detail::{
     CertificateError, ExitAbsence, ForwardingObstacle, HostPart, ListenObstacle, Loss, Traffic,
+    VoidCause,
 };
 pub use kind::Problem;
 pub use path::{PathAdvice, PathReason};

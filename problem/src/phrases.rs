@@ -199,7 +199,7 @@ impl CertificateError {
             ),
             Self::NoIntermediate => (
                 "the admins that are online need a new intermediate certificate",
-                "start the machine with the root key, or run `hopmesh recovery use`",
+                "start the machine with the root key, or run `hopmesh recovery renew`",
             ),
             Self::Unconfirmed => (
                 "no admin has confirmed yet that the name belongs to this machine",

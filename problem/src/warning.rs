@@ -20,23 +20,12 @@ use crate::CertificateError;
 #[expect(missing_docs, reason = "the comment of a variant explains its fields")]
 pub enum Warning {
     // Membership.
-    /// These machines run an older version, for which a demoted admin is still an admin.
-    DemotionIgnored {
-        admin: String,
-        machines: Vec<String>,
-    },
-    /// These machines lose the credentials that a former admin has signed.
-    CredentialsLost { machines: Vec<String> },
-    /// This many revocations by a former admin end with it.
-    RevocationsLost { admin: String, count: usize },
+    /// These machines run version 0.2, which does not enforce this change.
+    DecisionIgnored { machines: Vec<String> },
+    /// An admin was removed while no peer was connected, so its latest decisions may be void.
+    NotCaughtUp { admin: String },
     /// Browsers still accept the certificates that a former admin signs.
     CertificatesOutliveAdmin { admin: String },
-    /// These machines run an older version, which still accepts a removed guest.
-    GuestRemovalIgnored {
-        guest: String,
-        host: String,
-        machines: Vec<String>,
-    },
     /// A new guest may reach this machine only from its local network.
     GuestEndpointUnconfirmed { port: u16 },
 
@@ -92,9 +81,6 @@ pub enum PolicyObstacle {
     NoPolicies,
     /// Its version cannot read these rules.
     UnknownRules,
-    /// An older admin numbered a version by its fast clock, and older nodes reject numbers that are
-    /// ahead of theirs.
-    FutureNumber,
     /// It was built without Rego.
     NoRego,
     /// It does not report whether it evaluates Rego.
@@ -115,38 +101,21 @@ impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             // Membership.
-            Self::DemotionIgnored { admin, machines } => write!(
+            Self::DecisionIgnored { machines } => write!(
                 f,
-                "an older Hopmesh on {} still treats {admin} as an admin, and ignores changes to \
-                 it: upgrade it",
+                "the older Hopmesh on {} does not enforce this change: upgrade it",
                 machines.join(", ")
             ),
-            Self::CredentialsLost { machines } => write!(
+            Self::NotCaughtUp { admin } => write!(
                 f,
-                "this machine cannot sign the credentials of {} again, so they return to earlier \
-                 ones or are no longer members: check them with `hopmesh machines`",
-                machines.join(", ")
-            ),
-            Self::RevocationsLost { admin, count } => write!(
-                f,
-                "there is no room to keep {count} of the revocations by {admin}, so these \
-                 machines can return: watch `hopmesh machines`, and revoke them again"
+                "this machine has not caught up with a peer, so the decisions of {admin} that it \
+                 has not received become void: watch `hopmesh status` once it is connected"
             ),
             Self::CertificatesOutliveAdmin { admin } => write!(
                 f,
                 "browsers that trust this network's CA accept certificates from {admin} for up to \
                  two more years: if {admin} is in the wrong hands, run `hopmesh trust --remove` \
                  on their machines"
-            ),
-            Self::GuestRemovalIgnored {
-                guest,
-                host,
-                machines,
-            } => write!(
-                f,
-                "an older Hopmesh on {} still accepts {guest}: upgrade {host}, or run \
-                 `hopmesh guest remove {guest}` there",
-                machines.join(", ")
             ),
             Self::GuestEndpointUnconfirmed { port } => write!(
                 f,
@@ -279,10 +248,6 @@ impl PolicyObstacle {
                      traffic: upgrade it first"
                 )
             }
-            Self::FutureNumber => format!(
-                "an earlier version was signed with a fast clock, so an older Hopmesh on {names} \
-                 would ignore this one: upgrade it first"
-            ),
             Self::NoRego => {
                 format!(
                     "Hopmesh on {names} was built without Rego, so Rego documents would allow \

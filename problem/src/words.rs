@@ -3,12 +3,17 @@
 
 use wire::rough_time;
 
+use crate::ledger::{self, Decision};
 use crate::phrases::{
     accept_setting, agree, apart, certificate, credentials_rejected, dns_cannot_listen, error,
     exit_absence, exit_cannot_forward, firewall_reason, firewall_remedy, forwarding_obstacle,
     listed, lost, no_common_revision, service_name_taken, warning,
 };
 use crate::{Description, Problem, Severity};
+
+/// The remedy for a provisional member that is surplus or late.
+const APPROVE_OR_REJOIN: &str = "Ask an admin to run `hopmesh approve MACHINE` with this machine's \
+                                 name. Otherwise, run `hopmesh leave` and join with a new invite.";
 
 impl Problem {
     /// Describes the problem to a user of the command line on this system.
@@ -28,19 +33,10 @@ impl Problem {
                 let says = agree(machines, "says", "say");
                 let machines = listed(machines);
                 error(format!("{machines} {says} that this machine was revoked."))
-                    .remedy("Ask an admin, or rejoin with `hopmesh leave` and a new invite.")
+                    .remedy("Ask an admin to run `hopmesh approve` for it, or rejoin with `hopmesh leave` and a new invite.")
             }
             Self::CredentialsRejected { machines, ahead_s } => {
                 credentials_rejected(machines, *ahead_s)
-            }
-            Self::CredentialsExpireSoon { left_s, machines } => {
-                let left = rough_time(*left_s);
-                let machines = listed(machines);
-                warning(format!(
-                    "In {left}, this machine's credentials expire for the older Hopmesh on \
-                     {machines}."
-                ))
-                .remedy("Upgrade it there, or start an admin's machine, which renews them.")
             }
             Self::OwnKeysDuplicated => error(
                 "Another machine uses the same keys as this one: one is a copy of the other, \
@@ -76,16 +72,16 @@ impl Problem {
                 warning(format!("This provisional membership ends in {left}."))
                     .remedy("Start an admin's machine, which confirms it.")
             }
-            Self::ProvisionalExpired => error("No admin has confirmed this machine in time.")
-                .remedy("Run `hopmesh leave`, then `hopmesh join` with a new invite."),
+            Self::ProvisionalExpired => {
+                error("No admin has confirmed this machine in time.").remedy(APPROVE_OR_REJOIN)
+            }
             Self::ProvisionalInviteUsedUp => error(
-                "Other machines have used up the invite of this one, so it is no longer a \
-                 member.",
+                "Other machines have used up the invite of this one, so it waits for approval.",
             )
-            .remedy("Run `hopmesh leave`, then `hopmesh join` with a new invite."),
+            .remedy(APPROVE_OR_REJOIN),
             Self::ProvisionalInviteClosed => {
                 error("An admin has closed the invite of this machine without confirming it.")
-                    .remedy("Run `hopmesh leave`, then `hopmesh join` with a new invite.")
+                    .remedy(APPROVE_OR_REJOIN)
             }
             Self::ProvisionalSwitchedOff => {
                 error("This network no longer has provisional members, such as this machine.")
@@ -112,6 +108,81 @@ impl Problem {
                  publishers.",
             )
             .remedy("It keeps trying."),
+
+            // The ledger.
+            Self::LedgerMissing => error(
+                "This machine has not received the network's ledger yet, and denies all traffic \
+                 until another machine sends it.",
+            )
+            .remedy("Start another member that runs this version of Hopmesh."),
+            Self::AdmissionVoid { cause } => ledger::admission_void(*cause),
+            Self::MachinesWait {
+                machines,
+                cause,
+                entry,
+            } => ledger::machines_wait(machines, *cause, entry.as_deref()),
+            Self::RemovalVoid {
+                decision,
+                signer,
+                entry,
+                machine,
+                cause,
+                is_held,
+            } => {
+                let decision = Decision::new(decision, signer, entry);
+                ledger::removal_void(decision, machine.as_deref(), *cause, *is_held)
+            }
+            Self::DecisionVoid {
+                decision,
+                signer,
+                entry,
+                cause,
+            } => ledger::decision_void(Decision::new(decision, signer, entry), *cause),
+            Self::DecisionOverruled {
+                decision,
+                signer,
+                entry,
+            } => ledger::decision_overruled(Decision::new(decision, signer, entry)),
+            Self::NameChanged { machine, wanted } => warning(format!(
+                "Two machines were given the name {wanted}, so one of them is now called \
+                 {machine}."
+            ))
+            .remedy(format!(
+                "As an admin, accept that with `hopmesh approve {machine}`, or run \
+                 `hopmesh rename {machine} NAME`."
+            )),
+            Self::AddressChanged {
+                machine,
+                address,
+                wanted,
+            } => warning(format!(
+                "Two machines were given the address {wanted}, so {machine} now has {address}."
+            ))
+            .remedy(format!(
+                "As an admin, accept that with `hopmesh approve {machine}`, or run \
+                 `hopmesh assign {machine} ADDRESS`."
+            )),
+            Self::MoreDecisionsVoid { count } => {
+                let decisions = if *count == 1 {
+                    "decision does"
+                } else {
+                    "decisions do"
+                };
+                warning(format!("{count} more {decisions} not hold.")).remedy(
+                    "`hopmesh log` marks the void ones. As an admin, repeat those that you want, \
+                     and then run `hopmesh dismiss --all`.",
+                )
+            }
+            Self::AdminLeft { admin } => warning(format!(
+                "The admin {admin} has left the network, but a copy of its keys may still exist."
+            ))
+            .remedy(format!(
+                "Run `hopmesh revoke {admin}`, which needs the root key."
+            )),
+            Self::RootKeyNeeded { days } => warning(format!(
+                "HTTPS certificates need the root key within {days} days, and no machine has it."
+            ))
+            .remedy("Run `hopmesh recovery renew` on an admin's machine, and enter the key."),
 
             // Clocks and versions.
             Self::ClockBeforeCredentials { early_s } => {
@@ -141,8 +212,7 @@ impl Problem {
             // Connections.
             Self::NoPeerAnswers => error("No peer answers.").remedy(
                 "Check that this machine's network allows outgoing UDP; `hopmesh netcheck` \
-                 and `hopmesh why NODE` show details. After missing more than 16 revocations, \
-                 rejoin with `hopmesh leave` and a new invite.",
+                 and `hopmesh why NODE` show details.",
             ),
             Self::DhtSilentWhileAlone => {
                 warning("The DHT, through which members find each other, does not answer either.")
@@ -230,10 +300,6 @@ impl Problem {
                  applies."
             ))
             .remedy("`hopmesh policy log` shows both."),
-            Self::PolicyRolledBack => {
-                warning("A revoked admin's last changes to the access policy were dropped.")
-                    .remedy("Check `hopmesh policy show`.")
-            }
             Self::ExpectationFails { failure } => warning(format!(
                 "An expectation of the access policy fails: {failure}."
             ))
@@ -422,7 +488,7 @@ impl Problem {
                 "The HTTPS certificates that this admin issues end in {days} days, with its \
                  intermediate."
             ))
-            .remedy("Start the machine with the root key, or run `hopmesh recovery use`."),
+            .remedy("Start the machine with the root key, or run `hopmesh recovery renew`."),
             Self::DnsServerFailed { reason } => {
                 error(format!("The DNS server is not running: {reason}."))
                     .remedy("Correct `[dns]` in the configuration, and run `hopmesh reload`.")

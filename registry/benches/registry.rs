@@ -167,5 +167,6 @@ fn claims(owner: usize) -> Claims {
         serial: owner as u64,
         not_before_s: 1,
         expires_s: 1000,
+        invite: None,
     }
 }

@@ -171,6 +171,7 @@ mod tests {
             serial: 1,
             not_before_s: since_s,
             expires_s: since_s + 1,
+            invite: None,
         }
     }
 

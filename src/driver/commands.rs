@@ -13,26 +13,45 @@ use platform::clock;
 use std::net::IpAddr;
 use wire::Invite;
 
+/// What has become of a command whose write has failed. Each variant has the disk's error.
+enum Unsaved {
+    /// The Node has taken its entries back.
+    TakenBack(String),
+    /// It applies, and the write is retried.
+    Deferred(String),
+}
+
 impl Driver {
     /// Carries out the outputs of a command, and reports whether its changes are on the disk.
     ///
     /// # Errors
-    /// If a state file cannot be written. The command has taken effect anyway, and the node retries
-    /// the write.
+    /// If the command's entries cannot be written to the ledger; nothing has changed then. Or if
+    /// another state file cannot be written; the command has taken effect anyway, and the node
+    /// retries the write.
     pub fn save(&mut self) -> Result<(), CallError> {
-        self.write_outputs().map_err(|failure| {
-            let message = format!(
-                "done, but not saved yet, so a reboot may undo it: {failure}; the node \
-                    retries every few seconds"
-            );
-            CallError::new(CallErrorKind::Internal, message)
-        })
+        let message = match self.write_outputs() {
+            Ok(()) => return Ok(()),
+            Err(Unsaved::TakenBack(failure)) => {
+                format!("nothing has changed, because the decision cannot be saved: {failure}")
+            }
+            Err(Unsaved::Deferred(failure)) => format!(
+                "done, but not saved yet, so a reboot may undo it: {failure}; the node retries \
+                 every few seconds"
+            ),
+        };
+        Err(CallError::new(CallErrorKind::Internal, message))
     }
 
-    fn write_outputs(&mut self) -> Result<(), String> {
+    fn write_outputs(&mut self) -> Result<(), Unsaved> {
         self.files.clear_failure();
         self.drain_outputs();
-        self.files.take_failure().map_or(Ok(()), Err)
+
+        let failure = self.files.take_failure();
+        if self.node.take_unsaved() {
+            let failure = failure.unwrap_or_else(|| "the disk has rejected the ledger".to_owned());
+            return Err(Unsaved::TakenBack(failure));
+        }
+        failure.map(Unsaved::Deferred).map_or(Ok(()), Err)
     }
 
     /// Creates an invite. The caller receives it only after it has been saved.
@@ -40,13 +59,18 @@ impl Driver {
     /// # Errors
     /// If this node may not invite on these terms, or cannot save the invite.
     pub fn invite(&mut self, request: &InviteRequest) -> Result<Invite, CallError> {
+        self.begin_command();
         let invite = self.node.invite(request, clock::now())?;
-        if let Err(failure) = self.write_outputs() {
-            self.node.forget_invite(&invite.id);
-            let message = format!("cannot save the invite: {failure}");
-            return Err(CallError::new(CallErrorKind::Internal, message));
-        }
-        Ok(invite)
+
+        let message = match self.write_outputs() {
+            Ok(()) => return Ok(invite),
+            Err(Unsaved::TakenBack(failure)) => {
+                format!("cannot save the invite, so nothing has changed: {failure}")
+            }
+            Err(Unsaved::Deferred(failure)) => format!("cannot save the invite: {failure}"),
+        };
+        self.node.forget_invite(&invite.id);
+        Err(CallError::new(CallErrorKind::Internal, message))
     }
 
     /// Replaces this machine's keys. When that has succeeded, the node ends with

@@ -29,10 +29,7 @@ pub(super) fn log(event: &Event) {
             tracing::warn!(%peer, ?why, "rejects this machine: see `hopmesh status`")
         }
         Event::Epoch(number) => tracing::info!(number, "the network key was rotated"),
-        Event::SelfReinstated => tracing::info!(
-            "this machine is a member of the network again, because the admin that revoked it was \
-             revoked"
-        ),
+        Event::SelfReinstated => tracing::info!("this machine is a member of the network again"),
         Event::SelfRevoked => tracing::warn!(
             "this machine was revoked: run `hopmesh leave`, then `hopmesh join` with a new invite"
         ),

@@ -67,12 +67,16 @@ impl StateFiles {
 
     /// Saves a file for the Node. Returns whether it is on the disk. If not, the write is deferred,
     /// so that a revocation or a policy still applies after a restart of the node.
+    ///
+    /// The Node takes its own new entries back when the ledger is not on the disk. Its next write
+    /// then replaces the deferred one.
     pub(super) fn write(&mut self, file: overlay::state::StateFile, bytes: &[u8]) -> bool {
-        let written = self.directory.write(state::store_file(file), bytes);
-        if file == overlay::state::StateFile::Records {
+        let stored = state::store_file(file);
+        let written = self.directory.write(stored, bytes);
+        if stored.has_reserve() {
             let reserved = match written {
-                Ok(()) => self.directory.reserve(bytes.len()),
-                Err(_) => self.directory.write_reserve(state::store_file(file), bytes),
+                Ok(()) => self.directory.reserve(stored, bytes.len()),
+                Err(_) => self.directory.write_reserve(stored, bytes),
             };
             if let Err(error) = reserved {
                 tracing::debug!(%error, "cannot use the reserve");
@@ -87,7 +91,7 @@ impl StateFiles {
         };
 
         let error = CallError::from(error);
-        let _retried_from_memory = self.directory.defer(state::store_file(file), bytes);
+        let _retried_from_memory = self.directory.defer(stored, bytes);
         self.failure = Some(error.to_string());
         if self.unwritten.insert(file, error.to_string()).is_none() {
             tracing::error!("{error}");

@@ -128,6 +128,7 @@ impl Driver {
     /// If the interface cannot be configured, or a thread or a file descriptor cannot be created.
     pub(crate) async fn start<D: Device>(member: Member<D>) -> Result<Self> {
         let Member {
+            ignored_name,
             directory,
             loaded,
             udp,
@@ -148,6 +149,9 @@ impl Driver {
         let network_name = loaded.network.name.to_string();
         let port = udp.port();
         let mut node = params::make_node(loaded, &settings, &network, udp.test_port());
+        if let Some(wanted) = &ignored_name {
+            start::check_name(node.name(), wanted);
+        }
 
         let (guests, guest_datagrams) = Guests::new(guest_key, node.drops());
         let (to_node, from_worker) = channel(SLOW_MAX);
@@ -223,17 +227,19 @@ impl Driver {
             driver.settings.service.clone(),
         );
 
-        // Restore anything that changed before we subscribed to changes.
-        driver
-            .host
-            .repair(&mut driver.node, driver.files.directory())
-            .await;
-        if interface_index != 0 {
-            driver.firewall.start(driver.firewall_needs()).await;
-        }
-
+        driver.protect_host().await;
         tracing::info!(interface = %driver.host.name(), "up");
         Ok(driver)
+    }
+
+    /// Restores anything that changed before we subscribed to changes, and starts the firewall.
+    async fn protect_host(&mut self) {
+        self.host
+            .repair(&mut self.node, self.files.directory())
+            .await;
+        if self.host.index() != 0 {
+            self.firewall.start(self.firewall_needs()).await;
+        }
     }
 
     /// Configures the machine, and tells the Node how it is connected.
@@ -377,8 +383,14 @@ impl Driver {
         }
     }
 
-    /// Gives the Node the wall-clock time. Call it before a command, which may sign something.
-    pub(crate) fn read_wall_clock(&mut self) {
+    /// Prepares for a command, which may sign something and then call [`Self::save`].
+    pub(crate) fn begin_command(&mut self) {
+        self.read_wall_clock();
+        let _of_earlier_entries = self.node.take_unsaved();
+    }
+
+    /// Gives the Node the wall-clock time.
+    fn read_wall_clock(&mut self) {
         self.node
             .clock_mut()
             .handle_wall_clock(clock::unix_s(), clock::now());

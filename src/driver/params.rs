@@ -22,6 +22,7 @@ pub(super) fn make_node(
         identity: loaded.identity,
         network: loaded.network,
         invites: loaded.invites,
+        ledger: loaded.ledger,
         records: loaded.records,
         contacts: loaded.contacts,
         published_services: loaded.published_services,

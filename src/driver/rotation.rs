@@ -30,7 +30,7 @@ use crate::sync::Task;
 /// The result of a request for new keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rotated {
-    /// This machine holds the root key, and has signed its new identity itself.
+    /// This machine holds or has borrowed the root key, and has signed its new identity itself.
     ByRootKey(NodeId),
     /// An admin has signed the new identity.
     ByAdmin(NodeId),
@@ -84,7 +84,7 @@ impl KeyRotation {
         matches!(self.state, State::Agreed)
     }
 
-    /// Replaces the keys: at once if this machine holds the root key, otherwise after the invite's
+    /// Replaces the keys: at once if this machine can use the root key, otherwise after the invite's
     /// admin has agreed.
     pub(super) fn start(
         &mut self,
@@ -105,7 +105,7 @@ impl KeyRotation {
                     .map_err(unwritten)?;
                 return Ok(self.ask_admin(node, directory, invite, next));
             }
-            None if node.status().view(clock::now()).has_root_key => {
+            None if node.can_use_root_key() => {
                 let network = node.successor(&next, clock::now())?;
                 state::save_rotation(directory, &Rotation::agreed(&next, &network))
                     .map_err(unwritten)?;
@@ -167,7 +167,7 @@ impl KeyRotation {
     /// Handles the result of [`Self::next_answer`].
     pub(super) fn handle_answer(
         &mut self,
-        node: &mut Node,
+        node: &Node,
         directory: &StateDirectory,
         answer: Result<Joined>,
     ) {
@@ -177,9 +177,6 @@ impl KeyRotation {
         let result = match accept(node, directory, &request.next, answer) {
             Ok(()) => {
                 self.state = State::Agreed;
-                // Announce that the old keys are no longer valid, in case the admin goes offline
-                // before it does.
-                let _may_be_revoked = node.leave(true, clock::now());
                 Ok(Rotated::ByAdmin(request.next.node()))
             }
             Err(error) => {

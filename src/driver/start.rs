@@ -124,6 +124,8 @@ pub(crate) struct Opened<D> {
 pub(crate) struct Member<D> {
     /// Whether this start has created the network.
     pub is_new: bool,
+    /// The name that was requested in vain, because the machine was a member already.
+    pub(super) ignored_name: Option<String>,
     pub(super) directory: StateDirectory,
     pub(super) loaded: Loaded,
     pub(super) udp: Udp,
@@ -212,6 +214,7 @@ impl<D: Device> Opened<D> {
         let invite = params.invite().cloned();
         let name = interface.device.name().to_owned();
         let is_new = loaded.is_none() && invite.is_none();
+        let ignored_name = loaded.as_ref().and(params.node_name.clone());
         let mut loaded = match (loaded, invite) {
             (Some(loaded), _) => {
                 if !loaded.contacts.is_empty() {
@@ -280,6 +283,7 @@ impl<D: Device> Opened<D> {
         state::count_start(&directory, &mut loaded.identity);
         Ok(Member {
             is_new,
+            ignored_name,
             directory,
             loaded,
             udp,
@@ -348,17 +352,17 @@ fn check_membership(params: &StartParams, loaded: &Loaded, invite: Option<&Invit
         }
         Some(_) | None => {}
     }
+    Ok(())
+}
 
-    let own_name = loaded.network.chain.claims().name.as_str();
-    if let Some(wanted) = &params.node_name
-        && wanted.to_ascii_lowercase() != own_name
-    {
+/// Warns if a member was started with another name than the one that it has.
+pub(super) fn check_name(own_name: &Name, wanted: &str) {
+    if wanted.to_ascii_lowercase() != own_name.as_str() {
         tracing::warn!(
             "this machine keeps its name {own_name}, because {wanted} only applies when a network \
              is created or joined: use `hopmesh rename`"
         );
     }
-    Ok(())
 }
 
 /// Checks that a member's invite is for the network that it is in.
@@ -565,6 +569,7 @@ fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded
         identity,
         network,
         invites: vec![],
+        ledger: overlay::state::StoredLedger::default(),
         records: vec![],
         contacts,
         published_services: vec![],

@@ -153,6 +153,7 @@ pub(super) struct Loaded {
     pub(super) identity: Identity,
     pub(super) network: Network,
     pub(super) invites: Vec<IssuedInvite>,
+    pub(super) ledger: state::StoredLedger,
     pub(super) records: Vec<Record>,
     pub(super) contacts: Vec<Contact>,
     pub(super) published_services: Vec<PublishedService>,
@@ -174,6 +175,7 @@ pub(crate) fn store_file(file: state::StateFile) -> StateFile {
         state::StateFile::Identity => const { StateFile::precious("identity") },
         state::StateFile::Network => const { StateFile::precious("network") },
         state::StateFile::Invites => const { StateFile::precious("invites") },
+        state::StateFile::Ledger => const { StateFile::rebuildable("ledger") },
         state::StateFile::Records => const { StateFile::rebuildable("records") },
         state::StateFile::Contacts => const { StateFile::rebuildable("contacts") },
         state::StateFile::Services => const { StateFile::precious("services") },
@@ -217,11 +219,8 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         certificates: load_rebuildable(directory, state::StateFile::Certificates, |bytes| {
             Ok(wire::cbor::decode(bytes)?)
         })?,
-        records: {
-            // The reserve may hold later records than the file.
-            directory.resume_reserve(store_file(state::StateFile::Records));
-            load_rebuildable(directory, state::StateFile::Records, state::decode_records)?
-        },
+        ledger: load_rebuildable(directory, state::StateFile::Ledger, state::decode_ledger)?,
+        records: load_rebuildable(directory, state::StateFile::Records, state::decode_records)?,
         contacts: load_rebuildable(directory, state::StateFile::Contacts, state::decode)?,
         last_seen: load_rebuildable(directory, state::StateFile::LastSeen, state::decode)?,
         offers: load_offers(directory)?,
@@ -315,6 +314,9 @@ fn load_rebuildable<T: Default>(
     decode: impl Fn(&[u8]) -> Result<T, StateError>,
 ) -> Result<T> {
     let stored = store_file(file);
+    // A reserve may hold later content than its file.
+    directory.resume_reserve(stored);
+
     let why = match directory.read(stored) {
         Ok(None) => return Ok(T::default()),
         Ok(Some(bytes)) => match decode(&bytes) {

@@ -38,8 +38,7 @@ pub async fn run(driver: &mut Driver, extension: &mut impl Extension) -> Shutdow
         tokio::select! {
             input = driver.wait() => driver.handle(input).await,
             input = extension.wait() => {
-                // A command may sign something.
-                driver.read_wall_clock();
+                driver.begin_command();
                 extension.handle(input, driver).await;
             }
         }

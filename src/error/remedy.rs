@@ -39,13 +39,21 @@ fn for_command(error: &CommandError) -> Option<String> {
             "run the command on a machine with the role admin in `hopmesh machines`"
         }
         CommandError::NotRoot => {
-            "run the command on the machine that created the network; if that machine is \
-             lost, restore the key here with `hopmesh recovery use`"
+            "give its printed copy with --root-key FILE, run the command on a machine that holds \
+             it, or restore it here with `hopmesh recovery use`"
         }
         CommandError::RootKeyElsewhere(holder) => &format!(
-            "run the command on {holder}; if that machine is lost, restore the key here with \
-             `hopmesh recovery use`"
+            "run the command on {holder}, or give the printed key with --root-key FILE; if that \
+             machine is lost, restore the key here with `hopmesh recovery use`"
         ),
+        CommandError::LoanTooLong => "add `--expires 1h`",
+        CommandError::NoRootCopy => "print one with `hopmesh recovery create` first",
+        CommandError::NotWaiting(..) => "`hopmesh status` names the machines that wait",
+        CommandError::NoSuchEntry(..) => {
+            "`hopmesh status` and `hopmesh log` show the IDs of entries"
+        }
+        CommandError::AmbiguousEntry(..) => "enter more characters from `hopmesh log --json`",
+        CommandError::LedgerMissing => "try again when it is connected to another machine",
         CommandError::Unconfirmed(..) => "try again when `hopmesh machines` shows it as a member",
         CommandError::Revoked => "run `hopmesh leave`, then join again with a new invite",
         CommandError::NoSuchNode(..) => "`hopmesh machines` lists all of them",
@@ -181,7 +189,7 @@ fn for_store(error: &StoreError) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::CallError;
+    use crate::error::{CallError, CallErrorKind};
 
     #[test]
     fn only_the_remedy_names_a_command() {
@@ -192,5 +200,16 @@ mod tests {
 
         assert!(!message.contains("hopmesh"), "{message}");
         assert!(remedy.unwrap().contains("hopmesh guest list"));
+    }
+
+    #[test]
+    fn a_missing_root_key_has_its_own_kind_and_names_the_option() {
+        let elsewhere = CommandError::RootKeyElsewhere("a".parse().unwrap());
+        for error in [CommandError::NotRoot, elsewhere] {
+            let CallError { kind, remedy, .. } = error.into();
+
+            assert_eq!(kind, CallErrorKind::NeedsRootKey);
+            assert!(remedy.unwrap().contains("--root-key"));
+        }
     }
 }

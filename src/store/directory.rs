@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 
 use super::error::StoreError;
 use super::memory::{IN_MEMORY, Memory};
-use super::reserve::RESERVE_FILE;
+use super::reserve::is_reserve;
 use super::{CONTENT_SIZE_MAX, EXTENSION, StateFile, frame};
 use platform::file::{give_to_root, is_open_to_others, make_directory_private, mode, owner};
 use platform::lock::{LOCK_FILE, StateLock};
@@ -232,7 +232,7 @@ impl StateDirectory {
     pub fn wipe(self) -> Result<Vec<String>, StoreError> {
         let mut left = Vec::new();
         for name in self.names()? {
-            if is_ours(&name) || name == RESERVE_FILE {
+            if is_ours(&name) || is_reserve(&name) {
                 let path = self.path.join(&name);
                 erase(&path).map_err(|error| StoreError::new(&path, error))?;
             } else if name != LOCK_FILE {
@@ -280,7 +280,7 @@ impl StateDirectory {
     }
 }
 
-/// Whether `name` is one of our files. The lock file and the reserve do not count.
+/// Whether `name` is one of our files. The lock file and the reserves do not count.
 pub(super) fn is_ours(name: &str) -> bool {
     let is_set_aside = || {
         let Some((file, number)) = name.rsplit_once(CORRUPT) else {

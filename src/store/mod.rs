@@ -27,9 +27,9 @@ pub use journal::open_journal;
 pub(crate) use memory::IN_MEMORY;
 pub use survey::{Found, survey};
 
-/// Maximum content of a file, in bytes. No node comes close to it, and a file of this size can
-/// still be read quickly.
-pub(crate) const CONTENT_SIZE_MAX: usize = 64 << 20;
+/// Maximum content of a file, in bytes. Only a full ledger, which has about 100 MB, comes close to
+/// it.
+pub(crate) const CONTENT_SIZE_MAX: usize = 128 << 20;
 /// Extension of all state files. [`StateDirectory::wipe`] recognises them by it, even if their
 /// content is damaged.
 const EXTENSION: &str = ".state";

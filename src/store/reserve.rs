@@ -1,6 +1,6 @@
-//! The reserve: disk space that is allocated in advance, so that one deferred file also survives a
-//! reboot with a full disk. The node uses it for its records, which include revocations and the
-//! policy.
+//! A reserve: disk space that is allocated in advance, so that one deferred file also survives a
+//! reboot with a full disk. The ledger has one, because it contains the revocations and the policy.
+//! So do the records, which contain those of admins that run version 0.2.
 //!
 //! It is overwritten in place, because space that is freed would go to the program that fills the
 //! disk. It contains a length of 32 bits, the name of the deferred copy, and a frame. After an
@@ -9,6 +9,7 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::path::PathBuf;
 
 use platform::file::{allocate, open_in_place};
 use zeroize::Zeroizing;
@@ -16,20 +17,35 @@ use zeroize::Zeroizing;
 use super::deferred::copy_name;
 use super::{StateDirectory, StateFile, frame};
 
-/// Name of the reserve inside the state directory.
-pub(super) const RESERVE_FILE: &str = "reserve";
-/// Room for growth in addition to twice the content, in bytes: hundreds of revocations, or a long
+/// The state files that have a reserve, each with the name of its reserve in the state directory.
+const RESERVES: [(&str, &str); 2] = [("records", "reserve"), ("ledger", "reserve-ledger")];
+/// Room for growth that even an empty file gets, in bytes: hundreds of revocations, or a long
 /// policy.
 const HEADROOM: u64 = 128 << 10;
+/// A reserve lets its file double, but grow by at most this many bytes: tens of thousands of entries.
+const GROWTH_MAX: usize = 8 << 20;
+
+impl StateFile {
+    /// Whether this file has a reserve.
+    pub(crate) fn has_reserve(self) -> bool {
+        self.reserve_name().is_some()
+    }
+
+    fn reserve_name(self) -> Option<&'static str> {
+        let found = RESERVES.iter().find(|(file, _)| *file == self.name());
+        found.map(|(_, reserve)| *reserve)
+    }
+}
 
 impl StateDirectory {
     /// Allocates the reserve for a file that now has `size` bytes.
     ///
     /// # Errors
     /// The system's; the reserve keeps at least its size.
-    pub fn reserve(&self, size: usize) -> io::Result<()> {
-        let reserve = self.open_reserve()?;
-        let wanted = (2 * size as u64).next_multiple_of(HEADROOM) + HEADROOM;
+    pub fn reserve(&self, file: StateFile, size: usize) -> io::Result<()> {
+        let reserve = open_in_place(&self.reserve_path(file)?)?;
+        let grown = size + size.min(GROWTH_MAX);
+        let wanted = (grown as u64).next_multiple_of(HEADROOM) + HEADROOM;
         if reserve.metadata()?.len() < wanted {
             allocate(&reserve, wanted)?;
         }
@@ -50,7 +66,7 @@ impl StateDirectory {
         ]
         .concat();
         let length = u32::try_from(entry.len()).map_err(io::Error::other)?;
-        let mut reserve = self.open_reserve()?;
+        let mut reserve = open_in_place(&self.reserve_path(file)?)?;
         reserve.write_all(&[&length.to_be_bytes()[..], &entry].concat())?;
         reserve.sync_all()
     }
@@ -67,7 +83,7 @@ impl StateDirectory {
     }
 
     fn read_reserve(&self, file: StateFile) -> Option<Zeroizing<Vec<u8>>> {
-        let mut reserve = File::open(self.path().join(RESERVE_FILE)).ok()?;
+        let mut reserve = self.reserve_path(file).and_then(File::open).ok()?;
         let mut length = [0; 4];
         reserve.read_exact(&mut length).ok()?;
         let length = u64::from(u32::from_be_bytes(length)).min(frame::FRAME_SIZE_MAX as u64);
@@ -80,7 +96,42 @@ impl StateDirectory {
         .ok()
     }
 
-    fn open_reserve(&self) -> io::Result<File> {
-        open_in_place(&self.path().join(RESERVE_FILE))
+    fn reserve_path(&self, file: StateFile) -> io::Result<PathBuf> {
+        let name = file.reserve_name().ok_or(io::ErrorKind::NotFound)?;
+        Ok(self.path().join(name))
+    }
+}
+
+/// Whether `name` is that of a reserve.
+pub(super) fn is_reserve(name: &str) -> bool {
+    RESERVES.iter().any(|(_, reserve)| *reserve == name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILES: [StateFile; 2] = [
+        StateFile::rebuildable("records"),
+        StateFile::rebuildable("ledger"),
+    ];
+
+    #[test]
+    fn each_file_resumes_from_its_own_reserve_and_a_wipe_removes_both() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = StateDirectory::open(&folder.path().join("state")).unwrap();
+        for file in FILES {
+            directory.write(file, b"old").unwrap();
+            directory.reserve(file, 3).unwrap();
+            let rejected = file.name().as_bytes();
+            directory.write_reserve(file, rejected).unwrap();
+        }
+
+        for file in FILES {
+            directory.resume_reserve(file);
+            let content = directory.read(file).unwrap().unwrap();
+            assert_eq!(*content, file.name().as_bytes());
+        }
+        assert!(directory.wipe().unwrap().is_empty());
     }
 }

@@ -49,6 +49,7 @@ pub(crate) const CRATES: &[Crate] = &[
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
     below("hopmesh-registry", "registry", &["hopmesh-wire"]),
+    below("hopmesh-ledger", "ledger", &["hopmesh-wire"]),
     below(
         "hopmesh-policy",
         "policy",
@@ -59,6 +60,7 @@ pub(crate) const CRATES: &[Crate] = &[
         "hopmesh-overlay",
         "overlay",
         &[
+            "hopmesh-ledger",
             "hopmesh-nat",
             "hopmesh-policy",
             "hopmesh-registry",
@@ -72,7 +74,13 @@ pub(crate) const CRATES: &[Crate] = &[
     below(
         "hopmesh-sim",
         "tests/sim",
-        &["hopmesh-overlay", "hopmesh-registry", "hopmesh-wire"],
+        &[
+            "hopmesh-ledger",
+            "hopmesh-overlay",
+            "hopmesh-problem",
+            "hopmesh-registry",
+            "hopmesh-wire",
+        ],
     ),
     above(
         "hopmesh-fuzz-bodies",
@@ -84,6 +92,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-hub-broker",
             "hopmesh-hub-engine",
             "hopmesh-hub-switch",
+            "hopmesh-ledger",
             "hopmesh-nsm",
             "hopmesh-nsm-protocol",
             "hopmesh-overlay",
@@ -548,6 +557,7 @@ fn a_forbidden_dependency_is_noticed() {
         ("hopmesh-wire", "hopmesh-nat"),
         ("hopmesh-wire", "hopmesh-config"),
         ("hopmesh-overlay", "hopmesh-config"),
+        ("hopmesh-ledger", "hopmesh-registry"),
         ("hopmesh", "hopmesh-registry"),
         ("hopmesh-sim", "hopmesh"),
         ("hopmesh-netns-tests", "hopmesh-overlay"),

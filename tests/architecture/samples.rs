@@ -8,7 +8,11 @@ use crate::{assert_none, files_below, root, text};
 
 /// The lists of checksums, each with its own checksum. Add a line for a new version; never change
 /// one.
-const LISTS: [(&str, &str); 2] = [
+const LISTS: [(&str, &str); 3] = [
+    (
+        "tests/compatibility/34f3ec42.sha256",
+        "697f8f2ff4c91c5e787bf6080d3318d25216b1b3fdd1911b9d327028f666a4ce",
+    ),
     (
         "tests/compatibility/3b3775b.sha256",
         "101d3d094479e85ff95c057c7922207d39d4053510e9ada295827a8a91638d3f",
@@ -67,7 +71,9 @@ fn frozen_samples_are_unchanged() {
 #[test]
 fn the_protocol_keeps_the_frozen_test_vectors() {
     let document = text(&root().join("wire/PROTOCOL.md"));
-    let vectors = text(&root().join("tests/compatibility/3b3775b/vectors.md"));
+    let vectors = ["3b3775b", "34f3ec42"]
+        .map(|commit| text(&root().join(PARENT).join(commit).join("vectors.md")))
+        .concat();
     let (_, examples) = document
         .split_once("\n## Examples\n")
         .expect("PROTOCOL.md has a section with examples");

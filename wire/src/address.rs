@@ -111,11 +111,15 @@ impl<'b, C> minicbor::Decode<'b, C> for Candidate {
 }
 
 /// Encodes a prefix as the bytes of its address, followed by its length.
-pub(crate) fn prefix_bytes(prefix: &IpNet) -> Vec<u8> {
+/// The encoding of a prefix: the bytes of its address, and then its length.
+#[must_use]
+pub fn prefix_bytes(prefix: &IpNet) -> Vec<u8> {
     ip_with_suffix(prefix.addr(), &[prefix.prefix_len()])
 }
 
-pub(crate) fn parse_prefix(bytes: &[u8]) -> Option<IpNet> {
+/// Parses the output of [`prefix_bytes`].
+#[must_use]
+pub fn parse_prefix(bytes: &[u8]) -> Option<IpNet> {
     let (length, ip) = bytes.split_last()?;
     IpNet::new(parse_ip(ip)?, *length).ok()
 }

@@ -4,6 +4,7 @@ use crate::certificate::CertificateMessage;
 use crate::datagram::{OVERHEAD, SLOW_LENGTH_MAX};
 use crate::epoch::EpochMessage;
 use crate::gossip::GossipMessage;
+use crate::ledger::LedgerMessage;
 use crate::record::LookupName;
 use crate::view::ViewMessage;
 use crate::{Candidate, InviteId, Name, NatProfile, NodeId, Shard, cbor};
@@ -389,6 +390,21 @@ pub enum Message {
     /// [`crate::Revision::EIGHTH`].
     #[n(30)]
     Combine,
+    /// A message about the ledger. Since [`crate::Revision::NINTH`].
+    #[n(31)]
+    Ledger(#[n(0)] LedgerMessage),
+    /// Asks an admin for a credential, because the sender's own is provisional, or was signed by a
+    /// former admin. Since [`crate::Revision::NINTH`].
+    #[n(32)]
+    WantCredential,
+    /// Answers [`Message::WantCredential`], or reports a machine that the sender has just admitted
+    /// provisionally.
+    #[n(33)]
+    Credential {
+        /// The receiver's new [chain](crate::Chain), or that machine's provisional one.
+        #[n(0)]
+        chain: ByteVec,
+    },
 }
 
 /// Maximum number of addresses in a [`Message::Observed`].

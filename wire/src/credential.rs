@@ -9,8 +9,8 @@ mod claims;
 mod provisional;
 
 pub use claims::{
-    Admission, Claims, FormerName, PREFIXES_MAX, Roles, SERIAL_BITS, SERVICES_MAX, TAGS_MAX,
-    is_routable,
+    Admission, Claims, FormerName, LeasedInvite, PREFIXES_MAX, Roles, SERIAL_BITS, SERVICES_MAX,
+    TAGS_MAX, is_routable,
 };
 pub use provisional::Place;
 
@@ -312,7 +312,8 @@ impl Chain {
     /// ([`crate::Record::revision`]).
     #[must_use]
     pub fn revision(&self) -> Revision {
-        self.leaf.claims.revision()
+        let of_admin = self.admin().map_or(Revision::FIRST, Claims::revision);
+        self.leaf.claims.revision().max(of_admin)
     }
 
     /// The claims about the node itself.
@@ -326,6 +327,13 @@ impl Chain {
     #[must_use]
     pub fn admin(&self) -> Option<&Claims> {
         self.admin.as_ref().map(|admin| &admin.claims)
+    }
+
+    /// The admin that has signed the node's credential or its invite, or the node itself if the
+    /// root key has signed it. The chain proves nothing once that node is no longer an admin.
+    #[must_use]
+    pub fn guarantor(&self) -> NodeId {
+        self.admin().unwrap_or(self.claims()).node
     }
 
     /// The node's signature over its Noise key. An admin needs it to reissue the credential.

@@ -195,7 +195,7 @@ pub enum Answer {
         /// The network secret.
         #[n(1)]
         secret: ByteArray<32>,
-        /// The record of that epoch, unless the terms commit to the secret.
+        /// The record of that epoch. Only version 0.2 sends it.
         #[n(2)]
         record: Option<ByteVec>,
         /// Other members, at most [`CONTACTS_MAX`].

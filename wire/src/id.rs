@@ -66,6 +66,10 @@ id! {
     ChunkId, 32
 }
 id! {
+    /// SHA-256 of the signed part of an entry of the ledger.
+    EntryId, 32
+}
+id! {
     /// The first 16 bytes of SHA-256 over the network's Ed25519 root public key.
     NetworkId, 16
 }
@@ -99,6 +103,14 @@ impl NodeId {
         unbase32(text)?.try_into().ok().map(Self)
     }
 
+    /// The first ten characters of the printed id, for people. It is not unique.
+    #[must_use]
+    pub fn short(&self) -> String {
+        format!("{:.10}", base32(&self.0))
+    }
+}
+
+impl EntryId {
     /// The first ten characters of the printed id, for people. It is not unique.
     #[must_use]
     pub fn short(&self) -> String {

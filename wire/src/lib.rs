@@ -30,6 +30,7 @@ mod host_port;
 pub mod icmp;
 mod id;
 pub mod invite;
+pub mod ledger;
 pub mod limiter;
 mod line;
 pub mod mac;
@@ -60,7 +61,7 @@ pub use credential::{Admission, Chain, Claims, CredentialError, KeyBinding, Role
 pub use endpoint::{Endpoint, EndpointError, StreamUrl};
 pub use host_port::{HostPort, HostPortError};
 pub use id::{
-    ChunkId, Commitment, GuestKey, InviteId, InviteKey, NetworkId, NodeId, NoisePublicKey,
+    ChunkId, Commitment, EntryId, GuestKey, InviteId, InviteKey, NetworkId, NodeId, NoisePublicKey,
 };
 pub use invite::{Invite, InviteError};
 pub use name::{Name, NameError};

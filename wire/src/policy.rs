@@ -1,9 +1,10 @@
-//! Signed versions of the access policy. This crate does not interpret their files.
+//! Versions of the access policy. This crate does not interpret their files.
 //!
-//! Like a commit in git, a version contains all files and the hashes of its parents. It is longer
-//! than a record, so it travels as a list of chunks, each of which contains the hash of the next.
-//! The hash of the first is the version's id.
+//! Like a commit in git, a version names its parents. It is a decision in the ledger. Hopmesh 0.2
+//! sends a version as records instead: a list of chunks, each of which contains the hash of the
+//! next.
 
+use crate::NodeId;
 use crate::credential::verify_signature;
 use crate::{Chain, ChunkId, NetworkId, cbor};
 use ed25519_dalek::{Signer, SigningKey};
@@ -16,6 +17,8 @@ use std::collections::BTreeMap;
 pub const CHUNK_LENGTH_MAX: usize = 480;
 /// Maximum number of chunks of a version. A thousand rules need about 20.
 pub const CHUNKS_MAX: usize = 64;
+/// Maximum length of a version's files after compression, in bytes.
+pub const COMPRESSED_LENGTH_MAX: usize = CHUNKS_MAX * CHUNK_LENGTH_MAX;
 /// Maximum length of a version's files before compression, in bytes.
 pub const FILES_LENGTH_MAX: usize = 256 * 1024;
 /// The best compression of DEFLATE. A version is compressed once and sent to every node.
@@ -79,91 +82,116 @@ struct VersionBody {
     #[n(1)]
     author: ByteVec,
     #[n(2)]
-    compressed: ByteVec,
+    files: CompressedFiles,
 }
 
-/// A version that an admin has signed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A version of the policy.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct PolicyVersion {
-    /// The id of its first chunk.
+    /// The id of its entry in the ledger; in version 0.2, that of its first chunk.
+    #[n(0)]
     pub id: ChunkId,
     /// Its position in the history.
+    #[n(1)]
     pub header: VersionHeader,
-    /// The admin's credential at that time.
-    pub author: Chain,
-    compressed: Vec<u8>,
+    /// The admin that has signed it.
+    #[n(2)]
+    pub author: NodeId,
+    /// Its files.
+    #[n(3)]
+    pub files: CompressedFiles,
+    /// Whether `files` has only those that differ from its single parent. An empty file is then one
+    /// that was removed.
+    #[n(4)]
+    pub is_difference: bool,
+}
+
+/// [`PolicyFiles`], compressed with DEFLATE (RFC 1951).
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct CompressedFiles(#[n(0)] ByteVec);
+
+impl CompressedFiles {
+    /// Compresses files. `None` if they exceed [`FILES_LENGTH_MAX`] or [`COMPRESSED_LENGTH_MAX`].
+    #[must_use]
+    pub fn new(files: &PolicyFiles) -> Option<Self> {
+        let files = cbor::encode(files);
+        let compressed = miniz_oxide::deflate::compress_to_vec(&files, COMPRESSION_LEVEL);
+        let fits = files.len() <= FILES_LENGTH_MAX && compressed.len() <= COMPRESSED_LENGTH_MAX;
+        fits.then(|| Self(compressed.into()))
+    }
+
+    /// Decompresses the files. `None` if they are malformed or too long.
+    #[must_use]
+    pub fn open(&self) -> Option<PolicyFiles> {
+        let bytes = miniz_oxide::inflate::decompress_to_vec_with_limit(&self.0, FILES_LENGTH_MAX);
+        cbor::decode(&bytes.ok()?).ok()
+    }
 }
 
 impl PolicyVersion {
-    /// Signs files with the key of `author`, and returns the chunks in order. `None` if the files
-    /// are too long.
-    #[must_use]
-    pub fn sign(
-        header: VersionHeader,
-        files: &PolicyFiles,
-        author: &Chain,
-        key: &SigningKey,
-    ) -> Option<Vec<PolicyChunk>> {
-        let number = header.number;
-        let files = cbor::encode(files);
-        let compressed = miniz_oxide::deflate::compress_to_vec(&files, COMPRESSION_LEVEL).into();
-        let body = VersionBody {
-            header,
-            author: author.encode().into(),
-            compressed,
-        };
-        let signature = ByteArray::from(key.sign(&body.message()).to_bytes());
-
-        // Each chunk contains the ID of the next one, so the last chunk is built first.
-        let mut chunks: Vec<PolicyChunk> = vec![];
-        for (position, bytes) in cbor::encode(&(body, signature))
-            .chunks(CHUNK_LENGTH_MAX)
-            .enumerate()
-            .rev()
-        {
-            let next = chunks.last().map(PolicyChunk::id);
-            chunks.push(PolicyChunk {
-                number,
-                is_first: position == 0,
-                bytes: bytes.to_vec().into(),
-                next,
-            });
-        }
-        chunks.reverse();
-
-        (files.len() <= FILES_LENGTH_MAX && chunks.len() <= CHUNKS_MAX).then_some(chunks)
-    }
-
-    /// Joins and verifies the version with this id. `None` if a chunk is missing, or no admin of
-    /// the network signed it.
+    /// Joins and verifies a version that an admin with Hopmesh 0.2 has signed. `None` if a chunk is
+    /// missing, or no admin of the network has signed it.
     #[must_use]
     pub fn assemble(
         id: ChunkId,
-        chunks: &BTreeMap<ChunkId, PolicyChunk>,
+        chunks: &BTreeMap<ChunkId, &PolicyChunk>,
         network: &NetworkId,
     ) -> Option<Self> {
         let first = chunks.get(&id)?;
-        let list =
-            std::iter::successors(Some(first), |chunk| chunks.get(&chunk.next?)).take(CHUNKS_MAX);
-        let bytes: Vec<u8> = list.flat_map(|chunk| chunk.bytes.iter().copied()).collect();
+        let list = std::iter::successors(Some(first), |chunk| chunks.get(&chunk.next?));
+        let bytes: Vec<u8> = list
+            .take(CHUNKS_MAX)
+            .flat_map(|chunk| chunk.bytes.iter().copied())
+            .collect();
+
         let (body, signature): (VersionBody, ByteArray<64>) = cbor::decode(&bytes).ok()?;
         let author = Chain::verify(&body.author, network).ok()?;
-        verify_signature(&author.claims().node.0, &body.message(), &signature[..]).ok()?;
-        let is_valid = author.claims().roles.admin && body.header.number == first.number;
-        is_valid.then(|| Self {
+        let author = author.claims();
+        verify_signature(&author.node.0, &body.message(), &signature[..]).ok()?;
+
+        let is_valid = author.roles.admin && body.header.number == first.number;
+        is_valid.then_some(Self {
             id,
             header: body.header,
-            author,
-            compressed: body.compressed.into(),
+            author: author.node,
+            files: body.files,
+            is_difference: false,
         })
     }
+}
 
-    /// Decompresses the files (RFC 1951). `None` if they are malformed or too long.
+impl PolicyChunk {
+    /// Signs files as Hopmesh 0.2 does, and returns the chunks in order. Only tests of the upgrade
+    /// need this.
     #[must_use]
-    pub fn files(&self) -> Option<PolicyFiles> {
-        let bytes =
-            miniz_oxide::inflate::decompress_to_vec_with_limit(&self.compressed, FILES_LENGTH_MAX);
-        cbor::decode(&bytes.ok()?).ok()
+    pub fn sign(
+        header: VersionHeader,
+        files: CompressedFiles,
+        author: &Chain,
+        key: &SigningKey,
+    ) -> Vec<Self> {
+        let number = header.number;
+        let body = VersionBody {
+            header,
+            author: author.encode().into(),
+            files,
+        };
+        let signature = ByteArray::from(key.sign(&body.message()).to_bytes());
+        let signed = cbor::encode(&(body, signature));
+
+        // Each chunk contains the ID of the next one, so the last chunk is built first.
+        let mut chunks: Vec<Self> = vec![];
+        for (position, bytes) in signed.chunks(CHUNK_LENGTH_MAX).enumerate().rev() {
+            chunks.push(Self {
+                number,
+                is_first: position == 0,
+                bytes: bytes.to_vec().into(),
+                next: chunks.last().map(Self::id),
+            });
+        }
+        chunks.reverse();
+        chunks
     }
 }
 

@@ -25,7 +25,7 @@ pub use content::{
     CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, GRANT_DELAY_S, LINKS_ADVERTISED_MAX,
     LINKS_MAX, Link, LinkState, PolicyReport, REPORTED_VERSIONS_MAX,
 };
-pub use invite::{InviteFact, InviteStatus, MadeInvite};
+pub use invite::{InviteFact, InviteNote, InviteStatus, MadeInvite};
 pub use kind::{
     Authority, Component, EPOCHS_MAX, GUESTS_MAX, Holders, KIND_RECORDS_MAX, Kind,
     OWNER_APP_LEASES_MAX, OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX,

@@ -33,12 +33,14 @@ impl Revision {
     pub const SEVENTH: Self = Self(7);
     /// Adds shaped datagrams, and the control messages about stalled and combined paths.
     pub const EIGHTH: Self = Self(8);
+    /// Adds the ledger, and the credentials that need it.
+    pub const NINTH: Self = Self(9);
     /// The revision of the oldest version that is supported. Earlier ones still connect.
-    pub const OLDEST_SUPPORTED: Self = Self::FOURTH;
+    pub const OLDEST_SUPPORTED: Self = Self::EIGHTH;
     /// The lowest revision that this code supports.
     pub const LOWEST: Self = Self::FIRST;
     /// The highest revision that this code supports.
-    pub const CURRENT: Self = Self::EIGHTH;
+    pub const CURRENT: Self = Self::NINTH;
 
     /// Creates a revision; `None` for 0, which does not exist.
     #[must_use]

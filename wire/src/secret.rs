@@ -19,6 +19,14 @@ impl NetworkSecret {
         Self { epoch, bytes }
     }
 
+    /// The secret of epoch 0, which never changes. It is derived from the public half of the root
+    /// key, which only present and former members know. A member that has missed any number of
+    /// epochs can still begin a handshake with it.
+    #[must_use]
+    pub fn permanent(root: &[u8; 32]) -> Self {
+        Self::new(0, derive(root, b"hopmesh permanent secret"))
+    }
+
     /// The epoch number. It increases by one with every new secret.
     #[must_use]
     pub fn epoch(&self) -> u32 {
@@ -87,7 +95,8 @@ pub fn derive(secret: &[u8], label: &[u8]) -> [u8; 32] {
 }
 
 /// The first `N` bytes of SHA-256 over the concatenated parts.
-pub(crate) fn sha256<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
+#[must_use]
+pub fn sha256<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
     let mut context = digest::Context::new(&digest::SHA256);
     parts.iter().for_each(|part| context.update(part));
     *context

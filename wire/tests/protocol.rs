@@ -17,6 +17,7 @@ use wire::epoch::EpochMessage;
 use wire::gossip::{GossipMessage, OFFER_MAX};
 use wire::handshake::{InitiationPayload, ResponsePayload, Suite};
 use wire::invite::InviteRole;
+use wire::ledger::{LedgerMessage, LogPosition, Status};
 use wire::mac::{self, MacKeys};
 use wire::record::{
     self, AdvertisedRoute, Content, Holders, Lease, Link, LinkState, Propagation, Validity,
@@ -25,10 +26,10 @@ use wire::rendezvous::{self, Slot};
 use wire::service::{Protocol, Sharing};
 use wire::view::{SAMPLE_MAX, Sampled, ViewMessage};
 use wire::{
-    Candidate, Chain, Claims, Commitment, Dependence, GuestKey, Invite, InviteId, KeyBinding, Kind,
-    NatProfile, NetworkId, NetworkSecret, NodeId, NoisePublicKey, POSITION_BITS, Ports, Record,
-    Revision, Revisions, Roles, Shard, ShardKey, address, cbor, credential, enrolment, handshake,
-    invite, secret,
+    Candidate, Chain, Claims, Commitment, Dependence, EntryId, GuestKey, Invite, InviteId,
+    KeyBinding, Kind, NatProfile, NetworkId, NetworkSecret, NodeId, NoisePublicKey, POSITION_BITS,
+    Ports, Record, Revision, Revisions, Roles, Shard, ShardKey, address, cbor, credential,
+    enrolment, handshake, invite, secret,
 };
 
 const DOCUMENT: &str = include_str!("../PROTOCOL.md");
@@ -69,6 +70,7 @@ fn chain() -> Chain {
         serial: 7,
         not_before_s: 100,
         expires_s: 1000,
+        invite: None,
     };
     Chain::of_root(claims, key_binding(), &root())
 }
@@ -220,6 +222,8 @@ fn documented_constants_match_the_code() {
         ("LABEL_LENGTH", datagram::LABEL_LENGTH),
         ("ROUTE_MAX", ROUTE_MAX),
         ("ENROLMENT_LENGTH_MAX", enrolment::LENGTH_MAX),
+        ("ENTRY_LENGTH_MAX", wire::ledger::ENTRY_LENGTH_MAX),
+        ("HAVE_MAX", wire::ledger::HAVE_MAX),
         ("CONTACTS_MAX", enrolment::CONTACTS_MAX),
         ("CONTACT_CANDIDATES_MAX", enrolment::CONTACT_CANDIDATES_MAX),
     ]);
@@ -325,11 +329,16 @@ fn documented_labels_match_the_code() {
     let table = table("Labels");
     assert_eq!(
         table.len(),
-        43,
+        46,
         "this test must check every documented label"
     );
     let label = |name: &str| table[name][1];
     assert_eq!(derived(&SECRET, label("session psk")), network_secret.psk());
+    let permanent = secret::derive(&node.0, label("permanent secret").as_bytes());
+    assert_eq!(
+        NetworkSecret::new(0, permanent).psk(),
+        NetworkSecret::permanent(&node.0).psk()
+    );
     let both = [network_secret.psk(), [6; 32]].concat();
     assert_eq!(
         derived(&both, label("hybrid psk")),
@@ -463,8 +472,8 @@ fn invite_labels(label: &dyn Fn(&str) -> &'static str) {
         tags: vec![],
         services: vec![],
         replaces: None,
-        epoch: 1,
-        commitment: Commitment([1; 32]),
+        epoch: Some(1),
+        commitment: Some(Commitment([1; 32])),
         policy_number: None,
     };
     let node = chain().claims().node;
@@ -1016,6 +1025,77 @@ fn example_replication_messages() -> Vec<(&'static str, Vec<u8>)> {
     .to_vec()
 }
 
+fn example_ledger_messages() -> Vec<(&'static str, Vec<u8>)> {
+    let id = EntryId([6; 32]);
+    let status = Status {
+        end: LogPosition { run: 1, length: 2 },
+        digest: [7; 16],
+        is_request: true,
+        read: Some(LogPosition { run: 3, length: 4 }),
+    };
+    let want = LedgerMessage::Want {
+        from: 1,
+        have: vec![id],
+    };
+    let entries = |is_last, span| LedgerMessage::Entries {
+        entries: vec![vec![1].into()],
+        is_last,
+        span,
+    };
+    [
+        (
+            "ledger: status",
+            Message::Ledger(LedgerMessage::Status(status)),
+        ),
+        ("ledger: want", Message::Ledger(want)),
+        (
+            "ledger: fetch",
+            Message::Ledger(LedgerMessage::Fetch { id }),
+        ),
+        ("ledger: new entries", Message::Ledger(entries(false, None))),
+        (
+            "ledger: entries of the log",
+            Message::Ledger(entries(true, Some((1, 2)))),
+        ),
+        ("want credential", Message::WantCredential),
+        (
+            "credential message",
+            Message::Credential {
+                chain: vec![1].into(),
+            },
+        ),
+    ]
+    .map(|(name, message)| (name, cbor::encode(&message)))
+    .to_vec()
+}
+
+/// Builds an entry that cancels an invite, as the document describes it. A test of the crate
+/// `hopmesh-ledger` compares the example with its own encoding.
+fn ledger_entry() -> Vec<u8> {
+    let labels = table("Labels");
+    let invite = EntryId([6; 32]);
+    let (cancel, duty) = ((4, [invite]), (2, [0; 0]));
+    let part = ByteVec::from(cbor::encode(&(cancel, duty)));
+    let body = cbor::encode(&(chain().claims().node, [invite], 100, 1, part));
+
+    let id: [u8; 32] = secret::sha256(&[labels["entry id"][1].as_bytes(), &network().0, &body]);
+    let signature = root().sign(&[labels["entry signature"][1].as_bytes(), &id].concat());
+    cbor::encode(&[body, signature.to_bytes().to_vec()].map(ByteVec::from))
+}
+
+fn invite_note_record() -> Vec<u8> {
+    let note = record::InviteNote {
+        invite: EntryId([6; 32]),
+        count: 2,
+        mac_key: Some([8; 32].into()),
+    };
+    let by = chain().claims().node;
+    let content = Content::InviteNote { by, note };
+    let record = content.sign(1, 100, &root(), None).unwrap();
+    assert_eq!(record.content(&network()), Ok(content));
+    record.bytes().to_vec()
+}
+
 fn link_state_record() -> Record {
     let state = LinkState {
         is_hop: true,
@@ -1244,6 +1324,7 @@ fn documented_examples_match_the_code() {
         example_messages(),
         example_messages_about_paths(),
         example_replication_messages(),
+        example_ledger_messages(),
     ]
     .concat()
     .iter()
@@ -1258,6 +1339,8 @@ fn documented_examples_match_the_code() {
     let host = address::ipv6_address(&network(), &node);
     let guest_ipv6 = address::guest_ipv6_address(&network(), host, &GuestKey([6; 32]));
     code.extend([
+        ("ledger entry", hex(&ledger_entry())),
+        ("invite note record", hex(&invite_note_record())),
         ("network id", hex(&network().0)),
         ("printed node id", node.to_string()),
         (

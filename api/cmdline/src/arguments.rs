@@ -36,6 +36,14 @@ pub struct Global {
     )]
     #[arg(env = unless_empty("HOPMESH_CONFIG"), hide_env = true)]
     pub config: Option<PathBuf>,
+    /// Root key, for a command that needs it (-: stdin)
+    #[arg(
+        long,
+        global = true,
+        help_heading = "Global options",
+        value_name = "FILE"
+    )]
+    pub root_key: Option<PathBuf>,
     /// Print JSON for programs
     #[arg(long, global = true, help_heading = "Global options")]
     pub json: bool,
@@ -153,7 +161,7 @@ pub struct DhtNode {
 }
 
 impl Global {
-    /// These options as arguments for another program.
+    /// These options as arguments for another program, which never gets the root key.
     #[must_use]
     pub fn arguments(&self) -> Vec<OsString> {
         let network = self

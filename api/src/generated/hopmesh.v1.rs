@@ -3328,6 +3328,12 @@ pub struct DnsEntries {
     /// Names of the machines whose older version ignores all entries.
     #[prost(string, repeated, tag = "2")]
     pub ignored_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "4")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// A record, or the name servers of a domain.
 #[derive(serde::Serialize)]
@@ -5255,7 +5261,7 @@ pub mod identity_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// Selects events. Gaps are never filtered.
+/// Selects events.
 #[derive(serde::Serialize)]
 #[derive(serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -5281,7 +5287,7 @@ pub struct LogReply {
     /// Number of selected events before these.
     #[prost(uint64, tag = "2")]
     pub earlier: u64,
-    /// Parts of the history that are missing or doubtful.
+    /// Parts of the history that are missing or doubtful. Only version 0.2 reports them.
     #[prost(message, repeated, tag = "3")]
     pub gaps: ::prost::alloc::vec::Vec<LogGap>,
 }
@@ -5292,7 +5298,7 @@ pub struct LogEvent {
     /// The time according to the machine that did it, in seconds since 1970-01-01 UTC.
     #[prost(uint64, tag = "1")]
     pub time_unix: u64,
-    /// Latest name of the machine that did it; absent if the records do not show the machine.
+    /// Latest name of the machine that signed it; absent if the ledger does not show the machine.
     #[prost(string, optional, tag = "2")]
     pub by: ::core::option::Option<::prost::alloc::string::String>,
     /// Its node ID in base32.
@@ -5319,15 +5325,33 @@ pub struct LogEvent {
     #[prost(string, tag = "8")]
     #[serde(serialize_with = "crate::json::text")]
     pub text: ::prost::alloc::string::String,
-    /// Number of the entry in the log of `by`; absent if the event is taken from another signed record.
+    /// Number of the entry in the log of `by`. Only version 0.2 sets it.
     #[prost(uint64, optional, tag = "9")]
     pub entry: ::core::option::Option<u64>,
-    /// Whether the event should have an entry but has none. Then `by` is the admin that signed the result, and the time is
-    /// an estimate.
+    /// Whether the event should have an entry but has none. Only version 0.2 sets it.
     #[prost(bool, tag = "10")]
     pub is_unlogged: bool,
+    /// ID of its entry in the ledger, in base32. One entry can have several events.
+    #[prost(string, tag = "11")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub entry_id: ::prost::alloc::string::String,
+    /// The account on `by` that asked for the change, as `by` reports it.
+    #[prost(string, optional, tag = "12")]
+    pub asked_by_user: ::core::option::Option<::prost::alloc::string::String>,
+    /// Latest name of the other machine that asked for the change.
+    #[prost(string, optional, tag = "13")]
+    pub asked_by_machine: ::core::option::Option<::prost::alloc::string::String>,
+    /// Node ID of that machine in base32.
+    #[prost(string, optional, tag = "14")]
+    pub asked_by_machine_id: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether the entry is signed with the root key.
+    #[prost(bool, tag = "15")]
+    pub is_of_root: bool,
+    /// Whether the entry does not count.
+    #[prost(bool, tag = "16")]
+    pub is_void: bool,
 }
-/// A part of the history that is missing or doubtful.
+/// A part of the history that is missing or doubtful, in version 0.2.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogGap {
@@ -5495,8 +5519,8 @@ pub mod log_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Returns the latest events, and all gaps. Nodes with the same records return the same reply. Without a count, it may
-        /// exceed gRPC's default limit of 4 MiB. FAILED_PRECONDITION means that this node is a public member, which has no log.
+        /// Returns the latest events. Nodes with the same ledger return the same reply. Without a count, it may exceed gRPC's
+        /// default limit of 4 MiB. FAILED_PRECONDITION means that this node is a public member, which has no log.
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::LogRequest>,
@@ -5530,8 +5554,8 @@ pub mod log_server {
     /// Generated trait containing gRPC methods that should be implemented for use with LogServer.
     #[async_trait]
     pub trait Log: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns the latest events, and all gaps. Nodes with the same records return the same reply. Without a count, it may
-        /// exceed gRPC's default limit of 4 MiB. FAILED_PRECONDITION means that this node is a public member, which has no log.
+        /// Returns the latest events. Nodes with the same ledger return the same reply. Without a count, it may exceed gRPC's
+        /// default limit of 4 MiB. FAILED_PRECONDITION means that this node is a public member, which has no log.
         async fn list(
             &self,
             request: tonic::Request<super::LogRequest>,
@@ -5825,7 +5849,7 @@ pub struct RoleReply {
     /// False if it already had the role.
     #[prost(bool, tag = "3")]
     pub is_changed: bool,
-    /// The members whose credentials a demoted admin had signed. They stay members.
+    /// The members that a demoted admin had admitted. They stay members.
     #[prost(string, repeated, tag = "4")]
     pub kept_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// One sentence with the solution for each unwanted effect, such as machines that would not enforce the change.
@@ -5949,7 +5973,7 @@ pub mod machines_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Machines", "List"));
             self.inner.unary(req, path, codec).await
         }
-        /// Makes a member an admin. Requires a node that holds the root key.
+        /// Makes a member an admin. Requires the root key.
         pub async fn promote(
             &mut self,
             request: impl tonic::IntoRequest<super::PromoteRequest>,
@@ -5971,7 +5995,7 @@ pub mod machines_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Machines", "Promote"));
             self.inner.unary(req, path, codec).await
         }
-        /// Makes an admin a member. Its decisions so far stay in force. Requires a node that holds the root key.
+        /// Makes an admin a member. Its decisions so far stay in force. Requires the root key.
         pub async fn demote(
             &mut self,
             request: impl tonic::IntoRequest<super::DemoteRequest>,
@@ -6016,12 +6040,12 @@ pub mod machines_server {
             tonic::Response<super::ListMachinesReply>,
             tonic::Status,
         >;
-        /// Makes a member an admin. Requires a node that holds the root key.
+        /// Makes a member an admin. Requires the root key.
         async fn promote(
             &self,
             request: tonic::Request<super::PromoteRequest>,
         ) -> std::result::Result<tonic::Response<super::RoleReply>, tonic::Status>;
-        /// Makes an admin a member. Its decisions so far stay in force. Requires a node that holds the root key.
+        /// Makes an admin a member. Its decisions so far stay in force. Requires the root key.
         async fn demote(
             &self,
             request: tonic::Request<super::DemoteRequest>,
@@ -6290,7 +6314,7 @@ pub struct AdmissionRequest {
 }
 /// The link and the settings of an open network.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AdmissionReply {
     /// One line of text for `hopmesh join`. It is public and does not expire.
     #[prost(string, tag = "1")]
@@ -6299,6 +6323,12 @@ pub struct AdmissionReply {
     /// The settings.
     #[prost(message, optional, tag = "2")]
     pub admission: ::core::option::Option<AdmissionState>,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "4")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Request for an invite.
 #[derive(serde::Serialize)]
@@ -6352,8 +6382,7 @@ pub struct InviteReply {
     /// Expiry of the invite, in seconds since 1970-01-01 UTC.
     #[prost(uint64, tag = "2")]
     pub expires_unix: u64,
-    /// Names of the machines that an ephemeral node may not reach, because they are not known to run a version that
-    /// supports it.
+    /// Names of the machines that the new node cannot reach, because they run version 0.2.
     #[prost(string, repeated, tag = "3")]
     pub older_machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// ID of the invite in base32. It is not secret.
@@ -6446,7 +6475,7 @@ pub struct CancelInviteRequest {
 }
 /// The invite that was cancelled.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CancelInviteReply {
     /// The invite, as it was before.
     #[prost(message, optional, tag = "1")]
@@ -6454,6 +6483,12 @@ pub struct CancelInviteReply {
     /// Whether no other node is connected. The others accept the invite until this node has reached one of them.
     #[prost(bool, tag = "2")]
     pub is_only_here: bool,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "4")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// A change of provisional admission.
 #[derive(serde::Serialize)]
@@ -6467,11 +6502,17 @@ pub struct ProvisionalAdmissionRequest {
 }
 /// The setting of provisional admission.
 #[derive(serde::Serialize)]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProvisionalAdmissionReply {
     /// Whether members may admit machines while no admin is reachable.
     #[prost(bool, tag = "1")]
     pub is_allowed: bool,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "3")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// A change of broadcast and multicast.
 #[derive(serde::Serialize)]
@@ -6485,7 +6526,7 @@ pub struct BroadcastRequest {
 }
 /// The setting of broadcast and multicast.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BroadcastReply {
     /// Whether the mesh carries them.
     #[prost(bool, tag = "1")]
@@ -6499,6 +6540,12 @@ pub struct BroadcastReply {
     /// Names of the invited members that are not known to run a version that takes part. Empty while the setting is off.
     #[prost(string, repeated, tag = "4")]
     pub older_machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "5")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "6")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Request to rename a node.
 #[derive(serde::Serialize)]
@@ -6647,6 +6694,115 @@ pub struct RevokeReply {
     /// The same warnings as data.
     #[prost(message, repeated, tag = "6")]
     pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+    /// The invites that are still open, and with which the machine could join again.
+    #[prost(message, repeated, tag = "7")]
+    pub open_invites: ::prost::alloc::vec::Vec<InviteSummary>,
+    /// The invites of that kind that this call has cancelled, as they were before.
+    #[prost(message, repeated, tag = "8")]
+    pub cancelled_invites: ::prost::alloc::vec::Vec<InviteSummary>,
+}
+/// Request to revoke several machines.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokeMachinesRequest {
+    /// Name, mesh address or ID prefix of each node or guest.
+    #[prost(string, repeated, tag = "1")]
+    pub machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether to cancel the open invites with which these machines could join again.
+    #[prost(bool, tag = "2")]
+    pub cancel_invites: bool,
+    /// Whether to change nothing, and only return the machines and their open invites.
+    #[prost(bool, tag = "3")]
+    pub is_dry_run: bool,
+}
+/// The revoked machines.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RevokeMachinesReply {
+    /// One entry per machine, guests first.
+    #[prost(message, repeated, tag = "1")]
+    pub machines: ::prost::alloc::vec::Vec<RevokeReply>,
+}
+/// Request to approve a node.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ApproveRequest {
+    /// Name, mesh address or ID prefix of the node.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub node: ::prost::alloc::string::String,
+}
+/// The approved node.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ApproveReply {
+    /// Name of the node.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub node: ::prost::alloc::string::String,
+    /// Node ID in base32.
+    #[prost(string, tag = "2")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub id: ::prost::alloc::string::String,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "4")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+}
+/// Request to let a void entry count.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ApproveEntryRequest {
+    /// ID of the entry, or its beginning.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub entry: ::prost::alloc::string::String,
+}
+/// The effect of approving an entry.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ApproveEntryReply {
+    /// Number of void entries that count now.
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "3")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+}
+/// Request to dismiss decisions that do not hold. It must have either entries or all.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DismissRequest {
+    /// ID of each entry, or its beginning.
+    #[prost(string, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether to dismiss all decisions that this node reports.
+    #[prost(bool, tag = "2")]
+    pub all: bool,
+}
+/// The effect of a dismissal.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DismissReply {
+    /// Number of decisions that were dismissed.
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// Whether it applies only to this node, because this node is not an admin.
+    #[prost(bool, tag = "2")]
+    pub is_only_here: bool,
 }
 /// Request for copies of the root key.
 #[derive(serde::Serialize)]
@@ -6702,6 +6858,40 @@ pub struct UseRecoveryKeyReply {
     #[serde(serialize_with = "crate::json::text")]
     pub id: ::prost::alloc::string::String,
 }
+/// Request to lend the root key to this node.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LendRootKeyRequest {
+    /// One complete key, or two shares: one line of text each.
+    #[prost(string, repeated, tag = "1")]
+    pub lines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The node can use the root key.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LendRootKeyReply {}
+/// Request to forget a lent root key.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReturnRootKeyRequest {}
+/// The loan has ended.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReturnRootKeyReply {}
+/// Request to erase the stored root key.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EraseRootKeyRequest {}
+/// The node no longer holds the root key.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EraseRootKeyReply {}
 /// Request to replace the keys of this node.
 #[derive(serde::Serialize)]
 #[derive(serde::Deserialize)]
@@ -6940,7 +7130,7 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Membership", "ListInvites"));
             self.inner.unary(req, path, codec).await
         }
-        /// Cancels an invite of any admin. Machines that an admin has admitted or confirmed stay. Requires an admin.
+        /// Cancels an invite of any admin. Machines that an admin has admitted stay. Requires an admin.
         pub async fn cancel_invite(
             &mut self,
             request: impl tonic::IntoRequest<super::CancelInviteRequest>,
@@ -7105,6 +7295,102 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Membership", "Revoke"));
             self.inner.unary(req, path, codec).await
         }
+        /// Like Revoke, for several machines. It checks all of them before it removes the first.
+        pub async fn revoke_machines(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RevokeMachinesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeMachinesReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/RevokeMachines",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "RevokeMachines"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Admits a node whose admission is void, lifts its revocation, or accepts the name and address that it got after a
+        /// conflict. Requires an admin.
+        pub async fn approve(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ApproveRequest>,
+        ) -> std::result::Result<tonic::Response<super::ApproveReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/Approve",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "Approve"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lets a void entry of a former admin count, with its earlier ones. Requires the root key.
+        pub async fn approve_entry(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ApproveEntryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApproveEntryReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/ApproveEntry",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "ApproveEntry"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Accepts that decisions do not hold, which ends their problems. On a node that is not an admin, it only stops that
+        /// node from enforcing void removals.
+        pub async fn dismiss(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DismissRequest>,
+        ) -> std::result::Result<tonic::Response<super::DismissReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/Dismiss",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "Dismiss"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns copies of the network's root key, for printing. Requires a node that holds the key, and a caller that is
         /// root or the daemon's own user.
         pub async fn create_recovery_key(
@@ -7156,8 +7442,86 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Membership", "UseRecoveryKey"));
             self.inner.unary(req, path, codec).await
         }
-        /// Replaces the keys of this node, which keeps its name and addresses. Unless this node holds the root key, an admin
-        /// must approve with an invite. The node restarts after the reply.
+        /// Keeps the root key in the daemon's memory for up to a minute, for the calls that follow. It is never stored. Like
+        /// the next two methods, this requires a caller that is root or the daemon's own user.
+        pub async fn lend_root_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LendRootKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LendRootKeyReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/LendRootKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "LendRootKey"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes the daemon forget a lent root key. If an invite for an admin needs it, it stays until that invite is used or
+        /// expires, for at most an hour.
+        pub async fn return_root_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReturnRootKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReturnRootKeyReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/ReturnRootKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "ReturnRootKey"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Erases the stored root key from this node. FAILED_PRECONDITION means that no copy was printed, or that this node
+        /// does not hold the key.
+        pub async fn erase_root_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EraseRootKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EraseRootKeyReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/EraseRootKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "EraseRootKey"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces the keys of this node, which keeps its name and addresses. Unless this node holds or has borrowed the root
+        /// key, an admin must approve with an invite. The node restarts after the reply.
         pub async fn rotate_key(
             &mut self,
             request: impl tonic::IntoRequest<super::RotateKeyRequest>,
@@ -7230,7 +7594,7 @@ pub mod membership_server {
             tonic::Response<super::ListInvitesReply>,
             tonic::Status,
         >;
-        /// Cancels an invite of any admin. Machines that an admin has admitted or confirmed stay. Requires an admin.
+        /// Cancels an invite of any admin. Machines that an admin has admitted stay. Requires an admin.
         async fn cancel_invite(
             &self,
             request: tonic::Request<super::CancelInviteRequest>,
@@ -7274,6 +7638,34 @@ pub mod membership_server {
             &self,
             request: tonic::Request<super::RevokeRequest>,
         ) -> std::result::Result<tonic::Response<super::RevokeReply>, tonic::Status>;
+        /// Like Revoke, for several machines. It checks all of them before it removes the first.
+        async fn revoke_machines(
+            &self,
+            request: tonic::Request<super::RevokeMachinesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeMachinesReply>,
+            tonic::Status,
+        >;
+        /// Admits a node whose admission is void, lifts its revocation, or accepts the name and address that it got after a
+        /// conflict. Requires an admin.
+        async fn approve(
+            &self,
+            request: tonic::Request<super::ApproveRequest>,
+        ) -> std::result::Result<tonic::Response<super::ApproveReply>, tonic::Status>;
+        /// Lets a void entry of a former admin count, with its earlier ones. Requires the root key.
+        async fn approve_entry(
+            &self,
+            request: tonic::Request<super::ApproveEntryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApproveEntryReply>,
+            tonic::Status,
+        >;
+        /// Accepts that decisions do not hold, which ends their problems. On a node that is not an admin, it only stops that
+        /// node from enforcing void removals.
+        async fn dismiss(
+            &self,
+            request: tonic::Request<super::DismissRequest>,
+        ) -> std::result::Result<tonic::Response<super::DismissReply>, tonic::Status>;
         /// Returns copies of the network's root key, for printing. Requires a node that holds the key, and a caller that is
         /// root or the daemon's own user.
         async fn create_recovery_key(
@@ -7291,8 +7683,35 @@ pub mod membership_server {
             tonic::Response<super::UseRecoveryKeyReply>,
             tonic::Status,
         >;
-        /// Replaces the keys of this node, which keeps its name and addresses. Unless this node holds the root key, an admin
-        /// must approve with an invite. The node restarts after the reply.
+        /// Keeps the root key in the daemon's memory for up to a minute, for the calls that follow. It is never stored. Like
+        /// the next two methods, this requires a caller that is root or the daemon's own user.
+        async fn lend_root_key(
+            &self,
+            request: tonic::Request<super::LendRootKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LendRootKeyReply>,
+            tonic::Status,
+        >;
+        /// Makes the daemon forget a lent root key. If an invite for an admin needs it, it stays until that invite is used or
+        /// expires, for at most an hour.
+        async fn return_root_key(
+            &self,
+            request: tonic::Request<super::ReturnRootKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReturnRootKeyReply>,
+            tonic::Status,
+        >;
+        /// Erases the stored root key from this node. FAILED_PRECONDITION means that no copy was printed, or that this node
+        /// does not hold the key.
+        async fn erase_root_key(
+            &self,
+            request: tonic::Request<super::EraseRootKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EraseRootKeyReply>,
+            tonic::Status,
+        >;
+        /// Replaces the keys of this node, which keeps its name and addresses. Unless this node holds or has borrowed the root
+        /// key, an admin must approve with an invite. The node restarts after the reply.
         async fn rotate_key(
             &self,
             request: tonic::Request<super::RotateKeyRequest>,
@@ -7779,6 +8198,186 @@ pub mod membership_server {
                     };
                     Box::pin(fut)
                 }
+                "/hopmesh.v1.Membership/RevokeMachines" => {
+                    #[allow(non_camel_case_types)]
+                    struct RevokeMachinesSvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::RevokeMachinesRequest>
+                    for RevokeMachinesSvc<T> {
+                        type Response = super::RevokeMachinesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RevokeMachinesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::revoke_machines(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RevokeMachinesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Membership/Approve" => {
+                    #[allow(non_camel_case_types)]
+                    struct ApproveSvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::ApproveRequest>
+                    for ApproveSvc<T> {
+                        type Response = super::ApproveReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ApproveRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::approve(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ApproveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Membership/ApproveEntry" => {
+                    #[allow(non_camel_case_types)]
+                    struct ApproveEntrySvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::ApproveEntryRequest>
+                    for ApproveEntrySvc<T> {
+                        type Response = super::ApproveEntryReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ApproveEntryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::approve_entry(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ApproveEntrySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Membership/Dismiss" => {
+                    #[allow(non_camel_case_types)]
+                    struct DismissSvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::DismissRequest>
+                    for DismissSvc<T> {
+                        type Response = super::DismissReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DismissRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::dismiss(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DismissSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/hopmesh.v1.Membership/CreateRecoveryKey" => {
                     #[allow(non_camel_case_types)]
                     struct CreateRecoveryKeySvc<T: Membership>(pub Arc<T>);
@@ -7855,6 +8454,141 @@ pub mod membership_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UseRecoveryKeySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Membership/LendRootKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct LendRootKeySvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::LendRootKeyRequest>
+                    for LendRootKeySvc<T> {
+                        type Response = super::LendRootKeyReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LendRootKeyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::lend_root_key(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LendRootKeySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Membership/ReturnRootKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReturnRootKeySvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::ReturnRootKeyRequest>
+                    for ReturnRootKeySvc<T> {
+                        type Response = super::ReturnRootKeyReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReturnRootKeyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::return_root_key(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReturnRootKeySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Membership/EraseRootKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct EraseRootKeySvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::EraseRootKeyRequest>
+                    for EraseRootKeySvc<T> {
+                        type Response = super::EraseRootKeyReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EraseRootKeyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::erase_root_key(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EraseRootKeySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -8144,7 +8878,7 @@ pub struct PolicyVersion {
     /// Whether this node lacks one of the parents, so that the history has a gap here.
     #[prost(bool, tag = "3")]
     pub follows_gap: bool,
-    /// The name of the admin at that time.
+    /// The latest name of the admin.
     #[prost(string, tag = "4")]
     #[serde(serialize_with = "crate::json::text")]
     pub author: ::prost::alloc::string::String,
@@ -8299,6 +9033,23 @@ pub struct TagRequest {
     /// All tags that the machine shall have: at most 8 DNS labels.
     #[prost(string, repeated, tag = "2")]
     pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Request to add and remove tags.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeTagsRequest {
+    /// Name or mesh address of a node or guest, or the beginning of a node ID.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub machine: ::prost::alloc::string::String,
+    /// The tags to add.
+    #[prost(string, repeated, tag = "2")]
+    pub add: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The tags to remove.
+    #[prost(string, repeated, tag = "3")]
+    pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The machine and its tags.
 #[derive(serde::Serialize)]
@@ -8655,6 +9406,28 @@ pub mod policy_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Policy", "Tag"));
             self.inner.unary(req, path, codec).await
         }
+        /// Adds and removes single tags of a node or guest, and keeps its others. Requires an admin.
+        pub async fn change_tags(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeTagsRequest>,
+        ) -> std::result::Result<tonic::Response<super::TagReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Policy/ChangeTags",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Policy", "ChangeTags"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -8730,6 +9503,11 @@ pub mod policy_server {
         async fn tag(
             &self,
             request: tonic::Request<super::TagRequest>,
+        ) -> std::result::Result<tonic::Response<super::TagReply>, tonic::Status>;
+        /// Adds and removes single tags of a node or guest, and keeps its others. Requires an admin.
+        async fn change_tags(
+            &self,
+            request: tonic::Request<super::ChangeTagsRequest>,
         ) -> std::result::Result<tonic::Response<super::TagReply>, tonic::Status>;
     }
     /// Reads, changes and explains the access policy. Every node holds the whole policy, so any node can answer for any pair
@@ -9230,6 +10008,49 @@ pub mod policy_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TagSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Policy/ChangeTags" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeTagsSvc<T: Policy>(pub Arc<T>);
+                    impl<T: Policy> tonic::server::UnaryService<super::ChangeTagsRequest>
+                    for ChangeTagsSvc<T> {
+                        type Response = super::TagReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeTagsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policy>::change_tags(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeTagsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -15,6 +15,7 @@ fn broadcast_names_the_machines_that_do_not_take_part() {
         takes_part: true,
         is_partial: false,
         older_machines,
+        ..<_>::default()
     };
     let daemon = FakeDaemon::new().on(move |_: api::BroadcastRequest| Ok(reply.clone()));
     let out = daemon.run(&["broadcast", "on"]).out;

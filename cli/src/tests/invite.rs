@@ -129,6 +129,7 @@ fn a_cancellation_names_the_machines_that_stay() {
         Ok(api::CancelInviteReply {
             invite: Some(fleet()),
             is_only_here: true,
+            ..<_>::default()
         })
     });
     let out = daemon.run(&["invite", "cancel", "k3vq"]).out;

@@ -15,48 +15,42 @@ fn reply() -> api::LogReply {
         subject_id: Some(text("b0b1b2b3b4b5b6b7")),
         details: [(text("tags"), text("prod"))].into(),
         text: text("tagged web with prod"),
-        entry: Some(7),
-        is_unlogged: false,
-    };
-    let unlogged = api::LogEvent {
-        time_unix: u64::MAX,
-        text: text("revoked\x1b nas"),
-        is_unlogged: true,
+        entry_id: text("e0e1e2e3e4e5e6e7"),
+        asked_by_user: Some(text("ana")),
+        is_of_root: true,
         ..api::LogEvent::default()
     };
-    let gap = api::LogGap {
-        reason: api::GapReason::Missing.into(),
-        admin: Some(text("desk")),
-        admin_id: Some(text("c0c1")),
-        count: 2,
-        text: text("this machine has not received 2 entries of desk"),
+    let void = api::LogEvent {
+        time_unix: u64::MAX,
+        text: text("revoked\x1b nas"),
+        asked_by_machine: Some(text("nas")),
+        is_void: true,
+        ..api::LogEvent::default()
     };
     api::LogReply {
-        events: vec![tagged, unlogged],
+        events: vec![tagged, void],
         earlier: 3,
-        gaps: vec![gap],
+        gaps: vec![],
     }
 }
 
 #[test]
-fn the_log_shows_events_and_then_gaps() {
+fn the_log_shows_who_asked_and_marks_void_entries() {
     let daemon = FakeDaemon::new().on(|_: api::LogRequest| Ok(reply()));
     let expected = [
-        "TIME (UTC)        BY      EVENT",
-        "2027-01-15 08:00  laptop  tagged web with prod",
-        "?                 -       [no entry] revoked nas",
+        "TIME (UTC)        ENTRY       BY      ASKED BY  EVENT",
+        "2027-01-15 08:00  e0e1e2e3e4  laptop  ana       tagged web with prod",
+        "?                 -           -       node:nas  [void] revoked nas",
         "(3 earlier; --count 0 shows all)",
-        "! Gap: this machine has not received 2 entries of desk.",
     ];
     assert_eq!(
         daemon.run(&["log"]).out.lines().collect::<Vec<_>>(),
         expected
     );
+
     let wide = daemon.run(&["log", "--wide"]).out;
-    assert!(
-        wide.contains("2027-01-15 08:00:05  laptop  a0a1a2a3a4  7      b0b1b2b3b4  tagged"),
-        "{wide}"
-    );
+    let details = "08:00:05  e0e1e2e3e4  laptop  a0a1a2a3a4  root  ana       b0b1b2b3b4  tagged";
+    assert!(wide.contains(details), "{wide}");
 }
 
 #[test]
@@ -67,16 +61,13 @@ fn the_json_form_has_every_field() {
         .json();
     let event = json!({
         "time_unix": 1_800_000_005, "by": "laptop", "by_id": "a0a1a2a3a4a5a6a7", "action": "tagged", "subject": "web",
-        "subject_id": "b0b1b2b3b4b5b6b7", "details": { "tags": "prod" }, "text": "tagged web with prod", "entry": 7,
-        "is_unlogged": false,
-    });
-    let gap = json!({
-        "reason": "missing", "admin": "desk", "admin_id": "c0c1", "count": 2,
-        "text": "this machine has not received 2 entries of desk",
+        "subject_id": "b0b1b2b3b4b5b6b7", "details": { "tags": "prod" }, "text": "tagged web with prod", "entry": null,
+        "is_unlogged": false, "entry_id": "e0e1e2e3e4e5e6e7", "asked_by_user": "ana", "asked_by_machine": null,
+        "asked_by_machine_id": null, "is_of_root": true, "is_void": false,
     });
     assert_eq!(
-        (&output["events"][0], &output["earlier"], &output["gaps"]),
-        (&event, &json!(3), &json!([gap]))
+        (&output["events"][0], &output["earlier"]),
+        (&event, &json!(3))
     );
 }
 

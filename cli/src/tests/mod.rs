@@ -12,6 +12,7 @@ mod golden;
 mod guest;
 mod identity;
 mod invite;
+mod ledger;
 mod live;
 mod log;
 mod machines;

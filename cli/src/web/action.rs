@@ -3,7 +3,7 @@
 //!
 //! Most are one call to the daemon, with the API's request and reply as JSON. The daemon validates
 //! the values and decides whether this node may make the change. A method that is not listed here,
-//! such as copying the root key, is out of the browser's reach.
+//! such as copying or lending the root key, is out of the browser's reach.
 
 use std::time::Duration;
 
@@ -36,6 +36,8 @@ pub(super) enum Action {
     Promote(api::PromoteRequest),
     Demote(api::DemoteRequest),
     Revoke(api::RevokeRequest),
+    Approve(api::ApproveRequest),
+    Dismiss(api::DismissRequest),
     Ping(api::PingRequest),
     Publish(api::PublishRequest),
     Unpublish(api::UnpublishRequest),
@@ -122,6 +124,8 @@ impl Action {
             Self::Promote(request) => reply(client.machines().promote(request).await),
             Self::Demote(request) => reply(client.machines().demote(request).await),
             Self::Revoke(request) => reply(client.membership().revoke(request).await),
+            Self::Approve(request) => reply(client.membership().approve(request).await),
+            Self::Dismiss(request) => reply(client.membership().dismiss(request).await),
             Self::Ping(request) => reply(client.diagnosis().ping(request).await),
             Self::Publish(request) => reply(client.services().publish(request).await),
             Self::Unpublish(request) => reply(client.services().unpublish(request).await),

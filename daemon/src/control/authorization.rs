@@ -13,6 +13,9 @@ use tonic::Status;
 use super::GROUP;
 use super::programs::{Permissions, permissions_of};
 
+/// Maximum length of an account's name in the log, in bytes: that of `useradd`.
+const ACCOUNT_LENGTH_MAX: usize = 32;
+
 /// The callers that a method accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
@@ -74,6 +77,20 @@ impl Caller {
         self.uid == Some(0)
     }
 
+    /// The name of the caller's account, for the log. Root may name the account that has run sudo.
+    pub(crate) fn account(&self, sudo_user: Option<&str>) -> Option<String> {
+        let uid = self.uid?;
+        if self.is_root() {
+            let person = sudo_user.filter(|name| is_account_name(name));
+            return Some(person.unwrap_or("root").to_owned());
+        }
+
+        let accounts = Accounts::read();
+        let names = accounts.names_of(uid);
+        let name = names.iter().find(|name| is_account_name(name));
+        Some(name.map_or_else(|| format!("uid/{uid}"), ToString::to_string))
+    }
+
     /// The user ID of a program, which sees only its own objects. `None` for callers who control
     /// the daemon.
     pub(crate) fn program(&self) -> Option<u32> {
@@ -108,7 +125,7 @@ impl Caller {
             }
             (_, Access::Owner) => {
                 format!(
-                    "only {ROOT} may do this, because it returns a key: run it {WITH_PRIVILEGES}"
+                    "only {ROOT} may do this, because it handles the root key: run it {WITH_PRIVILEGES}"
                 )
             }
             (Rights::Program(Permissions { allow, .. }), Access::Program(needed))
@@ -164,6 +181,12 @@ impl Caller {
         self.uid
             .map_or_else(|| "an unknown user".to_owned(), |uid| format!("user {uid}"))
     }
+}
+
+/// Whether a name is short and plain enough for the log.
+fn is_account_name(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte);
+    (1..=ACCOUNT_LENGTH_MAX).contains(&name.len()) && name.bytes().all(is_plain)
 }
 
 /// The folder in which the administrator permits more to a program.
@@ -249,6 +272,16 @@ pub(super) mod tests {
         };
         assert!(unknown.check(Access::Operator).is_err());
         assert!(!unknown.is_root());
+    }
+
+    #[test]
+    fn only_root_can_name_another_account() {
+        let account = |caller: Caller, sudo_user| caller.account(sudo_user).unwrap();
+
+        assert_eq!(account(owner(), None), "root");
+        assert_eq!(account(owner(), Some("ana")), "ana");
+        assert_eq!(account(owner(), Some("ana revoked nas")), "root");
+        assert_eq!(account(user(47_110, &[]), Some("ana")), "uid/47110");
     }
 
     #[test]

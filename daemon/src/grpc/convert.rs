@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use hopmesh::engine::{CallError, CallErrorKind};
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 use wire::Name;
 use wire::service::Protocol;
@@ -63,12 +64,18 @@ pub(crate) fn status(error: impl Into<CallError>) -> Status {
         CallErrorKind::NotFound => Code::NotFound,
         CallErrorKind::Exists => Code::AlreadyExists,
         CallErrorKind::Denied => Code::PermissionDenied,
-        CallErrorKind::Precondition => Code::FailedPrecondition,
+        CallErrorKind::Precondition | CallErrorKind::NeedsRootKey => Code::FailedPrecondition,
         CallErrorKind::Timeout => Code::DeadlineExceeded,
         CallErrorKind::Exhausted => Code::ResourceExhausted,
         CallErrorKind::Internal => Code::Internal,
     };
-    Status::new(code, error.to_string())
+
+    let mut status = Status::new(code, error.to_string());
+    if error.kind == CallErrorKind::NeedsRootKey {
+        let value = MetadataValue::from_static("true");
+        status.metadata_mut().insert(api::NEEDS_ROOT_KEY, value);
+    }
+    status
 }
 
 /// Converts a warning, or a finding of `why`.
@@ -99,6 +106,14 @@ mod tests {
         for text in ["", "a\x1b[2J", &"x".repeat(256)] {
             assert!(parse_node(text.to_owned()).is_err(), "{text:?}");
         }
+    }
+
+    #[test]
+    fn only_an_error_that_needs_the_root_key_is_marked() {
+        let is_marked = |error| status(error).metadata().contains_key(api::NEEDS_ROOT_KEY);
+
+        assert!(is_marked(overlay::CommandError::NotRoot));
+        assert!(!is_marked(overlay::CommandError::NotAdmin));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use policy::dns::{Change, DnsError, DomainName, Value};
 use tonic::{Request, Response};
 
 use super::Reply;
-use super::convert::{invalid, status, texts};
+use super::convert::{invalid, notices, status, texts};
 use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
@@ -103,9 +103,14 @@ impl ControlThread {
                 .map_err(status)?;
             driver.save().map_err(status)?;
 
-            Ok(entries(driver, |view| {
-                view.name == name && view.kind.is_some() == is_record
-            }))
+            let warnings = driver.node.upgrade_warnings();
+            let is_changed =
+                |view: &DnsEntryView| view.name == name && view.kind.is_some() == is_record;
+            Ok(api::DnsEntries {
+                warnings: texts(&warnings),
+                warning_details: notices(&warnings),
+                ..entries(driver, is_changed)
+            })
         });
         changed.await.map(Response::new)
     }
@@ -116,6 +121,7 @@ fn entries(driver: &mut Driver, is_wanted: impl Fn(&DnsEntryView) -> bool) -> ap
     api::DnsEntries {
         entries: views.into_iter().filter(is_wanted).map(entry).collect(),
         ignored_by: texts(driver.node.access().machines_without_dns_entries()),
+        ..<_>::default()
     }
 }
 

@@ -16,7 +16,7 @@ use wire::address::is_private;
 
 use super::Reply;
 use super::convert::{invalid, notices, parse_address, parse_node, status, texts};
-use super::machines::removal_warnings;
+use super::revocation::remove_guest;
 use crate::control_thread::{ControlThread, ReplySender};
 
 /// How long a command waits for a new guest's address. A running admin assigns one within a second;
@@ -76,13 +76,11 @@ impl api::guests_server::Guests for ControlThread {
 
     async fn remove(&self, call: Request<api::RemoveGuestRequest>) -> Reply<api::RemoveGuestReply> {
         let guest = parse_node(call.into_inner().name)?;
-        let revocation = self
-            .change(move |node, now| node.naming_mut().revoke_guest(&guest, now))
+        let (guest, warnings) = self
+            .change(move |node, now| remove_guest(node, &guest, now))
             .await?;
-        let name = revocation.guest.name.to_string();
-        let warnings = removal_warnings(&revocation);
         Ok(Response::new(api::RemoveGuestReply {
-            name,
+            name: guest.name.to_string(),
             warnings: texts(&warnings),
             warning_details: notices(&warnings),
         }))

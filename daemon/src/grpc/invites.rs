@@ -7,7 +7,7 @@ use tonic::Status;
 use wire::invite::InviteRole;
 use wire::{Invite, InviteError};
 
-use super::convert::{invalid, texts};
+use super::convert::{invalid, notices, texts};
 
 /// Length of a printed id of an invite, in characters.
 const ID_LENGTH: usize = 26;
@@ -32,9 +32,13 @@ pub(super) fn cancel(
     let peers = node.status().view(now).peers;
     let has = |state| peers.iter().any(|peer| peer.state == state);
     let has_others = peers.iter().any(|peer| peer.state != PeerState::Revoked);
+
+    let warnings = node.upgrade_warnings();
     Ok(api::CancelInviteReply {
         invite,
         is_only_here: has_others && !has(PeerState::Connected),
+        warnings: texts(&warnings),
+        warning_details: notices(&warnings),
     })
 }
 
@@ -56,7 +60,7 @@ pub(super) fn parse_id(text: &str) -> Result<String, Status> {
     }
 }
 
-fn summary(view: InviteView) -> api::InviteSummary {
+pub(super) fn summary(view: InviteView) -> api::InviteSummary {
     let InviteView {
         terms,
         maker,

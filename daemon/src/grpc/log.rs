@@ -1,6 +1,6 @@
-//! The event log.
+//! The ledger, as a log of events.
 
-use overlay::log::{EventSource, Gap, GapReason, Log, LogEvent};
+use overlay::log::{Asker, Log, LogEvent};
 use tonic::{Request, Response, Status};
 use wire::NodeId;
 
@@ -17,14 +17,14 @@ impl api::log_server::Log for ControlThread {
         let snapshot = self.run(move |driver| {
             let member = machine.and_then(|machine| driver.node.select(&machine).ok());
             Ok((
-                driver.node.log_sources().map_err(status)?,
+                driver.node.log().map_err(status)?,
                 member.map(|member| member.node),
             ))
         });
-        let (sources, member) = snapshot.await?;
-        // A long history takes too long to read for the control thread.
-        let reply =
-            tokio::task::spawn_blocking(move || select(sources.read(), &request, member)).await;
+        let (log, member) = snapshot.await?;
+
+        // A long history takes too long to convert for the control thread.
+        let reply = tokio::task::spawn_blocking(move || select(log, &request, member)).await;
         reply
             .map(Response::new)
             .map_err(|error| Status::internal(error.to_string()))
@@ -47,122 +47,45 @@ fn select(mut log: Log, request: &api::LogRequest, member: Option<NodeId>) -> ap
     api::LogReply {
         events: log.events.into_iter().skip(earlier).map(event).collect(),
         earlier: earlier as u64,
-        gaps: log.gaps.into_iter().map(gap).collect(),
+        gaps: vec![],
     }
 }
 
 fn event(event: LogEvent) -> api::LogEvent {
     let text = event.sentence();
-    let LogEvent {
-        unix_s,
-        actor,
-        action,
-        source,
-    } = event;
-    api::LogEvent {
-        time_unix: unix_s,
-        by_id: actor.as_ref().map(|actor| actor.node.to_string()),
-        by: actor.map(|actor| actor.name),
-        action: action.name,
-        subject: action.subject,
-        subject_id: action.node.map(|node| node.to_string()),
-        details: action.details,
-        text,
-        entry: if let EventSource::Entry(number) = source {
-            Some(number)
-        } else {
-            None
-        },
-        is_unlogged: source == EventSource::Unlogged,
-    }
-}
-
-fn gap(
-    Gap {
-        admin,
-        reason,
-        count,
-    }: Gap,
-) -> api::LogGap {
-    let name = admin.as_ref().map_or("an admin", |admin| &admin.name);
-    let counted =
-        |one: &str, several: &str| format!("{count} {}", if count == 1 { one } else { several });
-    let entries = counted("entry", "entries");
-
-    let (reason, text) = match reason {
-        GapReason::Displaced if count == 0 => (
-            api::GapReason::Displaced,
-            format!("the log of {name} is full, so older entries may be gone"),
-        ),
-        GapReason::Displaced => {
-            let entries = counted("older entry is", "older entries are");
-            (
-                api::GapReason::Displaced,
-                format!("the log of {name} is full, and {entries} gone"),
-            )
-        }
-        GapReason::Missing => (
-            api::GapReason::Missing,
-            format!("this machine has not received {entries} of {name}"),
-        ),
-        GapReason::Backdated => (
-            api::GapReason::Backdated,
-            format!("{name} has backdated {entries}"),
-        ),
-        GapReason::Forked => {
-            let causes = "it was restored from a backup, or runs a modified program";
-            (
-                api::GapReason::Forked,
-                format!("{name} has signed {entries} with a reused number: {causes}"),
-            )
-        }
-        GapReason::Pruned => (
-            // The API has no separate value for this result of too many forks.
-            api::GapReason::Forked,
-            format!("{name} signed too many conflicting logs, so entries may be gone"),
-        ),
-        GapReason::Unlogged => {
-            let changes = counted("change", "changes");
-            let causes = "it ran an older version, or the entries were lost or suppressed";
-            (
-                api::GapReason::Unlogged,
-                format!("{name} has signed {changes} without an entry: {causes}"),
-            )
-        }
-        GapReason::Unsealed => {
-            let remedy =
-                "until the machine with the root key is upgraded, and has reached another one";
-            (
-                api::GapReason::Unsealed,
-                format!("{name} is no longer an admin, but can add entries {remedy}"),
-            )
-        }
-        GapReason::PolicyVersions => {
-            let versions = counted("version", "versions");
-            (
-                api::GapReason::PolicyVersions,
-                format!("the history of the access policy lacks {versions}"),
-            )
-        }
+    let (user, machine) = match event.asked_by {
+        Some(Asker::User(user)) => (Some(user), None),
+        Some(Asker::Machine(machine)) => (None, Some(machine)),
+        None => (None, None),
     };
 
-    api::LogGap {
-        reason: reason.into(),
-        admin_id: admin.as_ref().map(|admin| admin.node.to_string()),
-        admin: admin.map(|admin| admin.name),
-        count,
+    api::LogEvent {
+        time_unix: event.unix_s,
+        by_id: event.actor.as_ref().map(|actor| actor.node.to_string()),
+        by: event.actor.map(|actor| actor.name),
+        action: event.action.name,
+        subject: event.action.subject,
+        subject_id: event.action.node.map(|node| node.to_string()),
+        details: event.action.details,
         text,
+        entry_id: event.entry.to_string(),
+        asked_by_user: user,
+        asked_by_machine_id: machine.as_ref().map(|machine| machine.node.to_string()),
+        asked_by_machine: machine.map(|machine| machine.name),
+        is_of_root: event.is_of_root,
+        is_void: event.is_void,
+        ..<_>::default()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use wire::record::Action;
+    use overlay::log::Action;
 
     use super::*;
 
     #[test]
-    fn filters_select_the_latest_events_and_never_hide_a_gap() {
+    fn filters_select_the_latest_events() {
         let event = |unix_s, subject: &str| {
             let action = Action {
                 name: "revoked".to_owned(),
@@ -174,7 +97,10 @@ mod tests {
                 unix_s,
                 actor: None,
                 action,
-                source: EventSource::Entry(unix_s),
+                entry: wire::EntryId([0; 32]),
+                asked_by: Some(Asker::User("ana".to_owned())),
+                is_of_root: false,
+                is_void: unix_s == 4,
             }
         };
         let log = Log {
@@ -185,11 +111,6 @@ mod tests {
                 event(4, "b"),
                 event(5, "c"),
             ],
-            gaps: vec![Gap {
-                admin: None,
-                reason: GapReason::Missing,
-                count: 1,
-            }],
         };
         let request = api::LogRequest {
             machine: Some("B".to_owned()),
@@ -206,9 +127,7 @@ mod tests {
             [3, 4]
         );
         assert_eq!(reply.earlier, 1);
-        assert_eq!(
-            reply.gaps[0].text,
-            "this machine has not received 1 entry of an admin"
-        );
+        assert_eq!(reply.events[0].asked_by_user(), "ana");
+        assert!(!reply.events[0].is_void && reply.events[1].is_void);
     }
 }

@@ -1,8 +1,7 @@
 //! Lists all nodes and guests, and changes the roles of nodes.
 
-use overlay::{GuestRevocation, MachineDetails, MachineView, Node, RoleChange};
+use overlay::{MachineDetails, MachineView, Node, RoleChange};
 use platform::clock;
-use problem::Warning;
 use tonic::{Request, Response, Status};
 
 use super::Reply;
@@ -33,6 +32,14 @@ impl api::machines_server::Machines for ControlThread {
 
     async fn demote(&self, call: Request<api::DemoteRequest>) -> Reply<api::RoleReply> {
         let machine = parse_node(call.into_inner().node)?;
+        // Without the key, the command fails anyway.
+        if self
+            .run(|driver| Ok(driver.node.can_use_root_key()))
+            .await?
+        {
+            self.catch_up().await?;
+        }
+
         self.change(move |node, now| node.demote(&machine, now))
             .await
             .map(role_reply)
@@ -121,17 +128,4 @@ fn role_reply(change: RoleChange) -> api::RoleReply {
         warnings: texts(&warnings),
         warning_details: notices(&warnings),
     }
-}
-
-/// Names the machines that a removed guest can still reach.
-pub(super) fn removal_warnings(revocation: &GuestRevocation) -> Vec<Warning> {
-    let GuestRevocation { guest, outdated } = revocation;
-    if outdated.is_empty() {
-        return vec![];
-    }
-    vec![Warning::GuestRemovalIgnored {
-        guest: guest.name.to_string(),
-        host: guest.host_name.to_string(),
-        machines: texts(outdated),
-    }]
 }

@@ -1,10 +1,11 @@
-//! The machines of the network: invites, names, addresses, revocation, and copies of the root key.
+//! The machines of the network: invites, names, addresses, approvals, and the root key.
 
 use std::time::{Duration, Instant};
 
 use hopmesh::engine::{Driver, Rotated};
-use overlay::{AdmissionView, CommandError, InviteRequest, Node, RoleChange, Selected};
+use overlay::{AdmissionView, CommandError, InviteRequest, Node, Selected};
 use platform::clock;
+use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
 use wire::recovery::SHARES;
@@ -14,12 +15,13 @@ use zeroize::Zeroizing;
 use super::convert::{
     invalid, notices, parse_address, parse_names, parse_node, parse_tags, status, texts,
 };
-use super::machines::removal_warnings;
 use super::{Reply, invites};
 use crate::control_thread::{ControlThread, ReplySender};
 
 /// Maximum lifetime of an invite. An invite is a secret that people send in emails.
 const INVITE_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Length of the whole ID of an entry, in characters.
+const ENTRY_ID_LENGTH: usize = 52;
 
 #[tonic::async_trait]
 impl api::membership_server::Membership for ControlThread {
@@ -27,15 +29,10 @@ impl api::membership_server::Membership for ControlThread {
         let request = parse_invite(call.into_inner())?;
         let reply = self.run(move |driver| {
             let invite = driver.invite(&request).map_err(status)?;
-            let older = if request.is_ephemeral {
-                driver.node.peering().machines_before(Revision::SIXTH)
-            } else {
-                vec![]
-            };
             Ok(api::InviteReply {
                 invite: invite.to_string(),
                 expires_unix: invite.expires_s,
-                older_machines: texts(&older),
+                older_machines: texts(driver.node.old_machines()),
                 id: invite.id.to_string(),
             })
         });
@@ -66,22 +63,25 @@ impl api::membership_server::Membership for ControlThread {
         &self,
         call: Request<api::ProvisionalAdmissionRequest>,
     ) -> Reply<api::ProvisionalAdmissionReply> {
-        if let Some(is_allowed) = call.into_inner().is_allowed {
-            self.change(move |node, now| node.allow_provisional(is_allowed, now))
-                .await?;
-        }
+        let wanted = call.into_inner().is_allowed;
+        let warnings = self.set(wanted, Node::allow_provisional).await?;
+
         let is_allowed = self
             .run(|driver| driver.node.allows_provisional().map_err(status))
             .await?;
-        Ok(Response::new(api::ProvisionalAdmissionReply { is_allowed }))
+        Ok(Response::new(api::ProvisionalAdmissionReply {
+            is_allowed,
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
+        }))
     }
 
     async fn broadcast(&self, call: Request<api::BroadcastRequest>) -> Reply<api::BroadcastReply> {
-        if let Some(is_on) = call.into_inner().is_on {
-            self.change(move |node, now| node.broadcast_mut().switch_broadcast(is_on, now))
-                .await?;
-        }
-        let reply = self.run(|driver| {
+        let switch =
+            |node: &mut Node, is_on, now| node.broadcast_mut().switch_broadcast(is_on, now);
+        let warnings = self.set(call.into_inner().is_on, switch).await?;
+
+        let reply = self.run(move |driver| {
             let node = &driver.node;
             let is_on = node.broadcast().is_broadcast_on();
             let older = if is_on {
@@ -94,6 +94,8 @@ impl api::membership_server::Membership for ControlThread {
                 takes_part: node.broadcast().takes_part_in_broadcast(),
                 is_partial: node.broadcast().is_broadcast_partial(),
                 older_machines: texts(&older),
+                warnings: texts(&warnings),
+                warning_details: notices(&warnings),
             })
         });
         reply.await.map(Response::new)
@@ -114,7 +116,7 @@ impl api::membership_server::Membership for ControlThread {
         let machine = parse_node(node)?;
         let address = parse_address(&address)?;
         let (Selected { name, node }, warnings) = self
-            .amend(move |node, now| node.assign(&machine, address, now))
+            .decide(move |node, now| node.assign(&machine, address, now))
             .await?;
         let address = address.to_string();
         Ok(Response::new(api::AssignReply {
@@ -132,7 +134,7 @@ impl api::membership_server::Membership for ControlThread {
         let names = parse_names(&services)?;
         let services = texts(&names);
         let (Selected { name, node }, warnings) = self
-            .amend(move |node, now| node.delegate(&machine, names, now))
+            .decide(move |node, now| node.delegate(&machine, names, now))
             .await?;
         Ok(Response::new(api::DelegateReply {
             node: name.to_string(),
@@ -144,23 +146,75 @@ impl api::membership_server::Membership for ControlThread {
     }
 
     async fn revoke(&self, call: Request<api::RevokeRequest>) -> Reply<api::RevokeReply> {
+        let request = api::RevokeMachinesRequest {
+            machines: vec![call.into_inner().node],
+            ..<_>::default()
+        };
+        let revoked = self.revoke_all(request).await?.pop();
+        Ok(Response::new(revoked.unwrap_or_default()))
+    }
+
+    async fn revoke_machines(
+        &self,
+        call: Request<api::RevokeMachinesRequest>,
+    ) -> Reply<api::RevokeMachinesReply> {
+        let machines = self.revoke_all(call.into_inner()).await?;
+        Ok(Response::new(api::RevokeMachinesReply { machines }))
+    }
+
+    async fn approve(&self, call: Request<api::ApproveRequest>) -> Reply<api::ApproveReply> {
         let machine = parse_node(call.into_inner().node)?;
-        self.change(move |node, now| revoke(node, &machine, now))
-            .await
-            .map(Response::new)
+        let (Selected { name, node }, warnings) = self
+            .decide(move |node, now| node.approve(&machine, now))
+            .await?;
+        Ok(Response::new(api::ApproveReply {
+            node: name.to_string(),
+            id: node.to_string(),
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
+        }))
+    }
+
+    async fn approve_entry(
+        &self,
+        call: Request<api::ApproveEntryRequest>,
+    ) -> Reply<api::ApproveEntryReply> {
+        let entry = parse_entry(&call.into_inner().entry)?;
+        let (count, warnings) = self
+            .decide(move |node, now| node.approve_entry(&entry, now))
+            .await?;
+        Ok(Response::new(api::ApproveEntryReply {
+            count: count as u64,
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
+        }))
+    }
+
+    async fn dismiss(&self, call: Request<api::DismissRequest>) -> Reply<api::DismissReply> {
+        let entries = parse_dismissal(call.get_ref())?;
+        let dismissal = self
+            .change(move |node, now| node.dismiss(&entries, now))
+            .await?;
+        Ok(Response::new(api::DismissReply {
+            count: dismissal.count as u64,
+            is_only_here: dismissal.is_only_here,
+        }))
     }
 
     async fn admission(&self, call: Request<api::AdmissionRequest>) -> Reply<api::AdmissionReply> {
         let api::AdmissionRequest { is_open, limit } = call.into_inner();
-        if is_open.is_some() || limit.is_some() {
-            self.change(move |node, now| node.set_admission(is_open, limit, now))
-                .await?;
-        }
-        let reply = self.run(|driver| {
+        let wanted = (is_open.is_some() || limit.is_some()).then_some((is_open, limit));
+        let admit =
+            |node: &mut Node, (is_open, limit), now| node.set_admission(is_open, limit, now);
+        let warnings = self.set(wanted, admit).await?;
+
+        let reply = self.run(move |driver| {
             let link = driver.node.link(clock::now()).map_err(status)?;
             Ok(api::AdmissionReply {
                 link: link.to_string(),
                 admission: admission_state(&driver.node),
+                warnings: texts(&warnings),
+                warning_details: notices(&warnings),
             })
         });
         reply.await.map(Response::new)
@@ -192,9 +246,7 @@ impl api::membership_server::Membership for ControlThread {
         &self,
         call: Request<api::UseRecoveryKeyRequest>,
     ) -> Reply<api::UseRecoveryKeyReply> {
-        let lines = Zeroizing::new(call.into_inner().lines);
-        let keys = lines.iter().map(|line| line.parse().map_err(invalid));
-        let keys = keys.collect::<Result<Vec<RecoveryKey>, _>>()?;
+        let keys = parse_keys(call.into_inner().lines)?;
         let own = self
             .change(move |node, now| node.recover(&keys, now))
             .await?;
@@ -203,6 +255,39 @@ impl api::membership_server::Membership for ControlThread {
             node: own.name.to_string(),
             id: own.node.to_string(),
         }))
+    }
+
+    async fn lend_root_key(
+        &self,
+        call: Request<api::LendRootKeyRequest>,
+    ) -> Reply<api::LendRootKeyReply> {
+        let keys = parse_keys(call.into_inner().lines)?;
+        let lent = self.run(move |driver| {
+            let node = &mut driver.node;
+            node.lend_root_key(&keys, clock::now()).map_err(status)
+        });
+        lent.await?;
+        Ok(Response::new(api::LendRootKeyReply {}))
+    }
+
+    async fn return_root_key(
+        &self,
+        _: Request<api::ReturnRootKeyRequest>,
+    ) -> Reply<api::ReturnRootKeyReply> {
+        let returned = self.run(|driver| {
+            driver.node.return_root_key(clock::now());
+            Ok(api::ReturnRootKeyReply {})
+        });
+        returned.await.map(Response::new)
+    }
+
+    async fn erase_root_key(
+        &self,
+        _: Request<api::EraseRootKeyRequest>,
+    ) -> Reply<api::EraseRootKeyReply> {
+        self.change(Node::erase_root_key).await?;
+        tracing::info!("erased the network's root key from this machine");
+        Ok(Response::new(api::EraseRootKeyReply {}))
     }
 
     async fn rotate_key(&self, call: Request<api::RotateKeyRequest>) -> Reply<api::RotateKeyReply> {
@@ -220,13 +305,16 @@ impl api::membership_server::Membership for ControlThread {
             ));
         }
 
+        let has_root_key = self
+            .run(|driver| Ok(driver.node.status().view(clock::now()).has_root_key))
+            .await?;
         let rotated = |id: wire::NodeId, has_root_key| api::RotateKeyReply {
             id: id.to_string(),
             has_root_key,
             needs_invite: false,
         };
         let reply = match self.wait(move |driver| driver.rotate_key(invite)).await? {
-            Rotated::ByRootKey(id) => rotated(id, true),
+            Rotated::ByRootKey(id) => rotated(id, has_root_key),
             Rotated::ByAdmin(id) => rotated(id, false),
             Rotated::NeedsInvite => api::RotateKeyReply {
                 needs_invite: true,
@@ -234,6 +322,22 @@ impl api::membership_server::Membership for ControlThread {
             },
         };
         Ok(Response::new(reply))
+    }
+}
+
+impl ControlThread {
+    /// Changes a setting of the network, if the request has a value for it. Returns the warnings
+    /// about that change.
+    async fn set<T: Send + 'static>(
+        &self,
+        wanted: Option<T>,
+        command: impl FnOnce(&mut Node, T, Instant) -> Result<(), CommandError> + Send + 'static,
+    ) -> Result<Vec<Warning>, Status> {
+        let Some(value) = wanted else {
+            return Ok(vec![]);
+        };
+        let ((), warnings) = self.decide(|node, now| command(node, value, now)).await?;
+        Ok(warnings)
     }
 }
 
@@ -298,33 +402,30 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
     })
 }
 
-fn revoke(node: &mut Node, machine: &str, now: Instant) -> Result<api::RevokeReply, CommandError> {
-    if node.naming().is_guest(machine) {
-        let revocation = node.naming_mut().revoke_guest(machine, now)?;
-        let warnings = removal_warnings(&revocation);
-        return Ok(api::RevokeReply {
-            node: revocation.guest.name.to_string(),
-            id: String::new(),
-            keeps_key: true,
-            host: revocation.guest.host_name.to_string(),
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
-        });
+/// The ID of an entry of the ledger, or its beginning.
+fn parse_entry(text: &str) -> Result<String, Status> {
+    let is_id = (1..=ENTRY_ID_LENGTH).contains(&text.len())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    if !is_id {
+        return Err(invalid(
+            "expected the ID of an entry, as `hopmesh log` prints it",
+        ));
     }
+    Ok(text.to_ascii_lowercase())
+}
 
-    let RoleChange {
-        selected: revoked,
-        warnings,
-        ..
-    } = node.revoke(machine, now)?;
-    Ok(api::RevokeReply {
-        node: revoked.name.to_string(),
-        id: revoked.node.to_string(),
-        keeps_key: node.claims().roles.admission != wire::Admission::Private,
-        host: String::new(),
-        warnings: texts(&warnings),
-        warning_details: notices(&warnings),
-    })
+/// The entries to dismiss. An empty list stands for all, so the caller must ask for that.
+fn parse_dismissal(request: &api::DismissRequest) -> Result<Vec<String>, Status> {
+    if request.all != request.entries.is_empty() {
+        return Err(invalid("name the entries to dismiss, or choose all"));
+    }
+    request.entries.iter().map(|id| parse_entry(id)).collect()
+}
+
+fn parse_keys(lines: Vec<String>) -> Result<Vec<RecoveryKey>, Status> {
+    let lines = Zeroizing::new(lines);
+    let keys = lines.iter().map(|line| line.parse().map_err(invalid));
+    keys.collect()
 }
 
 fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, Status> {
@@ -418,7 +519,8 @@ impl Renaming {
             Ok(renamed_to(&selected, &name, node))
         } else {
             let message = "an admin must sign the new name, but none has answered: start an \
-                admin's machine, or the founder's if this machine is an admin, and try again";
+                admin's machine, and try again; if this machine is an admin, start the one with \
+                the root key, or give the printed key with --root-key FILE";
             Err(Status::deadline_exceeded(message))
         };
         let _gone = reply.send(answer);
@@ -442,7 +544,7 @@ fn rename_guest(driver: &mut Driver, guest: &str, name: Name) -> Result<api::Ren
 }
 
 fn renamed_to(selected: &Selected, name: &Name, node: &Node) -> api::RenameReply {
-    let warnings = node.demotion_warnings(&selected.node);
+    let warnings = node.upgrade_warnings();
     api::RenameReply {
         node: name.to_string(),
         id: selected.node.to_string(),
@@ -549,6 +651,20 @@ mod tests {
                 "{request:?}"
             );
         }
+    }
+
+    #[test]
+    fn an_empty_dismissal_does_not_mean_all() {
+        let parse = |entries: &[&str], all| {
+            let entries = texts(entries);
+            parse_dismissal(&api::DismissRequest { entries, all }).ok()
+        };
+
+        assert_eq!(parse(&["K3vq"], false), Some(texts(["k3vq"])));
+        assert_eq!(parse(&[], true), Some(vec![]));
+        assert_eq!(parse(&[], false), None);
+        assert_eq!(parse(&[""], false), None);
+        assert_eq!(parse(&["k3vq"], true), None);
     }
 
     #[test]

@@ -15,6 +15,7 @@ mod machines;
 mod membership;
 mod policy;
 mod records;
+mod revocation;
 mod routes;
 mod services;
 mod tunnels;
@@ -70,7 +71,10 @@ const PING: &str = "/hopmesh.v1.Diagnosis/Ping";
 /// are named here.
 pub(crate) fn access(path: &str) -> Access {
     let permission = match path {
-        "/hopmesh.v1.Membership/CreateRecoveryKey" => return Access::Owner,
+        "/hopmesh.v1.Membership/CreateRecoveryKey"
+        | "/hopmesh.v1.Membership/LendRootKey"
+        | "/hopmesh.v1.Membership/ReturnRootKey"
+        | "/hopmesh.v1.Membership/EraseRootKey" => return Access::Owner,
         "/hopmesh.v1.Diagnosis/Status" => return Access::Viewer(Some(Permission::Status)),
         "/hopmesh.v1.Services/List" | "/hopmesh.v1.Services/Resolve" => {
             return Access::Viewer(Some(Permission::Services));
@@ -108,7 +112,10 @@ pub(crate) fn services(
     viewers: Viewers,
 ) -> impl Fn(&Caller, Request<Body>) -> GrpcFuture + Clone + Send + 'static {
     move |caller, request| match admit(caller, request.uri().path(), jobs.clone(), &viewers) {
-        Ok(thread) => answer(thread, caller.clone(), request),
+        Ok(thread) => {
+            let thread = thread.asked_by(account(caller, &request));
+            answer(thread, caller.clone(), request)
+        }
         Err(refusal) => Box::pin(ready(Ok(refusal.into_http()))),
     }
 }
@@ -134,6 +141,18 @@ fn admit(
 
     viewers.admit(uid, path == PING, platform::clock::now())?;
     Ok(ControlThread::for_viewer(jobs))
+}
+
+/// The account that the log names for a request. The methods of viewers and programs decide nothing,
+/// and are too frequent to look it up.
+fn account(caller: &Caller, request: &Request<Body>) -> Option<String> {
+    match access(request.uri().path()) {
+        Access::Owner | Access::Operator => {
+            let sudo_user = request.headers().get(api::SUDO_USER);
+            caller.account(sudo_user.and_then(|name| name.to_str().ok()))
+        }
+        Access::Program(_) | Access::Viewer(_) => None,
+    }
 }
 
 /// Passes a request to the service that its path names.
@@ -191,7 +210,12 @@ mod tests {
         };
         assert_eq!(
             of(Access::Owner),
-            ["/hopmesh.v1.Membership/CreateRecoveryKey"]
+            [
+                "/hopmesh.v1.Membership/CreateRecoveryKey",
+                "/hopmesh.v1.Membership/EraseRootKey",
+                "/hopmesh.v1.Membership/LendRootKey",
+                "/hopmesh.v1.Membership/ReturnRootKey"
+            ]
         );
         let for_viewers = paths
             .iter()

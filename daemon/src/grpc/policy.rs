@@ -14,6 +14,7 @@ use overlay::limits::REGO_PAIRS_MAX;
 use overlay::{CommandError, MachinePolicy, PolicyView, RegoRequest, add_service};
 use policy::files::{self, RULES};
 use policy::{Explanation, History, Inventory, Ports, Question, Resource, Table};
+use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::policy::{PolicyFiles, PolicyVersion};
 use wire::{ChunkId, Kind, Name};
@@ -36,7 +37,7 @@ impl api::policy_server::Policy for ControlThread {
         let files = if id.is_empty() {
             current_files(&policy)?.clone()
         } else {
-            files_of(&policy.history, &id)?
+            files_of(&policy.history.with(&policy.void), &id)?
         };
         let documents = files::with(&files::rego(&files), RULES, files::rules(&files));
         Ok(Response::new(api::GetPolicyReply {
@@ -74,13 +75,20 @@ impl api::policy_server::Policy for ControlThread {
         let count = Some(call.into_inner().count as usize)
             .filter(|count| *count > 0)
             .unwrap_or(LOG_LENGTH);
-        let history = self.policy().await?.history;
+        let snapshot = self.run(move |driver| {
+            let history = driver.node.access().policy().history.clone();
+            let latest = history.versions().into_iter().take(count);
+            let authors: Vec<Name> = latest
+                .map(|version| driver.node.name_of_node(&version.author))
+                .collect();
+            Ok((history, authors))
+        });
+        let (history, authors) = snapshot.await?;
+
         let list = move || {
-            history
-                .versions()
-                .into_iter()
-                .take(count)
-                .map(|it| log_entry(&history, it))
+            let versions = history.versions().into_iter().zip(&authors);
+            versions
+                .map(|(version, author)| log_entry(&history, version, author))
                 .collect()
         };
         Ok(Response::new(api::PolicyLogReply {
@@ -176,21 +184,27 @@ impl api::policy_server::Policy for ControlThread {
         let api::TagRequest { machine, tags } = call.into_inner();
         let machine = parse_node(machine)?;
         let tags = parse_tags(&tags)?;
-        let names = texts(&tags);
-        let reply = self.change(move |node, now| {
-            let name = node.access_mut().tag(&machine, tags, now)?;
-            let warnings = node
-                .select(&machine)
-                .map(|selected| node.demotion_warnings(&selected.node))
-                .unwrap_or_default();
-            Ok(api::TagReply {
-                machine: name,
-                tags: names,
-                warnings: texts(&warnings),
-                warning_details: notices(&warnings),
-            })
-        });
-        reply.await.map(Response::new)
+
+        let names = tags.clone();
+        let (name, warnings) = self
+            .decide(move |node, now| node.access_mut().tag(&machine, names, now))
+            .await?;
+        Ok(Response::new(tag_reply(name, &tags, &warnings)))
+    }
+
+    async fn change_tags(&self, call: Request<api::ChangeTagsRequest>) -> Reply<api::TagReply> {
+        let request = call.into_inner();
+        let machine = parse_node(request.machine)?;
+        let add = parse_tags(&request.add)?;
+        let remove = parse_tags(&request.remove)?;
+        if let Some(tag) = add.iter().find(|tag| remove.contains(tag)) {
+            return Err(invalid(format!("{tag} cannot be both added and removed")));
+        }
+
+        let ((name, tags), warnings) = self
+            .decide(move |node, now| node.access_mut().change_tags(&machine, &add, &remove, now))
+            .await?;
+        Ok(Response::new(tag_reply(name, &tags, &warnings)))
     }
 }
 
@@ -259,7 +273,7 @@ fn files_of(history: &History, id: &str) -> Result<PolicyFiles, Status> {
         .into_iter()
         .filter(|version| version.id.to_string().starts_with(id));
     let files = match (found.next(), found.next()) {
-        (Some(only), None) => PolicyVersion::files(only),
+        (Some(only), None) => Some(history.files(only)),
         _ => None,
     };
     files.ok_or_else(|| {
@@ -269,9 +283,9 @@ fn files_of(history: &History, id: &str) -> Result<PolicyFiles, Status> {
     })
 }
 
-fn log_entry(history: &History, version: &PolicyVersion) -> api::PolicyVersion {
+fn log_entry(history: &History, version: &PolicyVersion, author: &Name) -> api::PolicyVersion {
     let (before, _) = history.merged(&version.header.parents);
-    let after = version.files().unwrap_or_default();
+    let after = history.files(version);
 
     let mut changes = files::differences(&before, &after);
     let omitted = changes.len().saturating_sub(LOG_CHANGES_MAX);
@@ -281,11 +295,20 @@ fn log_entry(history: &History, version: &PolicyVersion) -> api::PolicyVersion {
         id: version.id.to_string(),
         parents: texts(&version.header.parents),
         follows_gap: history.follows_gap(version),
-        author: version.author.claims().name.to_string(),
-        author_id: version.author.claims().node.to_string(),
+        author: author.to_string(),
+        author_id: version.author.to_string(),
         signed_unix: version.header.signed_s,
         changes,
         changes_rules: files::rules_differ(&before, &after),
+    }
+}
+
+fn tag_reply(machine: String, tags: &[Name], warnings: &[Warning]) -> api::TagReply {
+    api::TagReply {
+        machine,
+        tags: texts(tags),
+        warnings: texts(warnings),
+        warning_details: notices(warnings),
     }
 }
 

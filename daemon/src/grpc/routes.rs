@@ -61,7 +61,7 @@ impl api::routes_server::Routes for ControlThread {
         let router = parse_node(node)?;
         let prefix = parse_prefix(&prefix)?;
         let (Selected { name, node }, warnings) = self
-            .amend(move |node, now| node.approve_route(&router, prefix, now))
+            .decide(move |node, now| node.approve_route(&router, prefix, now))
             .await?;
         Ok(Response::new(api::ApproveRouteReply {
             node: name.to_string(),
@@ -76,7 +76,7 @@ impl api::routes_server::Routes for ControlThread {
         let router = parse_node(node)?;
         let prefix = parse_prefix(&prefix)?;
         let (Selected { name, node }, warnings) = self
-            .amend(move |node, now| node.reject_route(&router, prefix, now))
+            .decide(move |node, now| node.reject_route(&router, prefix, now))
             .await?;
         Ok(Response::new(api::RejectRouteReply {
             node: name.to_string(),

@@ -42,6 +42,7 @@ pub(crate) fn node_with_seed(seed: u8) -> Node {
             [2; 32],
         ),
         identity,
+        ledger: overlay::state::StoredLedger::default(),
         invites: vec![],
         records: vec![],
         contacts: vec![],

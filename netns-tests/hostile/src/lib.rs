@@ -337,6 +337,7 @@ fn params(identity: &Identity, network: &Network, contacts: Vec<Contact>) -> Par
     Params {
         identity: identity.clone(),
         network: network.clone(),
+        ledger: overlay::state::StoredLedger::default(),
         invites: vec![],
         records: vec![],
         contacts,

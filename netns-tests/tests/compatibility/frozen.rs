@@ -1,7 +1,6 @@
-//! The binaries under test start with the frozen state of the oldest supported version, and keep
-//! its meaning.
+//! The binaries under test start with the frozen state of earlier versions, and keep its meaning.
 
-use netns_tests::frozen::{Frozen, copy_state};
+use netns_tests::frozen::{Frozen, VERSION_0_1, VERSION_0_2, copy_state};
 use netns_tests::{DEADLINE, Echo, Guest, Lab, Machine, await_output, peer, ping};
 
 use crate::{await_denied, await_name, await_open};
@@ -10,8 +9,17 @@ use crate::{await_denied, await_name, await_open};
 const PORTS: [u16; 2] = [3000, 22];
 
 #[test]
-fn a_network_of_the_oldest_version_keeps_its_members_rules_routes_and_guests() {
-    let frozen = Frozen::restore();
+fn a_network_of_version_0_1_keeps_its_members_rules_routes_and_guests() {
+    check_private_network(VERSION_0_1);
+}
+
+#[test]
+fn a_network_of_version_0_2_keeps_its_members_rules_routes_and_guests() {
+    check_private_network(VERSION_0_2);
+}
+
+fn check_private_network(version: &str) {
+    let frozen = Frozen::restore(version);
     let laptop = check_lone_laptop(&frozen);
     let office =
         "link add office type veth peer name printer\nlink set printer up\nlink set office up";
@@ -73,8 +81,17 @@ fn check_lone_laptop(frozen: &Frozen) -> &Machine {
 }
 
 #[test]
-fn an_open_network_of_the_oldest_version_keeps_its_members_and_its_link() {
-    let frozen = Frozen::restore();
+fn an_open_network_of_version_0_1_keeps_its_members_and_its_link() {
+    check_open_network(VERSION_0_1);
+}
+
+#[test]
+fn an_open_network_of_version_0_2_keeps_its_members_and_its_link() {
+    check_open_network(VERSION_0_2);
+}
+
+fn check_open_network(version: &str) {
+    let frozen = Frozen::restore(version);
     let [founder, stranger] = ["founder", "stranger"].map(|name| frozen.start(name));
     let _servers = PORTS.map(|port| Echo::start(founder, port));
     let newcomer = frozen.machine("phone");
@@ -86,7 +103,7 @@ fn an_open_network_of_the_oldest_version_keeps_its_members_and_its_link() {
 }
 
 #[test]
-fn state_from_before_the_oldest_version_is_refused_with_advice_that_works() {
+fn state_from_before_version_0_1_is_refused_with_advice_that_works() {
     let machine = Lab::new().machine("a");
     copy_state("d5e9d80", &machine);
     machine.refused(

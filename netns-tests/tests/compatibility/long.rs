@@ -1,14 +1,13 @@
 //! Networks in which the real binaries of the oldest supported version run next to those under
-//! test.
+//! test. An old program cannot join through a new admin, so most machines join with the old one.
 
 mod apt;
-
-use std::net::IpAddr;
+mod upgrade;
 
 use hub_netns_tests::Hub;
 use netns_tests::{
     AddOn, DEADLINE, Echo, Internet, Lab, Machine, NatKind, Up, await_output, hopmesh,
-    oldest_hopmesh, peer, ping, wait_until, words,
+    oldest_hopmesh, words,
 };
 use nsm_netns_tests::Nsm;
 use share_netns_tests::https::{Browser, DOMAIN, Member, address};
@@ -17,7 +16,7 @@ use share_netns_tests::{Share, Visitor};
 
 use crate::{await_denied, await_name, await_open};
 
-/// Every node serves both ports, and a policy allows one of them.
+/// A node serves both ports, and the policy allows one of them.
 const PORTS: [u16; 2] = [8001, 8002];
 
 #[derive(Clone, Copy)]
@@ -41,119 +40,95 @@ impl Version {
     }
 }
 
-/// A member that publishes the service `NAME-web`.
-struct Node {
-    machine: Machine,
-    up: Up,
-    _servers: [Echo; 2],
+/// Restarts a node with the programs under test.
+fn upgrade(machine: &Machine) -> Up {
+    machine.stop();
+    machine.install(&[], &hopmesh());
+    machine.run_node(&["up"])
 }
 
-impl Node {
-    /// Joins with an invite, or creates the network.
-    fn start(machine: Machine, invite: Option<String>) -> Self {
-        let up = invite.map_or_else(|| machine.up(), |invite| machine.join(&invite));
-        machine.json(&[
-            "publish",
-            &format!("{}-web", up.name),
-            "--port",
-            &PORTS[0].to_string(),
-        ]);
-        Self {
-            _servers: PORTS.map(|port| Echo::start(&machine, port)),
-            machine,
-            up,
+/// Creates an old network of a founder and a member, and upgrades the machines that are to be new.
+fn network(machines: [(Version, Machine); 2]) -> [Machine; 2] {
+    let machines = machines.map(|(version, machine)| (version, Old.install(machine)));
+    let [(_, founder), (_, member)] = &machines;
+    founder.up();
+    member.join(&founder.invite(&[]));
+
+    machines.map(|(version, machine)| {
+        if let New = version {
+            upgrade(&machine);
         }
-    }
-
-    fn address(&self) -> IpAddr {
-        self.up.v4.into()
-    }
+        machine
+    })
 }
 
 #[test]
-fn new_nodes_join_an_old_founder() {
-    mixed_network(Old, New);
-}
-
-#[test]
-fn old_nodes_join_a_new_founder() {
-    mixed_network(New, Old);
-}
-
-/// Each version has an admin, which invites and later revokes a member of the other version.
-fn mixed_network(first: Version, second: Version) {
+fn a_new_program_joins_an_old_founder() {
     let lab = Lab::new();
-    let a = Node::start(first.machine(&lab, "a"), None);
-    let b = Node::start(
-        second.machine(&lab, "b"),
-        Some(a.machine.invite(&["--role", "admin"])),
-    );
-    let c = Node::start(first.machine(&lab, "c"), Some(b.machine.invite(&[])));
-    let d = Node::start(second.machine(&lab, "d"), Some(a.machine.invite(&[])));
-    let all = [&a, &b, &c, &d];
-    check_pings_and_names(&all);
-    set_and_check_policy(&a, &all, PORTS);
-    set_and_check_policy(&b, &all, [PORTS[1], PORTS[0]]);
-    revoke(&a, &d, &[&a, &b, &c]);
-    revoke(&b, &c, &[&a, &b]);
-    // Both have the network key of the second rotation.
-    b.machine.stop();
-    b.machine.up();
-    check_pings_and_names(&[&a, &b]);
-}
+    let [founder, member] = ["founder", "member"].map(|name| Old.machine(&lab, name));
+    let newcomer = New.machine(&lab, "newcomer");
+    let earlier = [founder.up(), member.join(&founder.invite(&[]))];
 
-#[test]
-fn an_old_network_is_upgraded_one_machine_at_a_time() {
-    let lab = Lab::new();
-    let a = Node::start(Old.machine(&lab, "a"), None);
-    let [b, c, revoked] = ["b", "c", "revoked"]
-        .map(|name| Node::start(Old.machine(&lab, name), Some(a.machine.invite(&[]))));
-    let all = [&a, &b, &c];
-    let mut ports = PORTS;
-    set_and_check_policy(&a, &all, ports);
-    revoke(&a, &revoked, &all);
-    let invite = a.machine.invite(&[]);
+    let joined = newcomer.join(&founder.invite(&[]));
 
-    // The admin is in the middle, so that each version of it has members of both versions.
-    for node in [&b, &a, &c] {
-        node.machine.stop();
-        node.machine.install(&[], &hopmesh());
-        let up = node.machine.up();
-        assert_eq!((&up.id, up.addresses()), (&node.up.id, node.up.addresses()));
-        check_pings_and_names(&all);
-        check_policy(&all, ports);
-        check_revoked(&revoked, &[node]);
-        ports.reverse();
-        set_and_check_policy(&a, &all, ports);
+    for up in earlier {
+        newcomer.await_ping(up.v4.into(), DEADLINE);
+        await_name(&newcomer, joined.v4.into(), &up.name, up.v4.into());
     }
-    let late = Node::start(Old.machine(&lab, "late"), Some(invite));
-    check_policy(&[&c, &late], ports);
 }
 
 #[test]
-fn each_version_joins_an_open_network_of_the_other() {
-    for (first, second) in [(Old, New), (New, Old)] {
+fn an_old_program_must_be_upgraded_to_join_a_new_founder() {
+    let lab = Lab::new();
+    let founder = New.machine(&lab, "founder");
+    let late = Old.machine(&lab, "late");
+    let up = founder.up();
+    let invite = founder.invite(&[]);
+
+    late.refused(&["join", &invite, "--node-name", "late"], &[]);
+
+    late.install(&[], &hopmesh());
+    late.join(&invite);
+    late.await_ping(up.v4.into(), DEADLINE);
+}
+
+#[test]
+fn an_open_network_is_upgraded_in_either_order() {
+    for order in [[0, 1], [1, 0]] {
         let lab = Lab::new();
-        let (founder, stranger) = (
-            first.machine(&lab, "founder"),
-            second.machine(&lab, "stranger"),
-        );
+        let machines = ["founder", "stranger"].map(|name| Old.machine(&lab, name));
+        let [founder, stranger] = &machines;
         let up = founder.run_node(&words("up --open --node-name founder"));
-        let _servers = PORTS.map(|port| Echo::start(&founder, port));
+        let link = up.invite.as_ref().unwrap();
+        let _servers = PORTS.map(|port| Echo::start(founder, port));
         founder.json(&["publish", "chess", "--port", &PORTS[0].to_string()]);
-        let joined = stranger.join(up.invite.as_ref().unwrap());
-        await_name(&stranger, joined.v4.into(), "chess", up.v4.into());
-        await_open(&stranger, up.v4.into(), PORTS[0]);
-        await_denied(&stranger, up.v4.into(), PORTS[1]);
+
+        let check = |machine: &Machine, own: &Up| {
+            await_name(machine, own.v4.into(), "chess", up.v4.into());
+            await_open(machine, up.v4.into(), PORTS[0]);
+            await_denied(machine, up.v4.into(), PORTS[1]);
+        };
+        let joined = stranger.join(link);
+        check(stranger, &joined);
+
+        for index in order {
+            upgrade(&machines[index]);
+            check(stranger, &joined);
+
+            let newcomer = New.machine(&lab, &format!("newcomer{index}"));
+            check(&newcomer, &newcomer.join(link));
+        }
     }
 }
 
 #[test]
 fn the_add_ons_of_both_versions_work_together() {
     let lab = Lab::new();
-    let (old, new) = (Old.machine(&lab, "old"), New.machine(&lab, "new"));
+    let [old, new] = ["old", "new"].map(|name| Old.machine(&lab, name));
     old.up();
     new.join(&old.invite(&["--role", "admin"]));
+    upgrade(&new);
+
     let _hubs = Hub::linked([&old, &new]);
     let _managers = [&old, &new].map(Nsm::start);
     let _agents = [&old, &new].map(|machine| add_on(machine, "work agent"));
@@ -214,10 +189,10 @@ fn visitors_owners_and_gateways_of_both_versions_work_together() {
             NatKind::SymRandom,
         ]
         .map(|kind| internet.home(kind));
-        let gateway = gateway.install(internet.public("gateway"));
-        let owner = owner.install(home.machine("owner"));
-        gateway.up();
-        owner.join(&gateway.invite(&[]));
+        let [gateway, owner] = network([
+            (gateway, internet.public("gateway")),
+            (owner, home.machine("owner")),
+        ]);
         let _running = (Share::start(&gateway, &[], &[]), Echo::start(&owner, 8000));
         await_output(&owner, "record get share/gateway", "gateway");
         let agent = Share::start(&owner, &[], &[]);
@@ -234,15 +209,14 @@ fn visitors_owners_and_gateways_of_both_versions_work_together() {
     }
 }
 
-/// The gateway is an admin, because a new owner refuses other old gateways.
 #[test]
 fn links_for_browsers_work_between_both_versions() {
     for [owner, gateway] in [[Old, New], [New, Old]] {
         let internet = Internet::new();
-        let owner = owner.install(internet.public("owner"));
-        let gateway = gateway.install(internet.public("gateway"));
-        gateway.up();
-        owner.join(&gateway.invite(&[]));
+        let [gateway, owner] = network([
+            (gateway, internet.public("gateway")),
+            (owner, internet.public("owner")),
+        ]);
         let [sharing, serving] = [&owner, &gateway].map(Member::start);
         let _running = (
             sharing.dns(address(&gateway)),
@@ -257,85 +231,6 @@ fn links_for_browsers_work_between_both_versions() {
             jar: "ana",
         }
         .clicks(&url, "port 8080");
-    }
-}
-
-/// An impostor can pretend to be old, and can share its public address with the domain's real web
-/// server.
-#[test]
-fn an_old_gateway_that_is_not_an_admin_gets_no_new_link() {
-    let internet = Internet::new();
-    let owner = internet.public("owner");
-    let gateway = Old.install(internet.public("gateway"));
-    owner.up();
-    gateway.join(&owner.invite(&[]));
-    let [sharing, serving] = [&owner, &gateway].map(Member::start);
-    let _running = (
-        sharing.dns(address(&gateway)),
-        serving.install(DOMAIN, 0).ok(),
-    );
-    sharing.trust(&gateway);
-    sharing.explains(
-        &format!("web --port 8080 --https {DOMAIN}"),
-        "too old to prove its certificate",
-    );
-}
-
-fn pairs<'n>(nodes: &[&'n Node]) -> Vec<(&'n Node, &'n Node)> {
-    let all = nodes
-        .iter()
-        .flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
-    all.filter(|(from, to)| from.up.id != to.up.id).collect()
-}
-
-fn check_pings_and_names(nodes: &[&Node]) {
-    for (from, to) in pairs(nodes) {
-        for address in to.up.addresses() {
-            from.machine.await_ping(address, DEADLINE);
-        }
-        for name in [to.up.name.clone(), format!("{}-web", to.up.name)] {
-            await_name(&from.machine, from.address(), &name, to.address());
-        }
-    }
-}
-
-fn set_and_check_policy(admin: &Node, nodes: &[&Node], ports: [u16; 2]) {
-    let text = format!(
-        "default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'everyone tcp/{}'\n",
-        ports[0]
-    );
-    let command = admin
-        .machine
-        .launch(&[], &words("policy set --yes -"), Some(text.as_bytes()));
-    let _ = command.done(DEADLINE).ok();
-    check_policy(nodes, ports);
-}
-
-fn check_policy(nodes: &[&Node], [allowed, denied]: [u16; 2]) {
-    for (from, to) in pairs(nodes) {
-        await_open(&from.machine, to.address(), allowed);
-        await_denied(&from.machine, to.address(), denied);
-    }
-}
-
-fn revoke(admin: &Node, node: &Node, remaining: &[&Node]) {
-    admin.machine.json(&["revoke", &node.up.name]);
-    check_revoked(node, remaining);
-}
-
-fn check_revoked(revoked: &Node, remaining: &[&Node]) {
-    for Node { machine, up, .. } in remaining {
-        wait_until(
-            &format!("{} knows of the revocation", up.name),
-            DEADLINE,
-            || (peer(&machine.everybody(), &revoked.up.name)["state"] == "revoked").then_some(()),
-        );
-        assert_eq!(
-            ping(machine, revoked.address(), 1).received,
-            0,
-            "{} reaches a revoked node",
-            up.name
-        );
     }
 }
 

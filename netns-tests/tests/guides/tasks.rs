@@ -196,6 +196,7 @@ fn upgrade_and_recovery(world: &World, reader: &mut Reader<'_>) {
         "{old} became {new}"
     );
 
+    world.await_output("laptop", "hopmesh log", "erased the root key");
     nas.power_off();
     reader.through("revoke");
     assert_eq!(node()["roles"][0], "admin");

@@ -292,9 +292,8 @@ fn new_keys_survive_a_disk_that_fills_during_their_rotation() {
     let disk = OwnDisk::new(&a);
     let old = starts(&a, &disk, &["up"]);
     wait_until("the node has written its files", DEADLINE, || {
-        shell(&a, &disk, "ls")
-            .contains("records.state")
-            .then_some(())
+        let files = shell(&a, &disk, "ls");
+        (files.contains("records.state") && files.contains("ledger.state")).then_some(())
     });
     // The disk has room for the file with the new keys, but not for the writes that activate them.
     shell(
@@ -332,7 +331,12 @@ fn files_of_a_later_version_are_refused_and_not_changed() {
     let a = lab.machine("a");
     let up = a.up();
     a.stop();
-    for name in ["identity.state", "leases.state", "listen.state"] {
+    for name in [
+        "identity.state",
+        "leases.state",
+        "ledger.state",
+        "listen.state",
+    ] {
         let path = a.state_dir().join(name);
         let Ok(whole) = fs::read(&path) else { continue };
         let mut later = whole.clone();

@@ -123,7 +123,7 @@ fn an_address_that_cannot_be_assigned_is_refused() {
         &["admin"],
     );
     b.refused(&["invite"], &["admin"]);
-    b.refused(&["revoke", "a"], &["admin"]);
+    b.refused(&["revoke", "a"], &["root key"]);
     // None of these attempts has changed anything.
     assert_eq!(b.status()["node"]["addresses"][0], joiner.v4.to_string());
     a.must_ping(joiner.v4.into());

@@ -17,7 +17,6 @@ fn every_machine_prints_the_same_log_also_after_a_crash() {
         .filter(|it| *it != "invited")
         .collect();
     assert_eq!(actions, ["created", "admitted", "tagged"]);
-    assert_eq!(log["gaps"], serde_json::json!([]));
     wait_until("b has the same log", DEADLINE, || {
         (b.json(&["log"]) == log).then_some(())
     });

@@ -1,6 +1,6 @@
 //! `machines`, the removal of a lost phone by an admin, `promote` and `demote`.
 
-use netns_tests::{DEADLINE, Guest, Lab, Machine, wait_until};
+use netns_tests::{DEADLINE, Guest, Lab, Machine, wait_until, words};
 use serde_json::Value;
 
 /// Waits until a machine describes another one in this way.
@@ -76,13 +76,13 @@ fn an_admin_sees_and_removes_a_phone_whose_host_is_off() {
 #[test]
 fn a_member_is_promoted_and_demoted_without_a_restart() {
     let lab = Lab::new();
-    let (a, _, b, _) = lab.pair();
+    let (a, founder, b, _) = lab.pair();
     shows(&b, "a", "holds the root key", |founder| {
         founder["has_root_key"] == true
     });
     let refused = b.hopmesh(&["promote", "b"]);
     assert!(
-        refused.code == Some(1) && refused.stderr.contains("run the command on a;"),
+        refused.code == Some(1) && refused.stderr.contains("run the command on a,"),
         "{refused:?}"
     );
 
@@ -96,7 +96,19 @@ fn a_member_is_promoted_and_demoted_without_a_restart() {
 
     assert_eq!(a.json(&["demote", "b"])["kept_members"][0], "c");
     shows(&b, "b", "is a member", |own| own["roles"][0] == "member");
-    shows(&c, "c", "was signed again", |own| own["signed_by"] == "a");
     assert_eq!(b.hopmesh(&["invite"]).code, Some(1));
     shows(&a, "c", "is online", |member| member["is_online"] == true);
+    c.must_ping(founder.v4.into());
+}
+
+#[test]
+fn tags_are_added_and_removed_singly() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    a.json(&words("tag b prod web"));
+
+    a.json(&words("tag b --add db --add eu --remove web"));
+
+    let expected = serde_json::json!(["db", "eu", "prod"]);
+    shows(&b, "b", "has the tags", |own| own["tags"] == expected);
 }

@@ -47,7 +47,7 @@ fn a_network_survives_the_destruction_of_its_founder() {
     a.kill();
     a.wipe();
 
-    c.refused(&["revoke", "a"], &["root key", "recovery use"]);
+    c.refused(&["revoke", "a"], &["root key", "recovery use|--root-key"]);
     netns_tests::refused(recover(&b, &shares[..1]), &["anna", "second share"]);
     netns_tests::refused(
         recover(&b, &[shares[0].clone(), shares[0].clone()]),

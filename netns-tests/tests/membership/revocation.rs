@@ -205,6 +205,46 @@ fn a_revoked_machine_can_join_again_as_another_node() {
 }
 
 #[test]
+fn revoke_takes_several_machines_and_names_or_cancels_their_invites() {
+    let lab = Lab::new();
+    let [a, b, c, d, late] = ["a", "b", "c", "d", "late"].map(|name| lab.machine(name));
+    a.up();
+    let made = a.json(&["invite", "--uses", "5"]);
+    let invite = made["invite"].as_str().expect("the reply has an invite");
+    let id = made["id"].as_str().expect("the reply has an ID");
+    for machine in [&b, &c, &d] {
+        machine.join(invite);
+    }
+    let is_revoked = |name| peer(&a.everybody(), name)["state"] == "revoked";
+
+    let done = a.hopmesh(&["revoke", "b"]);
+    let said = format!("{}{}", done.stdout, done.stderr);
+    assert!(done.code == Some(0) && said.contains(&id[..8]), "{done:?}");
+
+    a.refused(&["revoke", "c", "nobody"], &["nobody"]);
+    assert!(!is_revoked("c"), "a refused command must revoke no machine");
+
+    a.json(&["revoke", "c", "d", "--cancel-invites"]);
+    assert_eq!(["b", "c", "d"].map(is_revoked), [true; 3]);
+    late.refused(&["join", invite], &["cancelled"]);
+}
+
+#[test]
+fn a_revoked_machine_can_be_replaced() {
+    let lab = Lab::new();
+    let (a, founder, b, old) = lab.pair();
+    a.json(&["revoke", "b"]);
+    b.kill();
+    b.wipe();
+
+    let new = b.join(&a.invite(&["--replace", "b"]));
+
+    assert_ne!(new.id, old.id);
+    assert_eq!((new.name.as_str(), new.v4), ("b", old.v4));
+    b.must_ping(founder.v4.into());
+}
+
+#[test]
 fn invalid_revocations_are_refused() {
     let lab = Lab::new();
     let [(a, founder), ..] = three(&lab);

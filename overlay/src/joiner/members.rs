@@ -14,10 +14,7 @@ use std::time::Instant;
 use wire::credential::{Place, SERIAL_BITS};
 use wire::enrolment::{Answer, EnrolmentRefusal, Offer, Request, Routing, SignedRequest};
 use wire::invite::{InviteProof, SignedTerms};
-use wire::record::Content;
-use wire::{
-    Chain, Commitment, Invite, InviteKey, Name, NetworkSecret, NodeId, NoisePublicKey, Record,
-};
+use wire::{Chain, Invite, InviteKey, Name, NetworkSecret, NodeId, NoisePublicKey};
 
 /// The state of enrolments with other members.
 #[derive(Default)]
@@ -136,12 +133,11 @@ impl Joiner {
             Answer::Provisional {
                 epoch,
                 secret,
-                record,
                 contacts,
+                ..
             } => {
                 let secret = NetworkSecret::new(epoch, secret.into());
-                self.provisional_membership(secret, record.as_deref().map(Vec::as_slice))
-                    .zip(Some(contacts))
+                self.provisional_membership(secret).zip(Some(contacts))
             }
             Answer::Offered { offer } => return self.consume_offer(&offer, remote, now),
             Answer::Refused { refusal } => {
@@ -171,34 +167,12 @@ impl Joiner {
                 .is_some_and(|admin| admin.noise_key == responder)
     }
 
-    /// Our membership with the provisional chain, if an admin has committed to this secret.
-    fn provisional_membership(
-        &self,
-        secret: NetworkSecret,
-        record: Option<&[u8]>,
-    ) -> Option<Network> {
+    /// Our membership with the provisional chain. A false secret does no harm: the permanent one
+    /// opens a session, and the ledger then tells the true one.
+    fn provisional_membership(&self, secret: NetworkSecret) -> Option<Network> {
         let chain = self.members.chain.as_ref()?;
-        let terms = chain.terms()?;
-
-        let committed = match record {
-            None => terms.commitment,
-            Some(bytes) => {
-                let content = Record::verify(bytes)
-                    .ok()?
-                    .content(&self.invite.network)
-                    .ok()?;
-                let Content::Epoch { epoch, .. } = content else {
-                    return None;
-                };
-                (epoch.number >= terms.epoch).then_some(epoch.commitment)?
-            }
-        };
-        if committed != Commitment::of(&self.invite.network, &secret) {
-            return None;
-        }
-
         Some(Network {
-            policy_number: terms.policy_number,
+            policy_number: chain.terms()?.policy_number,
             ..self.membership(&chain.encode(), secret)?
         })
     }

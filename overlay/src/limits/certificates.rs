@@ -38,3 +38,6 @@ pub const CERTIFICATES_KEPT_MAX: usize = 64;
 pub const CERTIFICATE_MESSAGE_RATE: Rate = Rate::per_second(4, 64);
 /// Signatures for all peers together. Each takes the control thread about a millisecond.
 pub const CERTIFICATE_SIGNATURE_RATE: Rate = Rate::per_second(50, 200);
+/// If the root key is on paper only, `status` asks for it this many days before certificates get
+/// shorter. A safe deposit box may take weeks to reach.
+pub const ROOT_KEY_WARNING_DAYS: u32 = 60;

@@ -30,19 +30,6 @@ pub const STAND_IN_AFTER: Duration = Duration::from_secs(15);
 /// An admin waits this long before it confirms or refuses a machine, so that the records of other
 /// uses arrive first.
 pub const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
-/// An admin stops revoking refused machines when it has this many revocations. The other half of
-/// its quota is for its user, whatever a hostile member and the holder of an invite make up.
-pub const REFUSALS_MAX: usize = wire::record::OWNER_VERDICTS_MAX / 2;
-/// An admin that has made this many revocations in [`super::INVITE_MEMORY_S`] refuses only machines
-/// whose use it has recorded itself. Others can make up any number of uses, and each refusal takes
-/// two entries of its log.
-pub const RECENT_REFUSALS_MAX: usize = super::REQUESTED_ENTRIES_MAX;
-/// Credentials that an admin signs on the word of one other admin in [`super::INVITE_MEMORY_S`].
-/// Each takes up to three of the 1,024 entries of its log. It admits further machines
-/// provisionally.
-pub const RELIANCES_PER_ADMIN: usize = 128;
-/// An admin remembers this many such credentials, as many as its log can hold.
-pub const RELIANCES_MAX: usize = 1024;
 /// An admin acts on the absence of a record only after it has had peers for this long, and so has
 /// their records.
 pub const SYNC_DELAY: Duration = Duration::from_secs(60);
@@ -51,3 +38,20 @@ pub const SYNC_DELAY: Duration = Duration::from_secs(60);
 pub const CLOSING_PATIENCE_S: u64 = 24 * 3600;
 /// Shortest prefix of an id that selects a node or an invite, in characters.
 pub const ID_PREFIX_MIN: usize = 4;
+/// Pending joins of one invite. Its holder can sign any number of them.
+pub const PENDING_JOINS_MAX: usize = 256;
+/// The expiry in credentials that do not expire, in seconds since 1970: the end of the year 9999.
+pub const NEVER_S: u64 = 253_402_300_799;
+/// Entries that an admin writes without a command: a large rollout at once, and then one a second.
+/// Members and the holders of invites can cause them.
+pub const UNASKED_ENTRY_RATE: wire::limiter::Rate = wire::limiter::Rate::per_second(1, 2048);
+/// The root key signs that it has seen new names and addresses at most this often.
+pub const WITNESS_PAUSE: Duration = Duration::from_secs(600);
+/// A root key that is lent for a command is forgotten after this time.
+pub const ROOT_KEY_LOAN: Duration = Duration::from_secs(60);
+/// The same if the command has made an invite that needs it.
+pub const ROOT_KEY_LOAN_FOR_INVITE: Duration = Duration::from_secs(3600);
+/// Credentials that an admin signs on request in one second.
+pub const CREDENTIALS_PER_SECOND: u32 = 64;
+/// `status` describes this many decisions that do not hold, and counts the others.
+pub const SETBACKS_SHOWN_MAX: usize = 10;

@@ -1,16 +1,14 @@
 //! The events in the history of the policy: rules, tags of guests, DNS entries, and the settings of
 //! the network.
-//!
-//! Versions are signed, numbered and kept, so they need no entries.
 
-use super::{EventSource, Gap, GapReason, LogEvent, LogSources, Verb};
+use super::verb::Verb;
 use crate::members::PROVISIONAL_OFF;
 use crate::node::{BROADCAST_FILE, BROADCAST_ON};
 use crate::open::{ADMISSION, LIMIT};
+use policy::History;
 use policy::dns;
 use policy::files::{self, RULES};
-use std::collections::BTreeSet;
-use wire::policy::PolicyVersion;
+use wire::ChunkId;
 use wire::record::Action;
 
 /// Number of characters of a version's id, as in `hopmesh policy log`.
@@ -22,66 +20,35 @@ const FILE_EVENTS_MAX: usize = 8;
 /// record.
 const DNS_VALUES_LENGTH_MAX: usize = 200;
 
-impl LogSources {
-    pub(super) fn policy_events(&self) -> Vec<LogEvent> {
-        let mut events = vec![];
-        for version in self.policies.versions() {
-            let author = Some(version.author.claims().node);
-            let source = EventSource::Policy(version.header.number);
-            let actions = self.actions_of(version).into_iter();
-            events.extend(
-                actions.map(|action| self.event(version.header.signed_s, author, action, source)),
-            );
+/// One action for each file that a version changes.
+pub(super) fn actions(id: ChunkId, history: &History) -> Vec<Action> {
+    let changed_policy = || Verb::ChangedPolicy.of_network().with("version", short(id));
+    let changes = match history.version(&id) {
+        Some(version) if version.is_difference => version.files.open().unwrap_or_default(),
+        Some(version) if !history.follows_gap(version) => {
+            let (before, _conflicts) = history.merged(&version.header.parents);
+            files::changes(&before, &history.files(version))
         }
-        events
+        Some(_) | None => return vec![changed_policy()],
+    };
+    if !(1..=FILE_EVENTS_MAX).contains(&changes.len()) {
+        return vec![changed_policy()];
     }
 
-    pub(super) fn policy_gap(&self) -> Option<Gap> {
-        let versions = self.policies.versions();
-        let numbers: BTreeSet<u64> = versions
-            .iter()
-            .map(|version| version.header.number)
-            .collect();
-        let skipped = numbers.last()?.saturating_sub(numbers.len() as u64);
-        let orphans = versions
-            .iter()
-            .filter(|version| self.policies.follows_gap(version))
-            .count();
-        let count = skipped.max(orphans as u64);
-        (count > 0).then_some(Gap {
-            admin: None,
-            reason: GapReason::PolicyVersions,
-            count,
-        })
-    }
-
-    /// One action for each file that a version changes.
-    fn actions_of(&self, version: &PolicyVersion) -> Vec<Action> {
-        let id = format!("{:.SHORT_ID_LENGTH$}", version.id.to_string());
-        let changed_policy = || Verb::ChangedPolicy.of_network().with("version", &id);
-
-        let (before, _conflicts) = self.policies.merged(&version.header.parents);
-        let after = version.files().unwrap_or_default();
-        let names = before.keys().chain(after.keys());
-        let changed: BTreeSet<&String> = names
-            .filter(|name| before.get(*name) != after.get(*name))
-            .collect();
-        if self.policies.follows_gap(version) || !(1..=FILE_EVENTS_MAX).contains(&changed.len()) {
-            return vec![changed_policy()];
+    let action = |(name, text): (&String, &String)| {
+        if name == RULES {
+            changed_policy()
+        } else if files::is_rego(name) {
+            changed_policy().with("document", name)
+        } else {
+            setting(name, text)
         }
+    };
+    changes.iter().map(action).collect()
+}
 
-        let action = |name: &String| {
-            let text = after.get(name).map_or("", String::as_str);
-            if name == RULES {
-                changed_policy()
-            } else if files::is_rego(name) {
-                changed_policy().with("document", name)
-            } else {
-                setting(name, text)
-            }
-        };
-        changed.into_iter().map(action).collect()
-    }
+pub(super) fn short(id: ChunkId) -> String {
+    format!("{:.SHORT_ID_LENGTH$}", id.to_string())
 }
 
 /// The action that gives a file other than a document this text.

@@ -1,16 +1,15 @@
 //! The types of events that this version writes, and their words.
 
-use super::reliance::{ADMIN_ID, LATEST_TIME};
 use wire::NodeId;
 use wire::record::{Action, Details};
 
-/// Defines [`Verb`]. Each row has the name of a type in entries and in the API, which must never
+/// Defines [`Verb`]. Each row has the name of a type in the API, which must never
 /// change, and its sentence. In a sentence, `{}` stands for the subject, and `{name}` for a detail.
 macro_rules! verbs {
     ($($verb:ident $name:literal $sentence:literal,)*) => {
         /// The type of an event.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub(crate) enum Verb {
+        pub(super) enum Verb {
             $($verb,)*
         }
 
@@ -23,15 +22,11 @@ verbs! {
     Created               "created"                "created the network",
     Admitted              "admitted"               "admitted {}",
     AdmittedNewKeys       "admitted-new-keys"      "admitted the new keys of {}",
+    Approved              "approved"               "approved {}",
     Invited               "invited"                "created the invite {}",
     CancelledInvite       "cancelled-invite"       "cancelled the invite {}",
-    AdmittedProvisionally "admitted-provisionally" "admitted {} provisionally",
-    AdmittedInVain        "admitted-in-vain"       "admitted {} provisionally, but {reason}",
+    ClosedInvite          "closed-invite"          "closed the expired invite {}",
     CountedEphemerals     "counted-ephemerals"     "counted ephemeral machines of the invite {}: {count}",
-    Confirmed             "confirmed"              "confirmed {}",
-    Refused               "refused"                "refused {}, because {reason}",
-    Relied                "relied"                 "took the word of {admin} for {}",
-    Kept                  "kept"                   "kept {}, which the holder of the root key has signed too",
     AllowedProvisional    "allowed-provisional"    "switched provisional admission on",
     ForbadeProvisional    "forbade-provisional"    "switched provisional admission off",
     AllowedBroadcast      "allowed-broadcast"      "switched broadcast and multicast on",
@@ -40,21 +35,25 @@ verbs! {
     Assigned              "assigned"               "assigned {address} to {}",
     Tagged                "tagged"                 "tagged {} with {tags}",
     Untagged              "untagged"               "removed all tags of {}",
+    RemovedTags           "removed-tags"           "removed the tags {tags} of {}",
     Delegated             "delegated"              "reserved the names {services} for {}",
-    Undelegated           "undelegated"            "released the names reserved for {}",
+    Undelegated           "undelegated"            "released the names {services} of {}",
     ApprovedRoute         "approved-route"         "approved the route {route} via {}",
     RejectedRoute         "rejected-route"         "rejected the route {route} via {}",
+    GaveAddresses         "gave-addresses"         "gave {} the addresses {addresses} for guests",
+    TookAddresses         "took-addresses"         "took the addresses {addresses} for guests from {}",
     Promoted              "promoted"               "promoted {} to admin",
     Demoted               "demoted"                "demoted {} to member",
+    WidenedCut            "approved-decisions"     "approved further decisions of the former admin {}",
+    Dismissed             "dismissed"              "dismissed decisions that do not hold: {count}",
     Revoked               "revoked"                "revoked {}",
     RevokedOldKeys        "revoked-old-keys"       "revoked the old keys of {}",
-    ConfirmedRevocation   "confirmed-revocation"   "confirmed the revocation of {}",
-    KeptRevocations       "kept-revocations"       "kept the revocations by {} in force: {count}",
     RemovedGuest          "removed-guest"          "removed the guest {}",
     Left                  "left"                   "left the network",
     RotatedNetworkKey     "rotated-network-key"    "rotated the network key",
     CopiedRootKey         "copied-root-key"        "printed a copy of the root key",
     RecoveredRootKey      "recovered-root-key"     "restored the root key from a copy",
+    ErasedRootKey         "erased-root-key"        "erased the root key",
     ChangedPolicy         "changed-policy"         "changed the access policy",
     ChangedSetting        "changed-setting"        "changed the {}",
     SetDnsRecords         "set-dns-records"        "set the DNS records of {} to {records}",
@@ -65,21 +64,24 @@ verbs! {
     Opened                "opened"                 "opened the network to the public",
     Closed                "closed"                 "closed the network to the public",
     Limited               "limited"                "limited public members to {limit}",
+    Upgraded              "upgraded"               "was upgraded from version 0.2",
+    Inherited             "inherited"              "took over {} from version 0.2",
+    InheritedRemoval      "inherited-removal"      "took over the removal of {} from version 0.2",
+    CompletedUpgrade      "completed-upgrade"      "completed the upgrade from version 0.2",
+    Unknown               "unknown"                "took a decision that this version cannot read",
 }
 
-/// The detail with the number of a network key.
-const EPOCH: &str = "epoch";
-/// The details that only programs need.
-const HIDDEN: [&str; 3] = [EPOCH, ADMIN_ID, LATEST_TIME];
+/// The detail with the number of a network key. Only programs need it.
+pub(super) const EPOCH: &str = "epoch";
 
 impl Verb {
     /// An action that concerns the whole network.
-    pub(crate) fn of_network(self) -> Action {
+    pub(super) fn of_network(self) -> Action {
         self.of("")
     }
 
     /// An action that concerns something other than a node.
-    pub(crate) fn of(self, subject: &str) -> Action {
+    pub(super) fn of(self, subject: &str) -> Action {
         Action {
             name: self.name().to_owned(),
             subject: subject.to_owned(),
@@ -89,26 +91,11 @@ impl Verb {
     }
 
     /// An action that concerns a node.
-    pub(crate) fn of_node(self, node: NodeId, name: &str) -> Action {
+    pub(super) fn of_node(self, node: NodeId, name: &str) -> Action {
         Action {
             node: Some(node),
             ..self.of(name)
         }
-    }
-
-    /// The start of the epoch with this number.
-    pub(crate) fn rotated_network_key(epoch: u64) -> Action {
-        Self::RotatedNetworkKey.of_network().with(EPOCH, epoch)
-    }
-
-    pub(super) fn is_revocation(action: &Action) -> bool {
-        [
-            Self::Revoked,
-            Self::RevokedOldKeys,
-            Self::ConfirmedRevocation,
-        ]
-        .iter()
-        .any(|verb| verb.name() == action.name)
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -116,14 +103,12 @@ impl Verb {
     }
 }
 
-/// An action in words. Details that its sentence does not mention follow in parentheses. An action
-/// of a later version is shown with its name.
+/// An action in words. Details that its sentence does not mention follow in parentheses.
 pub(super) fn sentence(action: &Action) -> String {
-    let unknown = || format!("{} {{}}", action.name.replace(['-', '{', '}'], " "));
     let known = VERBS.iter().find(|(name, _)| *name == action.name);
-    let template = known.map_or_else(unknown, |(_, template)| (*template).to_owned());
+    let template = known.map_or("{}", |(_, template)| template);
     let mut details = action.details.clone();
-    details.retain(|name, _| !HIDDEN.contains(&name.as_str()));
+    details.remove(EPOCH);
 
     let mut text = String::new();
     for part in template.split_inclusive('}') {
@@ -160,17 +145,8 @@ mod tests {
             .with("colour", "red");
         assert_eq!(sentence(&action), "tagged web with {a},b (colour red)");
         assert_eq!(
-            sentence(&Verb::rotated_network_key(2)),
+            sentence(&Verb::RotatedNetworkKey.of_network().with(EPOCH, 2)),
             "rotated the network key"
         );
-    }
-
-    #[test]
-    fn an_action_of_a_later_version_is_readable() {
-        let action = Action {
-            name: "locked-out".to_owned(),
-            ..Verb::Left.of("web").with("days", 3)
-        };
-        assert_eq!(sentence(&action), "locked out web (days 3)");
     }
 }

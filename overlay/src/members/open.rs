@@ -1,52 +1,28 @@
 //! The members of an open network. A node knows a public member only while it has the member's
 //! record or a session.
 
-use super::{Members, found};
-use crate::identity::Identity;
-use crate::limits::CLOCK_SKEW_S;
-use crate::state::Network;
-use ipnet::Ipv4Net;
-use wire::record::Content;
-use wire::{Admission, Chain, Claims, Name, NodeId};
-
-/// Like [`found`], for a network that anyone can join. Its Node signs the first policy when it
-/// starts.
-#[must_use]
-pub fn found_open(
-    network_name: Name,
-    node_name: Name,
-    range: Ipv4Net,
-    identity: &Identity,
-    unix_s: u64,
-    seed: [u8; 32],
-) -> Network {
-    let mut network = found(network_name, node_name, range, identity, unix_s, seed);
-    let mut claims = network.chain.claims().clone();
-    claims.roles.admission = Admission::Invited;
-    if let Some(root) = &network.root {
-        network.chain = Chain::of_root(claims, network.chain.binding(), root);
-    }
-    network
-}
+use super::Members;
+use wire::credential::CLOCK_SKEW_S;
+use wire::{Admission, Claims, NodeId};
 
 impl Members {
     /// Whether the network was created as an open one. That remains so while it is closed to new
     /// members.
     pub(crate) fn is_open(&self) -> bool {
-        self.own().claims().roles.admission != Admission::Private
+        self.credential().claims().roles.admission != Admission::Private
     }
 
     /// Whether we know a node to have joined with the public link.
     pub(crate) fn is_public(&self, node: &NodeId) -> bool {
-        self.chain(node)
-            .is_some_and(|chain| chain.claims().roles.is_public())
+        self.claims_of(node)
+            .is_some_and(|claims| claims.roles.is_public())
     }
 
     /// Whether all members know a node.
     pub(crate) fn is_listed(&self, node: &NodeId) -> bool {
         let is_invited = || {
-            self.chain(node)
-                .is_some_and(|chain| !chain.claims().roles.is_public())
+            self.claims_of(node)
+                .is_some_and(|claims| !claims.roles.is_public())
         };
         !self.is_open() || self.listed.contains_key(node) || is_invited()
     }
@@ -73,7 +49,7 @@ impl Members {
 
     /// Forgets the credentials of unlisted members, except our own and those that are still needed.
     pub(crate) fn forget_unlisted(&mut self, is_needed: impl Fn(&NodeId) -> bool) {
-        let own = self.own().claims().node;
+        let own = self.own_id();
         let is_gone = |node: &NodeId| *node != own && !self.is_listed(node) && !is_needed(node);
         for node in self
             .chains
@@ -84,18 +60,6 @@ impl Members {
         {
             self.forget(&node);
         }
-    }
-
-    /// Whether a record contains a public member's credential that does not permit it. Such a
-    /// member cannot even revoke itself, because revocations are permanent; nor can an ephemeral
-    /// member.
-    pub(crate) fn exceeds_lease(content: &Content, unix_s: u64) -> bool {
-        if let Content::Member { chain, .. } = content {
-            let claims = chain.claims();
-            return claims.roles.admission == Admission::Unlisted
-                || has_lease_ended(claims, unix_s);
-        }
-        matches!(content, Content::Revocation { by, .. } if by.claims().roles.has_lease())
     }
 }
 

@@ -1,15 +1,14 @@
-//! Which provisional chains make their nodes members.
+//! Which pending joins make their nodes provisional members.
 //!
-//! The holder of an invite can sign any number of them, and a hostile member may help it. Every
-//! node therefore checks them against the records, and *suspends* a node while it has an
-//! [`Objection`].
+//! A provisional chain proves that its node holds an invite. The holder can sign any number of them,
+//! so every node ranks them, and never lets one displace a member.
+
+use ledger::{Invite, InviteEnd, Standing};
+use wire::invite::Terms;
+use wire::{Chain, Claims};
 
 use super::Members;
-use super::invites::InvalidUse;
-use crate::open::pools;
-use wire::invite::Terms;
-use wire::record::Content;
-use wire::{Chain, Claims, NodeId};
+use crate::limits::PENDING_JOINS_MAX;
 
 /// The file of the access policy that switches provisional admission off. It is signed, replicated
 /// and merged with it.
@@ -18,12 +17,12 @@ pub(crate) const PROVISIONAL_OFF: &str = "no provisional admission";
 /// Why a provisional chain does not make its node a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Objection {
-    /// We hold no record of the invite, or of the node's admission.
-    Unrecorded,
     /// The node has left.
     Left,
-    /// The invite has no use for the node.
-    Use(InvalidUse),
+    /// The invite has ended.
+    Ended(InviteEnd),
+    /// Other machines have taken all uses.
+    Surplus,
     /// The network has switched provisional admission off.
     SwitchedOff,
     /// The name or the address is not the node's to take. An admin gives it another.
@@ -31,26 +30,57 @@ pub(crate) enum Objection {
 }
 
 impl Members {
-    /// Why a node with this chain is not a member; `None` if it is, or if the chain is not
-    /// provisional.
+    /// Why a node with this chain is not a member; `None` if it is, or if it is not pending.
     pub(crate) fn objection(&self, chain: &Chain) -> Option<Objection> {
         let terms = chain.terms()?;
         let claims = chain.claims();
-        let Some(invite) = self.invite_of(chain) else {
-            return Some(Objection::Unrecorded);
+        if self.ledger.machine_of(&claims.node).is_some() {
+            return None;
+        }
+        let invite = self.invite_of(chain);
+        let is_surplus = |it: &Invite| {
+            let left = it.uses_left.map_or(PENDING_JOINS_MAX, |left| left as usize);
+            self.rank(chain, it) >= left.min(PENDING_JOINS_MAX)
         };
-        if !terms.is_only_counted() && invite.use_by(&claims.node).is_none() {
-            Some(Objection::Unrecorded)
-        } else if chain.is_departure() {
-            Some(Objection::Left)
-        } else if let Some(invalid) = invite.invalid_use(&claims.node) {
-            Some(Objection::Use(invalid))
+
+        if let Some(end) = invite.and_then(|invite| self.end_of(invite)) {
+            Some(Objection::Ended(end))
+        } else if invite.is_some_and(is_surplus) {
+            Some(Objection::Surplus)
         } else if self.allows_provisional == Some(false) {
             Some(Objection::SwitchedOff)
+        } else if chain.is_departure() {
+            Some(Objection::Left)
         } else {
             self.is_displaced(claims, terms)
                 .then_some(Objection::Displaced)
         }
+    }
+
+    /// The invite of the ledger on which a pending join rests.
+    pub(crate) fn invite_of(&self, chain: &Chain) -> Option<&Invite> {
+        let Standing::Pending(invite) = self.ledger.standing(&chain.claims().node, Some(chain))
+        else {
+            return None;
+        };
+        Some(invite)
+    }
+
+    /// The number of pending joins with an invite that come before this one.
+    pub(super) fn rank(&self, chain: &Chain, invite: &Invite) -> usize {
+        let order = |chain: &Chain| (chain.claims().not_before_s, chain.claims().node);
+        let others = self
+            .pending(invite)
+            .filter(|it| it.claims().node != chain.claims().node);
+        others.filter(|other| order(other) < order(chain)).count()
+    }
+
+    /// The pending joins with an invite. One that has left keeps its use.
+    pub(crate) fn pending<'a>(&'a self, invite: &'a Invite) -> impl Iterator<Item = &'a Chain> {
+        let with_id = self
+            .chains()
+            .filter(|it| it.terms().is_some_and(|it| it.id == invite.terms().id));
+        with_id.filter(|chain| self.invite_of(chain).is_some())
     }
 
     /// Whether a provisional name or address belongs to a confirmed member or another invite, or
@@ -74,58 +104,25 @@ impl Members {
             .any(|other| other.node != *node && !other.roles.is_provisional && has_it(other))
             || self.promises(Some(&terms.id)).any(is_promised)
             || (terms.name.is_none() && self.policy_names.contains(name))
-            || (self.is_open() && pools(self.range()).any(|pool| pool.contains(&address)))
+            || self
+                .ledger
+                .scope()
+                .pools
+                .iter()
+                .any(|pool| pool.contains(&address))
     }
 
-    /// Whether we suspend the node of this chain. This node never suspends itself: it may only lack
-    /// the records.
-    pub(super) fn suspends(&self, chain: &Chain) -> bool {
-        chain.claims().node != self.own().claims().node && self.objection(chain).is_some()
-    }
-
-    /// Whether this is a member record that nodes do not hold, because no limit applies to the
-    /// number of its kind.
-    pub(crate) fn lacks_admission(&self, content: &Content) -> bool {
-        matches!(content, Content::Member { chain, .. } if self.is_unbounded(self.best(chain)))
-    }
-
-    fn is_unbounded(&self, chain: &Chain) -> bool {
-        let is_closed = || {
-            self.invite_of(chain)
-                .is_some_and(|invite| invite.closed_s.is_some())
-        };
-        chain.claims().node != self.own().claims().node
-            && (self.objection(chain) == Some(Objection::Unrecorded)
-                || (chain.terms().is_some_and(Terms::is_only_counted) && is_closed()))
-    }
-
-    /// All provisional chains, also those of suspended and revoked nodes.
+    /// The provisional chains of the nodes that the ledger does not know.
     pub(crate) fn provisional(&self) -> impl Iterator<Item = &Chain> {
-        self.chains.values().filter(|chain| chain.is_provisional())
+        let provisional = self.chains().filter(|chain| chain.is_provisional());
+        provisional.filter(|chain| self.ledger.machine_of(&chain.claims().node).is_none())
     }
 
-    /// Forgets the suspended nodes whose member records nodes do not hold, and returns them.
-    pub(crate) fn forget_unrecorded(&mut self) -> Vec<NodeId> {
-        let is_gone = |node: &&NodeId| {
-            self.chain(node)
-                .is_none_or(|chain| self.is_unbounded(chain))
-        };
-        let gone: Vec<NodeId> = self.suspended.iter().filter(is_gone).copied().collect();
-        for node in &gone {
-            self.forget(node);
+    /// Checks all pending joins again, if anything has changed.
+    pub(crate) fn review_provisional(&mut self) {
+        if std::mem::take(&mut self.needs_review) {
+            let nodes: Vec<_> = self.provisional().map(|it| it.claims().node).collect();
+            nodes.into_iter().for_each(|node| self.review(node));
         }
-        gone
-    }
-
-    /// Checks all provisional chains again. Returns whether any node was suspended or is a member
-    /// again.
-    pub(crate) fn review_provisional(&mut self) -> bool {
-        let suspended = self.provisional().filter(|chain| self.suspends(chain));
-        let suspended = suspended.map(|chain| chain.claims().node).collect();
-        let has_changed = std::mem::replace(&mut self.suspended, suspended) != self.suspended;
-        if has_changed {
-            self.rebuild_book();
-        }
-        has_changed
     }
 }

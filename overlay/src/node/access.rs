@@ -1,15 +1,15 @@
 //! Access: the policy that applies on this node, and the workers' filter.
 //!
 //! ```text
-//! handle_records ─▶ history ─▶ files ─▶ document ─┐
-//! handle_inventory, handle_rego ──────────────────┴─▶ filter_for(peer)
+//! handle_versions ─▶ history ─▶ files ─▶ document ─┐
+//! handle_inventory, handle_rego ───────────────────┴─▶ filter_for(peer)
 //! ```
 //!
 //! `commands` and `dns` change the policy, `reports` tells admins which one each machine applies,
 //! and `inbound` keeps the owner's own filter.
 //!
 //! A missing policy **must never** open the node. The number of the latest version is stored with
-//! the membership, and a joiner gets it with its credential. While the records contain only older
+//! the membership, and a joiner gets it with its credential. While the ledger has only older
 //! versions, the node keeps the rules that it has, or denies everything if it has none.
 
 mod commands;
@@ -24,11 +24,10 @@ pub(super) use enforcement::{Placement, inventory, traffic_to};
 pub use inbound::Exposure;
 pub use rego::RegoRequest;
 pub use reports::MachinePolicy;
-pub(super) use reports::key_of_report;
 
 use super::Node;
 use super::WaitReason;
-use crate::limits::{POLICY_HANDOVER, REJECTION_INTERVAL, RESET_DELAY};
+use crate::limits::{REJECTION_INTERVAL, RESET_DELAY};
 use crate::members::Members;
 use crate::random::Random;
 use enforcement::Enforcement;
@@ -38,17 +37,14 @@ use policy::files::{self, RULES};
 use policy::limits::FLOW_AGE_INTERVAL;
 use policy::{Document, Filter, History, RegoResults, Table};
 use problem::Problem;
-use registry::Registry;
 use rego::RegoCache;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 use wire::policy::PolicyFiles;
+use wire::policy::PolicyVersion;
 use wire::record::PolicyReport;
-use wire::{Kind, NodeId, Record, Revision};
-
-/// The number of the first version of a policy.
-const FIRST_VERSION: u64 = 1;
+use wire::{NodeId, Revision};
 
 /// The commands and inputs for the access policy and the inbound filter, from [`Node::access_mut`].
 pub struct AccessCommands<'a> {
@@ -64,8 +60,10 @@ pub struct AccessQueries<'a> {
 /// The policy of a node at one moment.
 #[derive(Debug, Clone, Default)]
 pub struct PolicyView {
-    /// All versions that the node holds.
+    /// The versions that count.
     pub history: Arc<History>,
+    /// The versions that are void.
+    pub void: Vec<PolicyVersion>,
     /// The files that apply. `None` if the node is waiting for them and denies everything.
     pub files: Option<Arc<PolicyFiles>>,
     /// The rules in them.
@@ -81,8 +79,6 @@ pub(super) struct Access {
     policy: PolicyView,
     /// The highest version number that we know to exist.
     required: Option<u64>,
-    /// The number that is required instead if the versions of a revoked admin are lost.
-    fallback: Option<u64>,
     /// The policy report that this node publishes.
     report: PolicyReport,
     /// The files that cannot be parsed or merged, or were dropped.
@@ -95,10 +91,8 @@ pub(super) struct Access {
     rego: RegoCache,
     /// Whether the inventory may have changed.
     is_inventory_old: bool,
-    /// When to read the records again.
-    records_due: Option<Instant>,
-    /// When to stop waiting for the versions of a revoked admin.
-    handover_ends: Option<Instant>,
+    /// When to read the versions again.
+    versions_due: Option<Instant>,
     /// When peers may get answers to rejected packets again.
     refill_due: Option<Instant>,
     next_aging: Instant,
@@ -112,7 +106,6 @@ impl Access {
         Self {
             policy: PolicyView::default(),
             required,
-            fallback: Some(FIRST_VERSION),
             report: PolicyReport {
                 versions: vec![],
                 is_closed: true,
@@ -124,8 +117,7 @@ impl Access {
             needs_table: false,
             rego: RegoCache::default(),
             is_inventory_old: true,
-            records_due: Some(now),
-            handover_ends: None,
+            versions_due: Some(now),
             refill_due: None,
             next_aging: now + FLOW_AGE_INTERVAL,
             resets_from: now + RESET_DELAY,
@@ -150,14 +142,14 @@ impl Access {
         self.needs_table = true;
     }
 
-    /// The number of the latest version, which must survive a restart. The numbers of a revoked
-    /// admin do not count: no other admin may ever reach them.
+    /// The number of the latest version, which must survive a restart.
     pub(super) fn required(&self) -> Option<u64> {
-        if self.handover_ends.is_some() {
-            self.required.min(self.fallback)
-        } else {
-            self.required
-        }
+        self.required
+    }
+
+    /// Goes back to the number that is on disk.
+    pub(super) fn require(&mut self, number: Option<u64>) {
+        self.required = number;
     }
 
     pub(super) fn report(&self) -> &PolicyReport {
@@ -169,16 +161,9 @@ impl Access {
         self.report.has_rego = true;
     }
 
-    /// Notes that policy records have changed.
-    pub(super) fn outdate_records(&mut self, now: Instant) {
-        self.records_due = Some(now);
-    }
-
-    /// Notes that the records of a revoked admin are gone. The admin that revoked it publishes the
-    /// versions that it knew again; any others no longer count.
-    pub(super) fn handle_revoked_records(&mut self, now: Instant) {
-        self.outdate_records(now);
-        self.handover_ends = Some(now + POLICY_HANDOVER);
+    /// Notes that the versions in the ledger have changed.
+    pub(super) fn outdate_versions(&mut self, now: Instant) {
+        self.versions_due = Some(now);
     }
 
     /// Notes that members, guests, services or routes may have changed.
@@ -186,76 +171,52 @@ impl Access {
         self.is_inventory_old = true;
     }
 
-    /// The next deadline of [`Access::handle_records`] or [`Access::handle_timeout`].
+    /// The next deadline of [`Access::handle_versions`] or [`Access::handle_timeout`].
     pub(super) fn deadline(&self) -> Option<(Instant, WaitReason)> {
         let aging = self.enforcement.as_ref().map(|_| self.next_aging);
-        let all = [self.records_due, self.handover_ends, self.refill_due, aging];
+        let all = [self.versions_due, self.refill_due, aging];
         all.into_iter()
             .flatten()
             .min()
             .map(|at| (at, WaitReason::Policy))
     }
 
-    /// Reads the records if that is due. Returns whether the policy may have changed.
-    pub(super) fn handle_records(
-        &mut self,
-        registry: &Registry,
-        members: &Members,
-        now: Instant,
-    ) -> bool {
-        let is_handover_over = self.handover_ends.take_if(|at| now >= *at).is_some();
-        let has_new_records = self.records_due.take().is_some();
-        if !has_new_records && !is_handover_over {
+    /// Reads the versions in the ledger if that is due. Returns whether the policy may have
+    /// changed.
+    pub(super) fn handle_versions(&mut self, members: &Members, now: Instant) -> bool {
+        if self.versions_due.take().is_none() {
             return false;
         }
 
-        let records = registry
-            .of_kind(Kind::Policy)
-            .filter(|record| !members.is_void_record(record));
-        let history = Arc::new(
-            self.policy
-                .history
-                .updated(records.filter_map(Record::policy_chunk), &members.id()),
-        );
-        if history == self.policy.history && self.policy.files.is_some() && !is_handover_over {
-            return false;
-        }
+        let ledger = &members.ledger;
+        let history = Arc::new(History::new(ledger.verdict().versions.clone()));
+        let (mut files, conflicts) = history.merged(&history.heads());
+        self.policy.void = ledger.void_versions().collect();
+        self.policy.history = history.clone();
 
-        let (files, conflicts) = history.merged(&history.heads());
+        // The version that we wait for may have become void. But version 0.2 has no holds, so its
+        // void rules never give way to the absence of rules.
+        let in_records = members.importer.highest_void_version(ledger);
+        let void = self.policy.void.iter().map(|version| version.header.number);
+        let void = void.chain(in_records.filter(|_| files.contains_key(RULES)));
         let latest = history.latest_number();
-        // The rules of a revoked admin may give way to earlier rules, but never to the absence of
-        // rules: then they stay until an admin signs another version.
-        let had_rules = self
-            .policy
-            .files
-            .as_ref()
-            .is_none_or(|applied| applied.contains_key(RULES));
-        let next = latest.map_or(FIRST_VERSION, |number| number.saturating_add(1));
-        self.fallback = if had_rules && !files.contains_key(RULES) {
-            Some(next)
-        } else {
-            latest
-        };
-
-        let is_rollback = is_handover_over && latest < self.required;
-        if is_rollback {
-            self.required = self.required.min(self.fallback);
-        }
-
-        self.policy.history = history;
-        self.policy.is_outdated = latest < self.required;
+        self.policy.is_outdated = void.chain(latest).max() < self.required;
         if self.policy.is_outdated {
             return false;
         }
 
-        if latest != self.required || is_rollback {
+        let held = ledger.held_versions();
+        let with_void = history.with(&self.policy.void);
+        for version in &held {
+            files = files::intersection(&files, &with_void.files(version));
+        }
+
+        let required = latest.or(self.required.map(|_| 0));
+        if std::mem::replace(&mut self.required, required) != required {
             self.resets_from = now;
         }
-        self.required = latest;
+        self.needs_table |= !held.is_empty();
         self.apply(files, &conflicts);
-        if is_rollback {
-            self.file_problems.push(Problem::PolicyRolledBack);
-        }
         true
     }
 

@@ -1,22 +1,26 @@
 //! The public functions for members and keys.
 
+use super::Dismissal;
+use super::membership::{Context, Membership};
 use super::{CommandError, Node, Selected};
 use crate::identity::Identity;
-use crate::log::Verb;
-use crate::state::{Network, StateFile};
-use ipnet::{IpNet, Ipv4Net};
+use crate::log::Log;
+use crate::state::Network;
+use ipnet::IpNet;
+use ledger::Item;
+use problem::Warning;
 use std::net::IpAddr;
 use std::time::Instant;
+use wire::NodeId;
 use wire::credential::{PREFIXES_MAX, is_routable};
-use wire::recovery::SHARES;
-use wire::{Claims, Name, RecoveryKey};
+use wire::{Claims, Name};
 
 /// This machine.
 impl Node {
-    /// The claims in this node's credential.
+    /// This node's present name, addresses, role and tags.
     #[must_use]
     pub fn claims(&self) -> &Claims {
-        self.members().own().claims()
+        self.members().own()
     }
 
     /// The name of this machine.
@@ -37,16 +41,29 @@ impl Node {
         self.members().network.secrets.current().epoch()
     }
 
-    /// Leaves the network by publishing our own revocation. All peers refuse us afterwards.
+    /// Leaves the network with an entry in the ledger. All peers refuse us afterwards.
     ///
     /// # Errors
     /// [`CommandError::LastRoot`] if we hold the root key and there are other members, unless
     /// `force` is set.
     pub fn leave(&mut self, force: bool, now: Instant) -> Result<(), CommandError> {
-        self.with_membership(
-            |membership, context| membership.leave(force, context, now),
-            now,
-        )
+        self.with_membership(|membership, context| membership.leave(force, context), now)
+    }
+
+    /// Names the local account for which the following commands are logged.
+    pub fn set_caller(&mut self, user: Option<String>) {
+        self.membership.set_caller(user);
+    }
+
+    /// Whether decisions were taken back since the last call, because they could not be written.
+    pub fn take_unsaved(&mut self) -> bool {
+        self.membership.take_unsaved()
+    }
+
+    /// Whether this node has read the whole ledger of a connected peer, or is the only member.
+    #[must_use]
+    pub fn is_caught_up(&self) -> bool {
+        self.membership.is_caught_up(None)
     }
 
     /// New keys for this machine. Its guests continue to use the key in their configuration.
@@ -82,6 +99,28 @@ impl Node {
         self.membership.select(selector, &self.naming)
     }
 
+    /// The name of a present or former member, or else its short id.
+    #[must_use]
+    pub fn name_of_node(&self, node: &NodeId) -> Name {
+        self.name_of(node)
+    }
+
+    /// The members that still run version 0.2, ordered by name.
+    #[must_use]
+    pub fn old_machines(&self) -> Vec<Name> {
+        let old = self.membership.old_members(&self.transport.peers);
+        let mut names: Vec<Name> = old.map(|claims| claims.name.clone()).collect();
+        names.sort();
+        names
+    }
+
+    /// The warning that machines with version 0.2 ignore new decisions, if there are any.
+    #[must_use]
+    pub fn upgrade_warnings(&self) -> Vec<Warning> {
+        let machines: Vec<String> = self.old_machines().iter().map(Name::to_string).collect();
+        Vec::from_iter((!machines.is_empty()).then_some(Warning::DecisionIgnored { machines }))
+    }
+
     /// Renames a node, or this one if `selector` is `None`. If this requires another admin, the new
     /// name takes effect within [`crate::limits::RENAME_TIMEOUT`] or not at all: see
     /// [`Node::name`].
@@ -94,11 +133,10 @@ impl Node {
         name: Name,
         now: Instant,
     ) -> Result<Selected, CommandError> {
-        self.with_membership(
+        self.command(
             |membership, context| membership.rename(selector, name, context, now),
             now,
         )
-        .map_err(|error| self.with_root_key_holder(error))
     }
 
     /// Assigns an IPv4 mesh address to a node.
@@ -112,7 +150,7 @@ impl Node {
         now: Instant,
     ) -> Result<Selected, CommandError> {
         self.membership.must_be_admin()?;
-        let mut claims = match self.membership.select_claims(selector, &self.naming) {
+        let claims = match self.membership.select_claims(selector, &self.naming) {
             Err(CommandError::IsGuest(guest, host)) => {
                 return Err(CommandError::GuestAddress(guest, host, address));
             }
@@ -121,9 +159,14 @@ impl Node {
         let requested = self.membership.requested_ipv4(address)?;
         if claims.ipv4.addr() != requested {
             let address = self.membership.free_address(Some(requested), None)?;
-            claims.ipv4 = Ipv4Net::new_assert(address, claims.ipv4.prefix_len());
+            self.command(
+                |membership, context| {
+                    membership.assign(claims.node, address, membership.command(), context)
+                },
+                now,
+            )?;
         }
-        self.amend(claims, now)
+        Ok(Selected::from(&claims))
     }
 
     /// Replaces the service names that are delegated to a node. No other node can own a delegated
@@ -140,7 +183,13 @@ impl Node {
         self.membership.must_be_admin()?;
         self.membership.check_delegation(&services, &self.naming)?;
         let claims = self.membership.select_claims(selector, &self.naming)?;
-        self.amend(Claims { services, ..claims }, now)
+        let wanted = services.into_iter().map(Item::Service).collect();
+        self.replace_items(
+            &claims,
+            |item| matches!(item, Item::Service(_)),
+            wanted,
+            now,
+        )
     }
 
     /// Approves a node as a router for a prefix. The route becomes active when the node also
@@ -156,22 +205,11 @@ impl Node {
     ) -> Result<Selected, CommandError> {
         self.membership.must_be_admin()?;
         self.check_prefix(prefix)?;
-        let mut claims = self.membership.select_claims(selector, &self.naming)?;
-        if !claims.prefixes.contains(&prefix) {
-            claims.prefixes.push(prefix);
-            claims.prefixes.sort_unstable();
+        let claims = self.membership.select_claims(selector, &self.naming)?;
+        if !claims.prefixes.contains(&prefix) && claims.prefixes.len() >= PREFIXES_MAX {
+            return Err(CommandError::TooManyRoutes(claims.name));
         }
-        let full = CommandError::TooManyRoutes(claims.name.clone());
-        if claims.prefixes.len() > PREFIXES_MAX {
-            return Err(full);
-        }
-        self.amend(claims, now).map_err(|error| {
-            if error == CommandError::TooLong {
-                full
-            } else {
-                error
-            }
-        })
+        self.replace_items(&claims, |_| false, vec![Item::Prefix(prefix)], now)
     }
 
     /// Revokes the approval of [`Node::approve_route`].
@@ -185,29 +223,29 @@ impl Node {
         now: Instant,
     ) -> Result<Selected, CommandError> {
         self.membership.must_be_admin()?;
-        let mut claims = self.membership.select_claims(selector, &self.naming)?;
+        let claims = self.membership.select_claims(selector, &self.naming)?;
         if !claims.routed_prefixes().any(|routed| routed == prefix) {
             return Err(CommandError::NoSuchRoute(claims.name, prefix));
         }
-        claims.prefixes.retain(|other| *other != prefix);
-        self.amend(claims, now)
+        self.replace_items(&claims, |item| *item == Item::Prefix(prefix), vec![], now)
     }
 
-    /// Issues a credential with these claims, unless their node already has it.
-    pub(super) fn amend(&mut self, claims: Claims, now: Instant) -> Result<Selected, CommandError> {
-        let selected = Selected::from(&claims);
-        if self
-            .members()
-            .chain(&claims.node)
-            .is_none_or(|chain| *chain.claims() != claims)
-        {
-            self.with_membership(
-                |membership, context| membership.reissue(claims, context),
-                now,
-            )
-            .map_err(|error| self.with_root_key_holder(error))?;
-        }
-        Ok(selected)
+    /// Replaces those items of a member that `is_replaced` selects.
+    pub(super) fn replace_items(
+        &mut self,
+        of: &Claims,
+        is_replaced: impl Fn(&Item) -> bool,
+        wanted: Vec<Item>,
+        now: Instant,
+    ) -> Result<Selected, CommandError> {
+        let cause = self.membership.command();
+        self.command(
+            |membership, context| {
+                membership.replace_items(of.node, is_replaced, wanted, cause, context)
+            },
+            now,
+        )?;
+        Ok(Selected::from(of))
     }
 
     /// Checks that nodes may route this prefix.
@@ -226,45 +264,69 @@ impl Node {
     }
 }
 
-/// The network.
+/// The ledger.
 impl Node {
-    /// Copies of the root key for printing: one complete key, or one share for each of three
-    /// holders.
-    ///
-    /// # Errors
-    /// [`CommandError::NotRoot`].
-    pub fn recovery_keys(
-        &mut self,
-        holders: Option<[Name; SHARES]>,
-        now: Instant,
-    ) -> Result<Vec<RecoveryKey>, CommandError> {
-        let mut action = Verb::CopiedRootKey.of_network();
-        if let Some(holders) = &holders {
-            action = action.with("shares for", holders.each_ref().map(Name::as_str).join(","));
-        }
-        let keys = self.membership.recovery_keys(holders, &mut self.random)?;
-        self.log_action(action, now);
-        self.persist(StateFile::Network, self.members().network.encode());
-        Ok(keys)
+    /// This node's entries, and their verdict.
+    #[must_use]
+    pub fn ledger(&self) -> &ledger::Ledger {
+        &self.members().ledger
     }
 
-    /// Restores the root key from its copies. This node then becomes an admin and can do everything
-    /// that requires the root key.
-    ///
-    /// The clock does not matter: a network whose credentials have all expired can be recovered
-    /// too.
+    /// The decisions in the ledger, as events.
     ///
     /// # Errors
-    /// [`CommandError`]; nothing has changed in that case.
-    pub fn recover(
+    /// [`CommandError::Public`] and [`CommandError::Revoked`].
+    pub fn log(&self) -> Result<Log, CommandError> {
+        self.must_be_invited()?;
+        Ok(Log::of(self.members()))
+    }
+
+    /// Admits a machine whose admission is void, lifts its revocation, or accepts the name and the
+    /// address that it has got in a conflict.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn approve(&mut self, selector: &str, now: Instant) -> Result<Selected, CommandError> {
+        self.command(
+            |membership, context| membership.approve(selector, context),
+            now,
+        )
+    }
+
+    /// Lets a void entry of a former admin count, with its earlier ones. Returns the number of
+    /// decisions that count because of it.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn approve_entry(&mut self, id_prefix: &str, now: Instant) -> Result<usize, CommandError> {
+        self.command(
+            |membership, context| membership.approve_entry(id_prefix, context),
+            now,
+        )
+    }
+
+    /// Accepts that the decisions in these entries do not hold, or all if none is named.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn dismiss(
         &mut self,
-        keys: &[RecoveryKey],
+        id_prefixes: &[String],
         now: Instant,
-    ) -> Result<Selected, CommandError> {
-        let own =
-            self.with_membership(|membership, context| membership.recover(keys, context), now)?;
-        self.log_action(Verb::RecoveredRootKey.of_network(), now);
-        self.presence_mut().report_machine(now);
-        Ok(own)
+    ) -> Result<Dismissal, CommandError> {
+        self.command(
+            |membership, context| membership.dismiss(id_prefixes, context),
+            now,
+        )
+    }
+
+    /// Runs a command of membership. If it lacks the root key, the error names a holder.
+    pub(super) fn command<T>(
+        &mut self,
+        command: impl FnOnce(&mut Membership, &mut Context<'_>) -> Result<T, CommandError>,
+        now: Instant,
+    ) -> Result<T, CommandError> {
+        let result = self.with_membership(command, now);
+        result.map_err(|error| self.with_root_key_holder(error))
     }
 }

@@ -45,13 +45,15 @@ pub struct CertificatesQueries<'a> {
 pub(super) struct Context<'a> {
     pub(super) members: &'a Members,
     pub(super) is_revoked: bool,
+    /// The root key, if it is stored or lent.
+    pub(super) root: Option<&'a SigningKey>,
     pub(super) naming: &'a Naming,
     pub(super) peers: &'a Peers,
     /// The shard whose names are complete on this node.
     pub(super) known: Shard,
     /// Whether a name in another shard has been looked up.
     pub(super) was_asked: &'a dyn Fn(&Name) -> bool,
-    /// The network time, in days since 1970.
+    /// This machine's own clock, in days since 1970.
     pub(super) today: u32,
 }
 
@@ -192,6 +194,15 @@ impl Certificates {
                 intermediate,
                 leaf,
             } => {
+                // An admin that has the root key for a moment sends the CA unasked.
+                if is_from_admin
+                    && intermediate.is_none()
+                    && context.is_admin()
+                    && self.store.needs_intermediate(context.today)
+                {
+                    self.restart(now);
+                }
+
                 // Any node may pass on the CA, because the root key has signed it. Only admins
                 // issue the other certificates.
                 let mut is_changed = self.store.accept_authority(authority);
@@ -250,7 +261,7 @@ impl Certificates {
 
 impl Context<'_> {
     fn own(&self) -> &Claims {
-        self.members.own().claims()
+        self.members.own()
     }
 
     fn is_admin(&self) -> bool {

@@ -1,8 +1,9 @@
-//! The Node's clocks: monotonic time for all timers, and the wall clock for dates in leases,
-//! invites and DHT keys.
+//! The Node's clocks: monotonic time for all timers, and the wall clock for dates in leases and
+//! DHT keys.
 //!
 //! The wall clock decides only what has expired. It **must never** decide whether a policy or a
-//! revocation applies, or whether an invited member gets a session.
+//! revocation applies, or whether an invited member gets a session. Invites and certificates expire
+//! by the system clock, which no peer can influence.
 //!
 //! A lease is dated by one node and checked by another, so nodes need the same time more than the
 //! right one. Each handshake contains the sender's system clock, and a node whose own clock is
@@ -71,10 +72,9 @@ impl Clock {
         self.system_s(now).saturating_add_signed(self.correction_s)
     }
 
-    /// The network time when the system clock was last read, for dates that may be some seconds
-    /// late.
+    /// The system clock when it was last read, for dates that may be some seconds late.
     pub(super) fn last_set_s(&self) -> u64 {
-        self.network_s(self.system.at)
+        self.system.unix_s
     }
 
     /// This machine's own clock, which no peer can influence.
@@ -183,7 +183,7 @@ impl ClockQueries<'_> {
             invited
         };
 
-        let own = (members.own().claims(), 0);
+        let own = (members.own(), 0);
         voters
             .into_iter()
             .chain([own])

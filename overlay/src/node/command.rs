@@ -61,15 +61,15 @@ pub enum CommandError {
     /// The guest is a wire or a replica.
     #[error("{0} belongs to a program on this machine: change its name there")]
     TransientGuest(Name),
-    /// There is no room for the removal of another guest of this host.
-    #[error("this machine cannot remove more guests of other machines: remove the guest on {0}")]
-    TooManyRemovals(Name),
     /// An admin has removed a guest with this key from this machine.
     #[error("an admin has removed the guest with this key")]
     GuestKeyRemoved,
     /// Several ids begin with this prefix.
     #[error("several node IDs begin with {0:?}: enter more characters")]
     Ambiguous(String),
+    /// Several machines have or had this name. The second field lists their ids and states.
+    #[error("several machines are called {0}: enter one of the IDs {1}")]
+    AmbiguousName(String, String),
     /// Another node uses the name, or an invite reserves it.
     #[error("the name {0} is taken in this network: choose another")]
     NameTaken(Name),
@@ -158,18 +158,12 @@ pub enum CommandError {
     /// Too many overlay pings are under way.
     #[error("{PINGS_MAX} pings are already in progress: wait until they finish")]
     TooManyPings,
-    /// The policy does not fit into its records.
+    /// The policy does not fit into its entries.
     #[error("the policy is too long: combine rules with tags, or shorten the comments")]
     PolicyTooLong,
     /// This node does not have the policy.
     #[error("this machine has not received the access policy yet")]
     PolicyMissing,
-    /// No higher version number is valid yet.
-    #[error(
-        "another admin has used the highest version number of the policy that is valid now: try \
-         again in a few seconds"
-    )]
-    PolicyAhead,
     /// A member may not take a name to which rules grant access.
     #[error("the access policy has rules for {0}, so an admin must give this name")]
     NameInPolicy(Name),
@@ -199,6 +193,27 @@ pub enum CommandError {
     /// An admin must not disappear.
     #[error("an ephemeral machine cannot be an admin")]
     EphemeralAdmin,
+    /// There is nothing to approve about this machine.
+    #[error("{0} does not wait for an approval")]
+    NotWaiting(Name),
+    /// No entry that the command applies to has this id.
+    #[error("no void or overruled decision has the ID {0:?}")]
+    NoSuchEntry(String),
+    /// Several ids of entries begin with this prefix.
+    #[error("several entry IDs begin with {0:?}: enter more characters")]
+    AmbiguousEntry(String),
+    /// Other nodes would store no more entries of this admin.
+    #[error("the ledger has no room for further decisions of this admin")]
+    LedgerFull,
+    /// This node lacks the entry on which its own membership rests.
+    #[error("this machine has not received the ledger yet")]
+    LedgerMissing,
+    /// Erasing the root key would lose it.
+    #[error("no copy of the root key was printed on this machine")]
+    NoRootCopy,
+    /// A lent root key would have to stay in memory for too long.
+    #[error("without a stored root key, an invite for an admin can be valid for at most one hour")]
+    LoanTooLong,
     /// The root key cannot be recovered.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
@@ -245,6 +260,15 @@ pub struct Selected {
     pub node: NodeId,
     /// Its name.
     pub name: Name,
+}
+
+/// The result of [`Node::dismiss`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Dismissal {
+    /// The number of decisions.
+    pub count: usize,
+    /// Whether only this machine's holds have ended, because it is not an admin.
+    pub is_only_here: bool,
 }
 
 impl From<&Claims> for Selected {

@@ -12,7 +12,7 @@
 //! * `sync` compares records with peers and finds those that got lost.
 //! * `sharding` decides which shard this node holds, and `lookup` queries the nodes of other
 //!   shards.
-//! * `app_records` publishes records of other programs, and `log` the entries of the event log.
+//! * `app_records` publishes records of other programs.
 //! * `commands` contains the public functions.
 //! * `peers` stores the state of each peer, and keeps unlisted members of an open network at the
 //!   edge of the gossip.
@@ -26,7 +26,6 @@ mod commands;
 mod ephemeral;
 mod gossip;
 mod leases;
-mod log;
 mod lookup;
 mod neighbours;
 mod peers;
@@ -48,13 +47,12 @@ use crate::state::StateFile;
 use app_records::Applications;
 use ed25519_dalek::SigningKey;
 use gossip::Gossip;
-use log::SealedLog;
 use lookup::Lookups;
 use neighbours::Neighbours;
 use peers::DirectoryPeers;
 use registry::Registry;
 use sharding::Sharding;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 use sync::Sync;
@@ -77,8 +75,6 @@ pub struct DirectoryQueries<'a> {
 pub(super) struct Context<'a> {
     pub(super) members: &'a Members,
     pub(super) is_revoked: bool,
-    /// Number of the latest epoch that has a record; 0 if there is none.
-    pub(super) epoch: u32,
     /// Returns the service names that this node publishes under or claims.
     pub(super) own_services: &'a dyn Fn() -> BTreeSet<Name>,
     /// The network time, in seconds since 1970.
@@ -92,8 +88,11 @@ pub(super) struct Context<'a> {
 pub(super) enum DirectoryOutput {
     /// Send a message to a peer, if there is a session.
     Send { to: NodeId, message: Message },
-    /// Apply the content of a new record that is not a lease.
-    Changed(Box<Content>),
+    /// Apply the content of a new record that cannot be withdrawn. It may still expire.
+    Changed {
+        content: Box<Content>,
+        is_lease: bool,
+    },
     /// Apply a lease that has become the latest for its key. It may have to be written even if it
     /// changes no names.
     LeaseChanged {
@@ -154,7 +153,6 @@ pub(super) struct Directory {
     public_rate: registry::RateLimiter,
     neighbours: Neighbours,
     applications: Applications,
-    sealed_logs: BTreeMap<NodeId, SealedLog>,
     outputs: VecDeque<DirectoryOutput>,
 }
 
@@ -186,7 +184,6 @@ impl Directory {
             public_rate: registry::RateLimiter::default(),
             neighbours: Neighbours::new(own, random.u64(), now),
             applications: Applications::new(app_records, now),
-            sealed_logs: BTreeMap::new(),
             outputs: VecDeque::new(),
         }
     }
@@ -208,6 +205,13 @@ impl Directory {
     /// Deletes all records of one kind that a node owns, without telling other nodes.
     pub(super) fn forget_owner(&mut self, kind: Kind, owner: NodeId) {
         self.registry.forget_owner(kind, owner);
+    }
+
+    /// Compares records with peers soon, because we may accept some that we have refused.
+    pub(super) fn handle_members_changed(&mut self, now: Instant) {
+        if !self.peers.is_alone() {
+            self.sync.handle_new_record(now);
+        }
     }
 
     /// Schedules a new snapshot of the application records.

@@ -16,7 +16,6 @@ use crate::peer::Peer;
 use problem::Problem;
 use std::time::Instant;
 use wire::NodeId;
-use wire::record::Content;
 
 impl Node {
     /// Does the regular upkeep.
@@ -71,7 +70,7 @@ impl Node {
     fn remove_ephemeral(&mut self, node: NodeId, now: Instant) {
         self.outputs
             .push_back(Output::Event(Event::Vanished(node, self.name_of(&node))));
-        self.with_membership(|membership, _| membership.forget_ephemeral(&node, now), now);
+        self.with_membership(|membership, _| membership.forget_credential(&node), now);
         self.with_directory(|directory, _| directory.forget_ephemeral(node, now), now);
         self.peering.link_states.forget(node);
         self.presence_mut().forget_sightings(&node, now);
@@ -80,21 +79,6 @@ impl Node {
             |peering, context| peering.forget_peer(&node, context.transport, now),
             now,
         );
-    }
-
-    /// Applies the credentials that admins have reissued for an ephemeral member before it went
-    /// away.
-    pub(super) fn recall_reissues(&mut self, node: NodeId) {
-        let network = self.members().id();
-        for content in self
-            .directory
-            .reissues_for(node)
-            .filter_map(|record| record.content(&network).ok())
-        {
-            if let Content::Reissue { chain } = content {
-                self.membership.handle_credential(chain);
-            }
-        }
     }
 
     /// A name or address that this machine has lost while it was away.

@@ -1,12 +1,11 @@
-//! The public functions for invites, and the effects of their records on the other components.
+//! The public functions for invites.
 
 use super::{CommandError, InviteRequest, Node};
-use crate::members::{InvalidUse, Objection, PROVISIONAL_OFF};
+use crate::members::{Objection, PROVISIONAL_OFF};
 use policy::files;
 use problem::Problem;
 use std::time::Instant;
 use wire::invite::Terms;
-use wire::record::{Content, InviteFact};
 use wire::{Invite, InviteId, Name, NodeId};
 
 /// An invite of any admin, without its secret.
@@ -72,11 +71,21 @@ impl Node {
     /// after that.
     #[must_use]
     pub fn invites(&self, now: Instant) -> Vec<InviteView> {
-        self.membership.invite_views(self.network_s(now))
+        self.membership
+            .invite_views(self.directory.registry(), self.clock.system_s(now))
+    }
+
+    /// The open invites with which a node could return under new keys.
+    #[must_use]
+    pub fn invites_of(&self, node: &NodeId, now: Instant) -> Vec<InviteView> {
+        let related = self.membership.invites_of(node, self.clock.system_s(now));
+        let mut invites = self.invites(now);
+        invites.retain(|it| it.state == InviteState::Open && related.contains(&it.terms.id));
+        invites
     }
 
     /// Cancels the invite whose id begins with `prefix`, and returns it as it was before. Machines
-    /// that an admin has admitted or confirmed stay; provisional ones are revoked.
+    /// that an admin has admitted or confirmed stay; provisional ones are refused.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -128,51 +137,24 @@ impl Node {
         self.access_mut().set_policy(&files, parents, now).map(drop)
     }
 
-    /// Applies a record about an invite.
-    pub(super) fn apply_invite(
-        &mut self,
-        by: NodeId,
-        invite: InviteId,
-        fact: InviteFact,
-        now: Instant,
-    ) {
-        let chain = if let InviteFact::Provisional(chain) = &fact {
-            Some(*chain.clone())
-        } else {
-            None
-        };
-        self.with_membership(
-            |membership, _| membership.handle_fact(by, invite, fact),
-            now,
-        );
-        // Only its own lease makes an ephemeral node a member.
-        if let Some(chain) = chain.filter(|chain| !chain.claims().roles.is_ephemeral) {
-            self.apply(Content::Reissue { chain }, now);
-        }
-    }
-
-    /// Drops the provisional members that are suspended, and connects to those that no longer are.
-    pub(super) fn handle_suspensions(&mut self, now: Instant) {
-        self.naming.outdate_routes();
-        self.evict_revoked(now);
-        self.refresh_peers(now);
-        self.with_naming(|naming, context| naming.names_changed(context, now), now);
-    }
-
     /// The problem of this machine, if it is provisional and others refuse it or soon will.
     pub(super) fn provisional_problem(&self, now: Instant) -> Option<Problem> {
-        let own = self.members().own();
-        let expires_s = own.terms()?.expires_s;
-        let left_s = own.claims().expires_s.saturating_sub(self.network_s(now));
+        let own = self.members().credential();
+        let expires_s = own
+            .terms()
+            .filter(|_| self.claims().roles.is_provisional)?
+            .expires_s;
+        let system_s = self.clock.system_s(now);
+        let left_s = own.claims().expires_s.saturating_sub(system_s);
         match self.members().objection(own) {
-            _ if left_s == 0 => Some(Problem::ProvisionalExpired),
-            Some(Objection::Use(InvalidUse::Surplus)) => Some(Problem::ProvisionalInviteUsedUp),
-            Some(Objection::Use(InvalidUse::Closed)) => Some(Problem::ProvisionalInviteClosed),
+            Some(Objection::Surplus) => Some(Problem::ProvisionalInviteUsedUp),
+            Some(Objection::Ended(_)) => Some(Problem::ProvisionalInviteClosed),
             Some(Objection::SwitchedOff) => Some(Problem::ProvisionalSwitchedOff),
             Some(Objection::Displaced) => Some(Problem::ProvisionalDisplaced),
-            None | Some(Objection::Unrecorded | Objection::Left) => (self.network_s(now)
-                > expires_s + left_s)
-                .then_some(Problem::ProvisionalEndsSoon { left_s }),
+            None | Some(Objection::Left) if left_s == 0 => Some(Problem::ProvisionalExpired),
+            None | Some(Objection::Left) => {
+                (system_s > expires_s + left_s).then_some(Problem::ProvisionalEndsSoon { left_s })
+            }
         }
     }
 }

@@ -52,7 +52,7 @@ use crate::members::Members;
 use crate::node::Event;
 use crate::peers::Peers;
 use crate::service::PublishedService;
-use crate::state::{IssuedInvite, StateFile};
+use crate::state::StateFile;
 use attesting::Attestations;
 use exit_budgets::ExitBudgets;
 use guests::Hosting;
@@ -85,8 +85,6 @@ pub struct NamingQueries<'a> {
 pub(super) struct Context<'a> {
     pub(super) members: &'a Members,
     pub(super) is_revoked: bool,
-    /// Invites that this node has issued. They reserve names and addresses.
-    pub(super) invites: &'a [IssuedInvite],
     pub(super) registry: &'a Registry,
     pub(super) peers: &'a Peers,
     /// The link states of other members, which tell whether they have IPv6.
@@ -96,7 +94,7 @@ pub(super) struct Context<'a> {
 
 impl<'a> Context<'a> {
     fn own(&self) -> &'a Claims {
-        self.members.own().claims()
+        self.members.own()
     }
 
     /// The claims in a node's credential; `None` if it is not a member.
@@ -122,8 +120,8 @@ impl<'a> Context<'a> {
 /// Further inputs that naming needs for the work that is due.
 #[derive(Clone, Copy)]
 pub(super) struct NamingInputs<'a> {
-    /// The network time, in seconds since 1970.
-    pub(super) network_s: u64,
+    /// This machine's own clock, in seconds since 1970.
+    pub(super) system_s: u64,
     /// The shard in which a missing record means that it does not exist.
     pub(super) known: Shard,
     /// Whether the members that hold a name of another shard have been asked for its records.
@@ -160,8 +158,11 @@ pub(super) enum NamingOutput {
     LookUp(Name),
     /// Establish a session with a router that may replace the current one.
     NeedSession(NodeId),
-    /// Issue a credential with these claims, which contain more addresses for a host's guests.
-    Reissue(Box<Claims>),
+    /// Give a host these addresses for its guests.
+    Grant {
+        host: NodeId,
+        blocks: Vec<ipnet::Ipv4Net>,
+    },
     /// The zone has changed.
     Zone(Arc<Zone>),
     /// The guests of this node have changed.

@@ -172,10 +172,7 @@ impl Node {
     /// admin are void, so its pool is free.
     pub(super) fn assign_pools(&mut self, now: Instant) {
         let members = self.members();
-        if !members.is_open()
-            || members.network.root.is_none()
-            || self.access().policy().is_outdated
-        {
+        if !members.is_open() || !self.can_use_root_key() || self.access().policy().is_outdated {
             return;
         }
 
@@ -187,8 +184,7 @@ impl Node {
             .map(|it| it.node)
             .filter(lacks_pool)
         {
-            let is_free =
-                |owner| members.is_revoked_by_others(owner, true) || members.is_demoted(owner);
+            let is_free = |owner| members.ledger.is_former_admin(owner);
             match settings.pools.iter().position(is_free) {
                 Some(at) => settings.pools[at] = admin,
                 None if settings.pools.len() < POOLS_MAX => settings.pools.push(admin),
@@ -241,7 +237,7 @@ impl Node {
     /// Drops the records of public members whose lease has ended. All nodes do that without a
     /// message.
     fn end_listings(&mut self, now: Instant) {
-        for node in self.membership.end_leases(self.network_s(now)) {
+        for node in self.membership.end_leases(self.clock.system_s(now)) {
             self.directory.forget_listing(node);
             self.peering.link_states.forget(node);
             self.forget_offers(node, now);
@@ -254,7 +250,7 @@ impl Node {
     fn forget_absent(&mut self, now: Instant) {
         let members = self.membership.members();
         let peers = &self.transport.peers;
-        let network_s = self.network_s(now);
+        let system_s = self.clock.system_s(now);
         let before = std::mem::take(&mut self.sweep.absent);
         let mut gone = vec![];
 
@@ -265,7 +261,7 @@ impl Node {
         for peer in peers.values().filter(|peer| !members.is_listed(&peer.node)) {
             let chain = members.chain(&peer.node);
             let is_absent = !peer.is_connected() && (chain.is_some() || !keeps_contacts);
-            if chain.is_some_and(|chain| has_lease_ended(chain.claims(), network_s))
+            if chain.is_some_and(|chain| has_lease_ended(chain.claims(), system_s))
                 || (is_absent && before.contains(&peer.node))
             {
                 gone.push(peer.node);

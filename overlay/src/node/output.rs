@@ -131,6 +131,8 @@ pub enum WaitReason {
     Handshake,
     /// Check which sessions are still needed.
     ConnectionManager,
+    /// Exchange entries of the ledger with a peer.
+    Ledger,
     /// Create or request a new network secret.
     Epoch,
     /// Maintain the set of neighbours.
@@ -187,7 +189,7 @@ pub enum WaitReason {
     Rename,
     /// Time out an enrolment.
     Enrolment,
-    /// Renew credentials, as an admin.
+    /// Do the regular upkeep.
     CredentialRenewal,
     /// Assign guest addresses to a host, as an admin.
     Grant,
@@ -216,11 +218,11 @@ pub enum Event {
     Epoch(u32),
     /// This node was revoked.
     SelfRevoked,
-    /// This node is a member again, because the admins that had revoked it were revoked themselves.
+    /// This node is a member again, because its revocation was lifted or has become void.
     SelfReinstated,
     /// A peer refuses sessions with us.
     RefusedBy(Name, wire::handshake::HandshakeRefusal),
-    /// New credentials were issued for a node.
+    /// A node was given another address.
     Reissued(NodeId, Name, IpAddr),
     /// Packets for a subnet now go to this router.
     Routed(IpNet, NodeId, Name),

@@ -170,6 +170,14 @@ impl<'a> Context<'a> {
         &self.members.network.secrets
     }
 
+    /// The secret for the beacon or the ask with this number. While no peer answers, we may have
+    /// missed more secrets than they keep.
+    fn secret_for_search(&self, attempt: usize) -> &wire::NetworkSecret {
+        let permanent = self.secrets().permanent_for(attempt);
+        let permanent = permanent.filter(|_| self.transport.peers.is_alone());
+        permanent.unwrap_or(self.secrets().current())
+    }
+
     /// Whether a datagram to this address would travel through the mesh that it is supposed to
     /// carry.
     fn is_inside(&self, address: SocketAddr) -> bool {

@@ -3,6 +3,7 @@
 mod diagnosis;
 mod mesh;
 mod problems;
+mod setbacks;
 
 pub use diagnosis::{
     AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Why,
@@ -28,7 +29,7 @@ pub struct StatusQueries<'a> {
 /// The status of the whole Node.
 #[derive(Debug, Clone)]
 pub struct View {
-    /// The claims in our own credentials.
+    /// Our own claims.
     pub own: Claims,
     /// The network's name.
     pub network_name: Name,

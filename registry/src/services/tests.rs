@@ -44,6 +44,7 @@ impl Stage {
             serial: n.into(),
             not_before_s: n.into(),
             expires_s: 1000,
+            invite: None,
         };
         let members = (1..=4).map(|n| (node(n), claims(n))).collect();
         Self {

@@ -88,6 +88,7 @@ pub(crate) fn node(seed: u8) -> Node {
     let params = Params {
         identity,
         network,
+        ledger: overlay::state::StoredLedger::default(),
         invites: vec![],
         records: vec![],
         contacts: vec![],

@@ -6,11 +6,11 @@
 //! heals it, and checks that all machines are connected again.
 
 pub mod large_network;
-mod ledger;
 mod machine;
 pub mod names;
 pub mod nat;
 mod network;
+mod packets;
 mod random;
 pub mod scenario;
 mod secrets;
@@ -18,9 +18,9 @@ mod trace;
 mod underlay;
 mod world;
 
-pub use ledger::{Ledger, Sent};
 pub use machine::{Activity, Disk, Joining, Machine, MachineState, Up};
 pub use network::{Conditions, Network};
+pub use packets::{Packets, Sent};
 pub use random::Random;
 pub use trace::Trace;
 pub use underlay::Realm;

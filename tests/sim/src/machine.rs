@@ -4,6 +4,7 @@ use crate::underlay::Realm;
 use overlay::SocketId;
 use overlay::limits::REKEY_AFTER;
 use overlay::state::{self, Contact, Leases, Network, StateFile, decode_leases, decode_records};
+use overlay::state::{StoredLedger, decode_ledger};
 use overlay::{Drops, Identity, JoinError, Joiner, Node, Params, Tables, Zone};
 use registry::limits::FULL_REPLICATION_MAX;
 use std::collections::{BTreeMap, VecDeque};
@@ -112,8 +113,6 @@ pub struct Machine {
     pub rekey_after: Duration,
     /// Cipher suites that it prefers.
     pub suites: Vec<Suite>,
-    /// Protocol revisions that it supports from its next start.
-    pub revisions: Revisions,
     /// Seconds that its clock is ahead.
     pub clock_ahead_s: i64,
     /// Number of overlay pings that were answered, and that were not.
@@ -161,7 +160,6 @@ impl Machine {
             full_replication_max: FULL_REPLICATION_MAX,
             rekey_after: REKEY_AFTER,
             suites: vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305],
-            revisions: Revisions::OURS,
             clock_ahead_s: 0,
             pings: (0, 0),
             incarnation: 0,
@@ -288,6 +286,13 @@ impl Machine {
         Params {
             network: Network::decode(file(StateFile::Network), &identity)
                 .expect("a Node wrote the file"),
+            ledger: self
+                .disk
+                .files
+                .get(&StateFile::Ledger)
+                .map_or_else(StoredLedger::default, |bytes| {
+                    decode_ledger(bytes).expect("a Node wrote the file")
+                }),
             invites: state::decode(file(StateFile::Invites)).expect("a Node wrote the file"),
             records: decode_records(file(StateFile::Records)).expect("a Node wrote the file"),
             contacts: state::decode(file(StateFile::Contacts)).expect("a Node wrote the file"),
@@ -306,7 +311,7 @@ impl Machine {
             identity,
             rekey_after: self.rekey_after,
             suites: self.suites.clone(),
-            revisions: self.revisions,
+            revisions: Revisions::OURS,
             full_replication_max: self.full_replication_max,
             hop: overlay::HopParams::default(),
             exit: overlay::ExitParams::default(),

@@ -2,6 +2,8 @@
 //! are connected again.
 
 mod actions;
+mod administration;
+mod forgery;
 mod together;
 
 use crate::machine::{Activity, MachineState};
@@ -9,6 +11,7 @@ use crate::network::Conditions;
 use crate::random::Random;
 use crate::world::{Family, Violation, World, any_member};
 use overlay::JoinError;
+use overlay::View;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 pub use together::{apart, is_together};
@@ -65,6 +68,8 @@ struct Scenario {
     /// Number of addresses that were assigned, so that each is unique.
     addresses: u16,
     left: Vec<usize>,
+    invites: Vec<wire::Invite>,
+    backups: Vec<administration::Backup>,
 }
 
 /// Runs the scenario of a seed.
@@ -89,11 +94,16 @@ pub fn run(seed: u64, keep_lines: bool) -> Result<Outcome, Failure> {
         families,
         addresses: 0,
         left: vec![],
+        invites: vec![],
+        backups: vec![],
     };
     match scenario.play() {
         Ok(()) => Ok(scenario.outcome()),
         Err(violation) => {
-            let lines = scenario.world.trace.lines().map(str::to_owned).collect();
+            let mut lines: Vec<String> = scenario.world.trace.lines().map(str::to_owned).collect();
+            if keep_lines {
+                lines.extend(scenario.states());
+            }
             Err(Failure { violation, lines })
         }
     }
@@ -102,20 +112,40 @@ pub fn run(seed: u64, keep_lines: bool) -> Result<Outcome, Failure> {
 impl Scenario {
     fn play(&mut self) -> Result<(), Violation> {
         self.set_up()?;
-        for _ in 0..self.random.below(30) + 5 {
+
+        // In half of the runs, admins are busy.
+        let (administration, steps) = *self.random.one_of(&[(0, 30), (700, 60)]);
+        for _ in 0..self.random.below(steps) + 5 {
             let pause = self
                 .random
                 .duration(Duration::ZERO, Duration::from_millis(1200));
             self.world.run_for(pause)?;
-            self.act();
+            if self.random.per_mille(administration) {
+                self.administer();
+            } else {
+                self.act();
+            }
         }
         self.heal()?;
         self.meet()?;
         self.idle()
     }
 
+    /// One line for each running machine, with its problems.
+    fn states(&self) -> impl Iterator<Item = String> {
+        let machines = self.world.machines().iter().enumerate();
+        machines.filter_map(|(number, machine)| {
+            let View { own, problems, .. } = self.world.view(number)?;
+            let entries = machine.node()?.ledger().len();
+            let (id, name, is_admin) = (own.node.short(), own.name, own.roles.admin);
+            Some(format!(
+                "m{number} is {id} {name}, admin: {is_admin}, {entries} entries, {problems:?}\n"
+            ))
+        })
+    }
+
     fn outcome(&self) -> Outcome {
-        let packets = self.world.ledger().packets();
+        let packets = self.world.packets().all();
         Outcome {
             trace: self.world.trace.hash(),
             sent: packets.len(),
@@ -246,8 +276,12 @@ impl Scenario {
     }
 
     fn come_together(&mut self) -> Result<(), Violation> {
-        if self.world.run_until(TOGETHER, is_together)? {
-            return Ok(());
+        let end = self.world.at() + TOGETHER;
+        while self.world.at() < end {
+            self.settle_problems();
+            if self.world.run_until(NOTICE, is_together)? {
+                return Ok(());
+            }
         }
         let why = apart(&self.world).unwrap_or_default();
         Err(Violation(format!("{TOGETHER:?} after healing: {why}")))
@@ -273,7 +307,7 @@ impl Scenario {
         let greetings = self.greet();
         self.world.run_for(Duration::from_millis(500))?;
         for number in greetings {
-            let sent = self.world.ledger().packet(number);
+            let sent = self.world.packets().get(number);
             if sent.arrived.is_none() {
                 let text = format!("packet {number} from {} to {} is lost", sent.from, sent.to);
                 return Err(Violation(text));

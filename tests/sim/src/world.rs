@@ -6,9 +6,11 @@
 //! ```
 //!
 //! Submodules: `homes` builds networks, `carry` delivers datagrams, `drive` does the work of the
-//! daemon, `operator_actions` and `services` contain the actions of users, and `check` verifies the
-//! invariants after each step.
+//! daemon, `operator_actions`, `services` and `backups` contain the actions of users, and `check`
+//! and `audit` verify the invariants after each step.
 
+mod audit;
+mod backups;
 mod carry;
 mod check;
 mod drive;
@@ -16,20 +18,23 @@ mod homes;
 mod operator_actions;
 mod services;
 
+pub(crate) use audit::is_routed;
 pub use homes::Home;
 pub use operator_actions::{Family, any_member};
 
-use crate::ledger::Ledger;
 use crate::machine::{Machine, MachineState};
 use crate::network::Network;
+use crate::packets::Packets;
 use crate::random::Random;
 use crate::secrets::Secrets;
 use crate::trace::Trace;
 use crate::underlay::{Transit, Underlay};
 use overlay::fastpath::SegmentBatches;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use wire::NodeId;
 use wire::{Chain, InviteId};
 
 /// The wall clock at the beginning, in seconds since 1970.
@@ -83,7 +88,7 @@ pub struct World {
     underlay: Underlay,
     /// Number of public addresses that were assigned.
     public_addresses: u16,
-    ledger: Ledger,
+    packets: Packets,
     secrets: Secrets,
     random: Random,
     start: Instant,
@@ -92,6 +97,9 @@ pub struct World {
     queue: BTreeMap<(Duration, u64), ScheduledEvent>,
     /// The first credential of each node that an invite has enrolled.
     pub(crate) enrolled: BTreeMap<InviteId, Vec<Chain>>,
+    /// The nodes that were restored from a backup, and may have forgotten a use of an invite.
+    restored: BTreeSet<NodeId>,
+    audit: audit::Audit,
     /// Recent datagrams, for replay.
     overheard: Vec<(SocketAddr, SocketAddr, Vec<u8>)>,
     violation: Option<Violation>,
@@ -111,7 +119,7 @@ impl World {
             machines: vec![],
             underlay: Underlay::default(),
             public_addresses: 0,
-            ledger: Ledger::new(random.bytes()),
+            packets: Packets::new(random.bytes()),
             secrets: Secrets::default(),
             start: beginning(),
             random,
@@ -119,6 +127,8 @@ impl World {
             sequence: 0,
             queue: BTreeMap::new(),
             enrolled: BTreeMap::new(),
+            restored: BTreeSet::new(),
+            audit: audit::Audit::default(),
             overheard: vec![],
             violation: None,
             batches: SegmentBatches::new(),
@@ -153,8 +163,8 @@ impl World {
 
     /// The inner packets.
     #[must_use]
-    pub fn ledger(&self) -> &Ledger {
-        &self.ledger
+    pub fn packets(&self) -> &Packets {
+        &self.packets
     }
 
     /// Advances virtual time.

@@ -180,7 +180,7 @@ fn unreached(world: &mut World, pairs: &[(usize, usize)]) -> Vec<(usize, usize)>
             .expect("no invariant is violated");
     }
     world.run_for(SECOND).expect("no invariant is violated");
-    let sent = packets.iter().map(|number| world.ledger().packet(*number));
+    let sent = packets.iter().map(|number| world.packets().get(*number));
     sent.filter(|packet| packet.arrived.is_none())
         .map(|packet| (packet.from, packet.to))
         .collect()

@@ -1,6 +1,8 @@
 //! The claims of a credential and their CWT encoding.
 
+use crate::EntryId;
 use crate::address::{ipv6_address, ipv6_prefix, parse_prefix, prefix_bytes};
+use crate::invite::InviteProof;
 use crate::packet::Forbidden;
 use crate::{Name, NetworkId, NodeId, NoisePublicKey, Revision};
 use coset::cbor::Value;
@@ -28,6 +30,7 @@ const PREFIXES: i64 = -65543;
 const TAGS: i64 = -65544;
 const SERVICES: i64 = -65545;
 const FORMER_NAME: i64 = -65546;
+const INVITE: i64 = -65547;
 
 /// The previous name of a renamed node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +57,18 @@ pub struct Roles {
     /// No admin has confirmed the node yet. This follows from the form of its
     /// [chain](crate::Chain::provisional), and is not encoded.
     pub is_provisional: bool,
+    /// The credential only opens sessions, and the ledger decides the rest. Since
+    /// [`Revision::NINTH`].
+    pub needs_ledger: bool,
+}
+
+/// The invite on which the lease of an ephemeral member rests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LeasedInvite {
+    /// The entry of the ledger that contains its terms.
+    pub entry: EntryId,
+    /// Proves that the member holds the invite.
+    pub proof: InviteProof,
 }
 
 /// How a node became a member. Versions without open networks reject all credentials of such a
@@ -86,7 +101,8 @@ impl Roles {
 
     fn to_bits(self) -> u8 {
         let permissions = u8::from(self.admin) | u8::from(self.hop) << 1;
-        permissions | (self.admission as u8) << 2 | u8::from(self.is_ephemeral) << 4
+        let form = u8::from(self.is_ephemeral) << 4 | u8::from(self.needs_ledger) << 5;
+        permissions | (self.admission as u8) << 2 | form
     }
 
     fn from_bits(bits: i128) -> Option<Self> {
@@ -103,6 +119,7 @@ impl Roles {
             admission,
             is_ephemeral: bits & 16 != 0,
             is_provisional: false,
+            needs_ledger: bits & 32 != 0,
         };
         let exclusive =
             u8::from(roles.admin) + u8::from(roles.is_public()) + u8::from(roles.is_ephemeral);
@@ -147,6 +164,8 @@ pub struct Claims {
     /// End of a public member's lease, in seconds since 1970. For invited members, only nodes
     /// before [`crate::Revision::FIFTH`] enforce it.
     pub expires_s: u64,
+    /// The invite of an ephemeral member. Since [`Revision::NINTH`].
+    pub invite: Option<LeasedInvite>,
 }
 
 impl Claims {
@@ -160,7 +179,9 @@ impl Claims {
 
     /// The lowest protocol revision that can read these claims.
     pub(super) fn revision(&self) -> Revision {
-        if self.roles.is_ephemeral || self.roles.is_provisional {
+        if self.roles.needs_ledger || self.invite.is_some() {
+            Revision::NINTH
+        } else if self.roles.is_ephemeral || self.roles.is_provisional {
             Revision::SIXTH
         } else {
             Revision::FIRST
@@ -310,6 +331,9 @@ impl Claims {
                 Value::Array(vec![text(name), (*until_s).into()]),
             );
         }
+        if let Some(LeasedInvite { entry, proof }) = &self.invite {
+            set = set.private_claim(INVITE, bytes(&[&entry.0[..], &proof.0[..]].concat()));
+        }
 
         set.build()
             .to_vec()
@@ -350,6 +374,10 @@ impl Claims {
             serial: u64::from_be_bytes(set.cwt_id.as_deref()?.try_into().ok()?),
             not_before_s: unix(set.not_before.as_ref()?)?,
             expires_s: unix(set.expiration_time.as_ref()?)?,
+            invite: match set_claim(set, INVITE) {
+                None => None,
+                Some(value) => Some(parse_invite(value)?),
+            },
         };
 
         let routable = claims.prefixes.iter().all(is_routable) && is_host(claims.ipv4);
@@ -401,6 +429,15 @@ fn parse_former_name(value: &Value) -> Option<FormerName> {
     Some(FormerName {
         name,
         until_s: u64::try_from(i128::from(until_s.as_integer()?)).ok()?,
+    })
+}
+
+fn parse_invite(value: &Value) -> Option<LeasedInvite> {
+    let (entry, proof) = value.as_bytes()?.split_first_chunk()?;
+    let proof: [u8; 64] = proof.try_into().ok()?;
+    Some(LeasedInvite {
+        entry: EntryId(*entry),
+        proof: InviteProof(proof.into()),
     })
 }
 

@@ -95,6 +95,14 @@ impl Chain {
             .map(|provisional| provisional.terms.terms())
     }
 
+    /// The proof that the node holds its invite, if it is provisional or has a lease with one.
+    #[must_use]
+    pub fn invite_proof(&self) -> Option<InviteProof> {
+        let of_lease = self.claims().invite.map(|invite| invite.proof);
+        let provisional = self.provisional.as_ref();
+        provisional.map(|it| it.proof).or(of_lease)
+    }
+
     /// Whether no admin has signed the node's credential.
     #[must_use]
     pub fn is_provisional(&self) -> bool {
@@ -214,11 +222,13 @@ fn claims_of(place: &Place, terms: &Terms, maker: &Claims) -> Option<Claims> {
             admission: maker.roles.admission,
             is_ephemeral: terms.is_ephemeral,
             is_provisional: true,
+            needs_ledger: terms.needs_ledger(),
             ..Roles::default()
         },
         serial: place.serial,
         not_before_s: joined_s,
         expires_s: terms.expires_s.saturating_add(MEMORY_S),
+        invite: None,
     })
 }
 

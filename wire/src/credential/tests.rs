@@ -35,6 +35,7 @@ fn claims(network: NetworkId, node: &SigningKey, name: &str, ipv4: &str, admin: 
         serial: 7,
         not_before_s: NOW,
         expires_s: NOW + 1000,
+        invite: None,
     }
 }
 

@@ -15,7 +15,7 @@ use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 use std::net::Ipv4Addr;
 
-/// Highest limit for the uses of an invite. Every node holds a record for each use.
+/// Highest limit for the uses of an invite. Every node ranks them again after each one.
 pub const USES_MAX: u32 = 1000;
 /// Nodes forget an invite this many seconds after its expiry. Until then its holders receive an
 /// explanation, and an admin can confirm its provisional members.
@@ -60,13 +60,12 @@ pub struct Terms {
     /// The node that the joiner replaces.
     #[n(10)]
     pub replaces: Option<NodeId>,
-    /// The epoch when the terms were signed. This and the next two fields let a joiner check what a
-    /// member sends it.
+    /// The epoch when the terms were signed. Only version 0.2 has this and the next field.
     #[n(11)]
-    pub epoch: u32,
+    pub epoch: Option<u32>,
     /// The commitment to the network secret of that epoch.
     #[n(12)]
-    pub commitment: Commitment,
+    pub commitment: Option<Commitment>,
     /// The number of the access policy's version at that time, if there was one.
     #[n(13)]
     pub policy_number: Option<u64>,
@@ -77,6 +76,12 @@ impl Terms {
     #[must_use]
     pub fn address(&self) -> Option<Ipv4Addr> {
         self.ipv4.map(Ipv4Addr::from)
+    }
+
+    /// Whether these terms belong in the ledger. Version 0.2 publishes its own in a record.
+    #[must_use]
+    pub fn needs_ledger(&self) -> bool {
+        self.epoch.is_none()
     }
 
     /// Whether a member that is not an admin may admit its holder.
@@ -125,15 +130,30 @@ impl SignedTerms {
     /// [`CredentialError`] if the terms are malformed, or not signed by that node, or if it is not
     /// an admin.
     pub fn verify(bytes: &[u8], maker: &Claims) -> Result<Self, CredentialError> {
+        let terms = Self::verify_signer(bytes, &maker.network, &maker.node)?;
+        if maker.roles.admin {
+            Ok(terms)
+        } else {
+            Err(CredentialError::Authority)
+        }
+    }
+
+    /// Parses terms, and verifies that this node has signed them.
+    ///
+    /// # Errors
+    /// [`CredentialError`] if the terms are malformed, or not signed by that node.
+    pub fn verify_signer(
+        bytes: &[u8],
+        network: &NetworkId,
+        signer: &NodeId,
+    ) -> Result<Self, CredentialError> {
         let signed: Signed = cbor::decode(bytes).map_err(|_| CredentialError::Malformed)?;
         let terms = cbor::decode(&signed.body)
             .ok()
             .filter(Terms::is_valid)
             .ok_or(CredentialError::Malformed)?;
-        if !maker.roles.admin {
-            return Err(CredentialError::Authority);
-        }
-        if !signed.verifies(&[TERMS_LABEL, &maker.network.0].concat(), &maker.node) {
+
+        if !signed.verifies(&[TERMS_LABEL, &network.0].concat(), signer) {
             return Err(CredentialError::Signature);
         }
         Ok(Self {
@@ -165,8 +185,19 @@ impl InviteProof {
     /// Signs the keys of a joiner.
     #[must_use]
     pub fn sign(invite: &Invite, node: &NodeId, noise_key: &NoisePublicKey) -> Self {
-        let message = proof_message(&invite.network, node, noise_key);
-        Self(signing_key(&invite.secret).sign(&message).to_bytes().into())
+        Self::of_secret(&invite.secret, &invite.network, node, noise_key)
+    }
+
+    /// Like [`InviteProof::sign`], for the admin that knows the invite's secret.
+    #[must_use]
+    pub fn of_secret(
+        secret: &[u8; 16],
+        network: &NetworkId,
+        node: &NodeId,
+        noise_key: &NoisePublicKey,
+    ) -> Self {
+        let message = proof_message(network, node, noise_key);
+        Self(signing_key(secret).sign(&message).to_bytes().into())
     }
 
     /// Verifies that the holder of the invite with this key has signed these keys.

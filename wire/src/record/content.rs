@@ -1,5 +1,6 @@
 //! The content of each kind of record. `payload.rs` encodes and checks it.
 
+use super::InviteNote;
 use super::{
     AdvertisedRoute, AppRecordName, Body, InviteFact, Key, Lease, LogEntry, LogSeal, Record,
     RecordError,
@@ -208,6 +209,13 @@ pub enum Content {
         invite: InviteId,
         /// The fact.
         fact: InviteFact,
+    },
+    /// What an admin knows about an invite beyond the ledger.
+    InviteNote {
+        /// The admin. The reader must check that it is one.
+        by: NodeId,
+        /// Its note.
+        note: InviteNote,
     },
     /// The record with this key was withdrawn (a tombstone).
     Withdrawn {

@@ -149,6 +149,9 @@ pub enum Kind {
     /// The advertised routes that a node cannot forward.
     #[n(27)]
     ForwardingFaults = 27,
+    /// What an admin knows about an invite beyond the ledger.
+    #[n(28)]
+    InviteNote = 28,
 }
 
 /// The rules for the records of one kind.
@@ -260,12 +263,13 @@ const THIRD: Revision = Revision::THIRD;
 const FIFTH: Revision = Revision::FIFTH;
 const SIXTH: Revision = Revision::SIXTH;
 const SEVENTH: Revision = Revision::SEVENTH;
+const NINTH: Revision = Revision::NINTH;
 /// The usual [`Holders`].
 const ALL_NODES: Holders = Everyone(KIND_RECORDS_MAX);
 
 /// One row for each kind, in the order of their numbers.
 #[rustfmt::skip]
-static KINDS: [Row; 27] = [
+static KINDS: [Row; 28] = [
     // kind             revision authority  life                            holders                 per owner                stored spread    component
     (Kind::Member,      FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
     (Kind::Revocation,  FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
@@ -294,6 +298,7 @@ static KINDS: [Row; 27] = [
     (Kind::InviteMacKey, SIXTH,  Recorded,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
     (Kind::Endpoints,   SEVENTH, AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Peering),
     (Kind::ForwardingFaults, SEVENTH, AnyMember, Replaced,                  ALL_NODES,              1,                       false, Gossip,   Naming),
+    (Kind::InviteNote,  NINTH,   AnyAdmin,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
 ];
 
 impl Kind {
@@ -363,7 +368,17 @@ impl Kind {
     /// Whether records of this kind are withheld from the public members of an open network.
     #[must_use]
     pub fn is_private(self) -> bool {
-        matches!(self, Self::LogSeal | Self::LogEntry | Self::InviteMacKey)
+        matches!(
+            self,
+            Self::LogSeal | Self::LogEntry | Self::InviteMacKey | Self::InviteNote
+        )
+    }
+
+    /// Whether the ledger has replaced this kind. Nodes hold such records only until the upgrade
+    /// of their network from version 0.2 is complete.
+    #[must_use]
+    pub fn is_replaced_by_ledger(self) -> bool {
+        self != Self::Member && !matches!(self.rules().authority, AnyMember | AnyAdmin)
     }
 
     /// Whether records of this kind contain an [`super::InviteFact`].

@@ -192,6 +192,7 @@ impl Content {
                 let key = fact.key(*by, invite);
                 (key.kind, key.name)
             }
+            Self::InviteNote { note, .. } => (Kind::InviteNote, note.invite.to_string()),
             Self::Withdrawn { key } => (key.kind, key.name.clone()),
         }
     }
@@ -268,6 +269,7 @@ impl Content {
             Self::LogSeal { seal } => cbor::encode(seal),
             Self::LogEntry { entry } => cbor::encode(entry),
             Self::Invite { invite, fact, .. } => fact.payload(invite),
+            Self::InviteNote { note, .. } => cbor::encode(note),
             Self::Withdrawn { .. } => vec![],
         }
     }
@@ -440,6 +442,10 @@ impl Record {
             Kind::ForwardingFaults => Content::ForwardingFaults {
                 node: owner,
                 faults: list(payload, ROUTE_OFFERS_MAX)?,
+            },
+            Kind::InviteNote => Content::InviteNote {
+                by: owner,
+                note: cbor::decode(payload)?,
             },
             Kind::Sightings => self.sightings()?,
             Kind::GuestRemoval => self.guest_removal(network)?,

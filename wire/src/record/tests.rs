@@ -1,6 +1,6 @@
 use super::*;
 use crate::credential::{Claims, Roles};
-use crate::policy::{CHUNK_LENGTH_MAX, PolicyChunk, PolicyVersion, VersionHeader};
+use crate::policy::{CHUNK_LENGTH_MAX, CompressedFiles, PolicyChunk, PolicyVersion, VersionHeader};
 use crate::{Candidate, Chain, Commitment, KeyBinding, NetworkId, NoisePublicKey};
 
 fn claims(network: NetworkId, key: &SigningKey, host: u8, admin: bool) -> Claims {
@@ -22,6 +22,7 @@ fn claims(network: NetworkId, key: &SigningKey, host: u8, admin: bool) -> Claims
         serial: 1,
         not_before_s: 1,
         expires_s: 2,
+        invite: None,
     }
 }
 
@@ -362,12 +363,14 @@ fn a_policy_version_needs_all_chunks_and_the_signature_of_its_admin() {
             signed_s: 5,
             parents: vec![],
         };
-        let chunks = PolicyVersion::sign(header, &files, author, key).unwrap();
+        let chunks = PolicyChunk::sign(header, CompressedFiles::new(&files).unwrap(), author, key);
         let held = chunks[..chunks.len() - missing]
             .iter()
-            .map(|chunk| (chunk.id(), chunk.clone()))
+            .map(|chunk| (chunk.id(), chunk))
             .collect();
-        PolicyVersion::assemble(chunks[0].id(), &held, &keys.network)?.files()
+        PolicyVersion::assemble(chunks[0].id(), &held, &keys.network)?
+            .files
+            .open()
     };
     assert_eq!(
         assemble(&keys.admin_chain, &keys.admin, 0).as_ref(),

@@ -50,7 +50,7 @@ const FILES: &[(&str, &str)] = &[
     ),
 ];
 /// Files and folders of the repository that the node's package installs in [`PAGES`].
-const NODE_PAGES: [&str; 9] = [
+const NODE_PAGES: [&str; 10] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -58,6 +58,7 @@ const NODE_PAGES: [&str; 9] = [
     "SECURITY.md",
     "config/example.toml",
     "docs",
+    "ledger/README.md",
     "packaging/container",
     "wire/PROTOCOL.md",
 ];

@@ -10,19 +10,27 @@ use crate::process::{Failure, cargo, checkout, run};
 /// The test program whose long tests run the oldest supported version.
 pub(super) const PROGRAM: &str = "compatibility";
 /// The oldest supported version.
-const OLDEST: &str = "3b3775b";
+const OLDEST: &str = "34f3ec42";
 /// Contains the fingerprint with which these tests last passed.
 const TESTED: &str = "tests/compatibility/tested";
-/// Sources of formats without derived encodings: the protocols, the policy language and the
-/// frame of state files. Each add-on lists its own.
-const HANDWRITTEN: [&str; 4] = [
+/// Sources of formats without derived encodings: the protocols, the ledger, the policy language
+/// and the frame of state files. Each add-on lists its own.
+const HANDWRITTEN: [&str; 5] = [
     "wire/src/",
+    "ledger/src/",
     "policy/src/",
     "overlay/src/x509/form.rs",
     "src/store/frame.rs",
 ];
 /// Traits that the types of all other formats derive or implement.
 const READERS: [&str; 2] = ["Decode", "Deserialize"];
+/// Extracts the commit `$1` to the folder `$0`, and first deletes the files of another commit. The
+/// files get the time of the commit, so cargo builds them only once.
+const EXTRACT: &str = r#"grep -qsx "$1" "$0.commit" || rm -rf "$0"
+mkdir -p "$0"
+git archive --output "$0.tar" "$1"
+tar -xf "$0.tar" -C "$0"
+echo "$1" >"$0.commit""#;
 
 /// Builds the oldest supported version in `target/oldest`, unless `HOPMESH_OLDEST_BIN` names its
 /// binary.
@@ -34,12 +42,9 @@ pub(super) fn build_oldest() -> Result<(), Failure> {
         return Ok(());
     }
     let folder = checkout().join("target/oldest");
-    // The files get the time of the commit, so cargo builds them only once.
-    let extract =
-        r#"mkdir -p "$0" && git archive --output "$0.tar" "$1" && tar -xf "$0.tar" -C "$0""#;
     run(Command::new("sh")
         .current_dir(checkout())
-        .args(["-c", extract])
+        .args(["-ec", EXTRACT])
         .arg(&folder)
         .arg(OLDEST))
     .map_err(|_| {
@@ -53,6 +58,7 @@ pub(super) fn build_oldest() -> Result<(), Failure> {
         "--locked",
         "--workspace",
         "--bins",
+        "--examples",
         "--target-dir",
         "target",
     ])

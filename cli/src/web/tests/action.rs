@@ -88,6 +88,7 @@ fn oversized_and_malformed_actions_do_not_reach_the_daemon() {
         "node=b",
         r#"{"down": {}}"#,
         r#"{"create_recovery_key": {}}"#,
+        r#"{"erase_root_key": {}}"#,
         r#"{"invite": {"role": "root"}}"#,
         r#"{"revoke": {"name": "b"}}"#,
         without_base,

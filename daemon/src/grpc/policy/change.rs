@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use overlay::limits::REGO_PAIRS_MAX;
-use platform::clock;
 use policy::files::{self, RULES};
 use policy::{AccessChange, Document, Findings, Table, compare};
 use problem::Warning;
@@ -45,12 +44,7 @@ impl ControlThread {
         let new_files = files.clone();
         let new_rules = documents[1].clone();
         let mut warnings = self
-            .run(move |driver| {
-                Ok(driver
-                    .node
-                    .access()
-                    .policy_warnings(&new_files, &new_rules, clock::now()))
-            })
+            .run(move |driver| Ok(driver.node.access().policy_warnings(&new_files, &new_rules)))
             .await?;
 
         // Evaluate both policies for the same pairs, so that only the change causes differences.

@@ -9,7 +9,7 @@ use netns_tests::{
 };
 use serde_json::Value;
 
-use super::Old;
+use super::{Old, upgrade};
 use crate::{await_denied, await_open};
 
 const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
@@ -51,6 +51,7 @@ fn apt_upgrade_keeps_the_membership_and_the_ssh_connection_in_which_it_runs() {
         server.shell(&format!("systemctl enable --now {package}@home"));
     }
     server.shell("hopmesh topic publish garden/t 21.5 --retain --qos 1");
+    let old_programs = checksums(&server);
     let before = status(&server);
     let address = before["node"]["addresses"][0].as_str().unwrap();
     let _ = laptop
@@ -69,7 +70,7 @@ fn apt_upgrade_keeps_the_membership_and_the_ssh_connection_in_which_it_runs() {
         ssh.stderr()
     );
 
-    check_new_version_runs(&server);
+    check_new_version_runs(&server, &old_programs);
     let after = status(&server);
     for field in ["/node/id", "/node/name", "/node/addresses", "/network/id"] {
         assert_eq!(
@@ -86,9 +87,7 @@ fn apt_upgrade_keeps_the_membership_and_the_ssh_connection_in_which_it_runs() {
         (server.run(&words("getent hosts laptop.home.internal")).code == Some(0)).then_some(())
     });
 
-    laptop.stop();
-    laptop.install(&[], &hopmesh());
-    laptop.up();
+    upgrade(&laptop);
     server.shell("touch /run/logout");
     assert!(ssh.done(5 * DEADLINE).ok().ends_with("goodbye\n"));
 }
@@ -98,7 +97,7 @@ fn install_old_packages(server: &Booted, machine: &Machine) {
     let pack = r#"DPKG_DEB_COMPRESSOR_TYPE=none "$(dirname "$1")/xtask" deb --binary "$1" --output old
         mv old/*.deb "$2""#;
     shell(machine, pack, &[oldest_hopmesh(), server.path("root")]);
-    server.shell("apt-get install --yes --no-install-recommends /root/*_0.1.0_*.deb");
+    server.shell("apt-get install --yes --no-install-recommends /root/*_0.2.0_*.deb");
 }
 
 /// Returns a folder with the packages under test, signed with a new key.
@@ -129,7 +128,17 @@ fn start_session(laptop: &Machine, server: &Booted, address: &str) -> Process {
     laptop.start(&[&ssh[..], &["-i", key.to_str().unwrap(), address, SESSION]].concat())
 }
 
-fn check_new_version_runs(server: &Booted) {
+/// The checksum of each package's main program. Until the next release, the old and the new
+/// packages may have the same version; apt tells them apart by their sizes.
+fn checksums(server: &Booted) -> Vec<String> {
+    let checksum = |package| server.shell(&format!("md5sum /usr/bin/{package}"));
+    package::all().iter().map(checksum).collect()
+}
+
+fn check_new_version_runs(server: &Booted, old_programs: &[String]) {
+    for program in checksums(server) {
+        assert!(!old_programs.contains(&program), "still old: {program}");
+    }
     for package in &package::all() {
         let version = server.shell(&format!(
             "dpkg-query --show --showformat '${{Version}}' {package}"

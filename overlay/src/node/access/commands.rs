@@ -1,17 +1,19 @@
 //! The public functions for the access policy.
 
-use crate::limits::TAG_SERIAL_STEP;
+use crate::limits::POLICY_SNAPSHOT_INTERVAL;
 use crate::node::AccessCommands;
 use crate::node::AccessQueries;
 use crate::node::CommandError;
 use crate::node::access::{PolicyView, RegoRequest, inventory};
+use ledger::{Decision, Item, Setback};
 use policy::{Inventory, RegoResults, Table, files};
 use std::sync::Arc;
 use std::time::Instant;
+use wire::EntryId;
 use wire::credential::TAGS_MAX;
-use wire::policy::{PolicyChunk, PolicyFiles, PolicyVersion, VersionHeader};
-use wire::record::{Content, OWNER_POLICIES_MAX};
-use wire::{ChunkId, Kind, Name, NodeId, Record};
+use wire::policy::CompressedFiles;
+use wire::policy::{PolicyFiles, PolicyVersion};
+use wire::{ChunkId, Name};
 
 impl AccessCommands<'_> {
     /// Signs and publishes a version of the policy that replaces the versions `parents`. Other
@@ -25,42 +27,23 @@ impl AccessCommands<'_> {
         parents: Vec<ChunkId>,
         now: Instant,
     ) -> Result<ChunkId, CommandError> {
-        let signed_s = self.node.network_s(now);
         self.node.membership.must_be_admin()?;
         if self.node.access().policy().files.is_none() && !files.contains_key(files::RULES) {
             return Err(CommandError::PolicyMissing);
         }
 
-        // A plain count, so that no clock decides which version applies. `membership::is_ahead`
-        // limits it.
-        let records = self.node.directory.registry().of_kind(Kind::Policy);
-        let numbers = records
-            .filter(|it| !self.node.members().is_void_record(it))
-            .map(|it| it.body().sequence);
-        let highest = numbers.chain(self.node.access.required()).max();
-        let number = highest.unwrap_or(0).saturating_add(1);
-
-        let header = VersionHeader {
-            number,
-            signed_s,
-            parents,
-        };
-        let chunks = PolicyVersion::sign(
-            header,
-            files,
-            self.node.members().own(),
-            &self.node.identity.signing,
-        );
-        let chunks = chunks.ok_or(CommandError::PolicyTooLong)?;
-        let id = chunks[0].id();
-
-        self.publish_chunks(chunks, now);
+        let decision = self.node.access().version(files, parents)?;
+        let repeated = self.node.access().repeated_by(files);
+        let entry = self.node.command(
+            |membership, context| {
+                let entry = membership.decide(decision, membership.command(), context)?;
+                membership.write_dismissals(&repeated, context)?;
+                Ok(entry)
+            },
+            now,
+        )?;
         self.node.run_access(now);
-        if self.node.access.required() == Some(number) {
-            Ok(id)
-        } else {
-            Err(CommandError::PolicyAhead)
-        }
+        Ok(ChunkId(entry.0))
     }
 
     /// Replaces the tags of a node or guest. Returns its name.
@@ -79,15 +62,14 @@ impl AccessCommands<'_> {
         }
 
         if !self.node.naming().is_guest(selector) {
-            let mut claims = self
+            let claims = self
                 .node
                 .membership
                 .select_claims(selector, &self.node.naming)?;
-            if claims.tags != tags {
-                claims.tags = tags;
-                claims.serial = claims.serial.saturating_add(TAG_SERIAL_STEP);
-            }
-            return Ok(self.node.amend(claims, now)?.name.to_string());
+            let wanted = tags.into_iter().map(Item::Tag).collect();
+            self.node
+                .replace_items(&claims, |item| matches!(item, Item::Tag(_)), wanted, now)?;
+            return Ok(claims.name.to_string());
         }
 
         let guest = self.node.naming().select_guest(selector)?;
@@ -101,6 +83,26 @@ impl AccessCommands<'_> {
         Ok(format!("{}@{}", guest.name, guest.host_name))
     }
 
+    /// Adds and removes single tags of a node or guest. Returns its name and all its tags.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn change_tags(
+        &mut self,
+        selector: &str,
+        add: &[Name],
+        remove: &[Name],
+        now: Instant,
+    ) -> Result<(String, Vec<Name>), CommandError> {
+        self.node.membership.must_be_admin()?;
+        let mut tags = self.node.access().tags_of(selector)?;
+        tags.extend_from_slice(add);
+        tags.retain(|tag| !remove.contains(tag));
+        tags.sort();
+        tags.dedup();
+        Ok((self.tag(selector, tags.clone(), now)?, tags))
+    }
+
     /// Questions for the Rego documents. Call it after [`crate::Node::poll_output`], and answer
     /// with [`crate::AccessCommands::handle_rego`].
     pub fn poll_rego(&mut self) -> Option<RegoRequest> {
@@ -111,46 +113,6 @@ impl AccessCommands<'_> {
     pub fn handle_rego(&mut self, request: &RegoRequest, results: RegoResults) {
         self.node.access.handle_rego(request, results);
     }
-
-    /// Publishes an admin's chunks as our own, so that neither the rules nor their history change
-    /// with its revocation or demotion.
-    pub(crate) fn take_over_policy(&mut self, admin: NodeId, now: Instant) {
-        let records = self.node.directory.registry().of_owner(Kind::Policy, admin);
-        let valid = records.filter(|record| !self.node.members().is_void_record(record));
-        // The latest come first. Half of our quota stays for our own history.
-        let chunks = valid
-            .filter_map(Record::policy_chunk)
-            .take(OWNER_POLICIES_MAX / 2)
-            .collect();
-        self.publish_chunks(chunks, now);
-    }
-
-    /// Drops the policy records of an admin that the root key has revoked.
-    pub(crate) fn forget_policy_of(&mut self, admin: NodeId, now: Instant) {
-        if self
-            .node
-            .directory
-            .registry()
-            .of_owner(Kind::Policy, admin)
-            .next()
-            .is_some()
-        {
-            self.node.directory.forget_owner(Kind::Policy, admin);
-            self.node.access.handle_revoked_records(now);
-        }
-    }
-
-    fn publish_chunks(&mut self, chunks: Vec<PolicyChunk>, now: Instant) {
-        for chunk in chunks {
-            let number = chunk.number;
-            let by = Box::new(self.node.members().own().clone());
-            let content = Content::Policy { chunk, by };
-            self.node.with_directory(
-                |directory, context| directory.put(content, number, context, now),
-                now,
-            );
-        }
-    }
 }
 
 impl<'a> AccessQueries<'a> {
@@ -158,6 +120,59 @@ impl<'a> AccessQueries<'a> {
     #[must_use]
     pub fn policy(self) -> &'a PolicyView {
         self.node.access.policy()
+    }
+
+    fn tags_of(self, selector: &str) -> Result<Vec<Name>, CommandError> {
+        if !self.node.naming().is_guest(selector) {
+            return Ok(self
+                .node
+                .membership
+                .select_claims(selector, &self.node.naming)?
+                .tags);
+        }
+        let guest = self.node.naming().select_guest(selector)?;
+        let files = self.policy().files.clone().unwrap_or_default();
+        Ok(files::guest_tags(&files, &guest.name, &guest.addresses()))
+    }
+
+    /// The decision that replaces the versions `parents` with these files.
+    fn version(self, files: &PolicyFiles, parents: Vec<ChunkId>) -> Result<Decision, CommandError> {
+        let ledger = &self.node.members().ledger;
+        let history = &self.policy().history;
+        let highest = history.latest_number().max(self.node.access.required());
+        let number = highest.unwrap_or(0).saturating_add(1);
+
+        // A node may lack a version that was inherited, so none is the base of a difference.
+        let is_entry = |parent: &ChunkId| {
+            ledger.contains(&EntryId(parent.0)) && ledger.verdict().versions.contains_key(parent)
+        };
+        let has_base = matches!(&parents[..], [parent] if is_entry(parent));
+        let difference = (has_base && !number.is_multiple_of(POLICY_SNAPSHOT_INTERVAL))
+            .then(|| files::changes(&history.merged(&parents).0, files))
+            .and_then(|changes| CompressedFiles::new(&changes));
+        let all = CompressedFiles::new(files).ok_or(CommandError::PolicyTooLong)?;
+
+        Ok(Decision::Policy {
+            number,
+            parents,
+            is_difference: difference.is_some(),
+            files: difference.unwrap_or(all),
+        })
+    }
+
+    /// The setbacks of the void versions whose changes these files make again.
+    fn repeated_by(self, files: &PolicyFiles) -> Vec<Setback> {
+        let is_repeated = |version: &PolicyVersion| {
+            let changes = version.files.open().unwrap_or_default();
+            changes
+                .iter()
+                .all(|(name, text)| files.get(name).map_or("", String::as_str) == text)
+        };
+        let setbacks = self.node.members().ledger.setbacks().filter(|setback| {
+            let mut void = self.policy().void.iter();
+            void.any(|version| version.id.0 == setback.entry.0 && is_repeated(version))
+        });
+        setbacks.copied().collect()
     }
 
     /// The machines and subnets that rules can name; [`crate::add_service`] adds services.

@@ -30,11 +30,7 @@ impl AccessCommands<'_> {
                         .all(|reserved| reserved != *name)
                 };
                 if let Some(name) = name.reserved_name().filter(is_new) {
-                    self.node.naming.must_be_free(
-                        &name,
-                        self.node.members(),
-                        self.node.membership.invites(),
-                    )?;
+                    self.node.naming.must_be_free(&name, self.node.members())?;
                 }
             }
             Change::Remove(..) => {}

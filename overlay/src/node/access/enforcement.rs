@@ -91,7 +91,7 @@ pub(crate) fn inventory(
     Inventory {
         machines,
         subnets: members.routers().into_keys().collect(),
-        mesh: members.own().claims().network_prefixes().to_vec(),
+        mesh: members.own().network_prefixes().to_vec(),
         ..Inventory::default()
     }
 }

@@ -6,7 +6,6 @@ use policy::{Document, files};
 use problem::{PolicyObstacle, Warning};
 use std::collections::BTreeMap;
 use std::time::Instant;
-use wire::credential::CLOCK_SKEW_S;
 use wire::policy::PolicyFiles;
 use wire::record::{Content, Key, PolicyReport};
 use wire::{Claims, Kind, Name, NodeId, Record, Revision};
@@ -94,24 +93,14 @@ impl AccessQueries<'_> {
     /// One warning for each group of machines that would not apply a new version with these files
     /// as it is written. `document` contains the rules of `files`.
     #[must_use]
-    pub fn policy_warnings(
-        self,
-        files: &PolicyFiles,
-        document: &Document,
-        now: Instant,
-    ) -> Vec<Warning> {
+    pub fn policy_warnings(self, files: &PolicyFiles, document: &Document) -> Vec<Warning> {
         let needed = document.revision();
         let has_rego = !files::rego(files).is_empty();
-        let is_ahead = self.node.access.required()
-            > Some(self.node.network_s(now).saturating_add(CLOCK_SKEW_S));
         let obstacle = |machine: &MachinePolicy| {
             let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);
             match &machine.report {
                 _ if revision < Kind::Policy.revision() => Some(PolicyObstacle::NoPolicies),
                 _ if revision < needed => Some(PolicyObstacle::UnknownRules),
-                // A machine without a report may run an older version, which rejects a number that
-                // is ahead of its clock.
-                None if is_ahead => Some(PolicyObstacle::FutureNumber),
                 None if has_rego => Some(PolicyObstacle::RegoUnknown),
                 Some(report) if has_rego && !report.has_rego => Some(PolicyObstacle::NoRego),
                 None | Some(_) => None,
@@ -147,10 +136,10 @@ impl AccessQueries<'_> {
             }
         }
 
-        groups
+        let warnings = groups
             .into_iter()
-            .map(|(cause, machines)| Warning::PolicyNotApplied { machines, cause })
-            .collect()
+            .map(|(cause, machines)| Warning::PolicyNotApplied { machines, cause });
+        warnings.chain(self.node.upgrade_warnings()).collect()
     }
 
     pub(crate) fn held_report(self, node: NodeId) -> Option<PolicyReport> {
@@ -163,7 +152,7 @@ impl AccessQueries<'_> {
 }
 
 /// The key of a node's report.
-pub(crate) fn key_of_report(owner: NodeId) -> Key {
+fn key_of_report(owner: NodeId) -> Key {
     Key {
         kind: Kind::PolicyReport,
         owner,

@@ -3,6 +3,7 @@
 use crate::node::CertificatesCommands;
 use crate::node::CertificatesQueries;
 use crate::node::certificates::{Certificate, CertificateError, Certificates, SavedCertificates};
+use ledger::{Decision, Note};
 use problem::Problem;
 use std::time::Instant;
 use wire::Name;
@@ -16,7 +17,7 @@ impl CertificatesCommands<'_> {
             self.node.members().network.name,
             suffix.trim_end_matches('.')
         );
-        let root = *self.node.members().own().root();
+        let root = *self.node.members().credential().root();
         let own = self.node.identity.signing.clone();
         self.node.certificates = Some(Certificates::new(
             zone.to_ascii_lowercase(),
@@ -133,7 +134,25 @@ impl<'a> CertificatesQueries<'a> {
         let Some(certificates) = &self.node.certificates else {
             return vec![];
         };
-        self.node
-            .read_context(|context| certificates.problems(context), now)
+        let mut problems = self
+            .node
+            .read_context(|context| certificates.problems(context), now);
+
+        let days = certificates.days_until_root_key(self.node.today(now));
+        let days = days.filter(|_| self.node.membership.is_admin() && self.needs_paper_key());
+        problems.extend(days.map(|days| Problem::RootKeyNeeded { days }));
+        problems
+    }
+
+    /// Whether the network uses HTTPS, and no machine stores the root key.
+    fn needs_paper_key(self) -> bool {
+        let ledger = &self.node.members().ledger;
+        let mut decisions = ledger
+            .verdict()
+            .offices
+            .keys()
+            .flat_map(|it| ledger.signed_by(it));
+        self.node.root_key_holder().is_none()
+            && decisions.any(|it| matches!(it, Decision::Note(Note::Certified { .. })))
     }
 }

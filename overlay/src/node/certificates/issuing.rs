@@ -79,7 +79,7 @@ impl Certificates {
 
     /// Derives the CA and renews this node's own intermediate, if it has the root key.
     pub(super) fn sign_own_issuers(&mut self, context: &Context<'_>) {
-        let Some(root) = &context.members.network.root else {
+        let Some(root) = context.root else {
             return;
         };
         if self.store.saved.authority.is_none() {
@@ -91,6 +91,24 @@ impl Certificates {
         }
     }
 
+    /// Renews this node's own intermediate, and prompts the connected admins to ask for theirs.
+    pub(crate) fn offer_intermediates(&mut self, context: &Context<'_>) {
+        self.sign_own_issuers(context);
+        self.outputs.push_back(CertificatesOutput::Write);
+        let Some(authority) = self.store.saved.authority else {
+            return;
+        };
+        for admin in context.capable_admins() {
+            let prompt = CertificateMessage::Issued {
+                authority,
+                intermediate: None,
+                leaf: None,
+            };
+            self.outputs
+                .push_back(CertificatesOutput::Send(admin, Box::new(prompt)));
+        }
+    }
+
     /// Takes one signature from the budget that all peers share. This node's own requests are free.
     fn may_sign(&mut self, node: NodeId, context: &Context<'_>, now: Instant) -> bool {
         node == context.own().node || self.signatures.take(CERTIFICATE_SIGNATURE_RATE, 1, now)
@@ -98,7 +116,7 @@ impl Certificates {
 
     fn sign_intermediate(&self, key: PublicKey, context: &Context<'_>) -> Option<Signed> {
         let zone = &self.store.zone;
-        let by = Key::of_authority(context.members.network.root.as_ref()?, zone);
+        let by = Key::of_authority(context.root?, zone);
         let level = Level::Intermediate {
             authority: &self.store.saved.authority.as_ref()?.certificate,
         };

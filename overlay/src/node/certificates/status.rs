@@ -2,6 +2,7 @@
 
 use super::store::intermediate_days;
 use super::{Certificates, Context};
+use crate::limits::ROOT_KEY_WARNING_DAYS;
 use crate::limits::{CERTIFICATE_LIFE_DAYS, CERTIFICATE_WARNING_DAYS};
 use problem::{CertificateError, Problem};
 use wire::Name;
@@ -51,6 +52,15 @@ impl Certificates {
             }
         }
         problems
+    }
+
+    /// The days until this admin needs the root key to issue certificates of the full length, if
+    /// that is soon.
+    pub(crate) fn days_until_root_key(&self, today: u32) -> Option<u32> {
+        let intermediate = self.store.saved.intermediate.as_ref();
+        let end = intermediate.map_or(0, |it| intermediate_days(it).end);
+        let days = end.saturating_sub(today + CERTIFICATE_LIFE_DAYS);
+        (days <= ROOT_KEY_WARNING_DAYS).then_some(days)
     }
 
     fn problem_of(&self, own_name: &Name, context: &Context<'_>) -> Option<Problem> {

@@ -1,7 +1,5 @@
-//! The leases that keep ephemeral members: their own member records, and reissues by admins.
-//!
-//! A reissue reserves name and address until the machine has started. From then on, only its member
-//! record counts.
+//! The leases that keep ephemeral members: their own member records. An admin with version 0.2 also
+//! publishes a reissue, which counts until the machine has started.
 
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{ENDED_EPHEMERALS_MAX, EPHEMERAL_RENEWAL, LEASES_DELAY, PERSIST_DELAY};
@@ -9,38 +7,19 @@ use crate::state::StateFile;
 use std::time::{Duration, Instant};
 use wire::credential::CLOCK_SKEW_S;
 use wire::record::{Authority, Content, EPHEMERAL_TTL_S, Key, TTL_S_MIN};
-use wire::{Claims, Kind, NodeId, Record};
+use wire::{Kind, NodeId, Record};
 
 impl Directory {
     /// Lifetime in seconds of a record that we publish and cannot withdraw; 0 if it is valid until
     /// it is replaced.
-    pub(super) fn lifetime_s(&self, content: &Content, key: &Key, context: &Context<'_>) -> u32 {
-        let (Content::Member { chain, .. } | Content::Reissue { chain }) = content else {
-            return 0;
-        };
-        let claims = chain.claims();
-        if !claims.roles.is_ephemeral {
-            return 0;
+    pub(super) fn lifetime_s(&self, content: &Content) -> u32 {
+        let is_lease =
+            matches!(content, Content::Member { chain, .. } if chain.claims().roles.is_ephemeral);
+        match (is_lease, self.is_closing) {
+            (false, _) => 0,
+            (true, false) => EPHEMERAL_TTL_S,
+            (true, true) => TTL_S_MIN,
         }
-
-        if key.kind == Kind::Member {
-            return if self.is_closing {
-                TTL_S_MIN
-            } else {
-                EPHEMERAL_TTL_S
-            };
-        }
-
-        // A restriction must stay, like a revocation. Otherwise the machine could return with its
-        // earlier credential.
-        let is_restricted = self
-            .reissues_for(claims.node)
-            .any(|held| held.ttl().is_none())
-            || context
-                .members
-                .chain(&claims.node)
-                .is_some_and(|known| restricts(claims, known.claims()));
-        if is_restricted { 0 } else { EPHEMERAL_TTL_S }
     }
 
     /// Whether our member record is a lease that needs a renewal: by its age, or because the clock
@@ -73,7 +52,7 @@ impl Directory {
     }
 
     /// The reissued credentials of a node.
-    pub(crate) fn reissues_for(&self, node: NodeId) -> impl Iterator<Item = &Record> {
+    fn reissues_for(&self, node: NodeId) -> impl Iterator<Item = &Record> {
         let name = node.to_string();
         self.registry
             .of_kind(Kind::Reissue)
@@ -121,15 +100,6 @@ pub(super) fn is_postdated(record: &Record, context: &Context<'_>) -> bool {
     let body = record.body();
     let is_lease = body.kind.has_credential() && record.ttl().is_some();
     is_lease && body.not_before_s > context.network_s.saturating_add(CLOCK_SKEW_S)
-}
-
-/// Whether new claims lack a tag, a service name or a subnet that the old ones have.
-fn restricts(new: &Claims, old: &Claims) -> bool {
-    old.tags.iter().any(|tag| !new.tags.contains(tag))
-        || old.services.iter().any(|name| !new.services.contains(name))
-        || old
-            .routed_prefixes()
-            .any(|prefix| !new.prefixes.contains(&prefix))
 }
 
 fn key_of_member(owner: NodeId) -> Key {

@@ -191,10 +191,8 @@ impl Directory {
 pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
     let body = record.body();
     let may_sign = match body.kind.rules().authority {
-        // `Directory::is_invalid` checks the records of invites, with their content.
-        Authority::Proven | Authority::Recorded => true,
-        // This depends on other records: see `Directory::is_outside_log`.
-        Authority::AdminOrSealed => true,
+        // `Directory::is_invalid` checks these, with their content.
+        Authority::Proven | Authority::Recorded | Authority::AdminOrSealed => true,
         // The owner's member record may not have arrived yet. Peers will send this record again.
         Authority::AnyMember => context
             .members
@@ -203,17 +201,16 @@ pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
                 let is_for_all = matches!(body.kind, Kind::LinkState | Kind::Service);
                 let is_allowed = !claims.roles.is_public()
                     || (is_for_all && context.members.is_listed(&body.owner));
-                // Nodes that cannot know the owner would request the record again and again.
-                is_allowed
-                    && context
-                        .members
-                        .chain(&body.owner)
-                        .is_some_and(|it| it.revision() <= record.revision())
+                // Nodes with version 0.2 that cannot know the owner would request the record again and again.
+                let chain = context.members.chain(&body.owner);
+                let is_hidden = chain.is_none_or(|it| it.revision() <= record.revision());
+                is_allowed && (is_hidden || context.members.ledger.verdict().is_upgraded)
             }),
         // The attestations of a demoted admin have no effect, but older nodes would send them again
         // and again.
         Authority::AnyAdmin
-            if body.kind == Kind::Attestation && context.members.is_demoted(&body.owner) =>
+            if body.kind == Kind::Attestation
+                && context.members.ledger.is_former_admin(&body.owner) =>
         {
             context.members.credentials(&body.owner).is_some()
         }

@@ -4,15 +4,13 @@ use super::leases::is_acceptable;
 use super::{Context, Directory, DirectoryOutput};
 use crate::drops::DropReason;
 use crate::limits::{AGE_SLACK, LEASES_DELAY, PERSIST_DELAY};
-use crate::members::{Members, is_outdated_invite};
-use crate::node::membership::is_ahead;
 use crate::state::{StateFile, encode_records};
 use ed25519_dalek::SigningKey;
 use registry::Merge;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use wire::control::HaveEntry;
-use wire::record::{Authority, Body, Content, Key, Propagation, RecordError};
+use wire::record::{Body, Content, Key, Propagation, RecordError};
 use wire::{Kind, NodeId, Record};
 use zeroize::Zeroizing;
 
@@ -47,13 +45,13 @@ impl Directory {
         if let Ok(content) = record.content(&context.members.id())
             && !self.is_invalid(&record, &content, context)
         {
-            let owner = record.body().owner;
+            let is_lease = record.ttl().is_some();
             // Apply an ended lease too: the Node then removes the other stored records of its
             // member.
             let age = self.stored_age(&record, context);
             self.registry.insert(record, age, now);
-            self.handle_log_record(owner, &content);
-            self.push(DirectoryOutput::Changed(Box::new(content)));
+            let content = Box::new(content);
+            self.push(DirectoryOutput::Changed { content, is_lease });
         }
     }
 
@@ -98,22 +96,6 @@ impl Directory {
         (self.registry.get(&key).is_none() && self.gossip.forwarded.knows(&have)).then_some(have)
     }
 
-    /// Signs a record whose sequence is shared by all admins, and broadcasts it.
-    pub(crate) fn put(
-        &mut self,
-        content: Content,
-        sequence: u64,
-        context: &Context<'_>,
-        now: Instant,
-    ) {
-        self.merge_own(
-            content.sign(sequence, context.network_s, &self.signing, None),
-            content,
-            context,
-            now,
-        );
-    }
-
     /// Adds and broadcasts a record, if this node could sign it.
     pub(super) fn merge_own(
         &mut self,
@@ -144,7 +126,7 @@ impl Directory {
         record: Record,
         context: &Context<'_>,
     ) -> Result<Record, RecordError> {
-        let needed = context.members.own().revision();
+        let needed = context.members.credential().revision();
         if record.revision() >= needed {
             return Ok(record);
         }
@@ -155,29 +137,6 @@ impl Directory {
             },
             &self.signing,
         )
-    }
-
-    /// Publishes our records again that are hidden from more nodes than our current credential
-    /// requires.
-    pub(crate) fn reveal_own_records(&mut self, context: &Context<'_>, now: Instant) {
-        let kinds = Kind::all().filter(|kind| kind.rules().authority == Authority::AnyMember);
-        let own = kinds.flat_map(|kind| self.registry.of_owner(kind, self.own));
-        let is_hidden =
-            |record: &&Record| record.body().revision > Some(context.members.own().revision());
-        let hidden: Vec<Record> = own.filter(is_hidden).cloned().collect();
-        for record in hidden {
-            let Ok(content) = record.content(&context.members.id()) else {
-                continue;
-            };
-            let sequence = self.next_sequence(&record.key(), now);
-            let body = Body {
-                sequence,
-                not_before_s: context.network_s,
-                revision: None,
-                ..record.body().clone()
-            };
-            self.merge_own(Record::sign(body, &self.signing), content, context, now);
-        }
     }
 
     fn merge(
@@ -193,10 +152,8 @@ impl Directory {
             age,
         } = verified;
         if !is_acceptable(&record, context)
-            || is_ahead(&record, &content, context.system_s)
-            || is_outdated_invite(&content, context.network_s)
             || self.is_invalid(&record, &content, context)
-            || is_of_invented_node(&content, context.members)
+            || context.members.is_beyond_cut(&record, &content)
             || self.apply_public_quota(record.body().owner, &content, context, now)
         {
             return self.push(DirectoryOutput::Dropped(DropReason::Record));
@@ -215,28 +172,14 @@ impl Directory {
                 return self.push(DirectoryOutput::Dropped(DropReason::Record));
             }
         }
-        self.handle_log_record(key.owner, &content);
 
         let is_renewal = was_there && key.kind == Kind::Member && record.ttl().is_some();
-        // The member record shows which node a revocation refers to, so write it as promptly as the
-        // revocation.
-        let is_of_revoked =
-            matches!(&content, Content::Member { chain, .. } if context.members.is_revoked(chain));
-        let usual_at = if is_renewal {
+        let write_at = if is_renewal {
             Some(now + LEASES_DELAY)
         } else {
             write_at(key.kind, from, now)
         };
-        let write_at = if is_of_revoked && !was_there {
-            Some(now)
-        } else {
-            usual_at
-        };
-
-        // A void record has no effect, so a demoted admin gains neither urgent writes nor unlimited
-        // flooding with it.
-        let is_void = context.members.is_void_content(&content);
-        if !is_void && let Some(at) = write_at {
+        if let Some(at) = write_at {
             self.push(DirectoryOutput::Write {
                 file: StateFile::Records,
                 at,
@@ -244,10 +187,9 @@ impl Directory {
         }
 
         let is_flooded = key.kind.rules().propagation == Propagation::Flooding;
-        // Admins are trusted with revocations, so these skip the rate limit and are never delayed.
-        let is_trusted = !matches!(&content, Content::Revocation { by, .. } if !by.claims().roles.admin)
-            && !matches!(&content, Content::Invite { by, .. } if !context.members.is_admin(by));
-        let is_limited = !is_flooded || !is_trusted || is_void;
+        let is_trusted = context.members.is_admin(&key.owner)
+            || key.owner == context.members.ledger.scope().root_id();
+        let is_limited = !is_flooded || !is_trusted;
         if is_limited && !self.may_forward(key.owner, from, now) {
             self.note_unforwarded(&have, now);
         } else if is_flooded {
@@ -270,7 +212,10 @@ impl Directory {
             self.lease_changed(record, content, was_there, now);
             self.fit(context, now);
         } else {
-            self.push(DirectoryOutput::Changed(Box::new(content)));
+            self.push(DirectoryOutput::Changed {
+                content: Box::new(content),
+                is_lease: record.ttl().is_some(),
+            });
         }
         if is_outdated
             && (key.kind.can_be_withdrawn()
@@ -283,40 +228,19 @@ impl Directory {
         }
     }
 
-    /// Whether no node may publish this record: our revision cannot read it, its signer is no
-    /// longer an admin, or it belongs to a past epoch.
-    fn is_invalid(&mut self, record: &Record, content: &Content, context: &Context<'_>) -> bool {
+    /// Whether we must not hold this record: our revision cannot read it, it is not for us, or the
+    /// ledger says so.
+    fn is_invalid(&self, record: &Record, content: &Content, context: &Context<'_>) -> bool {
         record.revision() > self.revision
-            || (record.body().kind.is_private() && context.members.own().claims().roles.is_public())
-            || is_of_former_admin(content, context.members)
-            || self.is_outside_log(record, context)
-            || Members::exceeds_lease(content, context.network_s)
-            || context.members.lacks_admission(content)
-            || matches!(content, Content::Invite { by, invite, fact }
-                if !context.members.accepts_fact(by, invite, fact))
-            || self.is_past_epoch(content, context.epoch)
+            || (record.body().kind.is_private() && context.members.own().roles.is_public())
+            || !context
+                .members
+                .keeps(record, content, context.system_s, context.network_s)
     }
 
     /// Whether our revisions include records of this kind.
     pub(super) fn supports_kind(&self, kind: Kind) -> bool {
         kind.revision() <= self.revision
-    }
-
-    /// Whether a record belongs to an epoch before `latest`. If its epoch is newer, the records of
-    /// all others are deleted.
-    fn is_past_epoch(&mut self, content: &Content, latest: u32) -> bool {
-        let Content::Epoch { epoch, .. } = content else {
-            return false;
-        };
-        if epoch.number > latest {
-            let held: Vec<Key> = self
-                .registry
-                .of_kind(Kind::Epoch)
-                .map(Record::key)
-                .collect();
-            held.iter().for_each(|key| self.forget(key));
-        }
-        epoch.number < latest
     }
 
     /// Handles a record of ours that a peer sent back, from before our state was lost or rolled
@@ -338,8 +262,7 @@ impl Directory {
         }
     }
 
-    /// Sends a revocation, reissued credentials or an epoch to all connected peers. This happens
-    /// before the record is applied, so that a revoked node receives its own revocation.
+    /// Sends a record to all connected peers, before it is applied.
     fn flood_record(&mut self, record: &Record, from: Option<NodeId>, now: Instant) {
         let others: Vec<NodeId> = self
             .peers
@@ -367,8 +290,8 @@ impl Directory {
             .max(self.first_sequence.saturating_add(passed))
     }
 
-    /// Signs a record with the next sequence and broadcasts it. Uses the root key if that owns the
-    /// record, and our own key otherwise. Does nothing if the kind is newer than the protocol
+    /// Signs a record with the next sequence and broadcasts it. With `root`, it also proves
+    /// that we hold the root key. Does nothing if the kind is newer than the protocol
     /// revisions that we speak.
     pub(crate) fn publish_record(
         &mut self,
@@ -381,17 +304,13 @@ impl Directory {
         if !self.supports_kind(key.kind) {
             return;
         }
-        let ttl_s = self.lifetime_s(content, key, context);
+        let ttl_s = self.lifetime_s(content);
         if ttl_s > 0 {
             return self.publish_lease(content, key, ttl_s, BTreeMap::new(), context, now);
         }
         let sequence = self.next_sequence(key, now);
-        let key = match root {
-            Some(root) if root.verifying_key().to_bytes() == key.owner.0 => root,
-            Some(_) | None => &self.signing,
-        };
         self.merge_own(
-            content.sign(sequence, context.network_s, key, root),
+            content.sign(sequence, context.network_s, &self.signing, root),
             content.clone(),
             context,
             now,
@@ -405,34 +324,13 @@ impl Directory {
     }
 }
 
-/// Whether a record was signed by an admin that has been revoked or demoted.
-fn is_of_former_admin(content: &Content, members: &Members) -> bool {
-    // The policy must survive an admin that leaves by itself: no other admin may be there to take
-    // it over.
-    matches!(content, Content::Policy { by, .. } if members.is_revoked_by_others(&by.claims().node, true))
-        || matches!(content, Content::Epoch { by, .. } if members.is_revoked(by))
-        || matches!(content, Content::GuestRemoval { by, .. }
-            if members.is_void(by) || members.is_revoked_by_others(&by.claims().node, true))
-}
-
-/// Whether only a demoted admin vouches for the owner of a record. This does not apply to stored
-/// records: the credentials that vouch for their owners are restored after them.
-fn is_of_invented_node(content: &Content, members: &Members) -> bool {
-    matches!(content, Content::Member { chain, .. } if members.is_invented(chain))
-        || matches!(content, Content::Revocation { by, .. } if !by.is_of_root() && members.is_invented(by))
-}
-
 /// When a record must be on disk; `None` if it is not stored, or is a lease, which belongs to
 /// another file.
 fn write_at(kind: Kind, from: Option<NodeId>, now: Instant) -> Option<Instant> {
     let rules = kind.rules();
-    // A revoked node must stay out, and a node that lacks the secret of an epoch must request it,
-    // even if we crash now. Reissued credentials must survive a crash if we have confirmed them to
-    // the user.
+    // A node that version 0.2 has revoked must stay out, even if we crash now.
     let is_frequent = kind == Kind::Reissue || kind.is_of_invite();
     let is_urgent = rules.propagation == Propagation::Flooding && (!is_frequent || from.is_none());
-    // Our own log entries are written together with the changes that they report.
-    let is_urgent = is_urgent || (kind == Kind::LogEntry && from.is_none());
     let at = if is_urgent { now } else { now + PERSIST_DELAY };
     (rules.is_stored && !kind.can_be_withdrawn()).then_some(at)
 }

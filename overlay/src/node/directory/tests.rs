@@ -3,7 +3,8 @@
 use super::{AppRecordError, Context, Directory, DirectoryOutput, LookupAnswer};
 use crate::identity::Identity;
 use crate::limits::SYNC_RETRY;
-use crate::members::Members;
+use crate::members::{Members, grant};
+use crate::node::tests::lab::admission;
 use crate::peer::{ConnectState, Connection};
 use crate::random::Random;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +45,7 @@ impl Bench {
         let directory = Directory::new(&identity, Revision::CURRENT, 100, vec![], &mut random, now);
         Self {
             directory,
-            members: Members::new(network),
+            members: Members::of_founder(network),
             random,
             now,
         }
@@ -57,14 +58,14 @@ impl Bench {
             node: identity.node(),
             noise_key: identity.noise_key(),
             name: name.parse().unwrap(),
-            ..self.members.own().claims().clone()
+            ipv4: format!("10.7.0.{seed}/24").parse().unwrap(),
+            ..self.members.own().clone()
         };
         let root = self.members.network.root.clone().unwrap();
-        self.members.note_chain(Chain::of_root(
-            claims,
-            identity.binding(&self.members.id()),
-            &root,
-        ));
+        let chain = Chain::of_root(claims, identity.binding(&self.members.id()), &root);
+        self.members.decide_as_root(admission(&chain));
+        self.members.decide_as_root(grant(identity.node(), &chain));
+        self.members.note_chain(chain);
         let connection = Connection {
             is_connected: true,
             revision: Some(Revision::CURRENT),
@@ -83,7 +84,6 @@ impl Bench {
         let context = Context {
             members: &self.members,
             is_revoked: false,
-            epoch: 0,
             own_services: &own_services,
             network_s: UNIX_S,
             system_s: UNIX_S,

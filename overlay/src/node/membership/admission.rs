@@ -9,6 +9,7 @@ use crate::limits::{PLACES_DELAY, PLACES_UNWRITTEN_MAX};
 use crate::node::{Event, Selected};
 use crate::open::{AdminAllocation, Applicant, Places, Prefix, Settings, StoredPlaces};
 use crate::state::StateFile;
+use ledger::Keys;
 use std::net::Ipv4Addr;
 use std::time::Instant;
 use wire::datagram::Enrolment;
@@ -82,9 +83,8 @@ impl Membership {
 
     /// This admin's share of the network's addresses and places.
     pub(crate) fn share(&self) -> Option<AdminAllocation> {
-        let is_gone =
-            |admin: &NodeId| self.members.is_former(admin) || self.members.is_demoted(admin);
-        let own = self.members.own().claims().node;
+        let is_gone = |admin: &NodeId| self.members.ledger.is_former_admin(admin);
+        let own = self.members.own_id();
         self.settings()
             .share(&own, self.members.range(), is_gone)
             .filter(|_| self.is_admin())
@@ -173,7 +173,7 @@ impl Membership {
                 let claims = Some(chain.claims())
                     .filter(|it| it.noise_key == noise_key && it.roles.is_public())?;
                 // A revoked admin can still sign credentials, so they prove no former membership.
-                let former = Some(claims).filter(|_| !self.members.signer_is_revoked(&chain));
+                let former = Some(claims).filter(|_| self.members.is_admin(&chain.guarantor()));
                 let address = former.map(|it| it.ipv4.addr());
                 Some(Verified {
                     applicant: Applicant {
@@ -200,15 +200,15 @@ impl Membership {
     ) -> Result<Chain, EnrolmentRefusal> {
         let node = verified.applicant.node;
         // A lease would outrank the credential of an invited member.
-        let was_invited = self.members.chain(&node).is_some() && !self.members.is_public(&node);
-        if was_invited || self.members.is_revoked_by_others(&node, false) {
+        let was_invited = self.members.claims_of(&node).is_some() && !self.members.is_public(&node);
+        if was_invited || self.members.is_removed(&node) {
             return Err(EnrolmentRefusal::Revoked);
         }
         let would_skip = self.admissions.places.will_skip();
         let grant = self
             .admissions
             .places
-            .admit(verified.applicant, share, context.network_s)?;
+            .admit(verified.applicant, share, context.system_s)?;
         // Unless the skip is written, a second crash would lead to the same addresses again.
         let has_skipped = would_skip && !self.admissions.places.will_skip();
         let is_urgent = has_skipped || self.admissions.granted.is_multiple_of(PLACES_UNWRITTEN_MAX);
@@ -216,20 +216,20 @@ impl Membership {
         let write_at = if is_urgent { now } else { now + PLACES_DELAY };
         self.push(MembershipOutput::WriteBy(StateFile::Leases, write_at));
         let name = self.public_name(verified, grant.address, context);
-        let mut claims = self.new_claims(
+        let keys = Keys {
             node,
-            verified.noise_key,
-            name.clone(),
-            grant.address,
-            false,
-            context,
-        );
+            noise_key: verified.noise_key,
+            binding: verified.binding,
+        };
+        let mut claims = self.new_claims(keys, name.clone(), grant.address, context);
+        // Public members with version 0.2 must be able to renew their leases.
+        claims.roles.needs_ledger = false;
         claims.roles.admission = if grant.is_listed {
             Admission::Listed
         } else {
             Admission::Unlisted
         };
-        claims.not_before_s = context.network_s;
+        claims.not_before_s = context.system_s;
         claims.expires_s = grant.expires_s;
         claims.serial = claims.serial.max(verified.serial.saturating_add(1));
         if verified.applicant.former != Some(grant.address) {

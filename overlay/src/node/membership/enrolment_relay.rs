@@ -19,7 +19,7 @@ use crate::limits::{
     ENROLMENT_LIFE, ENROLMENT_RELAY_INTERVAL, ENROLMENT_RELAYED_PER_ADMIN_MAX,
     ENROLMENT_RELAYING_MEMBERS_MAX,
 };
-use crate::members::may_admit;
+use crate::members::{may_admit, seconds_left};
 use crate::node::router::announced_candidates;
 use nat::Remote;
 use std::collections::BTreeMap;
@@ -197,7 +197,7 @@ impl Membership {
                     .iter()
                     .any(|used| used.invite == issued.id);
             let left_s = if self.is_open(issued, system_s) {
-                issued.seconds_left(system_s)
+                seconds_left(issued.expires_s, system_s)
             } else {
                 0
             };
@@ -216,7 +216,7 @@ impl Membership {
     /// probably not reach them.
     pub(super) fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
         let mut links = context.peers.links();
-        links.retain(|(node, _)| self.members.chain(node).is_none_or(may_admit));
+        links.retain(|(node, _)| self.members.claims_of(node).is_none_or(may_admit));
         if links.iter().any(|(node, _)| can_be_dialled(node, context)) {
             links.retain(|(node, _)| can_be_dialled(node, context));
         }

@@ -1,66 +1,49 @@
-//! Epochs: after a revocation the network gets a new secret, which revoked nodes must never
-//! receive.
+//! The network key: after a removal, the network gets a new secret, which only members receive.
 //!
 //! ```text
-//! an admin revokes ─▶ new secret, on disk ─▶ record of the epoch, to all nodes   records never contain the secret
-//!                                         ─▶ the secret, inside sessions          only to members in good standing
-//! a node has the record but not the secret ─▶ requests it from peers ─▶ checks it against the record
-//! a node returns with an earlier secret ─▶ is accepted, and gets the record and the secret
+//! an admin sees a removal after the last key ─▶ an entry commits to a new one ─▶ the secret, inside sessions
+//! a node has the entry but not the secret ─▶ requests it from peers ─▶ checks it against the entry
 //! ```
 //!
-//! The highest epoch number wins, and among equal numbers the lowest commitment. Admins that could
-//! not reach each other therefore agree on one epoch. Records of lower numbers are deleted. A
-//! secret without a record gives way to one of the same or a higher number that has a record.
+//! A node that has the entry also has the removals before it, so it knows whom to refuse. The key
+//! limits floods and hides the network in the DHT. It does not prove membership.
 
-use super::counters::epoch_max;
-use super::{Context, Membership, MembershipOutput, Step};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ledger::{Cause, Decision};
+use wire::control::Message;
+use wire::epoch::EpochMessage;
+use wire::{Commitment, Kind, NetworkSecret, NodeId};
+
+use super::{Context, Membership, MembershipOutput};
 use crate::drops::DropReason;
 use crate::limits::{
-    EPOCH_GRACE_PERIOD, EPOCH_PAUSE, EPOCH_STAGGER, EPOCH_STAGGER_STEPS_MAX, PERSIST_RETRY,
-    SECRET_LOST_AFTER, SECRET_MISSED_AFTER, SECRET_REQUEST_DELAY, SECRET_REQUEST_DELAY_MAX,
-    SECRET_REQUEST_FANOUT, SECRET_SEND_PAUSE,
+    EPOCH_GRACE_PERIOD, EPOCH_PAUSE, EPOCH_STAGGER, EPOCH_STAGGER_STEPS_MAX, SECRET_LOST_AFTER,
+    SECRET_MISSED_AFTER, SECRET_REQUEST_DELAY, SECRET_REQUEST_DELAY_MAX, SECRET_REQUEST_FANOUT,
+    SECRET_SEND_PAUSE,
 };
 use crate::node::Event;
 use crate::state::StateFile;
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
-use wire::control::Message;
-use wire::epoch::EpochMessage;
-use wire::record::{Content, EPOCH_NODES_MAX, Epoch};
-use wire::{Commitment, Kind, NetworkSecret, NodeId, Record};
 
 /// The state of the epochs.
 #[derive(Default)]
 pub(super) struct Epochs {
-    /// The epoch of the latest record.
-    pub(super) latest: Option<Epoch>,
-    /// Revoked nodes that are not covered by a new secret yet: those with the lowest ids, up to
-    /// [`EPOCH_NODES_MAX`].
-    named: BTreeSet<NodeId>,
     /// When we create a new secret, if one is needed.
     due: Option<Instant>,
-    /// A new secret that is being written to disk.
-    pending: Option<PendingEpoch>,
-    /// Since when the current secret is in use.
+    /// A new secret whose entry is being written.
+    pending: Option<NetworkSecret>,
+    /// When we last created or received a secret.
     begun: Option<Instant>,
     /// The secret that we request from our peers.
     request: Option<SecretRequest>,
-    /// Since when the latest record has counted more revocations than we know.
-    overstated: Option<Instant>,
     /// When we last sent the secret to each peer, within [`SECRET_SEND_PAUSE`].
     sent_at: BTreeMap<NodeId, Instant>,
 }
 
-/// A new secret that is being written to disk.
-struct PendingEpoch {
-    /// The ticket of the write; `None` until it is queued.
-    ticket: Option<u64>,
-    secret: NetworkSecret,
-    epoch: Epoch,
-}
-
-/// A missing secret whose record we have.
+/// The latest secret, which we lack.
 struct SecretRequest {
+    epoch: u32,
     commitment: Commitment,
     since: Instant,
     next: Instant,
@@ -68,34 +51,14 @@ struct SecretRequest {
 }
 
 impl Epochs {
-    fn covered_revocations(&self) -> u32 {
-        self.latest.as_ref().map_or(0, |epoch| epoch.revocations)
-    }
-
     /// When to create a new secret, or to request the latest one.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let request = self.request.as_ref().map(|request| request.next);
         [self.due, request].into_iter().flatten().min()
     }
-
-    /// Notes the ticket of the write that a new secret waits for.
-    pub(super) fn handle_ticket(&mut self, ticket: u64) {
-        if let Some(pending) = &mut self.pending {
-            pending.ticket.get_or_insert(ticket);
-        }
-    }
 }
 
 impl Membership {
-    /// The latest epoch, if we have its record but not its secret.
-    fn missing_epoch(&self) -> Option<&Epoch> {
-        let current = self.members.network.secrets.current().epoch();
-        self.epochs
-            .latest
-            .as_ref()
-            .filter(|latest| latest.number >= current && latest.commitment != self.commitment())
-    }
-
     /// The commitment to the secret that we use.
     pub(crate) fn commitment(&self) -> Commitment {
         Commitment::of(&self.members.id(), self.members.network.secrets.current())
@@ -103,332 +66,234 @@ impl Membership {
 
     /// The number of the missing epoch, if our peers should have sent us its secret by now.
     pub(crate) fn withheld_epoch(&self, now: Instant) -> Option<u32> {
-        let since = self.epochs.request.as_ref().map(|request| request.since)?;
-        self.missing_epoch()
-            .filter(|_| now >= since + SECRET_MISSED_AFTER)
-            .map(|epoch| epoch.number)
+        let request = self.epochs.request.as_ref()?;
+        (now >= request.since + SECRET_MISSED_AFTER).then_some(request.epoch)
     }
 
-    /// Finds the latest epoch again after its records have changed.
-    pub(crate) fn handle_epoch_records(&mut self, context: &Context<'_>, now: Instant) {
-        let network = self.members.id();
-        let epoch = |record: &Record| match record.content(&network) {
-            Ok(Content::Epoch { epoch, .. }) => Some(epoch),
-            _ => None,
-        };
-        let rank = |epoch: &Epoch| (epoch.number, std::cmp::Reverse(epoch.commitment));
-        self.epochs.latest = context
-            .registry
-            .of_kind(Kind::Epoch)
-            .filter_map(epoch)
-            .max_by_key(rank);
-        let commitment = self.missing_epoch().map(|epoch| epoch.commitment);
-        if self
-            .epochs
-            .request
-            .as_ref()
-            .map(|request| request.commitment)
-            != commitment
-        {
-            self.epochs.request = commitment.map(|commitment| SecretRequest {
-                commitment,
-                since: now,
-                next: now + SECRET_REQUEST_DELAY,
-                pause: SECRET_REQUEST_DELAY,
-            });
-        }
-        // Cancel the scheduled epoch, which did not take the new records into account.
-        self.epochs.due = None;
-        self.refresh_epoch(now);
-    }
-
-    /// Notes that the next secret must exclude this node, because it was revoked.
-    pub(crate) fn handle_exclusion(&mut self, node: NodeId, now: Instant) {
-        self.epochs.named.insert(node);
-        while self.epochs.named.len() > EPOCH_NODES_MAX {
-            self.epochs.named.pop_last();
-        }
-        self.refresh_epoch(now);
-    }
-
-    /// Schedules a new secret if one is needed: after revocations that no secret covers yet, or if
-    /// no peer has the latest secret.
-    pub(super) fn refresh_epoch(&mut self, now: Instant) {
-        if self.members.is_open() {
+    /// Uses or requests the latest secret, and schedules a new one if that is needed.
+    pub(super) fn review_network_key(&mut self, context: &Context<'_>) {
+        let members = &self.members;
+        if members.ledger.has_unsaved() || members.is_open() {
             // Anyone can get the secret of an open network, so a new one would exclude no machine.
             return;
         }
-        // Void revocations count, because they do for older nodes. But a demoted admin must not
-        // cause epochs with them.
-        let void = if self.epochs.named.is_empty() {
-            self.members.void_revocation_count()
-        } else {
-            0
-        };
-        let is_covered =
-            self.members.revocation_count() - void <= self.epochs.covered_revocations();
-        if is_covered && self.missing_epoch().is_none() {
-            self.epochs.named.clear();
+        let key = members.ledger.network_key();
+        let in_records = || members.importer.network_key(&members.ledger);
+        let latest = key
+            .map(|key| (key.epoch, key.commitment))
+            .or_else(in_records);
+
+        // A joiner has a later secret than the first entries that it receives.
+        let current = members.network.secrets.current().epoch();
+        let is_outdated = |epoch| epoch < current && !self.is_caught_up(None);
+        match latest.filter(|(epoch, it)| *it != self.commitment() && !is_outdated(*epoch)) {
+            Some((epoch, commitment)) => self.find_secret(epoch, commitment, context),
+            None => self.epochs.request = None,
         }
-        // If the latest record counts more revocations than there are, no member sends its secret,
-        // and further revocations do not cause a new one.
-        let is_overstated = self.members.revocation_count() < self.epochs.covered_revocations();
-        self.epochs.overstated = is_overstated.then(|| self.epochs.overstated.unwrap_or(now));
-        let since = [
-            self.epochs.request.as_ref().map(|request| request.since),
-            self.epochs.overstated,
-        ];
-        let lost = since
-            .into_iter()
-            .flatten()
-            .min()
-            .map(|since| since + SECRET_LOST_AFTER);
-        let at = match (self.is_admin() && self.epochs.pending.is_none(), is_covered) {
-            (false, _) => None,
-            (true, false) => Some(now + EPOCH_GRACE_PERIOD),
-            (true, true) => lost,
+        self.epochs.pending = None;
+        self.schedule_epoch(key.is_none_or(|key| key.is_exposed), context);
+    }
+
+    fn find_secret(&mut self, epoch: u32, commitment: Commitment, context: &Context<'_>) {
+        let network = self.members.id();
+        let mut known = self
+            .epochs
+            .pending
+            .iter()
+            .chain(self.members.network.secrets.all());
+        let secret = known
+            .find(|secret| Commitment::of(&network, secret) == commitment)
+            .cloned();
+        drop(known);
+
+        if let Some(secret) = secret {
+            self.use_secret(secret, context);
+            for peer in context.peers.connected() {
+                self.send_secret(peer.node, context);
+            }
+        } else if self
+            .epochs
+            .request
+            .as_ref()
+            .is_none_or(|it| it.commitment != commitment)
+        {
+            self.epochs.request = Some(SecretRequest {
+                epoch,
+                commitment,
+                since: context.now,
+                next: context.now + SECRET_REQUEST_DELAY,
+                pause: SECRET_REQUEST_DELAY,
+            });
+        }
+    }
+
+    /// Schedules a new secret if a removed machine may know the latest, or if no peer has it.
+    fn schedule_epoch(&mut self, is_exposed: bool, context: &Context<'_>) {
+        // Machines with version 0.2 would not learn it.
+        let may_rotate = self.is_admin()
+            && !self.upgrade.is_disabled
+            && self.old_members(context.peers).next().is_none();
+        let lost = self
+            .epochs
+            .request
+            .as_ref()
+            .map(|it| it.since + SECRET_LOST_AFTER);
+        let at = if is_exposed {
+            Some(context.now + EPOCH_GRACE_PERIOD)
+        } else {
+            lost
         };
-        let earliest = self.epochs.begun.map_or(now, |begun| begun + EPOCH_PAUSE);
-        let at = at.map(|at| at.max(earliest) + EPOCH_STAGGER * self.stagger());
-        self.epochs.due = match (self.epochs.due, at) {
-            (Some(due), Some(at)) => Some(due.min(at)),
-            (_, at) => at,
+
+        let at = at.filter(|_| may_rotate);
+        let at = at.map(|at| self.not_before_pause(at) + EPOCH_STAGGER * self.stagger());
+        self.epochs.due = match self.epochs.due {
+            Some(due) if is_exposed => at.map(|at| at.min(due)),
+            Some(_) | None => at,
         };
+    }
+
+    fn not_before_pause(&self, at: Instant) -> Instant {
+        self.epochs
+            .begun
+            .map_or(at, |begun| at.max(begun + EPOCH_PAUSE))
     }
 
     /// Number of admins with a lower id, up to [`EPOCH_STAGGER_STEPS_MAX`].
     pub(super) fn stagger(&self) -> u32 {
-        let own = self.members.own().claims().node;
         let before = self
             .members
-            .iter()
-            .filter(|claims| claims.roles.admin && claims.node < own)
-            .count();
-        u32::try_from(before)
-            .unwrap_or(EPOCH_STAGGER_STEPS_MAX)
-            .min(EPOCH_STAGGER_STEPS_MAX)
+            .admins()
+            .take_while(|it| *it < self.members.own_id());
+        before.take(EPOCH_STAGGER_STEPS_MAX as usize).count() as u32
     }
 
-    /// Schedules a new secret after we have revoked a node: now, or together with other recent
-    /// revocations.
-    pub(super) fn begin_epoch_soon(&mut self, now: Instant) {
-        let at = self
-            .epochs
-            .begun
-            .map_or(now, |begun| begun + EPOCH_PAUSE)
-            .max(now);
-        if self.epochs.pending.is_none() && !self.members.is_open() {
-            self.epochs.due = Some(self.epochs.due.map_or(at, |due| due.min(at)));
+    /// Lets the new secret follow our own removal at once, before the other admins act.
+    pub(super) fn hasten_epoch(&mut self, now: Instant) {
+        if self.epochs.due.is_some() {
+            self.epochs.due = Some(self.not_before_pause(now));
         }
     }
 
-    pub(super) fn run_epochs(&mut self, context: &mut Context<'_>, now: Instant) {
-        if self.epochs.due.take_if(|at| now >= *at).is_some() {
-            self.make_epoch(context, now);
+    pub(super) fn run_epochs(&mut self, context: &mut Context<'_>) {
+        if self.epochs.due.take_if(|at| context.now >= *at).is_some() {
+            self.make_epoch(context);
         }
         if self
             .epochs
             .request
             .as_ref()
-            .is_some_and(|request| now >= request.next)
+            .is_some_and(|it| context.now >= it.next)
         {
-            self.ask_for_secret(context, now);
+            self.ask_for_secret(context);
         }
     }
 
-    /// Creates a new secret and queues the write. The secret is not used before it is on disk.
-    fn make_epoch(&mut self, context: &mut Context<'_>, now: Instant) {
+    /// Creates a new secret. We use it when its entry is on disk. If we crash before the secret is
+    /// too, it counts as lost, and an admin creates another.
+    fn make_epoch(&mut self, context: &mut Context<'_>) {
         let current = self.members.network.secrets.current().epoch();
-        let number = current.max(self.latest_epoch()).saturating_add(1);
-        if u64::from(number) > epoch_max(context.system_s) {
-            // An admin has used the highest number that the clock allows. Another number becomes
-            // valid every second.
-            self.epochs.due = Some(now + PERSIST_RETRY);
-            return;
+        let missing = self.epochs.request.as_ref().map(|request| request.epoch);
+        let epoch = missing
+            .unwrap_or(0)
+            .max(current)
+            .checked_add(1)
+            .unwrap_or(1);
+
+        let secret = NetworkSecret::new(epoch, context.random.bytes());
+        let commitment = Commitment::of(&self.members.id(), &secret);
+        self.epochs.begun = Some(context.now);
+        if self
+            .decide(
+                Decision::NetworkKey { epoch, commitment },
+                Cause::Duty,
+                context,
+            )
+            .is_ok()
+        {
+            self.epochs.pending = Some(secret);
         }
-        self.members.review_void_revocations(context.registry);
-        let secret = NetworkSecret::new(number, context.random.bytes());
-        let epoch = Epoch {
-            number,
-            commitment: Commitment::of(&self.members.id(), &secret),
-            nodes: self
-                .epochs
-                .named
-                .iter()
-                .copied()
-                .filter(|node| self.members.is_former(node))
-                .collect(),
-            revocations: self.members.revocation_count(),
-        };
-        let mut network = self.members.network.clone();
-        network.secrets.replace(secret.clone(), context.network_s);
-        self.push(MembershipOutput::WriteFirst {
-            file: StateFile::Network,
-            bytes: network.encode(),
-        });
-        self.epochs.pending = Some(PendingEpoch {
-            ticket: None,
-            secret,
-            epoch,
-        });
     }
 
-    /// Handles the end of a write. If it contained a new secret, we use the secret and publish its
-    /// epoch.
-    pub(super) fn handle_epoch_written(
-        &mut self,
-        ticket: u64,
-        written: bool,
-        is_last_write: bool,
-        context: &Context<'_>,
-        now: Instant,
-    ) {
-        let Some(pending) = self
-            .epochs
-            .pending
-            .take_if(|pending| pending.ticket == Some(ticket))
-        else {
-            return;
-        };
-        let PendingEpoch { secret, epoch, .. } = pending;
-        let is_latest = self
-            .epochs
-            .latest
-            .as_ref()
-            .is_none_or(|latest| latest.number < epoch.number);
-        if !written || !is_latest || self.is_revoked {
-            // Another admin was faster, or the write has failed.
-            self.push(MembershipOutput::Write(StateFile::Network));
-            self.refresh_epoch(now);
-            let again = now + PERSIST_RETRY;
-            self.epochs.due = self.epochs.due.map(|due| due.max(again));
-            return;
-        }
-        self.use_secret(secret, context.network_s, now);
-        if !is_last_write {
-            self.push(MembershipOutput::Write(StateFile::Network));
-        }
-        let sequence = epoch.number.into();
-        let content = Box::new(Content::Epoch {
-            epoch,
-            by: Box::new(self.members.own().clone()),
-        });
-        self.push(MembershipOutput::Put { content, sequence });
-        // The record of the epoch decides which peers may have the secret.
-        self.push(MembershipOutput::Continue(Step::BroadcastSecret));
-    }
-
-    /// Starts to use a secret.
-    fn use_secret(&mut self, secret: NetworkSecret, unix_s: u64, now: Instant) {
+    fn use_secret(&mut self, secret: NetworkSecret, context: &Context<'_>) {
         let number = secret.epoch();
-        self.members.network.secrets.replace(secret, unix_s);
-        self.epochs.begun = Some(now);
+        self.members
+            .network
+            .secrets
+            .replace(secret, context.system_s);
+        self.epochs.begun = Some(context.now);
+        self.epochs.request = None;
+
+        self.push(MembershipOutput::Write(StateFile::Network));
         self.push(MembershipOutput::SecretsChanged);
         self.push(MembershipOutput::Event(Event::Epoch(number)));
     }
 
-    /// Whether a peer may have the secret: only a member in good standing that is not named in the
-    /// latest epoch. If that epoch's author knew more revocations than we do, the peer may be one
-    /// of the revoked nodes, so the answer is no.
-    fn may_have_secret(&self, node: &NodeId, context: &Context<'_>) -> bool {
-        if self.members.revocation_count() < self.epochs.covered_revocations() {
-            return false;
-        }
-        // An admin cannot revoke another admin, so naming one has no effect.
-        let is_admin = self.members.is_admin(node);
-        let is_named = !is_admin
-            && self
-                .epochs
-                .latest
-                .as_ref()
-                .is_some_and(|epoch| epoch.nodes.contains(node));
-        let is_accepted = |chain| {
-            self.refusal(chain, context.network_s, context.system_s)
-                .is_none()
-        };
-        !is_named && self.members.chain(node).is_some_and(is_accepted)
-    }
-
-    /// Sends the secret to all connected peers that may have it.
-    pub(super) fn broadcast_secret(&mut self, context: &Context<'_>, now: Instant) {
-        for peer in context.peers.connected() {
-            self.send_secret(peer.node, context, now);
-        }
-    }
-
-    fn send_secret(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
+    /// Sends the secret to a peer that is a member. We may have the secret of a later epoch than
+    /// our ledger, and then lack the removals before it.
+    fn send_secret(&mut self, node: NodeId, context: &Context<'_>) {
+        let now = context.now;
         self.epochs
             .sent_at
             .retain(|_, at| now < *at + SECRET_SEND_PAUSE);
-        let is_peer = context.peers.contains_key(&node);
-        if !is_peer
-            || self.epochs.sent_at.contains_key(&node)
-            || !self.may_have_secret(&node, context)
-        {
+        let key = self.members.ledger.network_key();
+        let may_send = self.members.credentials(&node).is_some()
+            && key.is_none_or(|key| key.commitment == self.commitment())
+            && !self.members.lacks_ledger();
+        if !may_send || self.epochs.sent_at.insert(node, now).is_some() {
             return;
         }
-        self.epochs.sent_at.insert(node, now);
+
         let current = self.members.network.secrets.current();
-        let secret = (*current.bytes()).into();
         let message = Message::Epoch(EpochMessage::Secret {
             epoch: current.epoch(),
-            secret,
+            secret: (*current.bytes()).into(),
         });
         self.push(MembershipOutput::SendSecret { to: node, message });
     }
 
-    /// Handles a new session. If the peer's handshake used an earlier secret, it gets the latest
-    /// record and then the secret.
-    pub(crate) fn handle_session(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
-        // The peer's clock may have changed the network time, which decides when invites are
-        // forgotten.
-        self.members.needs_review = true;
+    /// Handles a new session.
+    pub(crate) fn handle_session(&mut self, node: NodeId, context: &Context<'_>) {
         if let Some(request) = &mut self.epochs.request {
-            request.next = request.next.min(now + SECRET_REQUEST_DELAY);
+            request.next = request.next.min(context.now + SECRET_REQUEST_DELAY);
         }
-        let current = self.members.network.secrets.current();
+        if self.members.is_admin(&node) {
+            self.ask_for_credential(context);
+        }
+
+        // A node with version 0.2 accepts a secret only after the record of its epoch.
         let shown = context.peers.get(&node).and_then(|peer| peer.epoch);
-        let is_behind = shown.is_some_and(|epoch| epoch < current.epoch());
-        if !is_behind || self.missing_epoch().is_some() || !self.may_have_secret(&node, context) {
-            return;
-        }
+        let current = self.members.network.secrets.current().epoch();
         let own = self.commitment().to_string();
-        let record = context
-            .registry
-            .of_kind(Kind::Epoch)
-            .find(|record| record.body().name == own);
-        if let Some(record) = record {
-            self.push(MembershipOutput::SendRecord {
-                to: node,
-                record: Box::new(record.clone()),
-            });
-            self.send_secret(node, context, now);
+        let mut records = context.registry.of_kind(Kind::Epoch);
+        if shown.is_some_and(|epoch| epoch < current)
+            && let Some(record) = records.find(|record| record.body().name == own)
+        {
+            let record = Box::new(record.clone());
+            self.push(MembershipOutput::SendRecord { to: node, record });
+            self.send_secret(node, context);
         }
     }
 
-    fn ask_for_secret(&mut self, context: &mut Context<'_>, now: Instant) {
-        if self.is_revoked {
-            self.epochs.request = None;
-            return;
-        }
+    fn ask_for_secret(&mut self, context: &mut Context<'_>) {
         let peers: Vec<NodeId> = context.peers.connected().map(|peer| peer.node).collect();
         let asked = context.random.some_of(peers, SECRET_REQUEST_FANOUT);
+        self.epochs.request.take_if(|_| self.is_revoked);
         let Some(request) = &mut self.epochs.request else {
             return;
         };
-        request.next = now + request.pause;
+
+        request.next = context.now + request.pause;
         request.pause = (request.pause * 2).min(SECRET_REQUEST_DELAY_MAX);
-        let message = Message::Epoch(EpochMessage::Ask {
-            commitment: request.commitment,
-        });
         if asked.is_empty() {
             // A secret does not count as withheld while no peer is connected.
-            request.since = now;
+            request.since = context.now;
         }
+
+        let commitment = request.commitment;
         for node in asked {
-            self.send(node, message.clone());
+            self.send(node, Message::Epoch(EpochMessage::Ask { commitment }));
         }
-        self.refresh_epoch(now);
+        self.review_network_key(context);
     }
 
     /// Handles a peer's request for the secret, or its answer to ours.
@@ -437,27 +302,26 @@ impl Membership {
         node: NodeId,
         message: EpochMessage,
         context: &Context<'_>,
-        now: Instant,
     ) {
         match message {
-            EpochMessage::Ask { commitment } => {
-                if commitment == self.commitment() {
-                    self.send_secret(node, context, now);
-                }
+            EpochMessage::Ask { commitment } if commitment == self.commitment() => {
+                self.send_secret(node, context);
             }
+            EpochMessage::Ask { .. } => {}
             EpochMessage::Secret { epoch, secret } => {
                 let secret = NetworkSecret::new(epoch, secret.into());
                 let commitment = Commitment::of(&self.members.id(), &secret);
                 if self
-                    .missing_epoch()
-                    .is_some_and(|missing| missing.commitment == commitment)
+                    .epochs
+                    .request
+                    .as_ref()
+                    .is_some_and(|it| it.commitment == commitment)
                 {
-                    self.use_secret(secret, context.network_s, now);
-                    self.push(MembershipOutput::Write(StateFile::Network));
-                    self.handle_epoch_records(context, now);
-                } else if secret.bytes() != self.members.network.secrets.current().bytes() {
-                    // The secret is wrong, or its record has not arrived yet. In that case we
-                    // request it again.
+                    self.use_secret(secret, context);
+                    self.review_network_key(context);
+                } else if commitment != self.commitment() {
+                    // The secret is wrong, or its entry has not arrived yet. In that case we
+                    // request it later.
                     self.count_drop(DropReason::Control);
                 }
             }

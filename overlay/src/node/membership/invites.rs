@@ -1,63 +1,30 @@
 //! Issues invites, and reserves the names and addresses that they promise.
 
 use super::{Context, Membership, MembershipOutput};
-use crate::limits::{DELEGATED_LENGTH_MAX, INVITE_LIFE_MAX, INVITE_MEMORY_S, INVITES_MAX};
-use crate::log;
-use crate::members::{KnownInvite, Members};
+use crate::limits::{
+    DELEGATED_LENGTH_MAX, INVITE_LIFE_MAX, INVITE_MEMORY_S, INVITES_MAX, ROOT_KEY_LOAN_FOR_INVITE,
+};
+use crate::members::Members;
 use crate::node::naming::Naming;
 use crate::node::{CommandError, InviteRequest};
 use crate::state::{IssuedInvite, StateFile};
+use ledger::{Cause, Decision, Keys};
 use routing::Taken;
 use routing::range::{AddressError, allocate_ipv4, allocate_scattered_ipv4};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
-use wire::credential::{CLOCK_SKEW_S, Claims, SERVICES_MAX, TAGS_MAX};
-use wire::invite::{InviteRole, Terms, USES_MAX};
-use wire::{Invite, InviteId, Name, NodeId};
-
-impl IssuedInvite {
-    /// Seconds until the invite expires, by this machine's own clock.
-    pub(super) fn seconds_left(&self, system_s: u64) -> u64 {
-        if self.is_from_the_future(system_s) {
-            0
-        } else {
-            self.expires_s.saturating_sub(system_s)
-        }
-    }
-
-    /// Whether the invite would outlast every valid one: the clock was set back since it was
-    /// issued.
-    fn is_from_the_future(&self, system_s: u64) -> bool {
-        self.expires_s.saturating_sub(system_s) > INVITE_LIFE_MAX.as_secs() + CLOCK_SKEW_S
-    }
-}
+use wire::credential::{Claims, LeasedInvite, SERVICES_MAX, TAGS_MAX};
+use wire::invite::{InviteProof, InviteRole, Terms, USES_MAX};
+use wire::{EntryId, Invite, InviteId, InviteKey, Name, NodeId};
 
 impl Membership {
     /// Whether another machine may join with one of our invites.
     pub(super) fn is_open(&self, issued: &IssuedInvite, system_s: u64) -> bool {
-        let is_over = |known: &KnownInvite| known.closed_s.is_some() || known.is_used_up();
-        issued.used_by.is_none()
-            && issued.is_cancelled.is_none()
-            && issued.seconds_left(system_s) > 0
-            && !self.members.invite(&issued.id).is_some_and(is_over)
+        let invite = self.members.invite(&issued.id);
+        invite.is_some_and(|invite| self.members.is_usable(invite, system_s))
     }
 
-    /// Ends the invites that were issued while the clock was fast, because they would become valid
-    /// when their date approaches. If the clock is now earlier than our own credential, it is more
-    /// likely to be wrong than they are.
-    pub(super) fn end_future_invites(&mut self, system_s: u64) {
-        let mut future = self
-            .invites
-            .iter_mut()
-            .filter(|issued| issued.is_from_the_future(system_s))
-            .peekable();
-        if future.peek().is_some() && system_s >= self.members.own().claims().not_before_s {
-            future.for_each(|issued| issued.expires_s = system_s);
-            self.push(MembershipOutput::Write(StateFile::Invites));
-        }
-    }
-
-    /// Creates an invite, and writes the state file.
+    /// Creates an invite: an entry with its terms, and its secret in a state file.
     pub(crate) fn invite(
         &mut self,
         request: &InviteRequest,
@@ -65,11 +32,15 @@ impl Membership {
     ) -> Result<Invite, CommandError> {
         self.must_be_admin()?;
         let (replaces, role) = self.replaced(request, context)?;
-        if role == InviteRole::Admin && self.members.network.root.is_none() {
+        if role == InviteRole::Admin && self.root_key().is_err() {
             return Err(CommandError::NotRoot);
         }
         if role == InviteRole::Admin && request.is_ephemeral {
             return Err(CommandError::EphemeralAdmin);
+        }
+        let needs_loan = role == InviteRole::Admin && self.members.network.root.is_none();
+        if needs_loan && request.life > ROOT_KEY_LOAN_FOR_INVITE {
+            return Err(CommandError::LoanTooLong);
         }
         if request.life < Duration::from_secs(1) || request.life > INVITE_LIFE_MAX {
             return Err(CommandError::Expiry);
@@ -88,7 +59,7 @@ impl Membership {
             self.must_be_free(name, context)?;
         }
         self.check_delegation(&request.services, context.naming)?;
-        self.check_tags(request, role, context)?;
+        self.check_tags(request, context)?;
         let requested = request
             .address
             .map(|address| self.requested_ipv4(address))
@@ -102,7 +73,7 @@ impl Membership {
         if self.invites.len() >= INVITES_MAX {
             return Err(CommandError::TooManyInvites);
         }
-        let issued = IssuedInvite {
+        let mut issued = IssuedInvite {
             id: InviteId(context.random.bytes()),
             secret: context.random.bytes().into(),
             expires_s: system_s + request.life.as_secs(),
@@ -117,13 +88,19 @@ impl Membership {
             is_ephemeral: request.is_ephemeral.then_some(true),
             uses: Some(request.uses.unwrap_or(0)).filter(|uses| *uses != 1),
             is_cancelled: None,
+            entry: None,
         };
+        if let Some(old) = replaces {
+            self.record(old, &self.command(), context)?;
+        }
+        issued.entry = Some(self.write_invite(self.terms_of(&issued), self.command(), context)?);
+        if needs_loan {
+            self.loans.keep_for(issued.id, context.now);
+        }
+
         self.invites.push(issued.clone());
         self.push(MembershipOutput::InvitesChanged);
         self.push(MembershipOutput::Write(StateFile::Invites));
-        self.push(MembershipOutput::Log(log::invites::invited(
-            &self.terms_of(&issued, context),
-        )));
         Ok(Invite {
             network: self.members.id(),
             network_name: self.members.network.name.clone(),
@@ -137,8 +114,42 @@ impl Membership {
         })
     }
 
+    pub(super) fn terms_of(&self, issued: &IssuedInvite) -> Terms {
+        Terms {
+            id: issued.id,
+            key: InviteKey::of_secret(&issued.secret),
+            expires_s: issued.expires_s,
+            role: issued.role,
+            uses: issued.limit(),
+            is_ephemeral: issued.is_ephemeral.is_some(),
+            name: issued.name.clone(),
+            ipv4: issued.ipv4,
+            tags: issued.tags.clone().unwrap_or_default(),
+            services: issued.services.clone().unwrap_or_default(),
+            replaces: issued.replaces,
+            epoch: None,
+            commitment: None,
+            policy_number: self.members.network.policy_number,
+        }
+    }
+
+    pub(super) fn write_invite(
+        &mut self,
+        terms: Terms,
+        cause: Cause,
+        context: &Context<'_>,
+    ) -> Result<EntryId, CommandError> {
+        let signed = terms.sign(&self.members.id(), &context.identity.signing);
+        self.decide(
+            Decision::Invite(signed.bytes().to_vec().into()),
+            cause,
+            context,
+        )
+    }
+
     pub(crate) fn forget_invite(&mut self, id: &InviteId) {
         self.invites.retain(|invite| invite.id != *id);
+        self.loans.end_for(id);
     }
 
     /// The node that an invite replaces, if any, and the role that the invite grants.
@@ -150,15 +161,20 @@ impl Membership {
         let Some(selector) = &request.replaces else {
             return Ok((None, request.role));
         };
-        // Accept a node that has left by itself: a thief with copied keys could have made it leave.
-        let selected = self.select_or_departed(selector, context.naming, |_| true)?;
+        let selected = self.select(selector, context.naming).or_else(|error| {
+            let has_keys = |node: &NodeId| {
+                let machine = self.members.ledger.machine_of(node);
+                machine.is_some_and(|machine| machine.keys.node == *node)
+            };
+            self.select_outsider(selector, has_keys)?.ok_or(error)
+        })?;
         if selected.node == context.identity.node() {
             return Err(CommandError::Oneself(selected.name));
         }
         if self.members.is_public(&selected.node) {
             return Err(CommandError::Public(selected.name));
         }
-        let role = if self.members.has_admin_role(&selected.node) {
+        let role = if self.needs_end(&selected.node) {
             InviteRole::Admin
         } else {
             InviteRole::Member
@@ -166,32 +182,32 @@ impl Membership {
         Ok((Some(selected.node), role))
     }
 
-    /// Checks that the tags fit into the joiner's credential, by signing a similar one for this
-    /// node.
+    /// Checks the number of tags, and that they fit into a lease.
     fn check_tags(
         &self,
         request: &InviteRequest,
-        role: InviteRole,
-        context: &Context<'_>,
+        context: &mut Context<'_>,
     ) -> Result<(), CommandError> {
-        match request.tags.len() {
-            0 => return Ok(()),
-            1..=TAGS_MAX => {}
-            _ => return Err(CommandError::TooManyTags),
+        if request.tags.len() > TAGS_MAX {
+            return Err(CommandError::TooManyTags);
         }
+        if !request.is_ephemeral || request.uses.is_some() {
+            return Ok(());
+        }
+
         let own = self.members.own();
-        let tags = request.tags.clone();
-        let services = request.services.clone();
-        let mut claims = Claims {
-            tags,
-            services,
-            prefixes: vec![],
-            former_name: None,
-            ..own.claims().clone()
+        let keys = Keys::of(self.members.credential());
+        let proof = InviteProof::of_secret(&[0; 16], &own.network, &own.node, &own.noise_key);
+        let claims = Claims {
+            tags: request.tags.clone(),
+            services: request.services.clone(),
+            invite: Some(LeasedInvite {
+                entry: EntryId([0; 32]),
+                proof,
+            }),
+            ..self.new_claims(keys, own.name.clone(), own.ipv4.addr(), context)
         };
-        claims.name = request.name.clone().unwrap_or(claims.name);
-        claims.roles.admin = role == InviteRole::Admin;
-        self.sign_claims(claims, own.binding(), context).map(drop)
+        self.sign_claims(claims, keys.binding, context).map(drop)
     }
 
     pub(crate) fn check_delegation(
@@ -223,9 +239,7 @@ impl Membership {
         name: &Name,
         context: &Context<'_>,
     ) -> Result<(), CommandError> {
-        context
-            .naming
-            .must_be_free(name, &self.members, &self.invites)
+        context.naming.must_be_free(name, &self.members)
     }
 
     pub(crate) fn requested_ipv4(&self, address: IpAddr) -> Result<Ipv4Addr, CommandError> {
@@ -242,11 +256,14 @@ impl Membership {
         requested: Option<Ipv4Addr>,
         own: Option<&InviteId>,
     ) -> Result<Ipv4Addr, AddressError> {
-        allocate_ipv4(
-            self.members.range(),
-            &taken(&self.members, &self.invites, own),
-            requested,
-        )
+        allocate_ipv4(self.members.range(), &self.taken(own), requested)
+    }
+
+    /// Like [`taken`], with the addresses that we have just given to joiners.
+    pub(super) fn taken(&self, own: Option<&InviteId>) -> Taken {
+        let mut taken = taken(&self.members, own);
+        taken.addresses.extend(self.offers.addresses());
+        taken
     }
 
     /// A free address for a member. An ephemeral member's is rarely reused soon, so it can usually
@@ -256,24 +273,22 @@ impl Membership {
         is_ephemeral: bool,
         context: &mut Context<'_>,
     ) -> Result<Ipv4Addr, AddressError> {
-        if !is_ephemeral {
+        // An admin with version 0.2 does not know our newcomers, and takes the lowest free address.
+        let has_old_admin = || self.old_members(context.peers).any(|it| it.roles.admin);
+        if !is_ephemeral && !has_old_admin() {
             return self.free_address(None, None);
         }
         allocate_scattered_ipv4(
             self.members.range(),
-            &taken(&self.members, &self.invites, None),
+            &self.taken(None),
             context.random.u32(),
         )
     }
 }
 
 /// Addresses in use, and those reserved by open invites other than `own`.
-pub(crate) fn taken(members: &Members, invites: &[IssuedInvite], own: Option<&InviteId>) -> Taken {
+pub(crate) fn taken(members: &Members, own: Option<&InviteId>) -> Taken {
     let mut taken = members.taken();
-    let unpublished = unpublished(members, invites).filter(|invite| Some(&invite.id) != own);
-    taken
-        .addresses
-        .extend(unpublished.filter_map(IssuedInvite::address));
     taken
         .addresses
         .extend(members.promises(own).filter_map(Terms::address));
@@ -281,20 +296,8 @@ pub(crate) fn taken(members: &Members, invites: &[IssuedInvite], own: Option<&In
 }
 
 /// Whether an open invite reserves a name.
-pub(crate) fn is_promised(name: &Name, members: &Members, invites: &[IssuedInvite]) -> bool {
-    unpublished(members, invites).any(|invite| invite.name.as_ref() == Some(name))
-        || members
-            .promises(None)
-            .any(|terms| terms.name.as_ref() == Some(name))
-}
-
-/// Our unused invites that have no record.
-fn unpublished<'a>(
-    members: &'a Members,
-    invites: &'a [IssuedInvite],
-) -> impl Iterator<Item = &'a IssuedInvite> {
-    let unused = invites
-        .iter()
-        .filter(|invite| invite.used_by.is_none() && invite.is_cancelled.is_none());
-    unused.filter(|invite| members.invite(&invite.id).is_none())
+pub(crate) fn is_promised(name: &Name, members: &Members) -> bool {
+    members
+        .promises(None)
+        .any(|terms| terms.name.as_ref() == Some(name))
 }

@@ -7,34 +7,32 @@
 //! third; from another address, or too late, the third does not verify. Thus an attacker cannot
 //! exhaust any table, and a forged address receives only the short second message.
 //!
-//! A use counts in memory at once, so that a second joiner at the same moment is refused. The
-//! answer is sent only when the use is on disk, and the same joiner gets it again if it asks again.
-//! The issuer of an invite for one machine marks it in the file of its invites, and removes the
-//! mark if the write fails. All other uses are published at once, and written with the records. If
-//! a member relays the enrolment (`enrolment_relay`), only the address for the answers differs.
+//! An admission applies at once, so that a second joiner at the same moment is refused. The answer is
+//! sent only when its entry is on disk, and the same joiner gets another if it asks again. If a member
+//! relays the enrolment (`enrolment_relay`), only the address for the answers differs.
 
 use super::enrolment_relay::JoinerPath;
-use super::provisional::Decision;
+use super::provisional::Outcome;
+use super::redemption::Applicant;
 use super::{Context, Membership, MembershipOutput};
 use crate::answer::seal_answer;
 use crate::limits::{ENROLMENT_LIFE, ENROLMENTS_PER_SECOND};
-use crate::members::KnownInvite;
+use crate::members::seconds_left;
 use crate::node::Event;
 use crate::noise::{Handshake, Noise, RawKeys};
 use crate::random::Random;
-use crate::state::{self, IssuedInvite, StateFile};
+use crate::state::IssuedInvite;
+use ledger::Keys;
 use nat::Remote;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Instant;
 use wire::control::Message;
 use wire::datagram::{Enrolment, write_enrolment};
 use wire::enrolment::{
-    ANSWER_LENGTH_MAX, Answer, Contact, EnrolmentRefusal, FIRST_LENGTH, Request, Routing,
-    SignedRequest,
+    ANSWER_LENGTH_MAX, Answer, Contact, EnrolmentRefusal, FIRST_LENGTH, Request, SignedRequest,
 };
-use wire::invite::Terms;
+use wire::invite::InviteProof;
 use wire::open::LINK_ID;
-use wire::record::InviteFact;
 use wire::{Chain, InviteId, NodeId, NoisePublicKey, cbor, mac};
 use zeroize::Zeroizing;
 
@@ -72,22 +70,10 @@ impl IssuerState {
             .retain(|(since, _)| now < *since + ENROLMENT_LIFE * 2);
     }
 
-    /// Whether we have just admitted a machine with an invite.
-    pub(super) fn has_admitted(&self, invite: &InviteId, node: &NodeId) -> bool {
-        self.used
-            .iter()
-            .any(|used| (used.invite, used.node) == (*invite, *node))
-    }
-
-    /// Notes the ticket of the write that the latest joiner waits for.
-    pub(super) fn handle_ticket(&mut self, ticket: u64) {
-        for waiting in self
-            .used
-            .iter_mut()
-            .filter_map(|used| used.waiting.as_mut())
-        {
-            waiting.ticket.get_or_insert(ticket);
-        }
+    /// The machines that we have just admitted with an invite.
+    pub(super) fn admitted_with(&self, invite: &InviteId) -> impl Iterator<Item = NodeId> {
+        let used = self.used.iter().filter(move |used| used.invite == *invite);
+        used.map(|used| used.node)
     }
 }
 
@@ -97,15 +83,15 @@ pub(super) struct UsedInvite {
     node: NodeId,
     /// When it can be forgotten, unless the joiner is still waiting.
     until: Instant,
-    /// The joiner that waits for its answer, while the mark is being written.
+    /// The joiner that waits for its answer, while its admission is being written.
     waiting: Option<Waiting>,
 }
 
 struct Waiting {
-    /// The ticket of the write; `None` until it is queued.
-    ticket: Option<u64>,
     requester: Requester,
     chain: Box<Chain>,
+    /// Whether the joiner has had no answer yet.
+    is_first: bool,
 }
 
 /// A joiner that has proved the invite, its keys and its address, and therefore gets an answer.
@@ -146,7 +132,9 @@ impl Membership {
         // Holders of used and expired invites get an answer too, but from a separate budget.
         let is_open = match self.issued(&message.invite) {
             Some(issued) => self.is_open(issued, context.system_s),
-            None => self.answerable(&message.invite)?.is_open(context.network_s),
+            None => self
+                .members
+                .is_usable(self.answerable(&message.invite)?, context.system_s),
         };
         if !context
             .limiter
@@ -156,7 +144,7 @@ impl Membership {
         }
         match message.stage {
             1 => self.begin_enrolment(message, way, context, now),
-            3 => self.consume_request(message, way, context, now),
+            3 => self.consume_request(message, way, context),
             _ => None,
         }
     }
@@ -207,11 +195,12 @@ impl Membership {
         ephemeral[16..].copy_from_slice(&half(b"2"));
         let mut handshake = noise.responder(&mut Random::new(ephemeral));
         handshake.read(first).ok()?;
+        let own = context.identity.node();
         let payload = match secret {
             // The secret of a link is public, so we prove that we are an admin.
-            Some(_) if message.invite == LINK_ID => self.members.own().encode(),
+            Some(_) if message.invite == LINK_ID => self.members.admin_credential(own)?.encode(),
             Some(_) => vec![],
-            None => context.identity.node().0.to_vec(),
+            None => own.0.to_vec(),
         };
         let second = handshake.write(&payload).ok()?;
         Some((handshake, second))
@@ -227,7 +216,7 @@ impl Membership {
         let own = self
             .secret_of(invite)
             .map(|secret| wire::invite::mac_key(&secret));
-        own.or_else(|| self.answerable(invite)?.mac_key)
+        own.or_else(|| self.mac_keys.get(&self.answerable(invite)?.entry).copied())
     }
 
     pub(super) fn begin_enrolment(
@@ -294,142 +283,183 @@ impl Membership {
         message: &Enrolment<'_>,
         way: JoinerPath,
         context: &mut Context<'_>,
-        now: Instant,
     ) -> Option<()> {
         let (requester, payload) = self.read_third(message, way, context)?;
-        let terms = self.terms(&message.invite, context)?;
-        let (request, shown) = self.verify_request(&terms, &payload, &requester.noise_key)?;
-        let decision = if self.may_redeem(&terms.id, context) {
-            let chain = self.redeem(&terms, &request, requester.noise_key, context);
-            chain.map(|chain| Decision::Admit(Box::new(chain)))
-        } else {
-            self.admit_provisionally(&terms, &request, shown, context, now)
+        let joiner = self.verify_request(&message.invite, &payload, requester.noise_key)?;
+
+        let outcome = match self.members.invite(&message.invite).cloned() {
+            Some(invite) if self.is_admin() => {
+                let redeem = |this: &mut Self| this.redeem(&invite, &joiner, context);
+                let chain = self.with_loan_for(&message.invite, redeem);
+                chain.map(|chain| Outcome::Admit(Box::new(chain)))
+            }
+            Some(invite) => self.admit_provisionally(&invite, &joiner, context),
+            None => Err(refusal_without_entry(
+                self.issued(&message.invite)?,
+                context.system_s,
+            )),
         };
-        let is_old_joiner = Routing::of(message.conversation, message.body).is_none();
-        let answer = match decision {
-            Ok(Decision::Admit(chain)) => {
-                self.admit(&terms, requester, chain, context, now);
+
+        let answer = match outcome {
+            Ok(Outcome::Admit(chain)) => {
+                self.admit(requester, chain, context);
                 return Some(());
             }
-            Ok(Decision::Offer(offer)) => Answer::Offered { offer },
-            Err(EnrolmentRefusal::Cancelled) if is_old_joiner => Answer::Refused {
-                refusal: EnrolmentRefusal::Expired,
-            },
+            Ok(Outcome::Offer(offer)) => Answer::Offered { offer },
             Err(refusal) => Answer::Refused { refusal },
         };
         self.send_answer(&requester, &answer, context);
         Some(())
     }
 
-    /// The request in a third message, and the joiner's provisional chain if it shows one. `None`
-    /// unless it proves the joiner's keys and the invite. The handshake proves an invite of our
-    /// own.
+    /// The joiner that has sent a third message; `None` unless that proves its keys and the invite.
+    /// The handshake proves an invite of our own.
     fn verify_request(
         &self,
-        terms: &Terms,
+        id: &InviteId,
         payload: &[u8],
-        noise_key: &NoisePublicKey,
-    ) -> Option<(Request, Option<Chain>)> {
+        noise_key: NoisePublicKey,
+    ) -> Option<Applicant> {
         let network = self.members.id();
-        let (request, shown) = if self.issued(&terms.id).is_some() {
-            (cbor::decode(payload).ok()?, None)
-        } else {
-            let SignedRequest {
+        let SignedRequest {
+            request,
+            proof,
+            chain,
+        } = if let Some(issued) = self.issued(id) {
+            let request: Request = cbor::decode(payload).ok()?;
+            let proof = InviteProof::of_secret(&issued.secret, &network, &request.node, &noise_key);
+            SignedRequest {
                 request,
                 proof,
-                chain,
-            } = cbor::decode(payload).ok()?;
-            proof
-                .verify(&terms.key, &network, &request.node, noise_key)
+                chain: None,
+            }
+        } else {
+            let signed: SignedRequest = cbor::decode(payload).ok()?;
+            let key = self.answerable(id)?.terms().key;
+            signed
+                .proof
+                .verify(&key, &network, &signed.request.node, &noise_key)
                 .ok()?;
-            (request, chain)
+            signed
         };
         request
             .binding
-            .verify(&network, &request.node, noise_key)
+            .verify(&network, &request.node, &noise_key)
             .ok()?;
-        let is_for_request = |chain: &Chain| {
-            (chain.claims().node, chain.claims().noise_key) == (request.node, *noise_key)
-                && self
-                    .members
-                    .invite_of(chain)
-                    .is_some_and(|invite| invite.terms().id == terms.id)
-                && !chain.is_departure()
+
+        let keys = Keys {
+            node: request.node,
+            noise_key,
+            binding: request.binding,
         };
-        let shown = shown
-            .and_then(|bytes| Chain::verify(&bytes, &network).ok())
-            .filter(is_for_request);
-        Some((request, shown))
+        let is_for_request = |chain: &Chain| {
+            let terms = self.answerable(id).map(ledger::Invite::terms);
+            Keys::of(chain) == keys && chain.terms() == terms && !chain.is_departure()
+        };
+        let shown = chain.and_then(|bytes| Chain::verify(&bytes, &network).ok());
+        Some(Applicant {
+            request,
+            keys,
+            proof,
+            shown: shown.filter(is_for_request),
+        })
     }
 
-    /// Notes a use, and answers the joiner as soon as that is on disk.
-    fn admit(
-        &mut self,
-        terms: &Terms,
-        requester: Requester,
-        chain: Box<Chain>,
-        context: &mut Context<'_>,
-        now: Instant,
-    ) {
-        let invite = terms.id;
-        let node = chain.claims().node;
-        let is_same = |used: &UsedInvite| (used.invite, used.node) == (invite, node);
-        let recent = self.issuer_state.used.iter_mut().find(|used| is_same(used));
-        if let Some(waiting) = recent.and_then(|used| used.waiting.as_mut()) {
-            // The same machine has asked again: answer only its latest attempt.
-            *waiting = Waiting {
-                ticket: waiting.ticket,
-                requester,
-                chain,
-            };
-            return;
-        }
-        let is_on_disk = self.issuer_state.has_admitted(&invite, &node)
-            || self
-                .issued(&invite)
-                .is_some_and(|issued| issued.used_by == Some(node));
-        let waiting = if is_on_disk {
-            self.welcome(terms, &chain, requester.way, context);
-            let answer = self.admission(terms, &chain, requester.way, context);
-            self.send_answer(&requester, &answer, context);
-            None
-        } else if let Some(issued) = self.journal(&invite) {
-            issued.used_by = Some(node);
-            issued.chain = Some(chain.encode().into());
-            self.push(MembershipOutput::InvitesChanged);
-            let bytes = state::encode(&self.invites);
-            self.push(MembershipOutput::WriteFirst {
-                file: StateFile::Invites,
-                bytes,
-            });
-            Some(Waiting {
-                ticket: None,
-                requester,
-                chain,
-            })
-        } else {
-            self.welcome(terms, &chain, requester.way, context);
-            self.push(MembershipOutput::WriteRecordsFirst);
-            Some(Waiting {
-                ticket: None,
-                requester,
-                chain,
-            })
-        };
-        self.issuer_state.used.retain(|used| !is_same(used));
-        self.issuer_state.used.push(UsedInvite {
+    /// Answers a joiner as soon as its admission is on disk.
+    fn admit(&mut self, requester: Requester, chain: Box<Chain>, context: &mut Context<'_>) {
+        let (invite, node) = (requester.invite, chain.claims().node);
+        let used = &mut self.issuer_state.used;
+        let earlier = used
+            .extract_if(.., |it| (it.invite, it.node) == (invite, node))
+            .last();
+
+        // If the same machine has asked again, only its latest attempt is answered.
+        used.push(UsedInvite {
             invite,
             node,
-            until: now + ENROLMENT_LIFE,
-            waiting,
+            until: context.now + ENROLMENT_LIFE,
+            waiting: Some(Waiting {
+                requester,
+                chain,
+                is_first: earlier.is_none_or(|it| it.waiting.is_some_and(|it| it.is_first)),
+            }),
         });
+        if !self.members.ledger.has_unsaved() {
+            self.answer_waiting_joiners(true, context);
+        }
     }
 
-    /// Our own invite with this id, if it is for one machine.
-    fn journal(&mut self, invite: &InviteId) -> Option<&mut IssuedInvite> {
-        self.invites
-            .iter_mut()
-            .find(|issued| issued.id == *invite && issued.limit() == Some(1))
+    /// Answers the joiners whose admissions were written, or taken back.
+    pub(super) fn answer_waiting_joiners(&mut self, is_written: bool, context: &mut Context<'_>) {
+        let used = self.issuer_state.used.iter_mut();
+        let all: Vec<Waiting> = used.filter_map(|used| used.waiting.take()).collect();
+
+        for Waiting {
+            requester,
+            chain,
+            is_first,
+        } in all
+        {
+            let node = chain.claims().node;
+            let answer = if is_written {
+                self.welcome(&chain, &requester, is_first, context)
+            } else {
+                self.issuer_state.used.retain(|used| used.node != node);
+                self.offers.release(&node);
+                let is_ours = self.issued(&requester.invite).is_some();
+                let refusal = if is_ours {
+                    EnrolmentRefusal::Unable
+                } else {
+                    EnrolmentRefusal::NeedsAdmin
+                };
+                Answer::Refused { refusal }
+            };
+            self.send_answer(&requester, &answer, context);
+        }
+    }
+
+    /// Expects the handshake of a machine that we have admitted, and returns the answer for it.
+    fn welcome(
+        &mut self,
+        chain: &Chain,
+        requester: &Requester,
+        is_first: bool,
+        context: &Context<'_>,
+    ) -> Answer {
+        let claims = chain.claims();
+        self.loans.end_for(&requester.invite);
+        if is_first {
+            self.push(MembershipOutput::Event(Event::Enrolled(
+                claims.node,
+                claims.name.clone(),
+            )));
+        }
+
+        // No lease would end an ephemeral peer that never comes.
+        if !claims.roles.is_ephemeral {
+            self.members.note_chain(chain.clone());
+            self.offers.release(&claims.node);
+            self.report_pending_join(chain, context);
+            self.push(MembershipOutput::Admitted {
+                node: claims.node,
+                noise_key: claims.noise_key,
+                candidate: match requester.way {
+                    JoinerPath::Direct(remote) => remote.candidate(),
+                    JoinerPath::Through { .. } => None,
+                },
+            });
+        }
+
+        if chain.is_provisional() {
+            self.provisional_answer(requester.way, context)
+        } else {
+            self.accepted(
+                chain,
+                self.relaying_members(context),
+                requester.way,
+                context,
+            )
+        }
     }
 
     pub(super) fn send_answer(
@@ -446,89 +476,6 @@ impl Membership {
             to.way,
             write_enrolment(4, &to.invite, to.conversation, &body, &key),
         );
-    }
-
-    /// Handles the result of a write. An enrolment that waits for it continues, or is rolled back.
-    pub(super) fn handle_invites_written(
-        &mut self,
-        ticket: u64,
-        written: bool,
-        context: &mut Context<'_>,
-        now: Instant,
-    ) {
-        let waiting = self.issuer_state.used.iter_mut().find_map(|used| {
-            let waiting = used
-                .waiting
-                .take_if(|waiting| waiting.ticket == Some(ticket))?;
-            used.until = now + ENROLMENT_LIFE;
-            Some(waiting)
-        });
-        let Some(Waiting {
-            requester, chain, ..
-        }) = waiting
-        else {
-            return;
-        };
-        let Requester { invite, way, .. } = requester;
-        let chain = self.members.best(&chain).clone();
-        let node = chain.claims().node;
-        let Some(terms) = self.terms(&invite, context) else {
-            return;
-        };
-        if !written {
-            self.issuer_state
-                .used
-                .retain(|used| (used.invite, used.node) != (invite, node));
-            self.remove_mark(&invite);
-            return self.send_answer(
-                &requester,
-                &Answer::Refused {
-                    refusal: self.inability(&terms),
-                },
-                context,
-            );
-        }
-        if self.journal(&invite).is_some() {
-            self.welcome(&terms, &chain, way, context);
-        }
-        self.push(MembershipOutput::Event(Event::Enrolled(
-            node,
-            chain.claims().name.clone(),
-        )));
-        let answer = self.admission(&terms, &chain, way, context);
-        self.send_answer(&requester, &answer, context);
-        // Revoke the replaced node only now: it may be the member that relays the answer.
-        if let Some(old) = terms.replaces.filter(|_| self.issued(&invite).is_some()) {
-            self.revoke_replaced(old, context);
-        }
-    }
-
-    fn remove_mark(&mut self, invite: &InviteId) {
-        let Some(issued) = self.journal(invite) else {
-            return;
-        };
-        issued.used_by = None;
-        issued.chain = None;
-        // Another write that contains the mark may have been queued in the meantime.
-        self.push(MembershipOutput::InvitesChanged);
-        self.push(MembershipOutput::Write(StateFile::Invites));
-    }
-
-    /// The answer to a joiner that we have admitted.
-    fn admission(
-        &self,
-        terms: &Terms,
-        chain: &Chain,
-        way: JoinerPath,
-        context: &Context<'_>,
-    ) -> Answer {
-        let is_final =
-            !chain.is_provisional() && (self.is_admin() || self.issued(&terms.id).is_some());
-        if is_final {
-            self.accepted(chain, self.relaying_members(context), way, context)
-        } else {
-            self.provisional_answer(terms, way, context)
-        }
     }
 
     /// The answer with a credential, and with as many contacts among `others` as fit.
@@ -554,67 +501,18 @@ impl Membership {
         }
         answer(&contacts)
     }
+}
 
-    /// Publishes a machine's credential and its use of an invite, and expects its handshake.
-    fn welcome(&mut self, terms: &Terms, chain: &Chain, way: JoinerPath, context: &Context<'_>) {
-        let claims = chain.claims();
-        let has_used = self.has_used(terms, &claims.node);
-        if terms.is_only_counted() && !has_used {
-            self.count_use(&terms.id);
-        }
-        // The others must know that the name and address are taken before the new node publishes
-        // its own records. A known credential is already published.
-        if !chain.is_provisional() {
-            // First, so that the log can name the invite.
-            self.record_use(&terms.id, claims.node, context);
-            if self.members.chain(&claims.node) != Some(chain) {
-                // If the machine asks again, its claims are those of the credential that it has got
-                // before.
-                let earlier = self.members.chain(&claims.node).filter(|_| has_used);
-                let signer = earlier.and_then(Chain::admin).map(|admin| admin.node);
-                let maker = self.members.invite(&terms.id).map(KnownInvite::maker);
-                self.publish_chain(chain.clone());
-                for admin in BTreeSet::from([signer, maker]).into_iter().flatten() {
-                    self.note_reliance(admin, claims, context);
-                }
-            }
-        } else if !terms.is_only_counted()
-            && self.members.best(chain) == chain
-            && self.members.chain(&claims.node) != Some(chain)
-        {
-            self.publish_fact(terms.id, InviteFact::Provisional(Box::new(chain.clone())));
-        }
-        if chain.is_provisional() && terms.is_ephemeral {
-            // No lease would end this peer if it never comes.
-            return;
-        }
-        let candidate = match way {
-            JoinerPath::Direct(remote) => remote.candidate(),
-            JoinerPath::Through { .. } => None,
-        };
-        self.push(MembershipOutput::Admitted {
-            node: claims.node,
-            noise_key: claims.noise_key,
-            candidate,
-        });
-    }
-
-    /// The credentials from used invites. An ephemeral member publishes its own for as long as it
-    /// runs.
-    pub(crate) fn issued_chains(&self) -> Vec<Chain> {
-        let network = self.members.id();
-        let chain = |issued: &IssuedInvite| Chain::verify(issued.chain.as_deref()?, &network).ok();
-        self.invites
-            .iter()
-            .filter_map(chain)
-            .filter(|chain| !chain.claims().roles.is_ephemeral)
-            .collect()
-    }
-
-    /// Publishes a credential from a used invite again, if its record was lost in a restart.
-    pub(crate) fn restore_issued(&mut self, chain: Chain) {
-        if self.members.chain(&chain.claims().node).is_none() {
-            self.publish_chain(chain);
-        }
+/// The refusal for one of our invites that has no entry: version 0.2 has used or cancelled it, or
+/// the entry is void or has not arrived.
+fn refusal_without_entry(issued: &IssuedInvite, system_s: u64) -> EnrolmentRefusal {
+    if issued.used_by.is_some() {
+        EnrolmentRefusal::Used
+    } else if issued.is_cancelled.is_some() {
+        EnrolmentRefusal::Cancelled
+    } else if seconds_left(issued.expires_s, system_s) == 0 {
+        EnrolmentRefusal::Expired
+    } else {
+        EnrolmentRefusal::Unable
     }
 }

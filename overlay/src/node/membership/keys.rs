@@ -1,56 +1,109 @@
-//! Key rotation: a machine gets new keys and keeps its name, addresses, subnets, service names and
-//! role.
+//! The root key, and the replacement of a machine's own keys.
 //!
 //! ```text
-//! with the root key   signs its successor itself ─▶ restarts as the successor ─▶ revokes its old id
-//! without             an admin's invite names it ─▶ joins with new keys ─▶ the admin revokes the old id
+//! with the root key   signs the entries for its successor ─▶ restarts as the successor, which stores them
+//! without             an admin's invite names it ─▶ joins with new keys ─▶ the admin revokes the old ones
 //! ```
 //!
 //! The old keys alone are not enough to obtain new ones, because a thief has them too.
 //!
-//! The network's root key can be printed, and recovered from these copies on another machine if the
-//! original is lost.
+//! The root key can be printed, restored from such a copy, and erased. A copy can also be *lent*: it
+//! is then in memory for one command, and never on disk.
 
-use super::{Context, Membership, MembershipOutput};
-use crate::identity::Identity;
-use crate::limits::CREDENTIAL_LIFE_S;
-use crate::members::serial;
-use crate::node::{CommandError, Selected};
-use crate::random::Random;
-use crate::state::{Network, StateFile};
+use std::time::Instant;
+
+use ed25519_dalek::SigningKey;
+use ledger::{Admission, Decision, Keys, Note, Statement};
 use registry::Registry;
-use wire::credential::{Claims, Roles};
 use wire::record::{Content, Key};
 use wire::recovery::SHARES;
-use wire::{Kind, Name, NodeId, NoisePublicKey, RecoveryKey};
+use wire::{InviteId, Kind, Name, NodeId, RecoveryKey};
+
+use super::roles::appointment;
+use super::{Context, Membership, MembershipOutput};
+use crate::identity::Identity;
+use crate::limits::{ROOT_KEY_LOAN, ROOT_KEY_LOAN_FOR_INVITE};
+use crate::node::{CommandError, Selected};
+use crate::state::{Network, StateFile};
+
+/// The root key, while it is lent.
+#[derive(Default)]
+pub(super) struct Loans {
+    /// For any command, until this time.
+    general: Option<(SigningKey, Instant)>,
+    /// Only for the machines that join with these invites.
+    for_invites: Vec<(InviteId, SigningKey, Instant)>,
+}
+
+impl Loans {
+    pub(super) fn forget(&mut self, now: Instant) {
+        self.general.take_if(|(_, until)| now >= *until);
+        self.for_invites.retain(|(.., until)| now < *until);
+    }
+
+    /// Keeps the lent key, if there is one, for the machine that joins with an invite.
+    pub(super) fn keep_for(&mut self, invite: InviteId, now: Instant) {
+        let key = self.general.as_ref().map(|(key, _)| key.clone());
+        let until = now + ROOT_KEY_LOAN_FOR_INVITE;
+        self.for_invites.extend(key.map(|key| (invite, key, until)));
+    }
+
+    pub(super) fn end_for(&mut self, invite: &InviteId) {
+        self.for_invites.retain(|(id, ..)| id != invite);
+    }
+}
 
 impl Membership {
-    pub(crate) fn successor(
-        &mut self,
-        next: &Identity,
-        context: &mut Context<'_>,
-    ) -> Result<Network, CommandError> {
-        self.must_be_admin()?;
+    /// The root key, if this machine is a member and holds or has borrowed it.
+    pub(crate) fn root_key(&self) -> Result<&SigningKey, CommandError> {
+        if self.is_revoked {
+            return Err(CommandError::Revoked);
+        }
+        let lent = self.loans.general.as_ref().map(|(key, _)| key);
         self.members
             .network
             .root
             .as_ref()
-            .ok_or(CommandError::NotRoot)?;
-        let old = self.members.own().claims().clone();
-        let claims = self.successor_claims(&old, next.node(), next.noise_key(), context);
-        let chain = self.sign_claims(claims, next.binding(&self.members.id()), context)?;
-        Ok(Network {
-            chain,
-            replaces: Some(old.node),
-            ..self.members.network.clone()
-        })
+            .or(lent)
+            .ok_or(CommandError::NotRoot)
+    }
+
+    pub(crate) fn lend_root_key(
+        &mut self,
+        keys: &[RecoveryKey],
+        now: Instant,
+    ) -> Result<(), CommandError> {
+        let root = RecoveryKey::recover(keys, &self.members.id())?;
+        self.loans.general = Some((root, now + ROOT_KEY_LOAN));
+        Ok(())
+    }
+
+    pub(crate) fn return_root_key(&mut self) {
+        self.loans.general = None;
+    }
+
+    /// Runs `work` with the root key that was lent for an invite, if any.
+    pub(super) fn with_loan_for<T>(
+        &mut self,
+        invite: &InviteId,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let loan = self.loans.for_invites.iter().find(|(id, ..)| id == invite);
+        let loan = loan.map(|(_, key, until)| (key.clone(), *until));
+        let before = self.loans.general.clone();
+        self.loans.general = loan.or(before.clone());
+
+        let result = work(self);
+        self.loans.general = before;
+        result
     }
 
     /// Whether a node is known to hold the root key.
     pub(crate) fn holds_root_key(&self, node: NodeId, registry: &Registry) -> bool {
-        if node == self.members.own().claims().node {
+        if node == self.members.own_id() {
             return self.members.network.root.is_some();
         }
+
         let report = registry.get(&Key {
             kind: Kind::MachineReport,
             owner: node,
@@ -66,69 +119,79 @@ impl Membership {
         )
     }
 
-    /// Nodes that were replaced, by this one or with its invites.
-    pub(crate) fn replaced_nodes(&self) -> Vec<NodeId> {
-        let used = self
-            .invites
-            .iter()
-            .filter(|invite| invite.used_by.is_some());
-        used.filter_map(|invite| invite.replaces)
-            .chain(self.members.network.replaces)
-            .collect()
-    }
-
-    /// Whether a node is neither an admin, nor revoked by one.
-    pub(super) fn is_revocable_member(&self, node: &NodeId) -> bool {
-        !self.members.has_admin_role(node) && !self.members.is_revoked_by_others(node, false)
-    }
-
-    /// Revokes one of [`Membership::replaced_nodes`], with the root key if it is an admin.
-    pub(crate) fn revoke_replaced(&mut self, node: NodeId, context: &mut Context<'_>) {
-        let is_admin =
-            Some(node) == self.members.network.replaces || self.members.has_admin_role(&node);
-        if !self.members.is_revoked_by_others(&node, is_admin) {
-            // This fails if we are no longer an admin. Our revocation would not count then.
-            let _ = self.revoke_node(node, is_admin, context);
-        }
-    }
-
-    /// Claims for a node that replaces another one: everything except the keys stays the same.
-    pub(super) fn successor_claims(
-        &self,
-        old: &Claims,
-        node: NodeId,
-        noise_key: NoisePublicKey,
+    /// This machine's membership under new keys, with the entries that replace the old ones.
+    pub(crate) fn successor(
+        &mut self,
+        next: &Identity,
         context: &mut Context<'_>,
-    ) -> Claims {
-        let unix_s = self.signing_time_s(context);
-        Claims {
-            node,
-            noise_key,
-            kept_ipv6: Some(old.ipv6()),
-            serial: serial(unix_s, context.random),
-            // The start date influences who owns a service name.
-            not_before_s: old.not_before_s.min(unix_s),
-            expires_s: unix_s + CREDENTIAL_LIFE_S,
-            ..old.clone()
+    ) -> Result<Network, CommandError> {
+        self.must_be_admin()?;
+        let root = self.root_key()?;
+        let own = self.members.own_id();
+        let machine = self
+            .members
+            .ledger
+            .machine_of(&own)
+            .ok_or(CommandError::LedgerMissing)?;
+
+        let successor = ledger::Machine {
+            keys: Keys {
+                node: next.node(),
+                noise_key: next.noise_key(),
+                binding: next.binding(&self.members.id()),
+            },
+            ..machine.clone()
+        };
+        let mut claims = self.claims_for(&successor, context);
+        claims.roles.admin = true;
+        let chain = self.sign_claims(claims, successor.keys.binding, context)?;
+        let admission = Admission {
+            successor_of: Some(machine.id),
+            ..Admission::of(chain.claims(), chain.binding())
+        };
+
+        let mut decisions = self.end_of(own);
+        decisions.push(Decision::Revoke {
+            machine: machine.id,
+            node: own,
+        });
+        decisions.extend(appointment(admission, &chain));
+
+        // They take effect only when the successor starts.
+        let mut ledger = self.members.ledger.clone();
+        for decision in decisions {
+            let statement = Statement {
+                decision,
+                cause: self.command(),
+                through: Some(own),
+            };
+            let written = ledger.write(&statement, root, context.system_s);
+            written.map_err(|_| CommandError::TooLong)?;
         }
+        Ok(Network {
+            chain,
+            entries: ledger.handle_saved(ledger.len()),
+            ..self.members.network.clone()
+        })
     }
 
-    /// Notes that the root key has a copy, so the network's state file must be written afterwards.
     pub(crate) fn recovery_keys(
         &mut self,
         holders: Option<[Name; SHARES]>,
-        random: &mut Random,
+        context: &mut Context<'_>,
     ) -> Result<Vec<RecoveryKey>, CommandError> {
-        let network = &mut self.members.network;
-        let root = network.root.as_ref().ok_or(CommandError::NotRoot)?;
+        let root = self.root_key()?;
         let keys = match holders {
             None => vec![RecoveryKey::whole(root)],
             Some(holders) => {
-                let slope = zeroize::Zeroizing::new(random.bytes());
-                RecoveryKey::shares(root, holders, &slope, random.bytes()).into()
+                let slope = zeroize::Zeroizing::new(context.random.bytes());
+                RecoveryKey::shares(root, holders, &slope, context.random.bytes()).into()
             }
         };
-        network.has_root_copy = true;
+
+        self.decide_as_root(Decision::Note(Note::CopiedRootKey), self.command(), context)?;
+        self.members.network.has_root_copy = true;
+        self.push(MembershipOutput::Write(StateFile::Network));
         Ok(keys)
     }
 
@@ -141,26 +204,50 @@ impl Membership {
             return Err(CommandError::Revoked);
         }
         let root = RecoveryKey::recover(keys, &self.members.id())?;
-        let own = self.members.own().claims().clone();
-        let selected = Selected::from(&own);
-        let before = self.members.network.root.replace(root);
-        if !own.roles.admin {
-            let admin = Claims {
-                roles: Roles {
-                    admin: true,
-                    ..own.roles
-                },
-                ..own
-            };
-            if let Err(error) = self.reissue(admin, context) {
-                self.members.network.root = before;
-                return Err(error);
-            }
+        let own = self.members.own().clone();
+        if own.roles.is_ephemeral {
+            return Err(CommandError::EphemeralAdmin);
         }
+        if own.roles.is_public() {
+            return Err(CommandError::Public(own.name));
+        }
+        if self.members.lacks_ledger() {
+            return Err(CommandError::LedgerMissing);
+        }
+
+        self.members.network.root = Some(root);
         self.members.network.has_root_copy = true;
-        // The key and the credentials are in one file, so after a crash there are either both or
-        // neither.
         self.push(MembershipOutput::Write(StateFile::Network));
-        Ok(selected)
+
+        let mut decisions = vec![Decision::Note(Note::RecoveredRootKey)];
+        if own.roles.is_provisional {
+            decisions.push(Decision::Admit(Box::new(
+                self.admission_of(own.node, true)?,
+            )));
+        }
+        self.decide_all_as_root(decisions, context)?;
+        if !own.roles.admin {
+            self.promote(own.node, context)?;
+        }
+        Ok(Selected::from(&own))
+    }
+
+    /// Erases the root key from this machine.
+    pub(crate) fn erase_root_key(&mut self, context: &Context<'_>) -> Result<(), CommandError> {
+        self.members
+            .network
+            .root
+            .as_ref()
+            .ok_or(CommandError::NotRoot)?;
+        if !self.members.network.has_root_copy {
+            return Err(CommandError::NoRootCopy);
+        }
+
+        let mut decisions = self.inheritance();
+        decisions.push(Decision::Note(Note::ErasedRootKey));
+        self.decide_all_as_root(decisions, context)?;
+        self.members.network.root = None;
+        self.push(MembershipOutput::Write(StateFile::Network));
+        Ok(())
     }
 }

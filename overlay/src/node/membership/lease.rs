@@ -33,7 +33,7 @@ pub(super) struct Lease {
 impl Membership {
     /// Whether this node joined with the public link.
     pub(crate) fn is_public(&self) -> bool {
-        self.members.own().claims().roles.is_public()
+        self.members.own().roles.is_public()
     }
 
     pub(crate) fn is_renewing(&self) -> bool {
@@ -47,7 +47,8 @@ impl Membership {
         }
     }
 
-    /// Starts a renewal if one is due.
+    /// Starts a renewal if one is due by the network time. The admins judge the lease by their own
+    /// clocks, which may differ from ours.
     pub(crate) fn review_lease(
         &mut self,
         listing: Option<Listing>,
@@ -57,7 +58,7 @@ impl Membership {
         if !self.is_public() || self.is_revoked || self.is_renewing() {
             return;
         }
-        let chain = self.members.own();
+        let chain = self.members.credential();
         let Claims {
             not_before_s,
             expires_s,
@@ -69,7 +70,7 @@ impl Membership {
         let life_s = expires_s.saturating_sub(*not_before_s);
         let is_unlisted = roles.admission == Admission::Unlisted;
         let lacks_listing = listing == Some(Listing::Publisher) && is_unlisted;
-        let is_void = self.members.signer_is_revoked(chain);
+        let is_void = self.members.ledger.is_former_admin(&chain.guarantor());
         let must_renew_at_once = (lacks_listing && self.lease.asked != listing)
             || (is_void && self.lease.failure.is_none());
         let is_paused =
@@ -92,17 +93,9 @@ impl Membership {
             .admin()
             .map(|admin| admin.node)
             .filter(|_| !may_move && !is_void);
-        let demoted = self
-            .members
-            .invited()
-            .filter(|it| self.members.is_demoted(&it.node));
-        let revoked = self
-            .members
-            .revoked()
-            .filter(|it| it.roles.admin)
-            .chain(demoted)
-            .map(|it| it.node)
-            .collect();
+        let ledger = &self.members.ledger;
+        let admins = ledger.verdict().offices.keys().copied();
+        let revoked = admins.filter(|it| ledger.is_former_admin(it)).collect();
         let link = wire::Invite {
             addresses: vec![],
             ..self.link(context)
@@ -170,7 +163,7 @@ impl Membership {
                 JoinOutput::Done(network, _) => {
                     self.lease.failure = None;
                     self.end_attempt(now + LEASE_PAUSE);
-                    self.adopt(network.chain, context, now);
+                    self.adopt(network.chain, context);
                     self.push(MembershipOutput::LeaseRenewed);
                 }
             }
@@ -179,8 +172,7 @@ impl Membership {
 
     /// Whether a new lease has already ended, and earlier than ours: the admin's clock is slow.
     fn is_useless(&self, lease: &Claims, context: &Context<'_>) -> bool {
-        has_lease_ended(lease, context.network_s)
-            && lease.expires_s < self.members.own().claims().expires_s
+        has_lease_ended(lease, context.network_s) && lease.expires_s < self.members.own().expires_s
     }
 
     fn fail_attempt(&mut self, error: JoinError, context: &mut Context<'_>, now: Instant) {
@@ -200,7 +192,7 @@ impl Membership {
 
     /// A failed renewal or a refused listing.
     pub(crate) fn lease_problem(&self) -> Option<Problem> {
-        let is_unlisted = self.members.own().claims().roles.admission == Admission::Unlisted;
+        let is_unlisted = self.members.own().roles.admission == Admission::Unlisted;
         match self.lease.failure {
             Some((JoinError::Refused(refusal), _)) => Some(Problem::RenewalRefused {
                 reason: refusal.to_string(),

@@ -28,7 +28,7 @@ pub(super) struct Relayed {
 impl Membership {
     /// Whether this node answers joiners with the link.
     pub(crate) fn is_entry_node(&self) -> bool {
-        self.members.own().claims().roles.admission == Admission::Invited && !self.is_revoked
+        self.members.own().roles.admission == Admission::Invited && !self.is_revoked
     }
 
     /// Handles a datagram that a worker has admitted. Returns `None` if it is dropped.

@@ -1,25 +1,31 @@
 //! A member's decision about a joiner while no admin is reachable.
 //!
 //! ```text
-//! joiner ── request ──▶ member      which checks the invite's records
+//! joiner ── request ──▶ member      which checks the invite in the ledger
 //! joiner ◀── offer ── member        a free name and address, reserved for a moment
-//! joiner ── provisional chain ──▶   in a second enrolment; the member publishes it
-//! joiner ◀── network secret ──      with the proof that an admin has created it
+//! joiner ── provisional chain ──▶   in a second enrolment
+//! joiner ◀── network secret ──      the joiner then publishes its chain itself
 //! ```
 //!
 //! The member signs nothing that gives the joiner a right, so other nodes need not trust it.
 
 use super::enrolment_relay::JoinerPath;
-use super::{Context, Membership, taken};
+use super::redemption::Applicant;
+use super::{Context, Membership};
+use crate::limits::PENDING_JOINS_MAX;
 use crate::limits::{ENROLMENT_LIFE, OFFERED_ADDRESSES, OFFERS_MAX};
+use crate::members::may_admit;
+use ledger::Invite;
 use routing::range::allocate_ipv4;
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
 use std::time::Instant;
+use wire::Revision;
+use wire::control::Message;
 use wire::credential::CLOCK_SKEW_S;
-use wire::enrolment::{ANSWER_LENGTH_MAX, Answer, Contact, EnrolmentRefusal, Offer, Request};
+use wire::enrolment::{Answer, EnrolmentRefusal, Offer, Request};
 use wire::invite::Terms;
-use wire::{Chain, Commitment, Kind, Name, NetworkSecret, NodeId, Record, cbor};
+use wire::{Chain, Name, NodeId};
 
 /// The names and addresses that we have recently offered, the oldest first.
 #[derive(Default)]
@@ -43,7 +49,21 @@ impl Offers {
         self.0.retain(|offered| now < offered.until);
     }
 
-    fn reserve(&mut self, node: NodeId, name: Name, address: Ipv4Addr, now: Instant) {
+    pub(super) fn address_of(&self, node: &NodeId) -> Option<Ipv4Addr> {
+        let offered = self.0.iter().find(|offered| offered.node == *node);
+        offered.map(|offered| offered.address)
+    }
+
+    pub(super) fn addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
+        self.0.iter().map(|offered| offered.address)
+    }
+
+    /// Ends the reservation for a node that has become a member.
+    pub(super) fn release(&mut self, node: &NodeId) {
+        self.0.retain(|offered| offered.node != *node);
+    }
+
+    pub(super) fn reserve(&mut self, node: NodeId, name: Name, address: Ipv4Addr, now: Instant) {
         self.0.retain(|offered| offered.node != node);
         if self.0.len() >= OFFERS_MAX {
             self.0.pop_front();
@@ -58,7 +78,7 @@ impl Offers {
 }
 
 /// The next step for a joiner that is not refused.
-pub(super) enum Decision {
+pub(super) enum Outcome {
     Offer(Offer),
     Admit(Box<Chain>),
 }
@@ -71,63 +91,54 @@ impl Membership {
     /// Admits a joiner with the chain that it shows, or offers it the place for one.
     pub(super) fn admit_provisionally(
         &mut self,
-        terms: &Terms,
-        joiner: &Request,
-        shown: Option<Chain>,
+        invite: &Invite,
+        joiner: &Applicant,
         context: &Context<'_>,
-        now: Instant,
-    ) -> Result<Decision, EnrolmentRefusal> {
-        let node = joiner.node;
-        if self.members.is_revoked_by_others(&node, false) || self.members.has_left(&node) {
+    ) -> Result<Outcome, EnrolmentRefusal> {
+        let terms = invite.terms();
+        let node = joiner.keys.node;
+        if self.members.is_removed(&node) {
             return Err(EnrolmentRefusal::Revoked);
         }
-        let is_member = self.members.credentials(&node).is_some() && self.has_used(terms, &node);
+        let is_member = self.members.credentials(&node).is_some();
         if !is_member {
-            self.check_use(terms, &node, context)?;
+            self.check_use(invite, &node, context)?;
         }
-        let has_room = terms.is_only_counted()
-            || context
-                .registry
-                .has_room(Kind::Provisional, context.identity.node());
-        if !self.may_admit_provisionally(terms)
-            || !has_room
-            || self.provable_secret(terms, context).is_none()
-        {
+
+        let has_room = self.members.pending(invite).count() < PENDING_JOINS_MAX;
+        let maker = self.members.admin_credential(invite.maker);
+        let Some(maker) = maker.filter(|_| has_room && self.may_admit_provisionally(terms)) else {
             return Err(EnrolmentRefusal::NeedsAdmin);
-        }
+        };
+
         // An earlier date would give it precedence over other provisional members.
         let is_recent = |chain: &Chain| {
-            is_member || chain.claims().not_before_s + CLOCK_SKEW_S >= context.network_s
+            is_member || chain.claims().not_before_s + CLOCK_SKEW_S >= context.system_s
         };
-        if let Some(chain) =
-            shown.filter(|chain| is_recent(chain) && self.is_free(chain, terms, joiner, context))
+        let is_free = |chain: &Chain| self.is_free(chain, terms, &joiner.request, context);
+        if let Some(chain) = joiner
+            .shown
+            .clone()
+            .filter(|it| is_recent(it) && is_free(it))
         {
-            self.offers.reserve(
-                node,
-                chain.claims().name.clone(),
-                chain.claims().ipv4.addr(),
-                now,
-            );
-            return Ok(Decision::Admit(Box::new(chain)));
+            let claims = chain.claims();
+            self.offers
+                .reserve(node, claims.name.clone(), claims.ipv4.addr(), context.now);
+            return Ok(Outcome::Admit(Box::new(chain)));
         }
-        let name = self.name_for(terms.name.as_ref(), joiner, context)?;
-        let address = self
-            .address_for(terms, &node, terms.address())
-            .ok_or(EnrolmentRefusal::AddressTaken)?;
-        let made = &self
-            .members
-            .invite(&terms.id)
-            .ok_or(EnrolmentRefusal::NeedsAdmin)?
-            .made;
-        let offer = Offer {
-            maker: made.maker.encode().into(),
-            terms: made.terms.bytes().to_vec().into(),
-            name: name.clone(),
+
+        let name = self.name_for(terms.name.as_ref(), &joiner.request, context)?;
+        let address = self.address_for(terms, &node, terms.address());
+        let address = address.ok_or(EnrolmentRefusal::AddressTaken)?;
+        self.offers
+            .reserve(node, name.clone(), address, context.now);
+        Ok(Outcome::Offer(Offer {
+            maker: maker.encode().into(),
+            terms: invite.signed.bytes().to_vec().into(),
+            name,
             ipv4: address.into(),
-            joined_s: context.network_s.min(terms.expires_s.saturating_sub(1)),
-        };
-        self.offers.reserve(node, name, address, now);
-        Ok(Decision::Offer(offer))
+            joined_s: context.system_s.min(terms.expires_s.saturating_sub(1)),
+        }))
     }
 
     /// Whether we could offer the name and the address in a chain. Another member may have offered
@@ -162,18 +173,15 @@ impl Membership {
         let present = self
             .members
             .credentials(node)
-            .map(|claims| claims.ipv4.addr());
+            .map(|claims| claims.ipv4.addr())
+            .or(self.offers.address_of(node));
         if let Some(address) = requested
             .or(present)
             .filter(|address| self.has_address(node, *address))
         {
             return Some(address);
         }
-        let mut taken = taken(&self.members, &self.invites, Some(&terms.id));
-        let of_others = self.offers.0.iter().filter(|offered| offered.node != *node);
-        taken
-            .addresses
-            .extend(of_others.map(|offered| offered.address));
+        let taken = self.taken(Some(&terms.id));
         let range = self.members.range();
         if requested.is_some() {
             return allocate_ipv4(range, &taken, requested).ok();
@@ -187,51 +195,38 @@ impl Membership {
             .copied()
     }
 
-    /// A network secret that the joiner can check: ours with the record of its epoch, or the one in
-    /// the terms.
-    fn provable_secret<'a>(
-        &'a self,
-        terms: &Terms,
-        context: &Context<'a>,
-    ) -> Option<(&'a NetworkSecret, Option<&'a Record>)> {
-        let secrets = &self.members.network.secrets;
-        let own = self.commitment().to_string();
-        let record = context
-            .registry
-            .of_kind(Kind::Epoch)
-            .find(|record| record.body().name == own);
-        if record.is_some() && secrets.current().epoch() >= terms.epoch {
-            return Some((secrets.current(), record));
+    /// Sends the chain of a provisional member to the peers that may admit others. It takes a use
+    /// there before its machine has started, so that a joiner which we refuse does not get that use.
+    pub(super) fn report_pending_join(&mut self, chain: &Chain, context: &Context<'_>) {
+        if !chain.is_provisional() {
+            return;
         }
-        let network = self.members.id();
-        secrets
-            .all()
-            .find(|secret| Commitment::of(&network, secret) == terms.commitment)
-            .map(|it| (it, None))
+        for peer in context.peers.connected() {
+            let is_responder = self.members.credentials(&peer.node).is_some_and(may_admit);
+            if is_responder && peer.revision() >= Some(Revision::NINTH) {
+                let chain = chain.encode().into();
+                self.send(peer.node, Message::Credential { chain });
+            }
+        }
     }
 
-    /// The answer to a joiner that we have admitted provisionally, with as many contacts as fit.
-    pub(super) fn provisional_answer(
-        &self,
-        terms: &Terms,
-        way: JoinerPath,
-        context: &Context<'_>,
-    ) -> Answer {
-        let Some((secret, record)) = self.provable_secret(terms, context) else {
-            return Answer::Refused {
-                refusal: EnrolmentRefusal::NeedsAdmin,
-            };
-        };
-        let mut contacts = self.contacts_among(self.relaying_members(context), way, context);
-        let answer = |contacts: &[Contact]| Answer::Provisional {
+    /// Notes the chain of a machine that a peer has admitted provisionally.
+    pub(super) fn handle_pending_join(&mut self, chain: Chain) {
+        let has_room = |invite| self.members.pending(invite).count() < PENDING_JOINS_MAX;
+        let invite = self.members.invite_of(&chain);
+        if invite.is_some_and(has_room) && !chain.claims().roles.is_ephemeral {
+            self.handle_credential(chain);
+        }
+    }
+
+    /// The answer to a joiner that we have admitted provisionally.
+    pub(super) fn provisional_answer(&self, way: JoinerPath, context: &Context<'_>) -> Answer {
+        let secret = self.members.network.secrets.current();
+        Answer::Provisional {
             epoch: secret.epoch(),
             secret: (*secret.bytes()).into(),
-            record: record.map(|record| record.bytes().to_vec().into()),
-            contacts: contacts.to_vec(),
-        };
-        while cbor::encode(&answer(&contacts)).len() > ANSWER_LENGTH_MAX && contacts.pop().is_some()
-        {
+            record: None,
+            contacts: self.contacts_among(self.relaying_members(context), way, context),
         }
-        answer(&contacts)
     }
 }

@@ -1,169 +1,118 @@
 //! An admin's decision about a joiner, with its own invite or that of any other admin.
 
-use super::{Context, Membership, MembershipOutput, is_promised};
-use crate::members::{InvalidUse, KnownInvite};
-use ipnet::IpNet;
 use std::net::Ipv4Addr;
-use wire::credential::Claims;
+
+use ipnet::IpNet;
+use ledger::{Admission, Cause, Decision, Invite, InviteEnd, Keys};
+use wire::credential::LeasedInvite;
 use wire::enrolment::{EnrolmentRefusal, Request};
-use wire::invite::{InviteRole, Terms};
-use wire::record::{Content, InviteFact};
-use wire::{Chain, InviteId, Kind, Name, NodeId, NoisePublicKey};
+use wire::invite::{InviteProof, InviteRole, Terms};
+use wire::{Chain, Claims, Name, NodeId};
+
+use super::invites::is_promised;
+use super::machines::items_of;
+use super::roles::appointment;
+use super::{Context, Membership};
+use crate::members::seconds_left;
+use crate::node::CommandError;
+
+/// A joiner that has proved its keys and its invite.
+pub(super) struct Applicant {
+    pub(super) request: Request,
+    pub(super) keys: Keys,
+    pub(super) proof: InviteProof,
+    /// The provisional chain that it has signed.
+    pub(super) shown: Option<Chain>,
+}
 
 impl Membership {
-    /// Whether we sign the credentials of this invite's joiners. Otherwise we can only admit them
-    /// provisionally.
-    pub(super) fn may_redeem(&self, id: &InviteId, context: &Context<'_>) -> bool {
-        let trusts_maker = |invite: &KnownInvite| self.may_rely_on(invite.maker(), context);
-        self.issued(id).is_some()
-            || (self.is_admin() && self.members.invite(id).is_some_and(trusts_maker))
-    }
-
-    /// Decides whether to admit a joiner, and signs its credential.
+    /// Decides whether to admit a joiner, writes its admission, and signs its credential.
     pub(super) fn redeem(
-        &self,
-        terms: &Terms,
-        joiner: &Request,
-        noise_key: NoisePublicKey,
+        &mut self,
+        invite: &Invite,
+        joiner: &Applicant,
         context: &mut Context<'_>,
     ) -> Result<Chain, EnrolmentRefusal> {
-        let chain = match self.earlier_credential(terms, &joiner.node, noise_key) {
-            Some(chain) => self.repeat_credential(terms, chain, context)?,
-            None => {
-                self.check_use(terms, &joiner.node, context)?;
-                let claims = match terms.replaces {
-                    Some(old) => {
-                        let old = self.replaced_claims(&old, &joiner.node)?;
-                        self.successor_claims(old, joiner.node, noise_key, context)
-                    }
-                    None => self.claims_of_invite(terms, joiner, noise_key, context)?,
-                };
-                self.check_role(terms, &claims)?;
-                self.sign_claims(claims, joiner.binding, context)
-                    .map_err(|_| self.inability(terms))?
+        let terms = invite.terms();
+        let node = joiner.keys.node;
+        if self.members.is_removed(&node) {
+            return Err(EnrolmentRefusal::Revoked);
+        }
+
+        // Any admin can write any terms, so they must neither make the root key sign, nor make us
+        // revoke a member.
+        if !terms.may_be_provisional() && self.issued(&terms.id).is_none() {
+            return Err(EnrolmentRefusal::NeedsAdmin);
+        }
+
+        let signed = if self.has_used(invite, &node) {
+            self.repeat_credential(invite, joiner, context)
+        } else {
+            self.check_use(invite, &node, context)?;
+            match terms.replaces {
+                Some(old) => self.replace(invite, old, joiner, context),
+                None => {
+                    let claims = self.claims_of_invite(invite, joiner, context)?;
+                    self.admit_newcomer(invite, claims, joiner, context)
+                }
             }
         };
-        if self.members.is_revoked(&chain) {
-            Err(EnrolmentRefusal::Revoked)
-        } else {
-            Ok(chain)
-        }
+        signed.map_err(|_| self.inability(terms))
     }
 
-    /// Fails for an admin's claims and for a replacement, unless the invite is our own. Any admin
-    /// can publish any terms, so they must neither make the root key sign, nor make us revoke a
-    /// member.
-    fn check_role(&self, terms: &Terms, claims: &Claims) -> Result<(), EnrolmentRefusal> {
-        let is_allowed =
-            (!claims.roles.admin && terms.replaces.is_none()) || self.issued(&terms.id).is_some();
-        if is_allowed {
-            Ok(())
-        } else {
-            Err(EnrolmentRefusal::NeedsAdmin)
-        }
+    /// Whether a machine has been admitted with this invite before.
+    fn has_used(&self, invite: &Invite, node: &NodeId) -> bool {
+        let mut uses = self.members.ledger.uses_of(&invite.entry);
+        uses.any(|admission| admission.keys.node == *node)
     }
 
-    /// The credential of a machine that asks again, because the answer was lost or one of us has
+    /// A credential for a machine that asks again, because the answer was lost or one of us has
     /// restarted.
-    fn earlier_credential(
-        &self,
-        terms: &Terms,
-        node: &NodeId,
-        noise_key: NoisePublicKey,
-    ) -> Option<Chain> {
-        let journalled = self
-            .issued(&terms.id)
-            .filter(|issued| issued.used_by == Some(*node));
-        let chain = match journalled.and_then(|issued| issued.chain.as_ref()) {
-            // An admin may have issued a newer credential for it in the meantime.
-            Some(bytes) => self
-                .members
-                .best(&Chain::verify(bytes, &self.members.id()).ok()?)
-                .clone(),
-            None => self
-                .members
-                .chain(node)
-                .filter(|_| self.has_used(terms, node))?
-                .clone(),
-        };
-        (!chain.is_provisional() && chain.claims().noise_key == noise_key).then_some(chain)
-    }
-
-    /// Whether a machine has joined with this invite before.
-    pub(super) fn has_used(&self, terms: &Terms, node: &NodeId) -> bool {
-        if terms.is_only_counted() {
-            return self.members.is_ephemeral(node)
-                || self.issuer_state.has_admitted(&terms.id, node);
-        }
-        self.members
-            .invite(&terms.id)
-            .is_some_and(|invite| invite.use_by(node).is_some())
-    }
-
-    /// A joiner trusts a responder without the invite's secret only if that has signed its
-    /// credential.
     fn repeat_credential(
         &self,
-        terms: &Terms,
-        chain: Chain,
-        context: &Context<'_>,
-    ) -> Result<Chain, EnrolmentRefusal> {
-        self.check_role(terms, chain.claims())?;
-        let is_ours = chain
-            .admin()
-            .is_none_or(|admin| admin.node == context.identity.node());
-        if is_ours || self.issued(&terms.id).is_some() || self.members.is_revoked(&chain) {
-            return Ok(chain);
-        }
-        if chain
-            .admin()
-            .is_some_and(|signer| !self.may_rely_on(signer.node, context))
+        invite: &Invite,
+        joiner: &Applicant,
+        context: &mut Context<'_>,
+    ) -> Result<Chain, CommandError> {
+        let machine = self.members.ledger.machine_of(&joiner.keys.node);
+        let machine = machine.filter(|machine| machine.keys == joiner.keys);
+        let mut claims = self.claims_for(machine.ok_or(CommandError::Revoked)?, context);
+        if invite.terms().role == InviteRole::Admin
+            && let Some(granted) = self.members.ledger.granted_credential(claims.node)
         {
-            return Err(self.inability(terms));
+            return Ok(granted);
         }
-        let claims = Claims {
-            serial: chain.claims().serial.saturating_add(1),
-            ..chain.claims().clone()
-        };
-        self.sign_claims(claims, chain.binding(), context)
-            .map_err(|_| self.inability(terms))
+        claims.invite = lease_of(invite, joiner);
+        self.sign_claims(claims, joiner.keys.binding, context)
     }
 
     /// Fails unless the invite has a use for this machine now.
     pub(super) fn check_use(
         &self,
-        terms: &Terms,
+        invite: &Invite,
         node: &NodeId,
         context: &Context<'_>,
     ) -> Result<(), EnrolmentRefusal> {
-        let issued = self.issued(&terms.id);
-        let known = self.members.invite(&terms.id);
-        let invalid = known.and_then(|invite| invite.invalid_use(node));
-        if invalid == Some(InvalidUse::Surplus) || issued.is_some_and(|it| it.used_by.is_some()) {
+        let terms = invite.terms();
+        let pending = self.members.pending(invite).map(|it| it.claims().node);
+        let on_their_way = self.issuer_state.admitted_with(&terms.id);
+        let on_their_way = on_their_way.filter(|it| self.members.chain(it).is_none());
+        let is_other = |it: &NodeId| it != node && self.members.ledger.machine_of(it).is_none();
+        let others = pending.chain(on_their_way).filter(is_other).count();
+
+        let in_records = self.issued(&terms.id).and_then(|issued| issued.limit());
+        let is_used_in_records = in_records.is_some_and(|limit| {
+            let in_ledger = self.members.ledger.uses_of(&invite.entry).count();
+            self.members.importer.use_count(&terms.id) + in_ledger >= limit as usize
+        });
+
+        if is_used_in_records || invite.uses_left.is_some_and(|left| others >= left as usize) {
             return Err(EnrolmentRefusal::Used);
         }
-        if issued.is_some_and(|it| it.is_cancelled.is_some())
-            || known.is_some_and(|it| it.is_cancelled())
-        {
-            return Err(EnrolmentRefusal::Cancelled);
-        }
-        let has_expired = match issued {
-            Some(issued) => issued.seconds_left(context.system_s) == 0,
-            // Peers must not revive an invite by outvoting our clock.
-            None => context.network_s.max(context.system_s) >= terms.expires_s,
-        };
-        if has_expired || invalid.is_some() {
-            return Err(EnrolmentRefusal::Expired);
-        }
-        // Without its records, we could not count more than one use.
-        let has_room = context
-            .registry
-            .has_room(Kind::InviteUse, context.identity.node());
-        let can_count = known.is_some() && (has_room || terms.is_only_counted());
-        if can_count || issued.is_some_and(|it| it.limit() == Some(1)) {
-            Ok(())
-        } else {
-            Err(self.inability(terms))
+        match self.members.end_of(invite) {
+            Some(InviteEnd::Cancelled) => Err(EnrolmentRefusal::Cancelled),
+            None if seconds_left(terms.expires_s, context.system_s) > 0 => Ok(()),
+            None | Some(InviteEnd::Closed) => Err(EnrolmentRefusal::Expired),
         }
     }
 
@@ -178,47 +127,154 @@ impl Membership {
 
     fn claims_of_invite(
         &self,
-        terms: &Terms,
-        joiner: &Request,
-        noise_key: NoisePublicKey,
+        invite: &Invite,
+        joiner: &Applicant,
         context: &mut Context<'_>,
     ) -> Result<Claims, EnrolmentRefusal> {
-        let name = self.name_for(terms.name.as_ref(), joiner, context)?;
-        let address = match terms.address() {
-            Some(address) if self.has_address(&joiner.node, address) => Ok(address),
+        let terms = invite.terms();
+        let node = joiner.keys.node;
+        if self.members.ledger.machine_of(&node).is_some() {
+            // A second invite would change a member without a person's decision about it.
+            return Err(EnrolmentRefusal::Used);
+        }
+
+        let name = self.name_for(terms.name.as_ref(), &joiner.request, context)?;
+        let address = match terms.address().or(self.offers.address_of(&node)) {
+            Some(address) if self.has_address(&node, address) => Ok(address),
             Some(address) => self.free_address(Some(address), Some(&terms.id)),
             None => self.any_free_address(terms.is_ephemeral, context),
         };
         let address = address.map_err(|_| EnrolmentRefusal::AddressTaken)?;
-        let admin = terms.role == InviteRole::Admin;
-        let mut claims = self.new_claims(joiner.node, noise_key, name, address, admin, context);
+
+        let mut claims = self.new_claims(joiner.keys, name, address, context);
+        claims.roles.admin = terms.role == InviteRole::Admin;
         claims.roles.is_ephemeral = terms.is_ephemeral;
-        claims.services.clone_from(&terms.services);
-        claims.tags.clone_from(&terms.tags);
+        claims.invite = lease_of(invite, joiner);
+        if terms.is_only_counted() {
+            claims.services.clone_from(&terms.services);
+            claims.tags.clone_from(&terms.tags);
+        }
         Ok(claims)
     }
 
-    /// Whether an address belongs to this member.
-    pub(super) fn has_address(&self, node: &NodeId, address: Ipv4Addr) -> bool {
-        let prefix = IpNet::V4(address.into());
-        self.members.owners().any(|owned| owned == (prefix, *node))
+    fn admit_newcomer(
+        &mut self,
+        invite: &Invite,
+        claims: Claims,
+        joiner: &Applicant,
+        context: &Context<'_>,
+    ) -> Result<Chain, CommandError> {
+        let node = claims.node;
+        let chain = self.sign_claims(claims, joiner.keys.binding, context)?;
+        let claims = chain.claims();
+
+        // No other node knows of an ephemeral machine before it has started.
+        if claims.roles.is_ephemeral {
+            self.offers
+                .reserve(node, claims.name.clone(), claims.ipv4.addr(), context.now);
+        }
+        if invite.terms().is_only_counted() {
+            let is_repeated = self
+                .issuer_state
+                .admitted_with(&invite.terms().id)
+                .any(|it| it == node);
+            if !is_repeated {
+                self.count_use(invite.entry, context);
+            }
+            return Ok(chain);
+        }
+
+        let admission = Admission {
+            items: items_of(invite.terms()),
+            is_approved: claims.roles.admin,
+            invite: Some(invite.entry),
+            ..Admission::of(claims, chain.binding())
+        };
+        if claims.roles.admin {
+            for decision in appointment(admission, &chain) {
+                self.decide_as_root(decision, Cause::Request(node), context)?;
+            }
+        } else {
+            self.decide(
+                Decision::Admit(Box::new(admission)),
+                Cause::Request(node),
+                context,
+            )?;
+        }
+        Ok(chain)
     }
 
-    /// The claims of the node that a joiner replaces. Refused if others have revoked that node.
-    fn replaced_claims(&self, old: &NodeId, joiner: &NodeId) -> Result<&Claims, EnrolmentRefusal> {
-        let chain = self.members.chain(old).ok_or(EnrolmentRefusal::Revoked)?;
-        if self
+    /// Revokes the present keys of a machine, and admits those of the joiner in their place.
+    fn replace(
+        &mut self,
+        invite: &Invite,
+        old: NodeId,
+        joiner: &Applicant,
+        context: &mut Context<'_>,
+    ) -> Result<Chain, CommandError> {
+        let unknown = || CommandError::NoSuchNode(old.to_string());
+        let machine = self
             .members
-            .is_revoked_by_others(old, chain.claims().roles.admin)
-            || self.members.signer_is_revoked(chain)
-        {
-            return Err(EnrolmentRefusal::Revoked);
+            .ledger
+            .machine_of(&old)
+            .ok_or_else(unknown)?
+            .clone();
+        let is_admin = invite.terms().role == InviteRole::Admin && self.needs_end(&old);
+
+        // The invite was for other keys, or for a machine that was not an admin.
+        let is_outdated = machine.keys.node != old || self.needs_end(&old) != is_admin;
+        if is_outdated || self.members.claims_of(&joiner.keys.node).is_some() {
+            return Err(unknown());
         }
-        if old == joiner {
-            Err(EnrolmentRefusal::Unable)
+
+        let admission = Admission {
+            keys: joiner.keys,
+            name: machine.name.clone(),
+            ipv4: machine.ipv4,
+            items: vec![],
+            is_ephemeral: machine.is_ephemeral,
+            is_approved: is_admin,
+            invite: Some(invite.entry),
+            successor_of: Some(machine.id),
+        };
+        let cause = Cause::Request(joiner.keys.node);
+        let mut decisions = self.readmission(admission, None, cause.clone(), context)?;
+        let revocation = Decision::Revoke {
+            machine: machine.id,
+            node: old,
+        };
+        decisions.insert(0, (revocation, cause.clone()));
+
+        if is_admin {
+            let end = self.end_of(old).into_iter().map(|it| (it, cause.clone()));
+            for (decision, cause) in end.chain(decisions).collect::<Vec<_>>() {
+                self.decide_as_root(decision, cause, context)?;
+            }
         } else {
-            Ok(chain.claims())
+            self.decide_all(decisions, context)?;
         }
+
+        let successor = self
+            .members
+            .ledger
+            .machine_of(&joiner.keys.node)
+            .ok_or_else(unknown)?;
+        let mut claims = self.claims_for(successor, context);
+        claims.roles.admin = is_admin;
+        let chain = self.sign_claims(claims, joiner.keys.binding, context)?;
+        if is_admin {
+            self.decide_as_root(crate::members::grant(machine.id, &chain), cause, context)?;
+        }
+        Ok(chain)
+    }
+
+    /// Whether an address belongs to this member, or is reserved for this joiner.
+    pub(super) fn has_address(&self, node: &NodeId, address: Ipv4Addr) -> bool {
+        let prefix = IpNet::V4(address.into());
+        let owner = self.members.owners().find(|(owned, _)| *owned == prefix);
+        owner.map_or(self.offers.address_of(node) == Some(address), |(_, it)| {
+            it == *node
+        })
     }
 
     /// The name that the invite promises, or else the requested one, with a number if it is taken.
@@ -228,79 +284,46 @@ impl Membership {
         joiner: &Request,
         context: &Context<'_>,
     ) -> Result<Name, EnrolmentRefusal> {
-        let user = |name: &Name| context.naming.user_of_name(name, &self.members);
-        let free = |name: &Name| user(name).is_none_or(|user| user == joiner.node);
-        if let Some(name) = promised {
-            return if free(name) {
-                Ok(name.clone())
-            } else {
-                Err(EnrolmentRefusal::NameTaken)
-            };
-        }
-        let free = |name: &Name| {
-            !self.offers.reserves_name(name, &joiner.node)
-                && free(name)
-                && !is_promised(name, &self.members, &self.invites)
-                && !self.members.policy_names.contains(name)
-        };
-        let numbered = (2..10_000)
-            .take_while(|_| !joiner.requires_exact_name)
-            .map(|n| joiner.name.numbered(n));
-        std::iter::once(joiner.name.clone())
-            .chain(numbered)
-            .find(free)
+        let wanted = promised.unwrap_or(&joiner.name);
+        let must_be_exact = promised.is_some() || joiner.requires_exact_name;
+        let name = self.free_name(wanted, joiner.node, promised.is_some(), context);
+        name.filter(|name| name == wanted || !must_be_exact)
             .ok_or(EnrolmentRefusal::NameTaken)
     }
 
-    /// Publishes that a machine has used an invite, unless an admin already has.
-    pub(super) fn record_use(&mut self, id: &InviteId, node: NodeId, context: &Context<'_>) {
-        let Some(invite) = self
-            .members
-            .invite(id)
-            .filter(|invite| !invite.terms().is_only_counted())
-        else {
-            return;
+    /// A name for a node: `wanted`, or else that with a number. Unless an admin has chosen it, it
+    /// must not be one that an invite reserves or the policy uses.
+    pub(super) fn free_name(
+        &self,
+        wanted: &Name,
+        node: NodeId,
+        is_chosen: bool,
+        context: &Context<'_>,
+    ) -> Option<Name> {
+        let is_unused = |name: &Name| {
+            let user = context.naming.user_of_name(name, &self.members);
+            user.is_none_or(|user| user == node)
         };
-        if invite
-            .use_by(&node)
-            .is_none_or(|known| known.is_provisional)
-        {
-            // With a slow clock, the date must not rank this machine before those that we know.
-            let at_s = latest_use_s(invite).max(context.network_s);
-            self.publish_fact(*id, InviteFact::Used { node, at_s });
+        let is_free = |name: &Name| {
+            is_unused(name)
+                && !self.offers.reserves_name(name, &node)
+                && !is_promised(name, &self.members)
+                && !self.members.policy_names.contains(name)
+        };
+
+        if is_chosen && is_unused(wanted) {
+            return Some(wanted.clone());
         }
-    }
-
-    /// Adds one to our count of the uses of an invite.
-    pub(super) fn count_use(&mut self, id: &InviteId) {
-        let Some(invite) = self.members.invite(id) else {
-            return;
-        };
-        let mut status = invite.status_of(self.members.own().claims().node);
-        status.count = status.count.saturating_add(1);
-        self.publish_fact(*id, InviteFact::Status(status));
-    }
-
-    pub(super) fn publish_fact(&mut self, invite: InviteId, fact: InviteFact) {
-        let by = self.members.own().claims().node;
-        let key = fact.key(by, &invite);
-        let content = Box::new(Content::Invite { by, invite, fact });
-        self.push(MembershipOutput::Publish {
-            content,
-            key,
-            with_root: false,
-        });
+        let numbered = (2..10_000).map(|number| wanted.numbered(number));
+        std::iter::once(wanted.clone())
+            .chain(numbered)
+            .find(is_free)
     }
 }
 
-/// The date of the latest use that an admin has recorded, in seconds since 1970; 0 if there is
-/// none.
-pub(super) fn latest_use_s(invite: &KnownInvite) -> u64 {
-    invite
-        .uses
-        .iter()
-        .filter(|it| !it.is_provisional)
-        .map(|it| it.at_s)
-        .max()
-        .unwrap_or(0)
+fn lease_of(invite: &Invite, joiner: &Applicant) -> Option<LeasedInvite> {
+    invite.terms().is_ephemeral.then_some(LeasedInvite {
+        entry: invite.entry,
+        proof: joiner.proof,
+    })
 }

@@ -2,12 +2,16 @@
 //! other. The old name remains valid for a while.
 
 use super::{Context, Membership, MembershipOutput};
-use crate::limits::{FORMER_NAME_LIFE_S, RENAME_PAUSE_S, RENAME_RETRY_INTERVAL, RENAME_TIMEOUT};
+use crate::limits::{
+    FORMER_NAME_LIFE_S, RENAME_PAUSE_S, RENAME_RETRY_INTERVAL, RENAME_TIMEOUT,
+    REQUESTED_ENTRIES_MAX,
+};
 use crate::node::{CommandError, Selected};
 use crate::peer::Peer;
+use ledger::{Cause, Decision};
 use std::time::Instant;
 use wire::control::Message;
-use wire::credential::{Claims, FormerName};
+use wire::credential::Claims;
 use wire::{Name, NodeId};
 
 /// A name that this machine has requested and no admin has signed yet.
@@ -31,7 +35,7 @@ impl Membership {
     ) -> Result<Selected, CommandError> {
         let claims = match selector {
             Some(selector) => self.select_claims(selector, context.naming)?,
-            None => self.members.own().claims().clone(),
+            None => self.members.own().clone(),
         };
         let selected = Selected::from(&claims);
         if claims.name == name {
@@ -46,8 +50,8 @@ impl Membership {
             return Err(CommandError::NameInPolicy(name));
         }
         // If our clock is far behind, the admin's clock decides.
-        let pause_s = pause_left_s(&claims, context.network_s);
-        match self.reissue(renamed(claims, name.clone(), context.network_s), context) {
+        let pause_s = pause_left_s(&claims, context.system_s);
+        match self.write_name(claims.node, name.clone(), self.command(), context) {
             Err(CommandError::NotAdmin | CommandError::NotRoot) if is_own && !self.is_revoked => {
                 if (1..=RENAME_PAUSE_S).contains(&pause_s) {
                     return Err(CommandError::RenamedRecently(pause_s));
@@ -62,6 +66,28 @@ impl Membership {
             reissued => reissued?,
         }
         Ok(selected)
+    }
+
+    pub(super) fn write_name(
+        &mut self,
+        node: NodeId,
+        name: Name,
+        cause: Cause,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
+        let machine = self.record(node, &cause, context)?;
+        self.decide(Decision::Rename { machine, name }, cause, context)
+            .map(drop)
+    }
+
+    /// Whether the ledger has room for another rename that a member asks for.
+    fn may_request_name(&self, node: NodeId) -> bool {
+        let history = self
+            .members
+            .ledger
+            .history_of(&self.members.machine_id(&node));
+        let causes = history.filter_map(|it| it.statement).map(|it| &it.cause);
+        causes.filter(|it| **it == Cause::Request(node)).count() < REQUESTED_ENTRIES_MAX
     }
 
     pub(crate) fn wants_name(&self) -> bool {
@@ -80,11 +106,11 @@ impl Membership {
         name: &Name,
         context: &Context<'_>,
     ) -> Result<(), CommandError> {
-        // A credential has room for one former name, and the rules still depend on it.
+        // A machine has one former name, and the rules still depend on it.
         let former = claims
             .former_name
             .as_ref()
-            .filter(|former| former.name != *name && context.network_s < former.until_s);
+            .filter(|former| former.name != *name && context.system_s < former.until_s);
         if let Some(former) =
             former.filter(|former| self.members.policy_names.contains(&former.name))
         {
@@ -106,22 +132,19 @@ impl Membership {
     /// Handles a member's request for another name. If the name is not available, there is no
     /// answer: the member has already checked that itself.
     pub(crate) fn handle_rename(&mut self, node: NodeId, name: Name, context: &mut Context<'_>) {
-        let Some(claims) = self
-            .members
-            .chain(&node)
-            .map(|chain| chain.claims().clone())
-        else {
+        let Some(claims) = self.members.credentials(&node).cloned() else {
             return;
         };
-        let network_s = context.network_s;
+        let system_s = context.system_s;
         if claims.name != name
             && !claims.roles.is_public()
             && self.may_choose(&claims, &name)
-            && pause_left_s(&claims, network_s) == 0
+            && self.may_request_name(node)
+            && pause_left_s(&claims, system_s) == 0
             && self.must_be_free_for(&claims, &name, context).is_ok()
         {
             // If this fails, another admin may be able to do it.
-            let _refused = self.reissue_unasked(renamed(claims, name, network_s), context);
+            let _refused = self.write_name(node, name, Cause::Request(node), context);
         }
     }
 
@@ -130,7 +153,7 @@ impl Membership {
         let Some(mut wanted) = self.wanted_name.take_if(|wanted| now >= wanted.next) else {
             return;
         };
-        let own = self.members.own().claims();
+        let own = self.members.own();
         if own.name == wanted.name || now >= wanted.until {
             return;
         }
@@ -165,17 +188,4 @@ fn pause_left_s(claims: &Claims, unix_s: u64) -> u64 {
     };
     let renamed_s = former.until_s.saturating_sub(FORMER_NAME_LIFE_S);
     (renamed_s + RENAME_PAUSE_S).saturating_sub(unix_s)
-}
-
-/// Claims with another name. The current one becomes the former name.
-pub(super) fn renamed(claims: Claims, name: Name, unix_s: u64) -> Claims {
-    let former = FormerName {
-        name: claims.name.clone(),
-        until_s: unix_s + FORMER_NAME_LIFE_S,
-    };
-    Claims {
-        name,
-        former_name: Some(former),
-        ..claims
-    }
 }

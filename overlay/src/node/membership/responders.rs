@@ -9,8 +9,9 @@ use super::{Context, Membership, MembershipOutput};
 use crate::limits::{
     ADMIN_CALL_TIME, ADMINS_CALLED_MAX, ENROLMENT_LIFE, LAN_RESPONDERS, RESPONDER_PATIENCE,
 };
-use crate::members::{KnownInvite, may_admit};
+use crate::members::may_admit;
 use crate::peer::Peer;
+use ledger::Invite;
 use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::address::is_private;
@@ -49,7 +50,7 @@ impl Responders {
 
 impl Membership {
     /// The invite with this id, if we may answer or relay its joiners.
-    pub(super) fn answerable(&self, id: &InviteId) -> Option<&KnownInvite> {
+    pub(super) fn answerable(&self, id: &InviteId) -> Option<&Invite> {
         self.members.invite(id).filter(|_| self.may_admit())
     }
 
@@ -72,7 +73,7 @@ impl Membership {
             let issuer = self
                 .relay
                 .issuer_of(&message.invite)
-                .or(invite.map(KnownInvite::maker))?;
+                .or(invite.map(|invite| invite.maker))?;
             return context.peers.get(&issuer)?.is_connected().then_some(issuer);
         };
         let responder = self.first_responder(invite, routing, context, now);
@@ -82,7 +83,7 @@ impl Membership {
 
     fn first_responder(
         &self,
-        invite: &KnownInvite,
+        invite: &Invite,
         routing: Routing,
         context: &Context<'_>,
         now: Instant,
@@ -91,24 +92,20 @@ impl Membership {
         let peers = context
             .peers
             .connected()
-            .filter(|peer| peer.revision() >= Some(Revision::SIXTH));
-        let chains = peers
-            .filter_map(|peer| self.members.chain(&peer.node))
-            .filter(|chain| may_admit(chain));
-        let eligible =
-            chains.filter(|chain| routing == Routing::Ranked || chain.claims().roles.admin);
-        let answering =
-            eligible.filter(|chain| !self.responders.is_silent(&chain.claims().node, now));
+            .filter(|peer| peer.revision() >= Some(Revision::NINTH));
+        let members = peers
+            .filter_map(|peer| self.members.credentials(&peer.node))
+            .filter(|claims| may_admit(claims));
+        let eligible = members.filter(|claims| routing == Routing::Ranked || claims.roles.admin);
+        let answering = eligible.filter(|claims| !self.responders.is_silent(&claims.node, now));
         let rank = |claims: &wire::Claims| {
             (
-                claims.node != invite.maker(),
+                claims.node != invite.maker,
                 claims.precedence(),
                 claims.node,
             )
         };
-        let (.., first) = answering
-            .map(|chain| rank(chain.claims()))
-            .fold(rank(own.claims()), Ord::min);
+        let (.., first) = answering.map(rank).fold(rank(own), Ord::min);
         first
     }
 
@@ -116,11 +113,7 @@ impl Membership {
     /// time to answer.
     fn has_called_admins(&mut self, context: &Context<'_>, now: Instant) -> bool {
         let is_absent = |node: &NodeId| !context.peers.get(node).is_some_and(Peer::is_connected);
-        let admins = self
-            .members
-            .iter()
-            .filter(|claims| claims.roles.admin)
-            .map(|claims| claims.node);
+        let admins = self.members.admins();
         let absent: Vec<NodeId> = admins.filter(is_absent).take(ADMINS_CALLED_MAX).collect();
         if absent.is_empty() {
             return true;
@@ -152,15 +145,15 @@ impl Membership {
     /// Finds the open invites of other admins for which this node ranks first.
     pub(super) fn find_stand_ins(&mut self, context: &Context<'_>, now: Instant) {
         let own = context.identity.node();
-        let is_ours = |invite: &&KnownInvite| {
-            invite.is_open(context.network_s)
-                && invite.maker() != own
+        let is_ours = |invite: &&Invite| {
+            self.members.is_usable(invite, context.system_s)
+                && invite.maker != own
                 && (self.is_admin() || self.may_admit_provisionally(invite.terms()))
                 && self.first_responder(invite, Routing::Ranked, context, now) == own
         };
         let invites = self
             .members
-            .invites()
+            .invites(context.system_s)
             .filter(|_| self.may_admit())
             .filter(is_ours);
         self.responders.stand_ins = invites.map(|invite| invite.terms().id).collect();
@@ -171,6 +164,6 @@ impl Membership {
         self.responders
             .stand_ins
             .iter()
-            .filter_map(|id| Some((*id, self.answerable(id)?.mac_key?)))
+            .filter_map(|id| Some((*id, self.mac_key(id)?)))
     }
 }

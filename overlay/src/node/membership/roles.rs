@@ -1,115 +1,174 @@
-//! Promotes members to admins, and demotes admins. Both need the root key.
-//!
-//! ```text
-//! promote   the root key signs a credential with the admin role
-//! demote    this node signs again what the admin has decided ─▶ the root key declares the admin's credential void,
-//!           in a record that contains its new one
-//! ```
+//! Promotes, demotes and revokes machines, and leaves the network.
 
-use super::{Context, Membership, MembershipOutput, Step};
-use crate::limits::DEMOTION_SERIAL_STEP;
-use crate::node::CommandError;
-use std::collections::BTreeSet;
-use wire::record::{Content, Key};
-use wire::{Claims, Kind, NodeId};
+use ledger::{Admission, Decision, Office};
+use wire::{Chain, NodeId};
+
+use super::{Context, Membership};
+use crate::members::grant;
+use crate::node::naming::Naming;
+use crate::node::{CommandError, Selected};
 
 impl Membership {
-    /// Fails unless this machine is a member and holds the root key.
-    pub(crate) fn must_hold_root_key(&self) -> Result<(), CommandError> {
-        if self.is_revoked {
-            return Err(CommandError::Revoked);
-        }
-        self.members
-            .network
-            .root
-            .as_ref()
-            .map(drop)
-            .ok_or(CommandError::NotRoot)
+    /// Makes a member an admin. The root key admits it too, so that it no longer depends on the
+    /// admin that has done so.
+    pub(crate) fn promote(
+        &mut self,
+        node: NodeId,
+        context: &mut Context<'_>,
+    ) -> Result<(), CommandError> {
+        let machine = self.members.ledger.machine_of(&node);
+        let machine = machine.ok_or_else(|| CommandError::Public(self.members.name_of(&node)))?;
+
+        let mut claims = self.claims_for(machine, context);
+        claims.roles.admin = true;
+        let credential = self.sign_claims(claims, machine.keys.binding, context)?;
+        let admission = Admission {
+            successor_of: Some(machine.id).filter(|id| *id != node),
+            ..Admission::of(credential.claims(), credential.binding())
+        };
+        self.decide_all_as_root(appointment(admission, &credential), context)
     }
 
-    /// Makes the admin with these claims a member.
+    /// Ends a node's time as an admin. What it has decided so far stays in force.
     pub(crate) fn demote(
         &mut self,
-        mut claims: Claims,
+        node: NodeId,
         context: &Context<'_>,
     ) -> Result<(), CommandError> {
-        let node = claims.node;
-        let serial = claims.serial.saturating_add(DEMOTION_SERIAL_STEP);
-        claims.roles.admin = false;
-        let chain = self.sign_next(claims, context)?;
-        self.take_over(node, context);
-        let key = Key {
-            kind: Kind::Demotion,
-            owner: NodeId(*chain.root()),
-            name: node.to_string(),
+        self.decide_all_as_root(self.end_of(node), context)
+    }
+
+    /// The decisions of the root key that end an admin; none if it has done that already. They
+    /// first take over what rests on the admin outside the ledger.
+    pub(super) fn end_of(&self, admin: NodeId) -> Vec<Decision> {
+        let Some(end) = self.members.ledger.end_of(admin) else {
+            return vec![];
         };
-        self.publish(Content::Demotion { serial, chain }, key, true);
-        if context
-            .registry
-            .of_owner(Kind::Epoch, node)
-            .next()
-            .is_some()
-        {
-            // Machines that are off cannot learn the current secret without a valid record of its
-            // epoch.
-            self.push(MembershipOutput::Continue(Step::BeginEpoch));
+        let mut decisions = self.inheritance();
+        decisions.extend(self.admissions_for_leases(|lease| self.rests_on(lease, admin)));
+        decisions.push(end);
+        decisions
+    }
+
+    /// Whether an admin has signed a lease, or made its invite.
+    pub(crate) fn rests_on(&self, lease: &Chain, admin: NodeId) -> bool {
+        let invite = self.invite_behind(lease);
+        lease.guarantor() == admin || invite.is_some_and(|invite| invite.maker == admin)
+    }
+
+    pub(super) fn decide_all_as_root(
+        &mut self,
+        decisions: Vec<Decision>,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
+        for decision in decisions {
+            self.decide_as_root(decision, self.command(), context)?;
         }
         Ok(())
     }
 
-    /// Signs again everything that an admin has signed, before its revocation or demotion
-    /// invalidates that.
-    pub(super) fn take_over(&mut self, admin: NodeId, context: &Context<'_>) {
-        self.take_over_invites(admin, context);
-        self.recall_restricted(admin, context);
-        for chain in self.chains_resting_on(admin, context.registry) {
-            if !self.members.is_void(&chain) {
-                // A credential that no longer fits must not block the change. The command names its
-                // node.
-                let _too_long = self.reissue(chain.claims().clone(), context);
-            }
+    /// Finds a node that this machine can revoke.
+    pub(crate) fn select_revocable(
+        &self,
+        selector: &str,
+        naming: &Naming,
+    ) -> Result<Selected, CommandError> {
+        let selected = self.select(selector, naming).or_else(|error| {
+            let others = self.select_outsider(selector, |node| !self.is_gone_for_good(node))?;
+            let unknown = || {
+                self.select_unlisted(selector)
+                    .or(self.select_unknown(selector))
+            };
+            others.or_else(unknown).ok_or(error)
+        });
+        let needs_root_key = selected.as_ref().is_ok_and(|it| self.needs_end(&it.node));
+        if !needs_root_key {
+            self.must_be_admin()?;
         }
-        self.push(MembershipOutput::TakeOver(admin));
-    }
 
-    /// Recalls the credentials of absent ephemeral members from which an admin has taken a tag, a
-    /// service name or a subnet. The next review forgets them again.
-    fn recall_restricted(&mut self, admin: NodeId, context: &Context<'_>) {
-        let network = self.members.id();
-        let lasting = || {
-            context
-                .registry
-                .of_kind(Kind::Reissue)
-                .filter(|record| record.ttl().is_none())
-        };
-        let of_admin = lasting().filter(|record| record.body().owner == admin);
-        let nodes: BTreeSet<&String> = of_admin.map(|record| &record.body().name).collect();
-        // Another admin may have signed a later one.
-        for record in lasting().filter(|record| nodes.contains(&record.body().name)) {
-            if let Ok(Content::Reissue { chain }) = record.content(&network)
-                && chain.claims().roles.is_ephemeral
-                && !self.members.signer_is_revoked(&chain)
-            {
-                self.members.note_chain(chain);
-            }
+        let selected = selected?;
+        if selected.node == self.members.own_id() {
+            return Err(CommandError::Oneself(selected.name));
         }
+        if needs_root_key {
+            self.root_key()?;
+        }
+        Ok(selected)
     }
 
-    /// Handles a demotion. Call [`Membership::review_revocation`] when the credentials that it
-    /// affects are replaced.
-    pub(crate) fn handle_demotion(&mut self, node: NodeId, serial: u64) {
-        self.members.note_demotion(node, serial);
-        self.push(MembershipOutput::RoutesChanged);
+    fn is_gone_for_good(&self, node: &NodeId) -> bool {
+        self.members.is_removed(node) && !self.needs_end(node)
     }
 
-    /// Counts a revocation by a demoted admin, because older nodes include it in their epochs. It
-    /// has no other effect.
-    pub(crate) fn handle_void_revocation(&mut self, node: NodeId, by: &Claims) {
-        self.members.note_void_revocation(node, by.node, by.serial);
+    /// Whether a node is an admin, or one that has left and whose end the root key has not repeated.
+    pub(crate) fn needs_end(&self, node: &NodeId) -> bool {
+        let office = self.members.ledger.verdict().offices.get(node);
+        office.is_some_and(|office| *office != Office::Ended)
     }
 
-    /// Limits the memory that void revocations take.
-    pub(crate) fn review_void_revocations(&mut self, context: &Context<'_>) {
-        self.members.review_void_revocations(context.registry);
+    pub(crate) fn revoke(
+        &mut self,
+        node: NodeId,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
+        if self.needs_end(&node) {
+            let mut decisions = self.end_of(node);
+            let machine = self.members.machine_id(&node);
+            decisions.push(Decision::Revoke { machine, node });
+            return self.decide_all_as_root(decisions, context);
+        }
+
+        // The admission keeps the use of its invite spent, and its name in the log.
+        let claims = self.members.credentials(&node);
+        if claims.is_some_and(|claims| !claims.roles.is_public()) {
+            self.record(node, &self.command(), context)?;
+        }
+
+        let waiting = self
+            .members
+            .ledger
+            .waiting()
+            .find(|(_, it)| it.keys.node == node);
+        let waiting = waiting.map(|(_, admission)| admission.machine());
+        let machine = waiting.unwrap_or_else(|| self.members.machine_id(&node));
+        let revocation = Decision::Revoke { machine, node };
+        self.decide(revocation, self.command(), context).map(drop)
     }
+
+    pub(crate) fn leave(&mut self, force: bool, context: &Context<'_>) -> Result<(), CommandError> {
+        let has_others = self.members.iter().nth(1).is_some();
+        if self.members.network.root.is_some() && has_others && !force {
+            return Err(CommandError::LastRoot);
+        }
+        if self.is_revoked || self.members.own().roles.has_lease() {
+            return Ok(());
+        }
+
+        let own = self.members.own_id();
+        if self.members.ledger.machine_of(&own).is_none()
+            && let Some(chain) = self
+                .members
+                .credential()
+                .departure(&context.identity.signing)
+        {
+            self.adopt(chain, context);
+            return Ok(());
+        }
+
+        for admission in self.admissions_for_leases(|lease| self.rests_on(lease, own)) {
+            self.decide(admission, self.command(), context)?;
+        }
+        let machine = self.members.machine_id(&own);
+        self.sign(Decision::Leave { machine }, self.command(), context)?;
+
+        // The state is about to be erased, so a full disk must not hold the entries back.
+        self.release_entries(self.members.ledger.len(), context);
+        Ok(())
+    }
+}
+
+/// The decisions of the root key that make a machine an admin with this credential.
+pub(super) fn appointment(admission: Admission, credential: &Chain) -> Vec<Decision> {
+    let grant = grant(admission.machine(), credential);
+    vec![Decision::Admit(Box::new(admission)), grant]
 }

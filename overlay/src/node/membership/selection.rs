@@ -2,11 +2,16 @@
 
 use super::Membership;
 use crate::limits::ID_PREFIX_MIN;
+use crate::members::Status;
 use crate::node::naming::Naming;
 use crate::node::{CommandError, Selected};
 use registry::ZoneGuest;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use wire::{Claims, Name, NodeId};
+
+/// Machines of one name that an error lists.
+const NAMESAKES_SHOWN_MAX: usize = 8;
 
 impl Membership {
     /// Finds a node. If the selector refers to a guest, the error says so.
@@ -37,8 +42,9 @@ impl Membership {
         let matching = self
             .members
             .iter()
-            .filter(|claims| has_id(claims, selector));
-        only_one(matching, selector)?.ok_or_else(no_such_node)
+            .filter(|claims| has_id(&claims.node, selector));
+        self.only_one(matching.map(Selected::from).collect(), selector)?
+            .ok_or_else(no_such_node)
     }
 
     /// Finds a guest. If several have the name, it selects our own.
@@ -51,7 +57,7 @@ impl Membership {
         guests.retain(|guest| is_selected(guest, selector, &self.members.network.name));
         let own = guests
             .iter()
-            .find(|guest| guest.host == self.members.own().claims().node);
+            .find(|guest| guest.host == self.members.own_id());
         match (own, &guests[..]) {
             (Some(guest), _) | (None, [guest]) => Ok(guest.clone()),
             (None, []) => Err(CommandError::UnknownGuest(selector.to_owned())),
@@ -62,44 +68,101 @@ impl Membership {
         }
     }
 
-    /// The claims in the credential of the selected node.
+    /// The claims of the selected member.
     pub(crate) fn select_claims(
         &self,
         selector: &str,
         naming: &Naming,
     ) -> Result<Claims, CommandError> {
-        let chain = self.members.chain(&self.select(selector, naming)?.node);
-        Ok(chain
-            .ok_or_else(|| CommandError::NoSuchNode(selector.to_owned()))?
-            .claims()
-            .clone())
+        let claims = self.members.claims_of(&self.select(selector, naming)?.node);
+        claims
+            .cloned()
+            .ok_or_else(|| CommandError::NoSuchNode(selector.to_owned()))
     }
 
-    /// Like [`Membership::select`], but also finds nodes that have left, if they match `is_wanted`
-    /// and no other node has revoked them.
-    pub(super) fn select_or_departed(
+    /// Like [`Membership::outsiders`], for at most one node.
+    pub(super) fn select_outsider(
         &self,
         selector: &str,
-        naming: &Naming,
-        is_wanted: impl Fn(&Claims) -> bool,
-    ) -> Result<Selected, CommandError> {
-        let matches_selector = |claims: &&Claims| {
-            let is_revoked = self
-                .members
-                .is_revoked_by_others(&claims.node, claims.roles.admin);
-            (claims.name.as_str() == selector || has_id(claims, selector))
-                && is_wanted(claims)
-                && !is_revoked
+        is_wanted: impl Fn(&NodeId) -> bool,
+    ) -> Result<Option<Selected>, CommandError> {
+        self.only_one(self.outsiders(selector, is_wanted), selector)
+    }
+
+    /// The nodes that are not members, and have this name or an id with this beginning: former
+    /// ones, and those that wait for an admin.
+    pub(super) fn outsiders(
+        &self,
+        selector: &str,
+        is_wanted: impl Fn(&NodeId) -> bool,
+    ) -> Vec<Selected> {
+        let members = &self.members;
+        let known = members
+            .revoked()
+            .chain(members.with_status(Status::Undecided));
+        let known = known.map(|claims| (claims.node, &claims.name));
+        let waiting = members
+            .ledger
+            .waiting()
+            .map(|(_, it)| (it.keys.node, &it.name));
+        let ephemeral = members
+            .ledger
+            .verdict()
+            .machines
+            .values()
+            .filter(|it| it.is_ephemeral);
+        let absent = ephemeral.map(|machine| (machine.keys.node, &machine.name));
+
+        let matches = |(node, name): &(NodeId, &Name)| {
+            (name.as_str() == selector || has_id(node, selector))
+                && members.credentials(node).is_none()
+                && is_wanted(node)
         };
-        let departed = self.members.revoked().filter(matches_selector);
-        self.select(selector, naming)
-            .or_else(|error| only_one(departed, selector)?.ok_or(error))
+        let nodes: BTreeMap<NodeId, &Name> =
+            known.chain(waiting).chain(absent).filter(matches).collect();
+        let selected = nodes.into_iter().map(|(node, name)| Selected {
+            node,
+            name: name.clone(),
+        });
+        selected.collect()
+    }
+
+    /// The node that matches a selector, if any. Fails if there are several.
+    pub(super) fn only_one(
+        &self,
+        mut matching: Vec<Selected>,
+        selector: &str,
+    ) -> Result<Option<Selected>, CommandError> {
+        if matching.len() <= 1 {
+            return Ok(matching.pop());
+        }
+        if matching.iter().any(|it| it.name.as_str() != selector) {
+            return Err(CommandError::Ambiguous(selector.to_owned()));
+        }
+
+        let describe = |it: &Selected| {
+            let state = match self.members.credentials(&it.node) {
+                Some(_) => "a member",
+                None if self.members.is_removed(&it.node) => "removed",
+                None => "waiting",
+            };
+            format!("{} ({state})", it.node.short())
+        };
+        let nodes: Vec<String> = matching
+            .iter()
+            .take(NAMESAKES_SHOWN_MAX)
+            .map(describe)
+            .collect();
+        Err(CommandError::AmbiguousName(
+            selector.to_owned(),
+            nodes.join(", "),
+        ))
     }
 
     /// A node that we do not know, by its whole id. It may be an ephemeral member that could
     /// return.
     pub(super) fn select_unknown(&self, selector: &str) -> Option<Selected> {
-        let node = NodeId::parse(selector).filter(|node| self.members.chain(node).is_none())?;
+        let node = NodeId::parse(selector).filter(|node| self.members.claims_of(node).is_none())?;
         Some(Selected {
             node,
             name: self.members.name_of(&node),
@@ -119,25 +182,8 @@ impl Membership {
     }
 }
 
-fn has_id(claims: &Claims, prefix: &str) -> bool {
-    prefix.len() >= ID_PREFIX_MIN
-        && claims
-            .node
-            .to_string()
-            .starts_with(&prefix.to_ascii_lowercase())
-}
-
-/// The node that matches a selector, if any. Fails if there are several.
-fn only_one<'a>(
-    mut matching: impl Iterator<Item = &'a Claims>,
-    selector: &str,
-) -> Result<Option<Selected>, CommandError> {
-    let first = matching.next().map(Selected::from);
-    if matching.next().is_none() {
-        Ok(first)
-    } else {
-        Err(CommandError::Ambiguous(selector.to_owned()))
-    }
+fn has_id(node: &NodeId, prefix: &str) -> bool {
+    prefix.len() >= ID_PREFIX_MIN && node.to_string().starts_with(&prefix.to_ascii_lowercase())
 }
 
 fn is_selected(guest: &ZoneGuest, selector: &str, network: &Name) -> bool {

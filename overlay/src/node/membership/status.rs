@@ -1,74 +1,126 @@
-//! Which nodes are members, and whether this one still is.
+//! Which nodes get a session, and this node's own membership.
 
-use super::counters::is_issued_ahead;
-use super::{Context, Membership, MembershipOutput};
-use crate::limits::{DUPLICATE_REPORT_TIME, DUPLICATE_REPUBLISH_PAUSE, PERSIST_DELAY};
-use crate::members::{Objection, has_lease_ended};
-use crate::node::CommandError;
-use crate::state::StateFile;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
+
+use ledger::{MachineState, Standing};
 use wire::handshake::HandshakeRefusal;
 use wire::record::{Content, Key};
-use wire::{Chain, Kind, NodeId, Record};
+use wire::{Chain, Claims, Kind, NodeId, Record};
+
+use super::{Context, Membership, MembershipOutput};
+use crate::drops::DropReason;
+use crate::limits::{DUPLICATE_REPORT_TIME, DUPLICATE_REPUBLISH_PAUSE};
+use crate::members::{Status, has_lease_ended};
+use crate::node::CommandError;
+use crate::state::StateFile;
 
 impl Membership {
-    pub(super) fn is_admin(&self) -> bool {
-        self.members.own().claims().roles.admin && !self.is_revoked
+    pub(crate) fn is_admin(&self) -> bool {
+        self.members.is_admin(&self.members.own_id())
     }
 
     pub(crate) fn must_be_admin(&self) -> Result<(), CommandError> {
-        if self.is_revoked {
-            return Err(CommandError::Revoked);
-        }
-        let is_admin =
-            self.members.own().claims().roles.admin || self.members.network.root.is_some();
-        if is_admin {
+        if self.is_admin() {
             Ok(())
+        } else if self.is_revoked {
+            Err(CommandError::Revoked)
+        } else if self.members.lacks_ledger() && self.members.credential().is_of_root() {
+            Err(CommandError::LedgerMissing)
         } else {
             Err(CommandError::NotAdmin)
         }
     }
 
-    /// Whether we want sessions with a member. Once we are revoked, only with members that may know
-    /// that we were reinstated.
+    /// Whether we want sessions with a node. Once we are revoked, only with admins: one of them may
+    /// approve us, or know that the revocation is void.
     pub(crate) fn may_be_peer(&self, node: &NodeId) -> bool {
-        !self.is_revoked
-            || self
-                .members
-                .may_know_better(node, &self.members.own().claims().node)
+        if !self.is_revoked {
+            return true;
+        }
+        let own = self.members.own_id();
+        let machine = self.members.ledger.machine_of(&own);
+        let may_return =
+            machine.is_some_and(|it| it.keys.node == own && it.state != MachineState::Left);
+        may_return && self.members.is_admin(node)
     }
 
-    /// Why a node with this credential gets no session. We may know a newer credential of the node
-    /// than it does. `network_s` is the network time, and `system_s` this machine's own clock.
-    pub(crate) fn refusal(
-        &self,
-        shown: &Chain,
-        network_s: u64,
-        system_s: u64,
-    ) -> Option<HandshakeRefusal> {
-        if is_issued_ahead(shown, system_s) {
-            return Some(HandshakeRefusal::NotYetValid);
-        }
+    /// Why a node with this credential gets no session. We may know a better credential of the node
+    /// than it does. `system_s` is this machine's own clock.
+    pub(crate) fn refusal(&self, shown: &Chain, system_s: u64) -> Option<HandshakeRefusal> {
         let chain = self.members.best(shown);
-        let is_revoked =
-            self.members.is_revoked_itself(chain.claims()) || self.members.signer_is_revoked(chain);
-        if !self.may_be_peer(&chain.claims().node) || is_revoked {
+        let claims = chain.claims();
+        let status = self.members.status_of(&claims.node, Some(chain));
+        if status == Status::Refused || !self.may_be_peer(&claims.node) {
             return Some(HandshakeRefusal::Revoked);
         }
-        match self.members.objection(chain) {
-            None => {}
-            // The record of its admission may be on its way.
-            Some(Objection::Unrecorded) => return Some(HandshakeRefusal::NotYetValid),
-            Some(_) => return Some(HandshakeRefusal::Revoked),
+
+        let standing = self.members.ledger.standing(&claims.node, Some(chain));
+        if standing == Standing::PendingInRecords && status == Status::Undecided {
+            return Some(HandshakeRefusal::NotYetValid);
         }
-        has_lease_ended(chain.claims(), network_s).then_some(HandshakeRefusal::Expired)
+
+        // Our clock may refuse a new pending join, but it does not end one that we know.
+        let is_new =
+            matches!(standing, Standing::Pending(_)) && self.members.chain(&claims.node).is_none();
+        let has_expired =
+            has_lease_ended(claims, system_s) || (is_new && system_s > claims.expires_s);
+        has_expired.then_some(HandshakeRefusal::Expired)
     }
 
-    /// Stores a verified credential from a handshake or a record. Returns true if it takes
-    /// precedence over the known one.
-    pub(crate) fn handle_credential(&mut self, chain: Chain) -> bool {
-        self.members.note_chain(chain)
+    /// Stores a verified credential from a handshake or a record.
+    pub(crate) fn handle_credential(&mut self, chain: Chain) {
+        let node = chain.claims().node;
+        if node != self.members.own_id() {
+            self.members.note_chain(chain);
+        }
+        if self.members.credentials(&node).is_some() {
+            self.offers.release(&node);
+        }
+    }
+
+    /// Frees the place of a public member that was revoked.
+    pub(crate) fn handle_refused(&mut self, node: &NodeId) {
+        if self.members.is_removed(node) {
+            self.admissions.places.handle_revocation(node);
+        }
+    }
+
+    /// Forgets the credential of a node whose lease has ended, or that can no longer be a member.
+    pub(crate) fn forget_credential(&mut self, node: &NodeId) {
+        self.members.forget(node);
+    }
+
+    /// Reports a change of our own claims, or of our membership.
+    pub(super) fn review_own_claims(&mut self) {
+        let is_revoked = self.members.is_removed(&self.members.own_id());
+        if std::mem::replace(&mut self.is_revoked, is_revoked) != is_revoked {
+            self.push(MembershipOutput::RevocationChanged);
+        }
+
+        let addresses = addresses_of(self.members.own());
+        if std::mem::replace(&mut self.addresses, addresses) != addresses {
+            self.push(MembershipOutput::Addresses(addresses.into()));
+        }
+        self.push(MembershipOutput::RoutesChanged);
+        self.push(MembershipOutput::InvitesChanged);
+        self.push(MembershipOutput::ClaimsChanged);
+    }
+
+    /// Adopts a new credential for this node. The range and the kind of membership are what the
+    /// owner has agreed to, so a credential that changes them is dropped.
+    pub(crate) fn adopt(&mut self, chain: Chain, context: &Context<'_>) {
+        let terms = |chain: &Chain| {
+            let Claims { ipv4, roles, .. } = chain.claims();
+            (ipv4.trunc(), roles.is_public(), roles.is_ephemeral)
+        };
+        if terms(&chain) != terms(self.members.credential()) {
+            return self.count_drop(DropReason::Credential);
+        }
+
+        self.members.adopt(chain);
+        self.push(MembershipOutput::Write(StateFile::Network));
+        self.announce(context);
     }
 
     /// Notes the credential in a member record.
@@ -78,9 +130,9 @@ impl Membership {
 
     /// Ends the leases of public members that are due. Returns the members that are no longer
     /// listed.
-    pub(crate) fn end_leases(&mut self, network_s: u64) -> Vec<NodeId> {
-        self.admissions.places.expire(network_s);
-        self.members.end_listings(network_s)
+    pub(crate) fn end_leases(&mut self, system_s: u64) -> Vec<NodeId> {
+        self.admissions.places.expire(system_s);
+        self.members.end_listings(system_s)
     }
 
     /// Forgets the credentials of unlisted members that are not peers.
@@ -89,36 +141,10 @@ impl Membership {
             .forget_unlisted(|node| context.peers.contains_key(node));
     }
 
-    /// Handles a revocation by an admin, the root key or the node itself. `serial` is that of the
-    /// signer's credential.
-    pub(crate) fn handle_revocation(
-        &mut self,
-        node: NodeId,
-        by: NodeId,
-        serial: u64,
-        by_root: bool,
-    ) {
-        self.members.note_revocation(node, by, serial, by_root);
-        self.admissions.places.handle_revocation(&node);
-        self.push(MembershipOutput::RoutesChanged);
-        self.review_revocation();
-    }
-
-    /// If we are revoked ourselves, our peers are dropped; if the admins that revoked us were
-    /// revoked or demoted, we connect again. Nothing changes if only the admin that signed our
-    /// credentials was revoked, because new credentials may be on their way.
-    pub(crate) fn review_revocation(&mut self) {
-        let is_revoked = self.members.is_revoked_itself(self.members.own().claims());
-        if std::mem::replace(&mut self.is_revoked, is_revoked) != is_revoked {
-            self.push(MembershipOutput::RevocationChanged);
-        }
-    }
-
     /// Signs and broadcasts our member record if its content has changed.
-    pub(crate) fn announce(&mut self, context: &Context<'_>, now: Instant) {
-        if self.is_revoked
-            || self.members.own().claims().roles.admission == wire::Admission::Unlisted
-        {
+    pub(crate) fn announce(&mut self, context: &Context<'_>) {
+        let now = context.now;
+        if self.is_revoked || self.members.own().roles.admission == wire::Admission::Unlisted {
             return;
         }
         let (content, key) = self.member_record(context);
@@ -135,7 +161,7 @@ impl Membership {
         };
         if self.announced.is_none_or(|at| now >= at + pause) {
             self.announced = Some(now);
-            self.publish(content, key, false);
+            self.publish(content, key);
         }
     }
 
@@ -143,12 +169,12 @@ impl Membership {
     pub(crate) fn renew_member_record(&mut self, context: &Context<'_>) {
         if !self.is_revoked {
             let (content, key) = self.member_record(context);
-            self.publish(content, key, false);
+            self.publish(content, key);
         }
     }
 
     fn member_record(&self, context: &Context<'_>) -> (Content, Key) {
-        let chain = self.members.own().clone();
+        let chain = self.members.credential().clone();
         let key = Key {
             kind: Kind::Member,
             owner: chain.claims().node,
@@ -163,24 +189,6 @@ impl Membership {
         )
     }
 
-    /// Forgets an ephemeral member whose lease has ended, and the invite that it has used up.
-    pub(crate) fn forget_ephemeral(&mut self, node: &NodeId, now: Instant) {
-        self.members.forget(node);
-        self.push(MembershipOutput::RoutesChanged);
-        if self
-            .invites
-            .extract_if(.., |issued| issued.used_by == Some(*node))
-            .count()
-            > 0
-        {
-            self.push(MembershipOutput::InvitesChanged);
-            self.push(MembershipOutput::WriteBy(
-                StateFile::Invites,
-                now + PERSIST_DELAY,
-            ));
-        }
-    }
-
     /// Another machine is running with our keys.
     pub(crate) fn handle_duplicate(&mut self, now: Instant) {
         self.duplicate = Some(now);
@@ -191,32 +199,8 @@ impl Membership {
         self.duplicate
             .is_some_and(|at| now < at + DUPLICATE_REPORT_TIME)
     }
+}
 
-    /// Adopts new credentials for this node, with another address, name or expiry date. The range
-    /// and the kind of membership are what the owner has agreed to, so a credential that changes
-    /// them is dropped.
-    pub(crate) fn adopt(&mut self, chain: Chain, context: &Context<'_>, now: Instant) {
-        let terms = |claims: &wire::Claims| {
-            (
-                claims.ipv4.trunc(),
-                claims.roles.is_public(),
-                claims.roles.is_ephemeral,
-            )
-        };
-        if terms(chain.claims()) != terms(self.members.own().claims()) {
-            return self.count_drop(crate::DropReason::Credential);
-        }
-        let moved = chain.claims().ipv4 != self.members.own().claims().ipv4;
-        self.members.adopt(chain);
-        self.push(MembershipOutput::RoutesChanged);
-        self.push(MembershipOutput::Write(StateFile::Network));
-        if moved {
-            let claims = self.members.own().claims();
-            let list = vec![IpAddr::V4(claims.ipv4.addr()), IpAddr::V6(claims.ipv6())];
-            self.push(MembershipOutput::Addresses(list));
-        }
-        self.announce(context, now);
-        self.push(MembershipOutput::InvitesChanged);
-        self.push(MembershipOutput::CredentialChanged);
-    }
+pub(super) fn addresses_of(claims: &Claims) -> [IpAddr; 2] {
+    [claims.ipv4.addr().into(), claims.ipv6().into()]
 }

@@ -291,12 +291,9 @@ impl Naming {
         }
 
         // A machine with new keys has a new id and the old address.
-        if let Some(old) = context.members.chain(&holder)
+        if let Some(old) = context.members.claims_of(&holder)
             && context.credentials(&holder).is_none()
-            && let Some(successor) = context
-                .members
-                .iter()
-                .find(|new| new.ipv6() == old.claims().ipv6())
+            && let Some(successor) = context.members.iter().find(|new| new.ipv6() == old.ipv6())
         {
             return Some(successor.node);
         }
@@ -318,11 +315,10 @@ fn attestations(context: Context<'_>) -> Vec<(Name, NodeId)> {
 
 /// Whether a node has withdrawn its claim to a name, or is no longer a member.
 fn is_given_up(name: &Name, node: NodeId, context: Context<'_>) -> bool {
-    let is_out = |chain: &wire::Chain| context.members.is_revoked_itself(chain.claims());
     let keys = [key_of_claim(node, name), key_of_guest(node, name)];
     keys.iter()
         .any(|key| context.registry.get(key).is_some_and(Record::is_tombstone))
-        || context.members.chain(&node).is_some_and(is_out)
+        || context.members.is_removed(&node)
 }
 
 fn admins_before_us(context: Context<'_>) -> u32 {

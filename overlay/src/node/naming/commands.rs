@@ -214,7 +214,7 @@ impl NamingCommands<'_> {
         self.node.naming.handle_consent(Consent::new(
             networks,
             accept,
-            self.node.membership.members().own().claims(),
+            self.node.membership.members().own(),
         ));
     }
 

@@ -1,23 +1,20 @@
 //! The public functions that find, rename and remove the guests of any host.
 
-use crate::log::Verb;
 use crate::node::CommandError;
 use crate::node::NamingCommands;
 use crate::node::NamingQueries;
+use ledger::Decision;
 use policy::files::guest_tags;
 use registry::ZoneGuest;
 use std::time::Instant;
-use wire::record::{Content, Key, RemovedGuest};
-use wire::{Kind, Name, Revision};
+use wire::Name;
+use wire::record::RemovedGuest;
 
 /// The result of [`crate::NamingCommands::revoke_guest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestRevocation {
     /// The guest.
     pub guest: ZoneGuest,
-    /// The machines that the guest may still reach, because neither they nor its host know
-    /// removals. The host is one of them.
-    pub outdated: Vec<Name>,
 }
 
 impl NamingCommands<'_> {
@@ -80,10 +77,7 @@ impl NamingCommands<'_> {
         let own = self.node.identity.node();
         if guest.host == own {
             self.remove_guest(&guest.name, now)?;
-            return Ok(GuestRevocation {
-                guest,
-                outdated: vec![],
-            });
+            return Ok(GuestRevocation { guest });
         }
 
         let members = self.node.members();
@@ -93,14 +87,6 @@ impl NamingCommands<'_> {
                 return Err(CommandError::NoSuchGuest(guest.name, Some(guest.host_name)));
             }
         };
-        if !self
-            .node
-            .directory
-            .registry()
-            .has_room(Kind::GuestRemoval, own)
-        {
-            return Err(CommandError::TooManyRemovals(guest.host_name));
-        }
 
         let removed = RemovedGuest {
             name: guest.name.clone(),
@@ -108,35 +94,12 @@ impl NamingCommands<'_> {
             key: guest.key,
             ipv4: guest.v4,
         };
-        self.publish_guest_removal(removed, now);
-        self.node.log_action(
-            Verb::RemovedGuest
-                .of(guest.name.as_str())
-                .with("host", &guest.host_name),
+        let removal = Decision::RemoveGuest(removed);
+        self.node.command(
+            |membership, context| membership.decide(removal, membership.command(), context),
             now,
-        );
-
-        // All packets of a guest pass its host, so an up-to-date host also protects the older
-        // machines.
-        let outdated = self.node.peering().machines_before(Revision::SIXTH);
-        let outdated = if outdated.contains(&guest.host_name) {
-            outdated
-        } else {
-            vec![]
-        };
-        Ok(GuestRevocation { guest, outdated })
-    }
-
-    pub(crate) fn publish_guest_removal(&mut self, guest: RemovedGuest, now: Instant) {
-        let name = guest.record_name(&self.node.members().id());
-        let key = Key {
-            kind: Kind::GuestRemoval,
-            owner: self.node.identity.node(),
-            name,
-        };
-        let by = Box::new(self.node.members().own().clone());
-        self.node
-            .publish_record(&Content::GuestRemoval { guest, by }, &key, None, now);
+        )?;
+        Ok(GuestRevocation { guest })
     }
 }
 

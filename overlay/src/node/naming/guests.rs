@@ -9,7 +9,7 @@ use crate::members::Members;
 use crate::node::CommandError;
 use crate::node::membership::taken;
 use crate::state::{self, StateFile};
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::Ipv4Net;
 use registry::ZoneGuest;
 use routing::allocate_block;
 use routing::range::allocate_ipv4;
@@ -102,7 +102,7 @@ impl Naming {
         name: &Name,
         context: Context<'_>,
     ) -> Result<(), CommandError> {
-        self.must_be_free(name, context.members, context.invites)?;
+        self.must_be_free(name, context.members)?;
         let is_reserved = self
             .services
             .excludes(name, &context.own().node, |node| context.credentials(node));
@@ -311,7 +311,7 @@ impl Naming {
         }
         Ok(allocate_ipv4(
             context.members.range(),
-            &taken(context.members, context.invites, None),
+            &taken(context.members, None),
             Some(requested),
         )?)
     }
@@ -332,10 +332,7 @@ impl Naming {
             .reviews
             .retain(|host, _| wanting.contains(host));
         for host in wanting {
-            let is_ours = context
-                .members
-                .chain(&host)
-                .is_some_and(|chain| context.members.signs(chain));
+            let is_ours = context.members.is_responsible_for(&host);
             let wait = Duration::from_secs(if is_ours { 0 } else { GRANT_DELAY_S });
             self.hosting.reviews.entry(host).or_insert(now + wait);
         }
@@ -359,12 +356,12 @@ impl Naming {
     pub(super) fn grant(&mut self, host: NodeId, context: Context<'_>, now: Instant) {
         // Check again after a pause, in case this attempt does not help the host.
         self.hosting.reviews.insert(host, now + GRANT_PAUSE);
-        let Some(mut claims) = context.credentials(&host).cloned() else {
+        let Some(claims) = context.credentials(&host).cloned() else {
             return;
         };
 
         // Each requested address that is free becomes a /32 of its own.
-        let mut taken = taken(context.members, context.invites, None);
+        let mut taken = taken(context.members, None);
         let mut given: Vec<Ipv4Net> = vec![];
         for requested in self.requested_addresses(&claims) {
             if !taken.holds(&requested) && routing::range::is_host(claims.ipv4, requested) {
@@ -387,9 +384,10 @@ impl Naming {
         // A credential has room for only a few prefixes.
         given.truncate(PREFIXES_MAX - claims.prefixes.len().min(PREFIXES_MAX));
         if !given.is_empty() {
-            claims.prefixes.extend(given.into_iter().map(IpNet::V4));
-            self.outputs
-                .push_back(NamingOutput::Reissue(Box::new(claims)));
+            self.outputs.push_back(NamingOutput::Grant {
+                host,
+                blocks: given,
+            });
         }
     }
 
@@ -397,7 +395,7 @@ impl Naming {
         let Some(claims) = context.credentials(host) else {
             return false;
         };
-        let taken = taken(context.members, context.invites, None);
+        let taken = taken(context.members, None);
         self.lacks_addresses(claims)
             || self
                 .requested_addresses(claims)

@@ -9,7 +9,6 @@ use super::{Context, Naming};
 use crate::members::Members;
 use crate::node::CommandError;
 use crate::node::membership::is_promised;
-use crate::state::IssuedInvite;
 use registry::{Ownership, Reservations, ReservedName};
 use wire::{Name, NodeId};
 
@@ -62,18 +61,13 @@ impl Naming {
                 self.reserved(name, members)
                     .map(|reserved| reserved.publisher)
             })
+            .or_else(|| members.claimant_of_name(name))
     }
 
     /// Fails if a name cannot be given to a node or a guest, because it is in use or an open invite
     /// reserves it.
-    pub(crate) fn must_be_free(
-        &self,
-        name: &Name,
-        members: &Members,
-        invites: &[IssuedInvite],
-    ) -> Result<(), CommandError> {
-        let is_taken =
-            self.user_of_name(name, members).is_some() || is_promised(name, members, invites);
+    pub(crate) fn must_be_free(&self, name: &Name, members: &Members) -> Result<(), CommandError> {
+        let is_taken = self.user_of_name(name, members).is_some() || is_promised(name, members);
         if is_taken {
             Err(CommandError::NameTaken(name.clone()))
         } else {

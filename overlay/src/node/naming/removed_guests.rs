@@ -10,15 +10,12 @@ use ipnet::IpNet;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Instant;
 use wire::record::Content;
-use wire::{Claims, GuestKey, Kind, Record};
+use wire::{Claims, GuestKey, Kind};
 
 impl Naming {
-    /// Applies the removals in the registry, after they have changed.
+    /// Applies the removals in the ledger, after they have changed.
     pub(crate) fn handle_guest_removals(&mut self, context: Context<'_>, now: Instant) {
-        let removed = context
-            .registry
-            .of_kind(Kind::GuestRemoval)
-            .filter_map(Record::removed_guest);
+        let removed = context.members.ledger.removed_guests();
         self.removed_guests = removed
             .map(|guest| ((guest.host, guest.key), guest.ipv4))
             .collect();
@@ -44,8 +41,8 @@ impl Naming {
         };
         context
             .members
-            .chain(host)
-            .is_some_and(|chain| self.is_removed(chain.claims().ipv6(), *key))
+            .claims_of(host)
+            .is_some_and(|claims| self.is_removed(claims.ipv6(), *key))
     }
 
     /// The parts of a host's prefix that remain without the addresses of its removed guests. An

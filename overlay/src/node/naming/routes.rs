@@ -253,7 +253,7 @@ impl Naming {
             .routers()
             .into_keys()
             .filter(|it| !wire::address::is_private_range(it));
-        let used = approved.chain(members.own().claims().network_prefixes());
+        let used = approved.chain(members.own().network_prefixes());
         self.subnets
             .consent
             .inherit(saved.unwrap_or_else(|| used.collect()));
@@ -300,7 +300,7 @@ impl Naming {
         offers: Vec<AdvertisedRoute>,
         members: &Members,
     ) {
-        let claims = members.chain(&node).map(|chain| chain.claims());
+        let claims = members.credentials(&node);
         let approved = |offers: &[AdvertisedRoute]| -> Vec<AdvertisedRoute> {
             let is_approved = |offer: &&AdvertisedRoute| {
                 claims.is_some_and(|c| c.prefixes.contains(&offer.prefix))
@@ -384,12 +384,7 @@ impl Naming {
 
     /// The peer, if it is approved for the prefix and advertises it.
     fn router<'a>(&self, node: &NodeId, prefix: &IpNet, context: Context<'a>) -> Option<&'a Peer> {
-        let is_approved = context
-            .members
-            .chain(node)?
-            .claims()
-            .prefixes
-            .contains(prefix);
+        let is_approved = context.members.credentials(node)?.prefixes.contains(prefix);
         (is_approved && self.subnets.offer(node, prefix).is_some())
             .then(|| context.peers.get(node))?
     }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::identity::Identity;
 use crate::members::{Members, found};
+use crate::node::tests::lab::admission;
 use crate::node::{CommandError, Event};
 use crate::peer::Peer;
 use crate::peers::Peers;
@@ -84,7 +85,6 @@ impl Others {
         Context {
             members,
             is_revoked,
-            invites: &[],
             registry,
             peers,
             topology,
@@ -119,7 +119,7 @@ impl Bench {
         let network = found(name("home"), name("a"), range, &own, UNIX_S, [2; 32]);
         let zone = Zone::empty(network.name.clone(), own.node());
         let others = Others {
-            members: Members::new(network),
+            members: Members::of_founder(network),
             is_revoked: false,
             registry: Registry::of_node(own.node(), registry::limits::FULL_REPLICATION_MAX),
             peers: Peers::default(),
@@ -141,7 +141,7 @@ impl Bench {
     /// Adds a member that is a peer without a session.
     fn add_member(&mut self, seed: u8, text: &str, change: impl FnOnce(&mut Claims)) -> Identity {
         let identity = Identity::generate([seed; 32]);
-        let own = self.others.members.own().clone();
+        let own = self.others.members.credential().clone();
         let mut claims = Claims {
             node: identity.node(),
             noise_key: identity.noise_key(),
@@ -153,7 +153,8 @@ impl Bench {
         change(&mut claims);
         let binding = identity.binding(&own.claims().network);
         let chain = own.extend(claims, binding, &self.own.signing).unwrap();
-        assert!(self.others.members.note_chain(chain));
+        self.others.members.decide_as_root(admission(&chain));
+        self.others.members.note_chain(chain);
         let position = self.others.peers.free_position();
         let peer = Peer::new(
             identity.node(),
@@ -192,7 +193,7 @@ impl Bench {
                 }
                 NamingOutput::LookUp(_)
                 | NamingOutput::NeedSession(_)
-                | NamingOutput::Reissue(_)
+                | NamingOutput::Grant { .. }
                 | NamingOutput::Zone(_)
                 | NamingOutput::Guests(_)
                 | NamingOutput::Write(_)
@@ -255,7 +256,7 @@ impl Bench {
         let was_asked = self.was_asked;
         let has_agreement = self.has_agreement;
         let facts = NamingInputs {
-            network_s: UNIX_S,
+            system_s: UNIX_S,
             known: self.known,
             was_asked: &|_| was_asked,
             has_agreement: &|| has_agreement,
@@ -401,21 +402,18 @@ fn a_new_guest_is_published_and_an_admin_grants_its_host_addresses() {
         bench.enter(|naming, context, now| naming.publish(service("phone"), context, now));
     assert_eq!(refused, Err(PublishError::GuestName(name("phone"))));
     bench.run(SECOND);
-    let reissued = |output: &NamingOutput| {
-        let NamingOutput::Reissue(claims) = output else {
+    let grant = |output: &NamingOutput| {
+        let NamingOutput::Grant { host, blocks } = output else {
             return None;
         };
-        Some(claims.clone())
+        Some((*host, blocks.len()))
     };
     let granted = bench
         .outputs
         .iter()
-        .find_map(reissued)
+        .find_map(grant)
         .expect("the founder grants itself a block");
-    assert_eq!(
-        (granted.node, granted.guest_blocks().count()),
-        (bench.own.node(), 1)
-    );
+    assert_eq!(granted, (bench.own.node(), 1));
 }
 
 #[test]
@@ -447,11 +445,9 @@ fn an_approved_subnet_is_routed_unless_it_overlaps_another_mesh() {
         attached: vec![net("192.168.0.0/16")],
         ..HostNetworks::default()
     };
-    bench.naming.handle_consent(Consent::new(
-        networks,
-        None,
-        bench.others.members.own().claims(),
-    ));
+    bench
+        .naming
+        .handle_consent(Consent::new(networks, None, bench.others.members.own()));
     let (routes, changes) = bench.refresh_routes();
     assert_eq!(
         (routes.next(printer), changes.host.unwrap().blocked),
@@ -499,7 +495,10 @@ fn the_chosen_exit_stays_chosen_whatever_its_state() {
     bench
         .others
         .members
-        .note_revocation(b.node(), bench.own.node(), 0, false);
+        .decide_as_root(ledger::Decision::Revoke {
+            machine: b.node(),
+            node: b.node(),
+        });
     bench.enter(|naming, context, now| naming.handle_removal(b.node(), context, now));
     assert_eq!(state(&bench), Some(ExitState::Gone));
 }

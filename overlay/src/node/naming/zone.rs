@@ -85,7 +85,7 @@ impl Naming {
         }
         if self.zone.is_old && self.zone_pause_ends().is_none_or(|at| now >= at) {
             self.zone.made = Some(now);
-            self.make_zone(context, facts.known, facts.network_s);
+            self.make_zone(context, facts.known, facts.system_s);
         }
     }
 

@@ -135,11 +135,11 @@ impl<'a> PeeringQueries<'a> {
     pub(crate) fn invite_endpoints(self) -> Vec<Endpoint> {
         let mut ranked = vec![];
         for node in self.endpoint_owners() {
-            let Some(chain) = self
+            let Some(claims) = self
                 .node
                 .members()
-                .chain(&node)
-                .filter(|chain| may_admit(chain))
+                .credentials(&node)
+                .filter(|it| may_admit(it))
             else {
                 continue;
             };
@@ -153,10 +153,7 @@ impl<'a> PeeringQueries<'a> {
                 .is_some_and(Peer::is_connected);
             // Members take turns, so that one of them cannot fill the invite.
             for (turn, endpoint) in self.endpoints_of(node).into_iter().enumerate() {
-                ranked.push((
-                    (is_other, is_absent, turn, chain.claims().precedence()),
-                    endpoint,
-                ));
+                ranked.push(((is_other, is_absent, turn, claims.precedence()), endpoint));
             }
         }
 

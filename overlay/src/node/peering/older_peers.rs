@@ -7,7 +7,7 @@ use crate::node::PeeringCommands;
 use crate::node::PeeringQueries;
 use crate::peer::Peer;
 use std::time::Instant;
-use wire::{Kind, Name, NodeId, Revision, Revisions};
+use wire::{Name, NodeId, Revision, Revisions};
 
 impl PeeringCommands<'_> {
     pub(crate) fn review_older_peers(&mut self, now: Instant) {
@@ -56,7 +56,7 @@ impl PeeringQueries<'_> {
 
     /// The revisions of a peer, if we know that none of them can read our credential.
     fn too_old_revisions(self, peer: &Peer) -> Option<Revisions> {
-        let needed = self.node.members().own().revision();
+        let needed = self.node.members().credential().revision();
         if needed == Revision::FIRST || peer.is_connected() {
             return None;
         }
@@ -69,20 +69,8 @@ impl PeeringQueries<'_> {
         Revisions::new(Revision::LOWEST, highest)
     }
 
-    /// The highest revision of a node, according to its records.
+    /// The highest revision of a node, according to its report.
     fn reported_revision(self, node: NodeId) -> Option<Revision> {
-        if let Some(report) = self.node.access().held_report(node) {
-            return Revision::new(report.revision);
-        }
-        // Neither kind is stored, so an invited member with a link state has had the time to
-        // report.
-        let has_run = self
-            .node
-            .directory
-            .registry()
-            .of_owner(Kind::LinkState, node)
-            .next()
-            .is_some();
-        (has_run && !self.node.members().is_public(&node)).then_some(Revision::OLDEST_SUPPORTED)
+        Revision::new(self.node.access().held_report(node)?.revision)
     }
 }

@@ -63,7 +63,7 @@ impl Peering {
         membership: &Membership,
         transport: &mut Transport,
     ) -> Tables {
-        let own = membership.members().own();
+        let own = membership.members().credential();
         let peers = transport.peer_rows(&self.vwires);
         let connected = peers
             .iter()

@@ -107,9 +107,7 @@ fn a_replayed_initiation_is_dropped_without_an_answer() {
 fn a_revoked_node_learns_why_it_gets_no_session() {
     let mut world = World::new(2);
     let [admin, node] = [0, 1].map(|at| world.machines[at].id);
-    world.machines[0]
-        .membership
-        .handle_revocation(node, admin, 0, true);
+    world.revoke(1);
     world.enter(0, |peering, context, now| {
         peering.forget_peer(&node, context.transport, now)
     });

@@ -93,7 +93,7 @@ impl PeeringQueries<'_> {
         if self.node.access().policy().document.allows_all() {
             return Some(true);
         }
-        self.node.membership.members().chain(&node)?;
+        self.node.membership.members().credentials(&node)?;
         let table = self.node.access.table()?;
         let Some(at) = table.inventory().position_of(node) else {
             return Some(false);

@@ -31,9 +31,9 @@ pub struct MachineView {
 pub enum MachineDetails {
     /// A member.
     Node {
-        /// The claims in its credential.
+        /// Its claims.
         claims: Box<Claims>,
-        /// The admin that has signed them; `None` if the root key has.
+        /// The admin that has admitted it; `None` if the root key has.
         signer: Option<Name>,
         /// Its system and version. Public members and older versions do not report them.
         report: Option<MachineReport>,
@@ -193,18 +193,14 @@ impl PresenceQueries<'_> {
 
     fn node_details(self, claims: &Claims, guests: Vec<Name>, now: Instant) -> MachineDetails {
         let node = claims.node;
-        let signer = self
-            .node
-            .members()
-            .chain(&node)
-            .and_then(wire::Chain::admin);
+        let signer = self.node.members().admitter_of(&node);
         let mut claims = Box::new(claims.clone());
         claims
             .former_name
-            .take_if(|former| self.node.network_s(now) >= former.until_s);
+            .take_if(|former| self.node.clock.system_s(now) >= former.until_s);
         MachineDetails::Node {
             claims,
-            signer: signer.map(|admin| self.node.name_of(&admin.node)),
+            signer: signer.map(|admin| self.node.name_of(&admin)),
             report: self.machine_report_of(node),
             has_root_key: self.holds_root_key(&node),
             revision: self.revision_of(&node),

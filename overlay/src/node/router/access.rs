@@ -10,15 +10,14 @@ use wire::NodeId;
 use wire::icmp::Unreachable;
 
 impl Node {
-    /// Applies new policy records, and does what is due.
+    /// Applies new versions of the policy, and does what is due.
     pub(in crate::node) fn run_access(&mut self, now: Instant) {
         let was_broadcast_on = self.broadcast().is_broadcast_on();
-        let has_changed =
-            self.access
-                .handle_records(self.directory.registry(), self.membership.members(), now);
+        let has_changed = self.access.handle_versions(self.membership.members(), now);
         if has_changed {
             self.tables.outdate();
             self.access_mut().report_policy(now);
+            self.reserve_policy_names();
             if let Some(files) = &self.access().policy().files
                 && self.members().is_open()
             {
@@ -34,10 +33,7 @@ impl Node {
 
         self.membership
             .handle_provisional_setting(self.allows_provisional().ok());
-        // The revocation of an admin can lower the number without changing the rules.
-        if has_changed || self.access.required() < self.members().network.policy_number {
-            self.store_policy_number(now);
-        }
+        self.store_policy_number(now);
 
         if self.access.handle_timeout(now) {
             self.transport
@@ -47,25 +43,33 @@ impl Node {
         }
     }
 
+    /// A member that took the name of a name server, a record or an alias's target would receive
+    /// its traffic.
+    fn reserve_policy_names(&mut self) {
+        let policy = self.access.policy();
+        let mut names = policy.document.node_names();
+        names.extend(policy.dns.machines().cloned());
+        names.extend(policy.dns.reserved_names());
+        names.extend(policy.dns.alias_targets());
+        self.membership.handle_policy_names(names);
+    }
+
     fn store_policy_number(&mut self, now: Instant) {
-        let is_lower = self.access.required() < self.members().network.policy_number;
-        // A member that took the name of a name server, a record or an alias's target would receive
-        // its traffic.
-        let mut names = self.access().policy().document.node_names();
-        names.extend(self.access().policy().dns.machines().cloned());
-        names.extend(self.access().policy().dns.reserved_names());
-        names.extend(self.access().policy().dns.alias_targets());
-        if self.membership.handle_policy(self.access.required(), names) {
-            // In this order, so that a crash does not leave us waiting for a version that is not on
-            // disk.
-            let mut files = [StateFile::Records, StateFile::Network];
-            if is_lower {
-                files.reverse();
-            }
-            for file in files {
+        let members = self.members();
+        let is_settled = !self.access.policy().is_outdated && !members.ledger.has_unsaved();
+        if !is_settled || self.access.required() == members.network.policy_number {
+            return;
+        }
+
+        // In this order, so that a crash does not leave us waiting for a version that is not on
+        // disk.
+        for file in [StateFile::Ledger, StateFile::Records] {
+            if self.files.due.contains_key(&file) {
                 self.write_file(file, now);
             }
         }
+        self.membership.handle_policy_number(self.access.required());
+        self.write_file(StateFile::Network, now);
     }
 
     /// Adds the filters to a new snapshot.

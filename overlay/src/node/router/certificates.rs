@@ -20,6 +20,13 @@ impl Node {
         }
     }
 
+    /// Renews our intermediate while we have the root key, and lets the connected admins ask for
+    /// theirs.
+    pub(in crate::node) fn renew_intermediates(&mut self, now: Instant) {
+        self.with_certificates(Certificates::offer_intermediates, now);
+        self.review_certificates(now);
+    }
+
     pub(in crate::node) fn run_certificates(&mut self, now: Instant) {
         if self
             .certificates
@@ -72,6 +79,7 @@ impl Node {
         read(&Context {
             members: self.members(),
             is_revoked: self.membership.is_revoked(),
+            root: self.membership.root_key().ok(),
             naming: &self.naming,
             peers: &self.transport.peers,
             known: self.directory.known_shard(),
@@ -86,7 +94,10 @@ impl Node {
                 self.send(&to, &Message::Certificate(message), now)
             }
             CertificatesOutput::NeedSession(node) => self.transport.peers.need_session(&node, now),
-            CertificatesOutput::Signed(node, name) => self.log_certificate(node, &name, now),
+            CertificatesOutput::Signed(node, name) => self.with_membership(
+                |membership, context| membership.note_certificate(node, name, context),
+                now,
+            ),
             CertificatesOutput::LookUp(name) => {
                 if !self
                     .directory
@@ -103,10 +114,10 @@ impl Node {
         }
     }
 
-    /// The network time, in days since 1970.
+    /// This machine's own clock, in days since 1970.
     pub(in crate::node) fn today(&self, now: Instant) -> u32 {
         // No certificate begins after day 65535, so later days need not be told apart.
-        u16::try_from(self.network_s(now) / DAY_S)
+        u16::try_from(self.clock.system_s(now) / DAY_S)
             .unwrap_or(u16::MAX)
             .into()
     }

@@ -30,7 +30,6 @@ impl Node {
         let context = Context {
             members: self.membership.members(),
             is_revoked: self.membership.is_revoked(),
-            epoch: self.membership.latest_epoch(),
             own_services: &|| self.naming.own_names(),
             network_s: self.clock.network_s(now),
             system_s: self.clock.system_s(now),
@@ -54,7 +53,7 @@ impl Node {
     fn route_directory(&mut self, output: DirectoryOutput, now: Instant) {
         match output {
             DirectoryOutput::Send { to, message } => self.send(&to, &message, now),
-            DirectoryOutput::Changed(content) => self.apply(*content, now),
+            DirectoryOutput::Changed { content, is_lease } => self.apply(*content, is_lease, now),
             DirectoryOutput::LeaseChanged {
                 record,
                 content,

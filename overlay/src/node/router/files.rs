@@ -1,6 +1,7 @@
 //! State files: when each is written, and what happens if that fails.
 
 use crate::limits::PERSIST_RETRY;
+use crate::node::open::required_policy;
 use crate::node::{Node, Output};
 use crate::state::{self, Leases, StateFile, encode_leases};
 use std::collections::BTreeMap;
@@ -29,7 +30,7 @@ impl StateFiles {
 
 impl Node {
     /// Queues a write of a state file. Returns its ticket.
-    pub(in crate::node) fn persist(&mut self, file: StateFile, bytes: Zeroizing<Vec<u8>>) -> u64 {
+    fn persist(&mut self, file: StateFile, bytes: Zeroizing<Vec<u8>>) -> u64 {
         self.files.tickets += 1;
         let ticket = self.files.tickets;
         self.files.due.remove(&file);
@@ -54,6 +55,7 @@ impl Node {
     pub(in crate::node) fn write_file(&mut self, file: StateFile, now: Instant) {
         let bytes = match file {
             StateFile::Records => self.directory.encoded_records(),
+            StateFile::Ledger => state::encode(&self.members().ledger.stored()),
             StateFile::Contacts => self.transport.peers.encoded_contacts(self.members()),
             StateFile::Network => self.members().network.encode(),
             StateFile::Invites => state::encode(&self.membership.invites()),
@@ -76,11 +78,13 @@ impl Node {
             StateFile::Identity => return,
         };
 
-        self.persist(file, bytes);
+        let ticket = self.persist(file, bytes);
+        if file == StateFile::Ledger {
+            self.membership.handle_ledger_ticket(ticket);
+        }
     }
 
-    /// Handles the result of a write. Enrolments and epochs that wait for it continue, or are
-    /// rolled back.
+    /// Handles the result of a write. Decisions that wait for it are sent to peers, or taken back.
     pub fn handle_persisted(&mut self, ticket: u64, written: bool, now: Instant) {
         // `None` if a later write of the same file is in progress.
         let file = self
@@ -93,18 +97,13 @@ impl Node {
         if !written && let Some(file) = file {
             self.files.due.entry(file).or_insert(now + PERSIST_RETRY);
         }
-        if written && file == Some(StateFile::Invites) {
-            self.with_membership(
-                |membership, context| membership.publish_invites(context),
-                now,
-            );
+        if !written && self.membership.waits_for(ticket) {
+            // A version of the policy may be taken back.
+            self.access
+                .require(required_policy(&self.members().network));
         }
-
-        let is_latest = file == Some(StateFile::Network);
         self.with_membership(
-            |membership, context| {
-                membership.handle_written(ticket, written, is_latest, context, now)
-            },
+            |membership, context| membership.handle_written(ticket, written, context),
             now,
         );
     }

@@ -3,7 +3,6 @@
 
 use crate::drops::DropReason;
 use crate::limits::{ENROLMENT_LIFE, PERSIST_DELAY};
-use crate::log::Verb;
 use crate::members::Members;
 use crate::node::membership::{Context, Membership, MembershipOutput};
 use crate::node::{Event, Node, Output};
@@ -11,7 +10,6 @@ use crate::state::StateFile;
 use nat::Remote;
 use std::time::Instant;
 use wire::datagram::Enrolment;
-use wire::record::Content;
 use wire::{Candidate, Chain, Name, NodeId, NoisePublicKey};
 
 impl Node {
@@ -29,11 +27,13 @@ impl Node {
             topology: self.peering.link_states.topology(),
             candidates: &self.peering.reachability().advertised,
             limiter: &self.peering.responder.limiter,
+            now,
             network_s: self.clock.network_s(now),
             system_s: self.clock.system_s(now),
             random: &mut self.random,
         };
         let result = input(&mut self.membership, &mut context);
+        self.membership.settle(&context);
         // An output can lead to another input. Its outputs come before the remaining ones.
         let outputs: Vec<_> = std::iter::from_fn(|| self.membership.poll_output()).collect();
         for output in outputs {
@@ -57,21 +57,8 @@ impl Node {
             MembershipOutput::NeedSession(node) => {
                 self.transport.peers.need_session(&node, now);
             }
-            MembershipOutput::Publish {
-                content,
-                key,
-                with_root,
-            } => {
-                self.publish_and_log(&content, &key, with_root, now);
-            }
-            MembershipOutput::Put { content, sequence } => {
-                if matches!(*content, Content::Epoch { .. }) {
-                    self.log_action(Verb::rotated_network_key(sequence), now);
-                }
-                self.with_directory(
-                    |directory, context| directory.put(*content, sequence, context, now),
-                    now,
-                );
+            MembershipOutput::Publish { content, key } => {
+                self.publish_record(&content, &key, None, now)
             }
             MembershipOutput::SendRecord { to, record } => {
                 self.with_directory(
@@ -82,19 +69,10 @@ impl Node {
             MembershipOutput::Write(file) => self.write_file(file, now),
             MembershipOutput::WriteBy(file, at) => self.files.write_by(file, at),
             MembershipOutput::LeaseRenewed => self.handle_new_lease(now),
-            MembershipOutput::WriteFirst { file, bytes } => {
-                let ticket = self.persist(file, bytes);
-                self.membership.handle_ticket(file, ticket);
-            }
-            MembershipOutput::WriteRecordsFirst => {
-                let ticket = self.persist(StateFile::Records, self.directory.encoded_records());
-                self.membership.handle_ticket(StateFile::Records, ticket);
-            }
             MembershipOutput::Forget(keys) => {
                 keys.iter().for_each(|key| self.directory.forget(key));
                 self.files.write_by(StateFile::Records, now + PERSIST_DELAY);
             }
-            MembershipOutput::SuspensionsChanged => self.handle_suspensions(now),
             MembershipOutput::Admitted {
                 node,
                 noise_key,
@@ -102,7 +80,6 @@ impl Node {
             } => {
                 self.welcome(node, noise_key, candidate, now);
             }
-            MembershipOutput::TakeOver(admin) => self.take_over_records(admin, now),
             MembershipOutput::InvitesChanged => self.tables.outdate(),
             MembershipOutput::RoutesChanged => self.naming.outdate_routes(),
             MembershipOutput::SecretsChanged => {
@@ -112,45 +89,43 @@ impl Node {
             MembershipOutput::Addresses(addresses) => {
                 self.outputs.push_back(Output::Addresses(addresses))
             }
-            MembershipOutput::CredentialChanged => {
-                self.with_naming(|naming, context| naming.handle_own_credential(context), now);
-                self.with_directory(
-                    |directory, context| directory.reveal_own_records(context, now),
-                    now,
-                );
-                self.peering_mut().review_older_peers(now);
-                // We may have become an admin, which attests names.
-                self.with_naming(|naming, context| naming.names_changed(context, now), now);
-                self.review_certificates(now);
-            }
-            MembershipOutput::RenewalChecked { is_admin } => self.review(is_admin, now),
-            MembershipOutput::Continue(step) => {
-                self.with_membership(
-                    |membership, context| membership.handle_step(step, context, now),
-                    now,
-                );
-            }
-            MembershipOutput::Log(action) => self.log_action(action, now),
+            MembershipOutput::ClaimsChanged => self.handle_own_claims(now),
+            MembershipOutput::Changed(changes) => self.handle_changes(&changes, now),
+            MembershipOutput::Review => self.review(now),
             MembershipOutput::Event(event) => self.outputs.push_back(Output::Event(event)),
             MembershipOutput::Dropped(reason) => self.drops.count(reason),
         }
     }
 
+    fn handle_own_claims(&mut self, now: Instant) {
+        self.with_naming(|naming, context| naming.handle_own_credential(context), now);
+        self.peering_mut().review_older_peers(now);
+        // We may have become an admin, which attests names.
+        self.with_naming(|naming, context| naming.names_changed(context, now), now);
+        self.review_certificates(now);
+    }
+
+    /// Takes the next step of the upgrade from version 0.2.
+    pub(in crate::node) fn review_upgrade(&mut self, now: Instant) {
+        let has_all_records = self.directory.has_agreement();
+        self.with_membership(
+            |membership, context| membership.review_upgrade(has_all_records, context),
+            now,
+        );
+    }
+
     /// Does the regular upkeep of the other components.
-    fn review(&mut self, is_admin: bool, now: Instant) {
+    fn review(&mut self, now: Instant) {
         self.clock_mut().review_clock(now);
         self.access_mut().report_policy(now);
         self.peering_mut().review_older_peers(now);
         self.presence_mut().review_sightings(now);
-        self.with_membership(
-            |membership, context| membership.review_void_revocations(context),
-            now,
-        );
+        self.review_upgrade(now);
+        self.forget_refused(now);
         self.naming.find_exhausted_budgets(now);
         self.review_open_network(now);
         self.review_ephemerals(now);
-        if is_admin {
-            self.review_log(now);
+        if self.membership.is_admin() {
             self.with_naming(
                 |naming, context| naming.refresh_guest_hosts(context, now),
                 now,
@@ -203,22 +178,6 @@ impl Node {
         self.naming.outdate_routes();
         self.outputs
             .push_back(Output::Guests(self.naming().hosted_guests()));
-        self.write_file(StateFile::Records, now);
-    }
-
-    /// Publishes credentials and revocations again that belong to used invites, if they were lost
-    /// in a restart.
-    pub(in crate::node) fn restore_issued(&mut self, now: Instant) {
-        for chain in self.membership.issued_chains() {
-            self.with_membership(|membership, _| membership.restore_issued(chain), now);
-        }
-        self.with_membership(|membership, context| membership.restore_facts(context), now);
-        for node in self.membership.replaced_nodes() {
-            self.with_membership(
-                |membership, context| membership.revoke_replaced(node, context),
-                now,
-            );
-        }
     }
 
     /// Handles an enrolment datagram that a worker has admitted.
@@ -239,19 +198,12 @@ impl Node {
     }
 
     pub(in crate::node) fn announce(&mut self, now: Instant) {
-        self.with_membership(|membership, context| membership.announce(context, now), now);
+        self.with_membership(|membership, context| membership.announce(context), now);
     }
 
     /// Stores a verified credential from a handshake or a record.
-    pub(in crate::node) fn learn_chain(&mut self, chain: Chain) {
-        let node = chain.claims().node;
-        let may_return = chain.claims().roles.is_ephemeral && self.members().chain(&node).is_none();
-        if self.membership.handle_credential(chain) {
-            self.naming.outdate_routes();
-        }
-        if may_return {
-            self.recall_reissues(node);
-        }
+    pub(in crate::node) fn learn_chain(&mut self, chain: Chain, now: Instant) {
+        self.with_membership(|membership, _| membership.handle_credential(chain), now);
     }
 
     pub(in crate::node) fn members(&self) -> &Members {

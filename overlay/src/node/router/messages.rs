@@ -8,6 +8,7 @@ use crate::node::{Event, Node, Output};
 use nat::Remote;
 use std::time::Instant;
 use wire::control::{HAVE_ENTRIES_MAX, Message, ShardReport, WANT_KEYS_MAX};
+use wire::ledger::LedgerMessage;
 use wire::record::LookupName;
 use wire::{Candidate, NodeId, cbor};
 
@@ -178,7 +179,7 @@ impl Node {
                 );
             }
             Message::Epoch(message) => self.with_membership(
-                |membership, context| membership.handle_epoch(node, message, context, now),
+                |membership, context| membership.handle_epoch(node, message, context),
                 now,
             ),
             Message::Gossip(message) => {
@@ -209,9 +210,20 @@ impl Node {
             // A stranger must not make us advise the user to leave the network.
             Message::Duplicate if self.membership.members().is_public(&node) => {}
             Message::Duplicate => self.membership.handle_duplicate(now),
-            Message::Rename { .. } if !self.may_log_request_of(node) => {}
             Message::Rename { name } => self.with_membership(
                 |membership, context| membership.handle_rename(node, name, context),
+                now,
+            ),
+            Message::Ledger(message) => self.with_membership(
+                |membership, context| membership.handle_ledger(node, message, context),
+                now,
+            ),
+            Message::WantCredential => self.with_membership(
+                |membership, context| membership.handle_want_credential(node, context),
+                now,
+            ),
+            Message::Credential { chain } => self.with_membership(
+                |membership, context| membership.handle_new_credential(&chain, context),
                 now,
             ),
             Message::Certificate(message) => self.consume_certificate(node, *message, now),
@@ -273,5 +285,6 @@ fn may_trigger_long_replies(message: &Message) -> bool {
             | Message::Digests { .. }
             | Message::Find { .. }
             | Message::Gossip(_)
+            | Message::Ledger(LedgerMessage::Want { .. } | LedgerMessage::Fetch { .. })
     )
 }

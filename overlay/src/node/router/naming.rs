@@ -7,6 +7,7 @@ use crate::node::naming::{Context, Naming, NamingInputs, NamingOutput};
 use crate::node::peering::Peering;
 use crate::node::{Node, Output};
 use crate::peers::Peers;
+use ledger::{Cause, Item};
 use registry::Ownership;
 use std::time::Instant;
 use wire::Name;
@@ -21,7 +22,6 @@ impl<'a> Context<'a> {
         Self {
             members: membership.members(),
             is_revoked: membership.is_revoked(),
-            invites: membership.invites(),
             registry: directory.registry(),
             peers,
             topology: peering.link_states.topology(),
@@ -63,7 +63,7 @@ impl Node {
         let mut is_due = self.naming.deadline().is_some_and(|(at, _)| now >= at);
         while is_due {
             let facts = NamingInputs {
-                network_s: self.network_s(now),
+                system_s: self.clock.system_s(now),
                 known: self.directory.known_shard(),
                 was_asked: &|name| self.directory.was_asked(name, now),
                 has_agreement: &|| self.directory.has_agreement(),
@@ -111,11 +111,18 @@ impl Node {
                     );
                 }
                 NamingOutput::NeedSession(node) => self.transport.peers.need_session(&node, now),
-                NamingOutput::Reissue(claims) => {
-                    // Only the root key can sign an admin's credential. Without it, we leave this
-                    // to the founder.
-                    let _ = self.with_membership(
-                        |membership, context| membership.reissue_unasked(*claims, context),
+                NamingOutput::Grant { host, blocks } => {
+                    let items = blocks
+                        .into_iter()
+                        .map(|it| Item::Prefix(it.into()))
+                        .collect();
+                    let cause = Cause::Request(host);
+
+                    // Naming asks again after a pause.
+                    let _unwritten = self.with_membership(
+                        |membership, context| {
+                            membership.replace_items(host, |_| false, items, cause, context)
+                        },
                         now,
                     );
                 }

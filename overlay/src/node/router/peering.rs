@@ -62,13 +62,16 @@ impl Node {
             PeeringOutput::PublishTables => self.publish_tables(),
             PeeringOutput::Retry { node, packet } => self.retry_packet(node, packet, now),
             PeeringOutput::Added(node) => self.handle_added(node, now),
-            PeeringOutput::Removed(node) => self.directory.handle_removed(&node, now),
+            PeeringOutput::Removed(node) => {
+                self.directory.handle_removed(&node, now);
+                self.membership.handle_disconnected(&node);
+            }
             PeeringOutput::Established { node, path, is_new } => {
                 self.handle_established(node, path, is_new, now);
             }
             PeeringOutput::Ready(node) => {
                 self.with_membership(
-                    |membership, context| membership.handle_session(node, context, now),
+                    |membership, context| membership.handle_session(node, context),
                     now,
                 );
             }
@@ -85,6 +88,7 @@ impl Node {
                 self.report(Event::Lost(node, self.name_of(&node)));
             }
             PeeringOutput::Disconnected(node) => {
+                self.membership.handle_disconnected(&node);
                 self.with_directory(
                     |directory, _| directory.handle_disconnected(&node, now),
                     now,
@@ -96,7 +100,7 @@ impl Node {
                 self.clock_mut().handle_clock_reading(&node, now);
                 self.report(Event::RefusedBy(self.name_of(&node), refusal));
             }
-            PeeringOutput::Credential(chain) => self.learn_chain(*chain),
+            PeeringOutput::Credential(chain) => self.learn_chain(*chain, now),
             PeeringOutput::Duplicate => self.membership.handle_duplicate(now),
             PeeringOutput::AddressesChanged => self.announce(now),
             PeeringOutput::LinkState(state) => {
@@ -156,6 +160,10 @@ impl Node {
             self.report(Event::Connected(node, self.name_of(&node), remote));
         }
         if is_new {
+            self.with_membership(
+                |membership, context| membership.handle_connected(node, context),
+                now,
+            );
             self.naming.handle_reachability(&node);
             self.with_directory(|directory, _| directory.handle_connected(node, now), now);
             if self.members().is_admin(&node) {

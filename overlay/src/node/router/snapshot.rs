@@ -76,7 +76,8 @@ impl Node {
     /// Routes to the addresses of members and guests.
     fn member_routes(&self) -> Routes {
         let mut routes = Routes::default();
-        if self.membership.is_revoked() {
+        // Without the ledger, we would accept the machines that were revoked before we joined.
+        if self.membership.is_revoked() || self.members().lacks_ledger() {
             return routes;
         }
 
@@ -119,11 +120,11 @@ impl Node {
 
         let owners = self.members().owners();
         for (prefix, owner) in owners.filter(|(prefix, _)| is_usable(prefix)) {
-            if let (Some(peer), Some(chain)) = (
+            if let (Some(peer), Some(claims)) = (
                 self.transport.peers.get(&owner),
-                self.members().chain(&owner),
+                self.members().credentials(&owner),
             ) {
-                for part in self.naming.without_removed_guests(prefix, chain.claims()) {
+                for part in self.naming.without_removed_guests(prefix, claims) {
                     routes.table.insert(part, peer.position);
                 }
             }

@@ -1,6 +1,5 @@
 //! Collects the problems that a Node knows of, the worst first.
 
-use crate::limits::EXPIRY_WARNING_S;
 use crate::node::{NameStatus, PeerView, StatusQueries};
 use crate::peer::{Peer, PeerState};
 use problem::Problem;
@@ -8,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::credential::CLOCK_SKEW_S;
 use wire::handshake::HandshakeRefusal;
-use wire::{NodeId, Revision, Revisions};
+use wire::{NodeId, Revisions};
 
 impl StatusQueries<'_> {
     /// All problems. `peers` must be from the same view.
@@ -20,7 +19,7 @@ impl StatusQueries<'_> {
 
         // Our own membership.
         let mut problems = Vec::from_iter(self.own_clock(peers, now));
-        problems.extend(self.expiry(peers, now));
+        problems.extend(self.own_admission());
         problems.extend(node.membership.lease_problem());
         problems.extend(node.ephemeral_problem());
         problems.extend(node.provisional_problem(now));
@@ -31,6 +30,9 @@ impl StatusQueries<'_> {
         problems.extend(node.naming.exit_problem(node.naming_context()));
         problems.extend(silence(peers));
         problems.extend(node.naming.fault_problems(node.naming_context()));
+
+        // Decisions that do not hold.
+        problems.extend(self.setbacks());
 
         // Single peers.
         problems.extend(self.refusals(now));
@@ -64,33 +66,6 @@ impl StatusQueries<'_> {
             .any(|ahead_s| !is_apart(ahead_s));
         (early_s > CLOCK_SKEW_S && !is_confirmed)
             .then_some(Problem::ClockBeforeCredentials { early_s })
-    }
-
-    /// Warns of the expiry date of our credential. It matters only to peers before
-    /// [`Revision::FIFTH`].
-    fn expiry(self, peers: &[PeerView], now: Instant) -> Option<Problem> {
-        let own = self.node.members().own();
-        let expires_s = own
-            .admin()
-            .into_iter()
-            .chain([own.claims()])
-            .map(|claims| claims.expires_s)
-            .min()?;
-        let left_s = expires_s.checked_sub(self.node.network_s(now))?;
-
-        let is_old = |peer: &&PeerView| {
-            peer.revisions
-                .is_some_and(|theirs| theirs.highest() < Revision::FIFTH)
-        };
-        let machines: Vec<String> = peers
-            .iter()
-            .filter(is_old)
-            .map(|peer| peer.name.to_string())
-            .collect();
-
-        let is_urgent =
-            left_s < EXPIRY_WARNING_S && !machines.is_empty() && !self.node.membership.is_public();
-        is_urgent.then_some(Problem::CredentialsExpireSoon { left_s, machines })
     }
 
     /// Machines that run with the same keys at the same time.

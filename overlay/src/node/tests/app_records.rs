@@ -423,7 +423,7 @@ fn a_permanent_record_is_on_disk_when_it_is_acknowledged() {
 
 #[test]
 fn older_revisions_receive_no_app_records_and_stay_synchronized() {
-    let mut lab = Lab::with(&["b", "c"]);
+    let mut lab = Lab::with_one_old(&["b", "c"], 1);
     lab.machines[1].revisions = revision::range(1, 2);
     lab.restart(1);
     lab.run(3 * SECOND);

@@ -1,15 +1,14 @@
-//! A malicious second admin signs forbidden records with its real keys. All other nodes are honest.
+//! A malicious second admin signs forbidden entries with its real keys. All other nodes are honest.
 
-use super::lab::{Lab, UNIX_S};
-use super::policy::{document, only, publish, publish_file, reaches};
-use crate::limits::{CLOCK_ERROR_S_MAX, EPOCH_LEAD_MAX, EPOCH_PAUSE, SECRET_LOST_AFTER};
-use crate::{CommandError, DropReason, GuestRequest, Identity};
+use super::lab::Lab;
+use super::policy::{document, heal, only, publish, publish_file, reaches};
+use crate::limits::{EPOCH_PAUSE, SECRET_LOST_AFTER};
+use crate::{CommandError, Identity};
+use ledger::{Admission, Decision};
+use problem::Problem;
 use std::time::Duration;
-use wire::control::Message;
-use wire::credential::{CHAIN_LENGTH_MAX, Claims};
-use wire::epoch::EpochMessage;
-use wire::record::{Content, Epoch};
-use wire::{Chain, Commitment, GuestKey, KeyBinding, Name, NetworkSecret, NodeId, Roles};
+use wire::policy::CompressedFiles;
+use wire::{Claims, Commitment, NodeId};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The founder, the admin that misbehaves, and a member.
@@ -17,147 +16,89 @@ const FOUNDER: usize = 0;
 const ADMIN: usize = 1;
 const MEMBER: usize = 2;
 
-fn own_chain(lab: &Lab, at: usize) -> Chain {
-    lab.machines[at].node.membership.members().own().clone()
-}
-
-/// Signs other credentials for a node with the admin's keys.
-fn reissue(lab: &Lab, of: usize, change: impl FnOnce(&mut Claims)) -> Content {
-    let subject = own_chain(lab, of);
-    let mut claims = subject.claims().clone();
-    change(&mut claims);
-    let signing = lab.machines[ADMIN].identity().signing;
-    Content::Reissue {
-        chain: own_chain(lab, ADMIN)
-            .extend(claims, subject.binding(), &signing)
-            .unwrap(),
-    }
-}
-
-/// Gives the founder and the member a record that the admin has signed.
-fn spread(lab: &mut Lab, content: &Content, sequence: u64) {
-    let record = content
-        .sign(
-            sequence,
-            UNIX_S,
-            &lab.machines[ADMIN].identity().signing,
-            None,
-        )
-        .unwrap();
-    let from = lab.id(ADMIN);
-    for at in [FOUNDER, MEMBER] {
-        lab.command(at, |node, now| {
-            node.consume_record(record.bytes(), None, Some(from), now)
-        });
-    }
+/// Gives the other machines a decision that the admin signs on top of its ledger.
+fn spread(lab: &mut Lab, decision: Decision) {
+    lab.spread(ADMIN, &mut lab.ledger(ADMIN), decision);
     lab.run(2 * SECOND);
 }
 
-fn epoch_record(
-    lab: &Lab,
-    secret: &NetworkSecret,
-    nodes: Vec<NodeId>,
-    revocations: u32,
-) -> Content {
-    let by = own_chain(lab, ADMIN);
-    let commitment = Commitment::of(&by.claims().network, secret);
-    Content::Epoch {
-        epoch: Epoch {
-            number: secret.epoch(),
-            commitment,
-            nodes,
-            revocations,
-        },
-        by: Box::new(by),
+pub(super) fn revocation(node: NodeId) -> Decision {
+    Decision::Revoke {
+        machine: node,
+        node,
     }
 }
 
-/// The founder revokes a new member. Returns whether the new secret reaches all nodes.
+/// New keys, and their admission under the name and the address in these claims.
+pub(super) fn invented(model: &Claims) -> (NodeId, Decision) {
+    let eve = Identity::generate([66; 32]);
+    let claims = Claims {
+        node: eve.node(),
+        noise_key: eve.noise_key(),
+        ..model.clone()
+    };
+    let admission = Admission::of(&claims, eve.binding(&claims.network));
+    (eve.node(), Decision::Admit(Box::new(admission)))
+}
+
+/// The founder revokes a new member. Returns whether a new secret reaches all nodes.
 fn rotates(lab: &mut Lab, name: &str) -> bool {
+    let commitment = |lab: &Lab, at: usize| lab.machines[at].node.membership.commitment();
     lab.enrol(name);
-    let before = lab.view(FOUNDER).epoch;
+    let before = commitment(lab, FOUNDER);
     lab.command(FOUNDER, |node, now| node.revoke(name, now))
         .unwrap();
     lab.run(2 * EPOCH_PAUSE);
-    let epochs = [FOUNDER, ADMIN, MEMBER].map(|at| lab.view(at).epoch);
-    epochs
-        .iter()
-        .all(|epoch| *epoch > before && *epoch == epochs[0])
+
+    let after = [FOUNDER, ADMIN, MEMBER].map(|at| commitment(lab, at));
+    after[0] != before && after == [after[0]; 3]
 }
 
 #[test]
-fn only_the_root_key_replaces_credentials_signed_by_it() {
+fn only_the_root_key_renames_moves_or_revokes_an_admin() {
     let mut lab = Lab::with_two_admins();
     let before = lab.view(FOUNDER).own;
-    let demoted = reissue(&lab, FOUNDER, |claims| {
-        claims.roles = Roles::default();
-        claims.serial += 1;
-        claims.name = "fool".parse().unwrap();
-        claims.ipv4 = "10.7.0.99/24".parse().unwrap();
-    });
-    spread(&mut lab, &demoted, 1);
-    assert_eq!(lab.view(FOUNDER).own, before);
+    let machine = before.node;
+    let name = "fool".parse().unwrap();
+    let ipv4 = [10, 7, 0, 99].into();
+    spread(&mut lab, Decision::Rename { machine, name });
+    spread(&mut lab, Decision::Assign { machine, ipv4 });
+    spread(&mut lab, revocation(machine));
+
     for at in [FOUNDER, MEMBER] {
-        let known = lab.machines[at]
-            .node
-            .membership
-            .members()
-            .chain(&before.node)
-            .map(|chain| chain.claims().clone());
-        assert_eq!(known.as_ref(), Some(&before), "{at}");
-        assert_eq!(lab.drops(at, DropReason::Authority), 1);
+        let known = lab.machines[at].node.members().credentials(&machine);
+        assert_eq!(known, Some(&before), "at {at}");
     }
-    let refused = lab.command(ADMIN, |node, now| {
-        node.assign("a", "10.7.0.99".parse().unwrap(), now)
-    });
+
+    let refused = lab.command(ADMIN, |node, now| node.assign("a", ipv4.into(), now));
     assert_eq!(refused, Err(CommandError::NotRoot));
     let refused = lab.command(ADMIN, |node, now| node.revoke("a", now));
     assert_eq!(refused, Err(CommandError::NotRoot));
+
+    // The root key must not repeat the void revocation when it ends its signer.
+    lab.command(FOUNDER, |node, now| node.revoke("b", now))
+        .unwrap();
+    lab.run(2 * SECOND);
+    assert!(reaches(&mut lab, MEMBER, FOUNDER));
 }
 
 #[test]
 fn no_admin_gives_away_the_name_or_address_of_another() {
     let mut lab = Lab::with_two_admins();
     let founder = lab.view(FOUNDER).own;
-    let own = own_chain(&lab, ADMIN);
-    let eve = Identity::generate([66; 32]);
-    let claims = Claims {
-        node: eve.node(),
-        noise_key: eve.noise_key(),
-        roles: Roles::default(),
-        serial: 0,
-        not_before_s: 1,
-        ..founder.clone()
-    };
-    let chain = own.extend(
-        claims,
-        eve.binding(&founder.network),
-        &lab.machines[ADMIN].identity().signing,
-    );
-    spread(
-        &mut lab,
-        &Content::Reissue {
-            chain: chain.unwrap(),
-        },
-        1,
-    );
+    spread(&mut lab, invented(&founder).1);
+
     for at in [FOUNDER, MEMBER] {
         let node = &lab.machines[at].node;
-        assert_eq!(
-            node.naming().zone().nodes[&founder.name].node,
-            founder.node,
-            "{at}"
+        let named = node.naming().zone().nodes[&founder.name].node;
+        assert_eq!(named, founder.node, "at {at}");
+        let address = std::net::IpAddr::V4(founder.ipv4.addr());
+        assert!(
+            node.members().owns(&founder.node, address.into()),
+            "at {at}"
         );
-        let owner = node
-            .membership
-            .members()
-            .owners()
-            .find(|(prefix, _)| prefix.addr() == founder.ipv4.addr());
-        assert_eq!(owner.map(|(_, owner)| owner), Some(founder.node), "{at}");
     }
-    lab.send(MEMBER, FOUNDER, b"to the founder");
-    lab.run(SECOND);
-    assert_eq!(lab.received(FOUNDER), [b"to the founder"]);
+    assert!(reaches(&mut lab, MEMBER, FOUNDER));
 }
 
 #[test]
@@ -168,26 +109,16 @@ fn a_revoked_admin_cannot_revoke_members() {
     lab.command(ADMIN, |node, now| node.revoke("d", now))
         .unwrap();
     lab.run(2 * SECOND);
+    let mut backup = lab.ledger(ADMIN);
     lab.command(FOUNDER, |node, now| node.revoke("b", now))
         .unwrap();
     lab.run(2 * SECOND);
-    let member = lab.id(MEMBER);
-    let by = Box::new(own_chain(&lab, ADMIN));
-    spread(
-        &mut lab,
-        &Content::Revocation {
-            node: member,
-            by,
-            by_root: false,
-        },
-        1,
-    );
-    assert!(lab.connected(FOUNDER, MEMBER) && lab.connected(MEMBER, FOUNDER));
-    assert!(!lab.view(MEMBER).is_revoked);
-    let d = own_chain(&lab, d);
+
+    lab.spread(ADMIN, &mut backup, revocation(lab.id(MEMBER)));
+    assert!(reaches(&mut lab, FOUNDER, MEMBER) && reaches(&mut lab, MEMBER, FOUNDER));
     for at in [FOUNDER, MEMBER] {
         assert!(
-            lab.machines[at].node.membership.members().is_revoked(&d),
+            lab.machines[at].node.members().is_former(&lab.id(d)),
             "revocations from its time as an admin must stand at {at}"
         );
     }
@@ -198,162 +129,95 @@ fn a_revoked_admin_cannot_permanently_expel_a_node_that_was_offline() {
     let mut lab = Lab::with_two_admins();
     let d = lab.enrol("d");
     lab.run(3 * SECOND);
-    // The member and another one receive records only from the former admin.
+
+    // The member and another one receive entries only from the former admin.
     let away = [lab.machines[MEMBER].remote, lab.machines[d].remote];
     lab.lose = Box::new(move |flight| away.contains(&flight.from) || away.contains(&flight.to));
+    let lie = lab.forge(ADMIN, &mut lab.ledger(ADMIN), revocation(lab.id(MEMBER)));
     lab.command(FOUNDER, |node, now| node.revoke("b", now))
         .unwrap();
-    lab.run(2 * SECOND);
-    let node = lab.id(MEMBER);
-    let by = Box::new(own_chain(&lab, ADMIN));
-    let lie = Content::Revocation {
-        node,
-        by,
-        by_root: false,
-    };
-    let record = lie
-        .sign(1, UNIX_S, &lab.machines[ADMIN].identity().signing, None)
-        .unwrap();
     for at in [MEMBER, d] {
-        lab.command(at, |node, now| {
-            node.consume_record(record.bytes(), None, None, now)
-        });
+        lab.deliver(ADMIN, at, &lie);
     }
     lab.run(60 * SECOND);
+    lab.restart(MEMBER);
     assert!(
         lab.view(MEMBER).is_revoked,
         "the isolated member must accept the false revocation"
     );
-    lab.restart(MEMBER);
-    assert!(lab.view(MEMBER).is_revoked);
-    lab.lose = Box::new(|_| false);
-    lab.run(300 * SECOND);
-    assert!(!lab.view(MEMBER).is_revoked);
-    assert!(lab.connected(FOUNDER, MEMBER) && lab.connected(MEMBER, d) && lab.connected(d, MEMBER));
+
+    heal(&mut lab);
+    assert!(!lab.view(MEMBER).is_revoked && reaches(&mut lab, FOUNDER, MEMBER));
+
+    // The other member holds the revocation until an admin has seen it.
+    assert!(!reaches(&mut lab, MEMBER, d));
+    lab.command(FOUNDER, |node, now| node.approve("c", now))
+        .unwrap();
+    lab.run(5 * SECOND);
+    assert!(reaches(&mut lab, MEMBER, d) && reaches(&mut lab, d, MEMBER));
 }
 
 #[test]
-fn an_admin_that_has_left_can_still_be_revoked() {
+fn an_admin_that_has_left_admits_nobody_and_can_still_be_revoked() {
     let mut lab = Lab::with_two_admins();
+    let mut backup = lab.ledger(ADMIN);
     lab.command(ADMIN, |node, now| node.leave(false, now))
         .unwrap();
     lab.run(2 * SECOND);
-    // The departed admin still signs a credential, for an invented member.
-    let stranger = invented(&lab, vec![]);
-    spread(
-        &mut lab,
-        &Content::Reissue {
-            chain: stranger.clone(),
-        },
-        1,
-    );
+    let has_left = Problem::AdminLeft {
+        admin: "b".to_owned(),
+    };
+    assert_eq!(lab.view(FOUNDER).problems, std::slice::from_ref(&has_left));
+
+    let (stranger, admission) = invented(&lab.view(MEMBER).own);
+    lab.spread(ADMIN, &mut backup, admission);
     lab.command(FOUNDER, |node, now| node.revoke("b", now))
         .unwrap();
     lab.run(2 * SECOND);
     for at in [FOUNDER, MEMBER] {
-        assert!(
-            lab.machines[at]
-                .node
-                .membership
-                .members()
-                .is_revoked(&stranger),
-            "{at}"
-        );
+        let members = lab.machines[at].node.members();
+        assert_eq!(members.credentials(&stranger), None, "at {at}");
     }
-    let again = lab
-        .command(FOUNDER, |node, now| node.revoke("b", now))
-        .unwrap_err();
-    assert_eq!(again, CommandError::NoSuchNode("b".to_owned()));
-}
+    assert!(!lab.view(FOUNDER).problems.contains(&has_left));
 
-/// A member that only exists because the admin has signed it.
-fn invented(lab: &Lab, tags: Vec<Name>) -> Chain {
-    let identity = Identity::generate([77; 32]);
-    let admin = own_chain(lab, ADMIN);
-    let mut claims = own_chain(lab, MEMBER).claims().clone();
-    (claims.node, claims.noise_key) = (identity.node(), identity.noise_key());
-    (claims.name, claims.tags) = ("s".parse().unwrap(), tags);
-    claims.ipv4 = "10.7.0.99/24".parse().unwrap();
-    let binding = KeyBinding::sign(&claims.network, &claims.noise_key, &identity.signing);
-    admin
-        .extend(claims, binding, &lab.machines[ADMIN].identity().signing)
-        .unwrap()
-}
-
-#[test]
-fn credentials_of_maximum_length_do_not_prevent_revoking_their_signer() {
-    let mut lab = Lab::with_two_admins();
-    // Make the founder's credential longer than the admin's. It is included in every credential
-    // that the founder signs.
-    let guest = GuestRequest {
-        name: "phone".parse().unwrap(),
-        key: GuestKey([5; 32]),
-        address: None,
-    };
-    lab.command(FOUNDER, |node, now| node.naming_mut().add_guest(guest, now))
-        .unwrap();
-    lab.run(5 * SECOND);
-    assert!(own_chain(&lab, FOUNDER).encode().len() > own_chain(&lab, ADMIN).encode().len());
-    let tags = |length: usize| -> Vec<Name> {
-        let lengths = (0..length)
-            .step_by(60)
-            .map(|begin| (length - begin).min(60));
-        lengths
-            .enumerate()
-            .map(|(n, length)| format!("{n}{}", "x".repeat(length)).parse().unwrap())
-            .collect()
-    };
-    let fits = |chain: &Chain| chain.encode().len() <= CHAIN_LENGTH_MAX;
-    let longest = (1..=480)
-        .rev()
-        .map(|length| invented(&lab, tags(length)))
-        .find(fits)
-        .unwrap();
-    assert!(longest.encode().len() > CHAIN_LENGTH_MAX - 5);
-    spread(
-        &mut lab,
-        &Content::Reissue {
-            chain: longest.clone(),
-        },
-        1,
-    );
-    lab.command(FOUNDER, |node, now| node.revoke("b", now))
-        .unwrap();
-    lab.run(2 * SECOND);
-    assert!(
-        lab.machines[MEMBER]
-            .node
-            .membership
-            .members()
-            .is_revoked(&own_chain(&lab, ADMIN))
-    );
-    assert!(
-        lab.machines[MEMBER]
-            .node
-            .membership
-            .members()
-            .is_revoked(&longest)
-    );
+    let selector = lab.id(ADMIN).short();
+    let again = lab.command(FOUNDER, |node, now| node.revoke(&selector, now));
+    assert_eq!(again, Err(CommandError::NoSuchNode(selector)));
 }
 
 #[test]
 fn an_admin_cannot_exhaust_epoch_numbers() {
     let mut lab = Lab::with_two_admins();
-    let last = NetworkSecret::new(u32::MAX, [9; 32]);
-    let record = epoch_record(&lab, &last, vec![], 0);
-    let drops = |lab: &Lab| [FOUNDER, MEMBER].map(|at| lab.drops(at, DropReason::Record));
-    let before = drops(&lab);
-    spread(&mut lab, &record, u32::MAX.into());
-    assert_eq!(drops(&lab), before.map(|count| count + 1));
-    assert!(rotates(&mut lab, "d"));
-    // Use the highest number that other nodes accept.
-    let number = u32::try_from(UNIX_S + EPOCH_LEAD_MAX).unwrap();
-    let record = epoch_record(&lab, &NetworkSecret::new(number, [9; 32]), vec![], 1);
-    spread(&mut lab, &record, number.into());
+    let last = Decision::NetworkKey {
+        epoch: u32::MAX,
+        commitment: Commitment([9; 32]),
+    };
+    spread(&mut lab, last);
     lab.run(2 * SECRET_LOST_AFTER);
-    assert!(rotates(&mut lab, "e") && rotates(&mut lab, "f"));
-    assert!(lab.view(MEMBER).epoch > number);
+    assert!(rotates(&mut lab, "d") && rotates(&mut lab, "e"));
     assert!(lab.connected(FOUNDER, MEMBER));
+}
+
+#[test]
+fn an_admin_cannot_exhaust_policy_numbers() {
+    let mut lab = Lab::with_two_admins();
+    let files = policy::files::with(
+        &Default::default(),
+        policy::files::RULES,
+        &only(&["everyone"]),
+    );
+    let last = Decision::Policy {
+        number: u64::MAX,
+        parents: vec![],
+        files: CompressedFiles::new(&files).unwrap(),
+        is_difference: false,
+    };
+    spread(&mut lab, last);
+
+    for rules in [only(&[]), only(&["node:c"]), only(&["node:a"])] {
+        publish(&mut lab, FOUNDER, &rules).unwrap();
+        assert_eq!(document(&lab, MEMBER), rules);
+    }
 }
 
 #[test]
@@ -369,119 +233,6 @@ fn a_member_that_was_away_for_several_epochs_catches_up() {
     lab.restart(MEMBER);
     lab.run(10 * SECOND);
     assert_eq!((lab.view(FOUNDER).epoch, lab.view(MEMBER).epoch), (4, 4));
-}
-
-#[test]
-fn an_epoch_that_overstates_revocations_or_names_the_founder_is_replaced() {
-    let mut lab = Lab::with_two_admins();
-    let secret = NetworkSecret::new(2, [9; 32]);
-    let founder = lab.id(FOUNDER);
-    let record = epoch_record(&lab, &secret, vec![founder], u32::MAX);
-    spread(&mut lab, &record, 2);
-    for at in [FOUNDER, MEMBER] {
-        let to = lab.id(at);
-        let message = EpochMessage::Secret {
-            epoch: 2,
-            secret: (*secret.bytes()).into(),
-        };
-        lab.command(ADMIN, |node, now| {
-            node.send(&to, &Message::Epoch(message), now)
-        });
-    }
-    lab.run(SECOND);
-    assert_eq!((lab.view(FOUNDER).epoch, lab.view(MEMBER).epoch), (2, 2));
-    lab.machines[ADMIN].is_up = false;
-    lab.run(SECRET_LOST_AFTER + EPOCH_PAUSE + 10 * SECOND);
-    let epochs = (lab.view(FOUNDER).epoch, lab.view(MEMBER).epoch);
-    assert_eq!(epochs, (3, 3), "an honest epoch must follow automatically");
-    lab.run(2 * SECRET_LOST_AFTER);
-    assert_eq!(lab.view(MEMBER).epoch, 3, "no further epoch must follow");
-}
-
-#[test]
-fn an_admin_cannot_exhaust_credential_serials() {
-    let mut lab = Lab::with_two_admins();
-    let address = lab.mesh(MEMBER)[0];
-    let stuck = reissue(&lab, MEMBER, |claims| {
-        claims.serial = u64::MAX;
-        claims.ipv4 = "10.7.0.99/24".parse().unwrap();
-    });
-    spread(&mut lab, &stuck, 1);
-    assert_eq!(lab.mesh(MEMBER)[0], address);
-    assert_eq!(lab.drops(FOUNDER, DropReason::Record), 1);
-    lab.command(FOUNDER, |node, now| {
-        node.assign("c", "10.7.0.77".parse().unwrap(), now)
-    })
-    .unwrap();
-    lab.run(SECOND);
-    assert_eq!(lab.mesh(MEMBER)[0].to_string(), "10.7.0.77");
-}
-
-#[test]
-fn an_admin_cannot_exhaust_policy_numbers() {
-    let mut lab = Lab::with_two_admins();
-    let by = Box::new(own_chain(&lab, ADMIN));
-    let chunk = wire::policy::PolicyChunk {
-        number: u64::MAX,
-        is_first: true,
-        bytes: vec![].into(),
-        next: None,
-    };
-    spread(&mut lab, &Content::Policy { chunk, by }, u64::MAX);
-    publish(&mut lab, FOUNDER, &only(&[])).unwrap();
-    assert_eq!(document(&lab, MEMBER), only(&[]));
-    // Use the highest number that other nodes accept.
-    let number = UNIX_S + CLOCK_ERROR_S_MAX;
-    let by = Box::new(own_chain(&lab, ADMIN));
-    let chunk = wire::policy::PolicyChunk {
-        number,
-        is_first: true,
-        bytes: vec![].into(),
-        next: None,
-    };
-    spread(&mut lab, &Content::Policy { chunk, by }, number);
-    publish(&mut lab, FOUNDER, &only(&["node:c"])).unwrap();
-    assert_eq!(
-        lab.machines[MEMBER]
-            .node
-            .access()
-            .policy()
-            .history
-            .latest_number(),
-        Some(number + 1)
-    );
-}
-
-#[test]
-fn an_admin_that_outvotes_the_clock_cannot_exhaust_policy_numbers() {
-    let mut lab = Lab::with_two_admins();
-    let ahead_s = CLOCK_ERROR_S_MAX / 2;
-    for at in [ADMIN, MEMBER] {
-        lab.set_clock(at, ahead_s.cast_signed());
-    }
-    lab.run(3 * SECOND);
-    assert!(
-        lab.machines[FOUNDER].node.network_s(lab.now) > UNIX_S + ahead_s,
-        "the founder is outvoted"
-    );
-    let number = UNIX_S + ahead_s + CLOCK_ERROR_S_MAX;
-    let by = Box::new(own_chain(&lab, ADMIN));
-    let chunk = wire::policy::PolicyChunk {
-        number,
-        is_first: true,
-        bytes: vec![].into(),
-        next: None,
-    };
-    spread(&mut lab, &Content::Policy { chunk, by }, number);
-    assert_eq!(
-        lab.machines[FOUNDER]
-            .node
-            .directory
-            .registry()
-            .of_kind(wire::Kind::Policy)
-            .count(),
-        0
-    );
 }
 
 #[test]

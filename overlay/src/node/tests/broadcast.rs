@@ -2,7 +2,7 @@
 //! do.
 
 use super::lab::{Lab, packet};
-use super::{log, machines, open, policy, revision};
+use super::{log, machines, open, policy};
 use crate::fastpath::{Outbound, SegmentBatches, outbound};
 use crate::limits::{BROADCASTS_ACCEPTED_PER_SECOND, BROADCASTS_PER_SECOND};
 use crate::tables::Port;
@@ -417,26 +417,11 @@ fn public_members_neither_send_nor_receive() {
 }
 
 #[test]
-fn older_and_offline_members_get_no_copy() {
+fn offline_members_get_no_copy() {
     let mut lab = switched_on(&["b", "c", "d"]);
-    lab.machines[1].revisions = revision::range(1, 6);
-    lab.restart(1);
     lab.machines[2].is_up = false;
     lab.run(120 * SECOND);
-    assert_eq!(ask(&mut lab, 0, SSDP), [3]);
-
-    let ssdp = Exposure {
-        has_published: false,
-        ports: "udp/1900".parse().unwrap(),
-    };
-    lab.command(0, |node, _| node.access_mut().handle_exposure(Some(ssdp)));
-    assert_eq!(ask(&mut lab, 0, SSDP), [3]);
-    let reply = udp(lab.mesh(1)[0], lab.mesh(0)[0], [1900, 40_000]);
-    assert_eq!(
-        send(&mut lab, 1, &reply),
-        NOBODY,
-        "an older member must not count as a receiver"
-    );
+    assert_eq!(ask(&mut lab, 0, SSDP), [1, 3]);
 }
 
 #[test]

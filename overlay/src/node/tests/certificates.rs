@@ -308,7 +308,7 @@ fn the_ca_spreads_without_an_admin_and_only_the_root_key_can_make_it() {
 
 #[test]
 fn another_suffix_and_an_old_admin_are_explained() {
-    let mut lab = started(Lab::with(&["b"]));
+    let mut lab = started(Lab::with_one_old(&["b"], 0));
     serve(&mut lab, 1, web());
     lab.command(1, |node, now| {
         node.certificates_mut().handle_suffix("example", now)

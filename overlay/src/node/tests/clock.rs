@@ -2,15 +2,12 @@
 
 use super::lab::{Lab, Store, UNIX_S, any_member, enter_dht};
 use super::policy::{document, only, publish, reaches};
+use super::revision::range;
 use super::service::{self, seen, web};
 use crate::joiner::JoinError;
 use crate::limits::EPOCH_PAUSE;
-use policy::files::{self, RULES};
 use std::time::Duration;
 use wire::enrolment::EnrolmentRefusal;
-use wire::policy::{PolicyVersion, VersionHeader};
-use wire::record::Content;
-use wire::{Revision, Revisions};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR_S: i64 = 3600;
@@ -40,12 +37,6 @@ fn with_each_wrong_clock(others: &[&str], test: impl Fn(&mut Lab, usize)) {
         lab.run(3 * SECOND);
         test(&mut lab, wrong);
     }
-}
-
-fn speak_up_to(lab: &mut Lab, at: usize, highest: Revision) {
-    lab.machines[at].revisions = Revisions::new(Revision::FIRST, highest).unwrap();
-    lab.restart(at);
-    lab.run(3 * SECOND);
 }
 
 #[test]
@@ -103,50 +94,6 @@ fn policies_and_revocations_apply_whatever_the_clocks_show() {
 }
 
 #[test]
-fn a_policy_that_an_older_admin_numbered_by_a_fast_clock_can_be_replaced() {
-    let mut lab = Lab::with(&["b", "old"]);
-    speak_up_to(&mut lab, 2, Revision::FOURTH);
-    let number = UNIX_S + YEAR_S.unsigned_abs();
-    let by = lab.machines[0].node.membership.members().own().clone();
-    let key = lab.machines[0].identity().signing;
-    let files = files::with(&Default::default(), RULES, &only(&[]));
-    let header = VersionHeader {
-        number,
-        signed_s: number,
-        parents: vec![],
-    };
-    for chunk in PolicyVersion::sign(header, &files, &by, &key).unwrap() {
-        let record = Content::Policy {
-            chunk,
-            by: Box::new(by.clone()),
-        }
-        .sign(number, number, &key, None)
-        .unwrap();
-        lab.command(0, |node, now| {
-            node.consume_record(record.bytes(), None, None, now)
-        });
-    }
-    lab.run(SECOND);
-    lab.restart(0);
-    assert_eq!(document(&lab, 0), only(&[]));
-    lab.run(5 * SECOND);
-    let warnings =
-        lab.machines[0]
-            .node
-            .access()
-            .policy_warnings(&files, &Default::default(), lab.now);
-    assert!(
-        warnings.len() == 1
-            && warnings[0]
-                .to_string()
-                .contains("Hopmesh on old would ignore"),
-        "{warnings:?}"
-    );
-    publish(&mut lab, 0, &only(&["node:b"])).unwrap();
-    assert!(reaches(&mut lab, 1, 0));
-}
-
-#[test]
 fn members_stay_connected_for_years_without_an_admin() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[0].is_up = false;
@@ -161,34 +108,12 @@ fn members_stay_connected_for_years_without_an_admin() {
     lab.restart(0);
     lab.run(10 * SECOND);
     assert!(reaches(&mut lab, 0, 1) && reaches(&mut lab, 0, 2));
-    assert!(
-        lab.view(2).own.expires_s > UNIX_S + 12 * YEAR_S.unsigned_abs(),
-        "the credential must be renewed for older nodes"
-    );
-}
-
-#[test]
-fn status_warns_before_older_peers_reject_an_expiring_credential() {
-    let mut lab = Lab::with(&["b", "old"]);
-    lab.machines[0].is_up = false;
-    for at in [1, 2] {
-        lab.set_clock(at, 1080 * DAY_S);
-    }
-    lab.run(3 * SECOND);
-    assert_eq!(lab.problems(1), [""; 0]);
-    speak_up_to(&mut lab, 2, Revision::FOURTH);
-    let problems = lab.problems(1);
-    assert!(
-        problems[0].starts_with("In 15 days") && problems[0].contains("on old"),
-        "{problems:?}"
-    );
 }
 
 #[test]
 fn a_refused_node_sends_at_most_one_initiation_per_second() {
     let mut lab = Lab::with(&["b"]);
-    speak_up_to(&mut lab, 0, Revision::THIRD);
-    lab.machines[1].revisions = Revisions::new(Revision::FOURTH, Revision::CURRENT).unwrap();
+    lab.machines[1].revisions = range(10, 11);
     lab.restart(1);
     // Both a beacon and a waiting packet bring the next initiation forward.
     for at in [0, 1] {

@@ -7,7 +7,6 @@ use routing::range::AddressError;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
-use wire::invite::InviteRole;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -18,16 +17,7 @@ fn address(text: &str) -> IpAddr {
 /// The founder `a`, the admin `b` and the member `c` that `b` has invited.
 fn with_an_admin() -> Lab {
     let mut lab = Lab::new();
-    let invite = lab.invite(
-        0,
-        &InviteRequest {
-            role: InviteRole::Admin,
-            ..any_member()
-        },
-    );
-    let b = lab.apply(&invite, "b");
-    lab.run(SECOND);
-    let b = lab.move_in(b);
+    let b = lab.enrol_admin("b");
     let invite = lab.invite(b, &any_member());
     let c = lab.apply(&invite, "c");
     lab.run(SECOND);
@@ -114,7 +104,7 @@ fn only_the_root_revokes_an_admin_and_its_invitees_stay() {
     assert!(!lab.connected(0, 1) && !lab.connected(2, 1));
     assert!(
         lab.connected(0, 2) && lab.connected(2, 0),
-        "c must stay connected with reissued credentials"
+        "c must stay a member"
     );
     lab.restart(0);
     lab.restart(2);

@@ -372,7 +372,8 @@ fn an_address_record_causes_half_a_minute_of_attempts_and_moves_no_path() {
     lab.sent.clear();
     lab.run(ADDRESS_RECORD_URGENT_TIME);
     let asked = initiations_to(&lab, there);
-    assert!((13..=17).contains(&asked), "{asked}");
+    // Every fourth attempt also uses the permanent secret.
+    assert!((16..=22).contains(&asked), "{asked}");
     lab.sent.clear();
     lab.run(ADDRESS_RECORD_URGENT_TIME);
     assert!(
@@ -529,6 +530,11 @@ fn a_node_without_records_finds_the_others_at_the_rendezvous() {
     // They know only the founder, which stays offline.
     for at in [1, 2] {
         lab.machines[at].is_up = false;
+        if at == 1 {
+            lab.machines[at]
+                .files
+                .remove(&crate::state::StateFile::Ledger);
+        }
         lab.machines[at]
             .files
             .remove(&crate::state::StateFile::Records);

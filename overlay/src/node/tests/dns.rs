@@ -4,7 +4,6 @@ use super::lab::Lab;
 use super::log::{lines, log};
 use super::policy::{heal, isolate, reaches};
 use super::service::{name, publish, web};
-use crate::limits::POLICY_HANDOVER;
 use crate::{CommandError, PublishError};
 use policy::dns::{Change, DnsError};
 use std::time::Duration;
@@ -113,7 +112,6 @@ fn a_former_admins_dns_entries_stay_if_the_founder_knew_them() {
         add(&mut lab, 1, "late", "x").unwrap();
         assert!(names(&lab, 2).contains(&"late".to_owned()));
         heal(&mut lab);
-        lab.run(2 * POLICY_HANDOVER);
         assert_eq!(names(&lab, 2), known);
         lab.restart(2);
         lab.run(SETTLE);

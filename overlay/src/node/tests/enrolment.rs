@@ -2,7 +2,6 @@
 
 use super::lab::{Flight, Lab, UNIX_S, any_member};
 use crate::joiner::JoinError;
-use crate::state::{self, StateFile};
 use crate::{CommandError, DropReason, Event, Identity, InviteRequest};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -64,14 +63,17 @@ fn a_used_invite_is_refused_to_others_and_idempotent_for_its_joiner() {
     lab.restart(0);
     let later = lab.apply_as(lab.identity_of(first), &invite, "another-wish", false);
     lab.run(SECOND);
-    let chains = [first, again, later].map(|a| match &lab.applicants[a].outcome {
-        Some(Ok((network, _))) => network.chain.clone(),
+    let places = [first, again, later].map(|a| match &lab.applicants[a].outcome {
+        Some(Ok((network, _))) => {
+            let claims = network.chain.claims();
+            (claims.name.clone(), claims.ipv4)
+        }
         _ => panic!("applicant {a} was not accepted"),
     });
-    assert_eq!(chains[0], chains[1]);
+    assert_eq!(places[0], places[1]);
     assert_eq!(
-        chains[0], chains[2],
-        "the credential must be the same after the issuer restarts"
+        places[0], places[2],
+        "the name and the address must be the same after the issuer restarts"
     );
 }
 
@@ -246,6 +248,10 @@ fn an_invited_admin_can_invite_members_but_not_admins() {
     let b = lab.apply(&invite, "b");
     lab.run(SECOND);
     let b = lab.move_in(b);
+    let early = lab.command(b, |node, now| node.invite(&any_member(), now));
+    assert_eq!(early, Err(CommandError::LedgerMissing));
+
+    lab.run(SECOND);
     assert!(lab.view(b).own.roles.admin);
     let refused = lab
         .command(b, |node, now| node.invite(&admin, now))
@@ -276,10 +282,6 @@ fn the_credential_waits_for_the_journal() {
     assert!(
         !stages_sent(&lab).contains(&4),
         "the credential must not be sent before the write completes"
-    );
-    assert!(
-        lab.view(0).peers.is_empty(),
-        "the joiner must not be a member before the write completes"
     );
     let ticket = lab.machines[0].held_writes[0];
     lab.command(0, |node, now| node.handle_persisted(ticket, true, now));
@@ -320,15 +322,16 @@ fn an_invite_is_unused_on_disk_after_a_failed_enrolment_write() {
     lab.invite(0, &any_member());
     let tickets = std::mem::take(&mut lab.machines[0].held_writes);
     let [mark, other, ..] = tickets[..] else {
-        panic!("expected two writes of the invites")
+        panic!("expected two writes of the ledger")
     };
     lab.machines[0].disk = Some(true);
     lab.command(0, |node, now| node.handle_persisted(mark, false, now));
     lab.command(0, |node, now| node.handle_persisted(other, true, now));
-    let written =
-        state::decode::<state::IssuedInvite>(&lab.machines[0].files[&StateFile::Invites]).unwrap();
-    assert_eq!(written.len(), 2);
-    assert!(written.iter().all(|invite| invite.used_by.is_none()));
+    lab.restart(0);
+
+    let views = lab.machines[0].node.invites(lab.now);
+    assert!(views.len() == 1 && views[0].use_count == 0, "{views:?}");
+    assert!(lab.view(0).peers.is_empty());
 }
 
 #[test]

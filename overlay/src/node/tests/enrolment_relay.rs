@@ -294,7 +294,7 @@ fn relaying_for_an_admin_ends_with_its_revocation() {
         (1, 0)
     );
     lab.command(0, |node, now| node.revoke("d", now)).unwrap();
-    lab.run(SECOND);
+    lab.run(ENROLMENT_LIFE + 5 * SECOND);
     assert_eq!(
         (relayed_invite_count(&lab, 1), numbers(&lab, 1).len()),
         (0, 0)
@@ -428,6 +428,7 @@ fn an_issuer_verifies_the_mac_of_relayed_messages() {
     })
     .len()
         + OVERHEAD;
+    lab.sent.clear();
     let mut answers = |bytes: Vec<u8>| {
         let message = Message::Enrolment {
             joiner: 1,

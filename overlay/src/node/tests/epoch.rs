@@ -1,17 +1,17 @@
 //! Epochs of the network secret: members get the new secret, revoked nodes do not, and offline
 //! members catch up.
 
-use super::lab::{Flight, Lab, Store, UNIX_S, enter_dht};
+use super::authority::revocation;
+use super::lab::{Flight, Lab, Store, enter_dht};
 use crate::limits::{EARLIER_SECRETS_MAX, EPOCH_PAUSE, SECRET_LOST_AFTER};
-use crate::state::StateFile;
-use crate::{DropReason, Event, Node};
+use crate::{DropReason, Event};
+use ledger::{Decision, Entry};
 use std::time::Duration;
 use wire::control::Message;
 use wire::datagram::{AddressRecordStage, Datagram, write_initiation};
 use wire::epoch::EpochMessage;
 use wire::mac::MacKeys;
-use wire::record::{Content, Epoch};
-use wire::{Commitment, Kind, NetworkSecret};
+use wire::{Commitment, NetworkSecret};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -25,14 +25,10 @@ fn secret(lab: &mut Lab, at: usize) -> [u8; 32] {
     })
 }
 
-fn records_of_epochs(lab: &mut Lab, at: usize) -> Vec<u64> {
-    lab.command(at, |node, _| {
-        node.directory
-            .registry()
-            .of_kind(Kind::Epoch)
-            .map(|r| r.body().sequence)
-            .collect()
-    })
+/// The epoch of the latest key in a machine's ledger.
+fn committed(lab: &Lab, at: usize) -> u32 {
+    let ledger = &lab.machines[at].node.members().ledger;
+    ledger.network_key().unwrap().epoch
 }
 
 fn cut_off(lab: &mut Lab, at: usize) {
@@ -74,7 +70,7 @@ fn a_revocation_gives_all_others_a_new_secret_at_once() {
     assert_ne!(secret(&mut lab, 0), before);
     for at in 1..3 {
         assert_eq!(secret(&mut lab, at), secret(&mut lab, 0));
-        assert_eq!(records_of_epochs(&mut lab, at), [2]);
+        assert_eq!(committed(&lab, at), 2);
         assert!(lab.machines[at].events.contains(&Event::Epoch(2)));
     }
     assert_eq!(
@@ -88,28 +84,23 @@ fn a_revocation_gives_all_others_a_new_secret_at_once() {
 }
 
 #[test]
-fn a_new_secret_is_persisted_before_it_is_announced() {
+fn a_new_secret_is_used_only_after_its_entry_is_on_disk() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[0].disk = None;
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.finish_writes(0);
     lab.run(SECOND);
-    assert_eq!(
-        epoch(&lab, 0),
-        1,
-        "the epoch must not change before the write completes"
-    );
-    assert!(records_of_epochs(&mut lab, 1).is_empty());
-    let tickets = std::mem::take(&mut lab.machines[0].held_writes);
+    assert_eq!((committed(&lab, 0), committed(&lab, 1)), (2, 1));
+    assert_eq!(epoch(&lab, 0), 1);
+
     lab.machines[0].disk = Some(true);
-    tickets
-        .iter()
-        .for_each(|ticket| lab.command(0, |node, now| node.handle_persisted(*ticket, true, now)));
+    lab.finish_writes(0);
     lab.run(SECOND);
     assert_eq!((epoch(&lab, 0), epoch(&lab, 1)), (2, 2));
 }
 
 #[test]
-fn secret_and_record_survive_a_kill_at_any_moment() {
+fn secret_and_entry_survive_a_kill_at_any_moment() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
     for at in [0, 1, 0, 1] {
@@ -119,17 +110,15 @@ fn secret_and_record_survive_a_kill_at_any_moment() {
     lab.run(3 * SECOND);
     for at in 0..2 {
         lab.restart(at);
-        assert_eq!(
-            (epoch(&lab, at), records_of_epochs(&mut lab, at)),
-            (2, vec![2])
-        );
+        assert_eq!((epoch(&lab, at), committed(&lab, at)), (2, 2));
         lab.run(SECOND);
     }
     assert!(lab.connected(0, 1));
     assert_eq!(secret(&mut lab, 0), secret(&mut lab, 1));
+    let stored = &lab.machines[1].network().secrets;
     assert_eq!(
-        lab.machines[1].files.get(&StateFile::Network).unwrap()[0],
-        0x87,
+        stored.earlier().len(),
+        1,
         "the file must include the earlier secret"
     );
 }
@@ -138,7 +127,7 @@ fn secret_and_record_survive_a_kill_at_any_moment() {
 fn a_full_disk_only_delays_the_new_secret() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[0].disk = Some(false);
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(2, |node, now| node.leave(false, now)).unwrap();
     lab.run(10 * SECOND);
     assert_eq!((epoch(&lab, 0), epoch(&lab, 1)), (1, 1));
     lab.machines[0].disk = Some(true);
@@ -188,6 +177,7 @@ fn another_admin_rotates_the_secret_if_the_revoking_admin_vanishes() {
     lab.run(3 * SECOND);
     lab.machines[0].disk = None;
     lab.command(0, |node, now| node.revoke("d", now)).unwrap();
+    lab.finish_writes(0);
     lab.run(SECOND);
     lab.machines[0].is_up = false;
     lab.run(15 * SECOND);
@@ -223,9 +213,8 @@ fn a_peer_with_an_earlier_secret_receives_the_latest_at_once() {
     lab.machines[1].is_up = false;
     roll(&mut lab, "x");
     lab.restart(1);
-    // Enough for a cookie, the handshake, the session's first datagram and its answer, but not for
-    // comparing records.
-    lab.run(SECOND / 5);
+    // Enough for a cookie, the handshake, the entries and a request, but not for a retry.
+    lab.run(SECOND / 2);
     assert_eq!(epoch(&lab, 1), 2);
 }
 
@@ -255,24 +244,20 @@ fn a_returning_node_is_found_by_peers_that_it_cannot_find() {
 }
 
 #[test]
-fn a_node_that_missed_too_many_epochs_reports_the_possible_cause() {
+fn a_node_reconnects_after_its_peers_have_forgotten_its_secret() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].is_up = false;
-    (0..=EARLIER_SECRETS_MAX).for_each(|n| roll(&mut lab, &format!("x{n}")));
-    // The first revoked node shares a secret with the returning node, and would answer it.
-    lab.machines[2..]
-        .iter_mut()
-        .for_each(|machine| machine.is_up = false);
+    for n in 0..EARLIER_SECRETS_MAX + 6 {
+        roll(&mut lab, &format!("x{n}"));
+        lab.machines.truncate(2);
+    }
+
+    lab.restart(0);
     lab.restart(1);
     lab.run(30 * SECOND);
-    assert!(!lab.connected(1, 0));
-    let problems = lab.problems(1);
-    assert!(
-        problems
-            .iter()
-            .any(|problem| problem.contains("new invite")),
-        "{problems:?}"
-    );
+    assert!(lab.connected(1, 0) && lab.connected(0, 1));
+    assert_eq!(secret(&mut lab, 1), secret(&mut lab, 0));
+    assert_eq!(lab.problems(1), [""; 0]);
 }
 
 #[test]
@@ -316,63 +301,35 @@ fn concurrent_epochs_of_two_admins_converge_after_a_partition() {
         // Neither admin knew of the other's revocation, so a third secret covers both.
         assert_eq!(epoch(&lab, at), 3, "{at}");
         assert_eq!(secret(&mut lab, at), secret(&mut lab, 0));
-        assert_eq!(records_of_epochs(&mut lab, at), [3]);
+        assert_eq!(committed(&lab, at), 3);
     }
 }
 
-/// An epoch record that the founder has signed, with any commitment.
-fn founders_epoch_record(lab: &mut Lab, number: u32, commitment: Commitment) -> Vec<u8> {
-    lab.command(0, |node, _| {
-        let epoch = Epoch {
-            number,
-            commitment,
-            nodes: vec![],
-            revocations: 9,
-        };
-        let content = Content::Epoch {
-            epoch,
-            by: Box::new(node.membership.members().own().clone()),
-        };
-        content
-            .sign(number.into(), UNIX_S, &node.identity.signing, None)
-            .unwrap()
-            .bytes()
-            .to_vec()
-    })
-}
-
-fn hear(lab: &mut Lab, at: usize, bytes: &[u8]) {
-    lab.command(at, |node: &mut Node, now| {
-        node.consume_record(bytes, None, None, now)
-    });
+/// An entry of the founder that commits to a secret of epoch 2, whose bytes all have this value.
+fn commit_to(lab: &Lab, byte: u8) -> Vec<Entry> {
+    let secret = NetworkSecret::new(2, [byte; 32]);
+    let commitment = Commitment::of(&lab.view(0).own.network, &secret);
+    let decision = Decision::NetworkKey {
+        epoch: 2,
+        commitment,
+    };
+    lab.forge(0, &mut lab.ledger(0), decision)
 }
 
 #[test]
 fn the_lower_commitment_wins_within_an_epoch_in_any_order() {
-    let of = |lab: &Lab, byte: u8| {
-        let secret = NetworkSecret::new(2, [byte; 32]);
-        (
-            Commitment::of(&lab.view(0).own.network, &secret),
-            EpochMessage::Secret {
-                epoch: 2,
-                secret: [byte; 32].into(),
-            },
-        )
-    };
     for order in [[1, 2], [2, 1]] {
         let mut lab = Lab::with(&["b"]);
-        let lowest = [1, 2]
-            .into_iter()
-            .min_by_key(|byte| of(&lab, *byte).0)
-            .unwrap();
-        for byte in order {
-            let (commitment, secret) = of(&lab, byte);
-            let record = founders_epoch_record(&mut lab, 2, commitment);
-            hear(&mut lab, 1, &record);
-            tell(&mut lab, 0, 1, secret);
+        let network = lab.view(0).own.network;
+        let commitment = |byte: &u8| Commitment::of(&network, &NetworkSecret::new(2, [*byte; 32]));
+        let lowest = order.into_iter().min_by_key(commitment).unwrap();
+
+        for (byte, entries) in order.map(|byte| (byte, commit_to(&lab, byte))) {
+            lab.deliver(0, 1, &entries);
+            let secret = [byte; 32].into();
+            tell(&mut lab, 0, 1, EpochMessage::Secret { epoch: 2, secret });
         }
         assert_eq!(secret(&mut lab, 1), [lowest; 32], "{order:?}");
-        assert_eq!(records_of_epochs(&mut lab, 1), [2, 2]);
     }
 }
 
@@ -391,9 +348,7 @@ fn a_secret_without_a_matching_commitment_is_rejected() {
         (1, refused + 1)
     );
     // The secret is also rejected if another one is expected, or if its epoch number is wrong.
-    let commitment = Commitment::of(&lab.view(0).own.network, &NetworkSecret::new(2, [8; 32]));
-    let record = founders_epoch_record(&mut lab, 2, commitment);
-    hear(&mut lab, 1, &record);
+    lab.deliver(0, 1, &commit_to(&lab, 8));
     tell(&mut lab, 2, 1, lie());
     tell(
         &mut lab,
@@ -415,116 +370,6 @@ fn a_secret_without_a_matching_commitment_is_rejected() {
         },
     );
     assert_eq!((epoch(&lab, 1), secret(&mut lab, 1)), (2, [8; 32]));
-}
-
-#[test]
-fn the_secret_is_withheld_from_revoked_or_listed_nodes() {
-    let mut lab = Lab::with(&["b", "c"]);
-    let c = lab.id(2);
-    // The record names `c`, but no revocation has arrived yet, so `b` still has a session with it.
-    let secret = NetworkSecret::new(2, [8; 32]);
-    let commitment = Commitment::of(&lab.view(0).own.network, &secret);
-    let record = lab.command(0, |node, _| {
-        let epoch = Epoch {
-            number: 2,
-            commitment,
-            nodes: vec![c],
-            revocations: 0,
-        };
-        let content = Content::Epoch {
-            epoch,
-            by: Box::new(node.membership.members().own().clone()),
-        };
-        content
-            .sign(2, UNIX_S, &node.identity.signing, None)
-            .unwrap()
-            .bytes()
-            .to_vec()
-    });
-    hear(&mut lab, 1, &record);
-    tell(
-        &mut lab,
-        0,
-        1,
-        EpochMessage::Secret {
-            epoch: 2,
-            secret: [8; 32].into(),
-        },
-    );
-    assert_eq!(epoch(&lab, 1), 2);
-    assert!(lab.connected(1, 2));
-    for _ in 0..5 {
-        tell(&mut lab, 2, 1, EpochMessage::Ask { commitment });
-        lab.run(SECOND);
-    }
-    assert_eq!(epoch(&lab, 2), 1);
-    // Its new session uses the first secret, but it still must not receive the new one.
-    lab.restart(2);
-    lab.run(5 * SECOND);
-    assert_eq!(epoch(&lab, 2), 1);
-    // The founder also has the record but not the secret, which it requests from `b`.
-    lab.run(10 * SECOND);
-    assert_eq!(epoch(&lab, 0), 2);
-}
-
-#[test]
-fn a_node_shares_the_secret_only_after_receiving_all_its_revocations() {
-    let mut lab = Lab::with(&["b", "c", "d"]);
-    let c = lab.id(2);
-    let d = lab.id(3);
-    let secret = NetworkSecret::new(2, [8; 32]);
-    let commitment = Commitment::of(&lab.view(0).own.network, &secret);
-    let word = |lab: &mut Lab, content: &dyn Fn(&Node) -> Content| {
-        lab.command(0, |node, _| {
-            content(node)
-                .sign(2, UNIX_S, &node.identity.signing, None)
-                .unwrap()
-                .bytes()
-                .to_vec()
-        })
-    };
-    let by = |node: &Node| Box::new(node.membership.members().own().clone());
-    let record = word(&mut lab, &|node| {
-        let epoch = Epoch {
-            number: 2,
-            commitment,
-            nodes: vec![],
-            revocations: 1,
-        };
-        Content::Epoch {
-            epoch,
-            by: by(node),
-        }
-    });
-    hear(&mut lab, 1, &record);
-    tell(
-        &mut lab,
-        0,
-        1,
-        EpochMessage::Secret {
-            epoch: 2,
-            secret: [8; 32].into(),
-        },
-    );
-    assert_eq!(epoch(&lab, 1), 2);
-    // The request may come from the revoked node.
-    for _ in 0..5 {
-        tell(&mut lab, 2, 1, EpochMessage::Ask { commitment });
-        lab.run(SECOND);
-    }
-    assert_eq!((epoch(&lab, 2), epoch(&lab, 3)), (1, 1));
-    let revocation = word(&mut lab, &|node| Content::Revocation {
-        node: d,
-        by: by(node),
-        by_root: false,
-    });
-    hear(&mut lab, 1, &revocation);
-    lab.run(10 * SECOND);
-    assert_eq!(
-        (epoch(&lab, 2), epoch(&lab, 3)),
-        (2, 1),
-        "{c} must get the secret and {d} must not"
-    );
 }
 
 #[test]
@@ -657,50 +502,26 @@ fn epochs_of_a_revoked_admin_are_dropped() {
     lab.command(1, |node, now| node.revoke("d", now)).unwrap();
     lab.run(EPOCH_PAUSE + SECOND);
     assert_eq!(epoch(&lab, 2), 2);
-    let b = lab.id(1);
+    let mut backup = lab.ledger(1);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
-    let owners = |node: &mut Node, _| -> Vec<_> {
-        node.directory
-            .registry()
-            .of_kind(Kind::Epoch)
-            .map(|record| record.body().owner)
-            .collect()
+
+    let late = Decision::NetworkKey {
+        epoch: 9,
+        commitment: Commitment([1; 32]),
     };
+    lab.spread(1, &mut backup, late);
     for at in [0, 2] {
-        assert_eq!(epoch(&lab, at), 3, "{at}");
-        assert!(!lab.command(at, owners).contains(&b));
-        assert_eq!(records_of_epochs(&mut lab, at), [3]);
+        assert_eq!((epoch(&lab, at), committed(&lab, at)), (3, 3), "at {at}");
     }
-    // Its messages are now ignored.
-    let word = lab.command(1, |node, _| {
-        let epoch = Epoch {
-            number: 9,
-            commitment: Commitment([1; 32]),
-            nodes: vec![],
-            revocations: 0,
-        };
-        let content = Content::Epoch {
-            epoch,
-            by: Box::new(node.membership.members().own().clone()),
-        };
-        content
-            .sign(9, UNIX_S, &node.identity.signing, None)
-            .unwrap()
-            .bytes()
-            .to_vec()
-    });
-    hear(&mut lab, 2, &word);
-    assert_eq!(records_of_epochs(&mut lab, 2), [3]);
 }
 
 #[test]
 fn a_lost_secret_is_replaced() {
     let mut lab = Lab::with_two_admins();
-    let nobodys = Commitment::of(&lab.view(0).own.network, &NetworkSecret::new(2, [7; 32]));
-    let record = founders_epoch_record(&mut lab, 2, nobodys);
+    let entries = commit_to(&lab, 7);
     for at in 0..3 {
-        hear(&mut lab, at, &record);
+        lab.deliver((at + 1) % 3, at, &entries);
     }
     lab.run(6 * SECOND);
     assert_eq!(epoch(&lab, 2), 1);
@@ -763,42 +584,14 @@ fn a_returning_node_finds_an_anchor_in_the_dht() {
 }
 
 #[test]
-fn an_admin_listed_as_revoked_by_another_still_gets_the_secret() {
+fn an_admin_that_another_has_revoked_without_the_root_key_still_gets_the_secret() {
     let mut lab = Lab::with_two_admins();
-    let founder = lab.id(0);
-    // Without the root key's signature, revoking an admin has no effect.
-    let word = lab.command(1, |node, _| {
-        let content = Content::Revocation {
-            node: founder,
-            by: Box::new(node.membership.members().own().clone()),
-            by_root: false,
-        };
-        content
-            .sign(1 << 40, UNIX_S, &node.identity.signing, None)
-            .unwrap()
-            .bytes()
-            .to_vec()
-    });
-    for at in 0..3 {
-        hear(&mut lab, at, &word);
-    }
+    lab.spread(1, &mut lab.ledger(1), revocation(lab.id(0)));
     lab.run(30 * SECOND);
-    assert_eq!(epoch(&lab, 0), epoch(&lab, 2));
-    assert_eq!(secret(&mut lab, 0), secret(&mut lab, 1));
-    let named = lab.command(2, |node, _| -> Vec<usize> {
-        let contents = node
-            .directory
-            .registry()
-            .of_kind(Kind::Epoch)
-            .map(|record| record.content(&node.membership.members().id()));
-        let count = |content| match content {
-            Ok(Content::Epoch { epoch, .. }) => epoch.nodes.len(),
-            other => panic!("{other:?}"),
-        };
-        contents.map(count).collect()
-    });
-    assert_eq!(named, [0]);
-    assert!(lab.connected(0, 1) && lab.connected(0, 2));
+    for at in 1..3 {
+        assert_eq!(secret(&mut lab, at), secret(&mut lab, 0));
+        assert!(lab.connected(0, at));
+    }
 }
 
 #[test]

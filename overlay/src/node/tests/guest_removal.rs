@@ -2,7 +2,6 @@
 
 use super::guest::request;
 use super::lab::{Lab, packet};
-use super::revision::range;
 use super::service::name;
 use crate::{CommandError, GuestRevocation};
 use std::net::IpAddr;
@@ -14,7 +13,10 @@ const HOST: usize = 2;
 
 /// The admins `a` and `b`, and the member `c` with the guests `phone` and `tablet`.
 fn lab() -> Lab {
-    let mut lab = Lab::with_two_admins();
+    with_guests(Lab::with_two_admins())
+}
+
+fn with_guests(mut lab: Lab) -> Lab {
     for (guest, key) in [("phone", 5), ("tablet", 6)] {
         lab.command(HOST, |node, now| {
             node.naming_mut().add_guest(request(guest, key, None), now)
@@ -42,7 +44,8 @@ fn addresses(lab: &Lab, guest: &str) -> Vec<IpAddr> {
 
 /// How many of these source addresses the founder accepts from the host.
 fn accepted(lab: &mut Lab, sources: &[IpAddr]) -> usize {
-    for (source, destination) in sources.iter().zip(lab.mesh(0)) {
+    for source in sources {
+        let destination = lab.mesh(0)[usize::from(source.is_ipv6())];
         lab.outbound(HOST, &packet(*source, destination, b"hello"));
     }
     lab.run(SECOND);
@@ -63,7 +66,7 @@ fn knows_phone(lab: &Lab, at: usize) -> bool {
 fn a_guest_is_removed_while_its_host_is_off_and_the_host_drops_it_later() {
     let mut lab = lab();
     lab.machines[HOST].is_up = false;
-    assert!(remove(&mut lab, 1, "phone").unwrap().outdated.is_empty());
+    remove(&mut lab, 1, "phone").unwrap();
     lab.run(40 * SECOND);
     lab.restart(0);
     assert!(!knows_phone(&lab, 0) && !knows_phone(&lab, 1));
@@ -102,28 +105,31 @@ fn a_guest_is_removed_while_its_host_is_off_and_the_host_drops_it_later() {
 
 #[test]
 fn a_removed_guest_reaches_no_node_through_a_host_that_ignores_the_removal() {
-    let mut lab = lab();
-    lab.machines[HOST].revisions = range(1, 4);
-    lab.restart(HOST);
+    let mut lab = with_guests(Lab::with_one_old(&["b", "c"], HOST));
+    lab.command(0, |node, now| node.promote("b", now)).unwrap();
     lab.run(5 * SECOND);
+
+    // The host cannot read the entry that gives it IPv4 addresses for guests.
     let phone = addresses(&lab, "phone");
     let tablet = addresses(&lab, "tablet");
-    assert_eq!(accepted(&mut lab, &phone), 2);
-    assert_eq!(
-        remove(&mut lab, 1, "phone.c").unwrap().outdated,
-        ["c".parse().unwrap()]
-    );
+    let before = accepted(&mut lab, &phone);
+    assert!(before > 0);
+
+    remove(&mut lab, 1, "phone.c").unwrap();
+    assert_eq!(lab.machines[1].node.old_machines(), [name("c")]);
     assert_eq!(
         (accepted(&mut lab, &phone), accepted(&mut lab, &tablet)),
-        (0, 2)
+        (0, before)
     );
     assert!(lab.machines[0].node.naming().who_is(phone[0]).is_none());
+
     lab.restart(0);
     lab.run(40 * SECOND);
     assert_eq!(
         (accepted(&mut lab, &phone), accepted(&mut lab, &tablet)),
-        (0, 2)
+        (0, before)
     );
+
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(20 * SECOND);
     assert_eq!(

@@ -41,7 +41,8 @@ fn initiations_to_offline_peers_back_off() {
     lab.sent.clear();
     let before = lab.machines[0].wake_ups;
     lab.run(TEN_MINUTES);
-    assert!(lab.sent.len() <= 2 * 20, "{} initiations", lab.sent.len());
+    // Every fourth attempt also uses the permanent secret.
+    assert!(lab.sent.len() <= 2 * 25, "{} initiations", lab.sent.len());
     assert!(
         lab.machines[0].wake_ups - before <= 2 * 20 + 120,
         "{}",
@@ -55,7 +56,7 @@ fn a_founder_without_peers_wakes_only_to_check_credentials() {
     lab.run(TEN_MINUTES);
     assert!(lab.sent.is_empty());
     assert!(
-        lab.machines[0].wake_ups <= 122,
+        lab.machines[0].wake_ups <= 123,
         "{}",
         lab.machines[0].wake_ups
     );

@@ -7,17 +7,16 @@ mod provisional;
 
 use super::lab::{Lab, any_member};
 use super::log::{assert_has, log};
-use super::revision::range;
 use super::rotation::replacing;
 use crate::joiner::JoinError;
 use crate::limits::INVITE_MEMORY_S;
 use crate::{CommandError, InviteRequest, InviteState};
 use nat::Remote;
+use problem::{Problem, VoidCause};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use wire::enrolment::EnrolmentRefusal;
 use wire::invite::InviteRole;
-use wire::record::{Content, Key};
 use wire::{Chain, Invite, Kind, Name};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -123,25 +122,18 @@ fn is_member(lab: &Lab, at: usize, other: usize) -> bool {
         .is_some()
 }
 
+/// The number of records about invites that a machine holds.
 fn held(lab: &Lab, at: usize) -> usize {
-    let kinds = [
-        Kind::Invite,
-        Kind::InviteMacKey,
-        Kind::InviteStatus,
-        Kind::InviteUse,
-        Kind::Provisional,
-    ];
-    kinds
-        .iter()
-        .map(|kind| {
-            lab.machines[at]
-                .node
-                .directory
-                .registry()
-                .of_kind(*kind)
-                .count()
-        })
-        .sum()
+    let registry = lab.machines[at].node.directory.registry();
+    registry.of_kind(Kind::InviteNote).count()
+}
+
+/// Whether the founder reports that this machine waits for an approval.
+fn waits(lab: &Lab, name: &str, because: VoidCause) -> bool {
+    lab.view(0).problems.iter().any(|problem| {
+        matches!(problem, Problem::MachinesWait { machines, cause, .. }
+            if *cause == because && machines.iter().any(|it| it == name))
+    })
 }
 
 fn state(lab: &Lab, at: usize, invite: &Invite) -> (InviteState, u32) {
@@ -224,7 +216,7 @@ fn neither_a_revocation_nor_a_departure_nor_a_restart_gives_a_use_back() {
 }
 
 #[test]
-fn a_use_that_cannot_be_written_is_refused_and_stays_with_its_joiner() {
+fn a_use_that_cannot_be_written_is_refused_and_not_counted() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &with_uses(Some(2)));
     lab.machines[0].disk = Some(false);
@@ -276,7 +268,7 @@ fn a_connected_network_admits_one_of_three_that_race_for_the_last_use() {
 }
 
 #[test]
-fn the_later_of_two_machines_that_admins_admit_in_a_partition_is_revoked() {
+fn the_later_of_two_machines_that_admins_admit_in_a_partition_waits_for_an_approval() {
     let mut lab = Lab::with_two_admins();
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
@@ -290,12 +282,18 @@ fn the_later_of_two_machines_that_admins_admit_in_a_partition_is_revoked() {
             is_member(&lab, at, early) && !is_member(&lab, at, late),
             "at {at}"
         );
-        assert!(lab.view(at).epoch > lab.view(late).epoch);
     }
+    assert!(waits(&lab, "late", VoidCause::InviteUsedUp));
+
+    lab.command(1, |node, now| node.approve("late", now))
+        .unwrap();
+    lab.run(60 * SECOND);
+    assert!((0..3).all(|at| is_member(&lab, at, early) && lab.connected(at, late)));
+    assert!(!waits(&lab, "late", VoidCause::InviteUsedUp));
 }
 
 #[test]
-fn a_surplus_machine_is_revoked_while_the_admin_that_admitted_it_is_off() {
+fn a_surplus_machine_is_refused_while_the_admin_that_admitted_it_is_off() {
     let mut lab = Lab::with_two_admins();
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
@@ -332,40 +330,7 @@ fn any_admin_cancels_an_invite_and_that_outlasts_its_revocation() {
 }
 
 #[test]
-fn an_invite_stays_closed_if_the_root_key_does_not_take_over_from_a_revoked_admin() {
-    let mut lab = Lab::with_two_admins();
-    let cancelled = lab.invite(0, &any_member());
-    let used = invite_and_sleep(&mut lab, &any_member());
-    cancel(&mut lab, 1, &cancelled);
-    join(&mut lab, &used, "d");
-    lab.restart(0);
-    lab.run(30 * SECOND);
-    // An older version publishes only the revocation.
-    let admin = lab.id(1);
-    let key = Key {
-        kind: Kind::Revocation,
-        owner: lab.id(0),
-        name: admin.to_string(),
-    };
-    lab.command(0, |node, now| {
-        let network = node.members().network.clone();
-        let content = Content::Revocation {
-            node: admin,
-            by: Box::new(network.chain.clone()),
-            by_root: true,
-        };
-        node.publish_record(&content, &key, network.root.as_ref(), now);
-    });
-    lab.run(30 * SECOND);
-    for at in [0, 2] {
-        assert!(!is_member(&lab, at, 1));
-        assert_eq!(state(&lab, at, &cancelled), (InviteState::Cancelled, 0));
-        assert_eq!(state(&lab, at, &used), (InviteState::UsedUp, 1));
-    }
-}
-
-#[test]
-fn a_cancellation_frees_the_name_and_revokes_a_machine_that_joins_later_in_a_partition() {
+fn a_cancellation_frees_the_name_and_refuses_a_machine_that_joins_later_in_a_partition() {
     let mut lab = Lab::with_two_admins();
     let request = InviteRequest {
         name: Some(name("nas")),
@@ -398,6 +363,7 @@ fn the_invites_of_a_revoked_or_demoted_admin_end() {
         let applicant = lab.apply(&invite, "d");
         finish(&mut lab, &[applicant]);
         assert!(chain_of(&lab, applicant).is_none());
+        lab.run(5 * SECOND);
         assert_eq!((held(&lab, 0), held(&lab, 2)), (before, before));
     }
 }
@@ -408,31 +374,11 @@ fn all_nodes_forget_an_invite_some_time_after_its_expiry() {
     let invite = lab.invite(0, &with_uses(Some(3)));
     let c = join(&mut lab, &invite, "c");
     cancel(&mut lab, 0, &invite);
-    (0..3).for_each(|at| assert_eq!(held(&lab, at), 7));
+    (0..3).for_each(|at| assert_eq!(held(&lab, at), 2));
     (0..3).for_each(|at| lab.set_clock(at, INVITE_MEMORY_S as i64 + 7200));
     lab.run(30 * SECOND);
     (0..3).for_each(|at| assert_eq!(held(&lab, at), 0));
     assert!(lab.connected(1, c));
-}
-
-#[test]
-fn an_invite_from_before_the_upgrade_works_through_its_issuer_and_later_without_it() {
-    let mut lab = Lab::with_two_admins();
-    lab.machines[0].revisions = range(1, 5);
-    lab.restart(0);
-    lab.run(3 * SECOND);
-    let [first, second] = [0; 2].map(|_| lab.invite(0, &any_member()));
-    lab.run(SECOND);
-    let relayed = through(&lab, 2, &first);
-    join(&mut lab, &relayed, "d");
-    lab.machines[0].revisions = wire::Revisions::OURS;
-    lab.restart(0);
-    lab.run(10 * SECOND);
-    lab.machines[0].is_up = false;
-    join(&mut lab, &second, "e");
-    let used = lab.apply(&first, "f");
-    finish(&mut lab, &[used]);
-    assert!(chain_of(&lab, used).is_none());
 }
 
 #[test]
@@ -460,13 +406,11 @@ fn public_members_receive_no_mac_keys() {
     let public = &lab.machines[1].node;
     assert!(
         public
-            .members()
-            .invite(&invite.id)
-            .unwrap()
-            .mac_key
-            .is_none()
-            && public.directory.has_agreement()
+            .membership
+            .invite_keys()
+            .all(|(id, _)| id != invite.id)
     );
+    assert!(held(&lab, 1) == 0 && public.directory.has_agreement());
 }
 
 #[test]
@@ -529,4 +473,43 @@ fn fifty_machines_join_at_once_with_their_own_names_and_addresses() {
         );
         assert_eq!(state(&lab, 2, &invite), (InviteState::UsedUp, 50));
     }
+}
+
+#[test]
+fn a_machine_could_return_with_its_own_open_invite_or_with_one_that_replaces_it() {
+    let mut lab = Lab::with(&["b"]);
+    let reusable = lab.invite(0, &with_uses(None));
+    let web = join(&mut lab, &reusable, "web");
+    let replacement = lab.invite(0, &replacing("web"));
+    lab.invite(0, &any_member());
+    let ids = |lab: &Lab, at| -> BTreeSet<_> {
+        let views = lab.machines[0].node.invites_of(&lab.id(at), lab.now);
+        views.iter().map(|view| view.terms.id).collect()
+    };
+    assert_eq!(ids(&lab, 1), [].into());
+
+    lab.command(0, |node, now| node.revoke("web", now)).unwrap();
+    assert_eq!(ids(&lab, web), [reusable.id, replacement.id].into());
+    cancel(&mut lab, 0, &reusable);
+    assert_eq!(ids(&lab, web), [replacement.id].into());
+}
+
+#[test]
+fn a_cancellation_keeps_only_the_ephemeral_machines_that_run() {
+    let mut lab = Lab::with(&["b"]);
+    let request = InviteRequest {
+        is_ephemeral: true,
+        ..with_uses(None)
+    };
+    let invite = lab.invite(0, &request);
+    let [running, off] = ["running", "off"].map(|name| join(&mut lab, &invite, name));
+    lab.command(off, |node, now| node.close(now));
+    lab.machines[off].is_up = false;
+    lab.run(30 * SECOND);
+
+    cancel(&mut lab, 0, &invite);
+    lab.restart(off);
+    lab.run(10 * SECOND);
+    assert!(is_member(&lab, 1, running) && lab.connected(1, running));
+    assert!(!is_member(&lab, 1, off) && !lab.connected(1, off));
 }

@@ -5,10 +5,13 @@
 //! the next deadline is in the future, so that no test passes with a Node that would spin.
 
 mod dht;
+mod entries;
 mod flight;
 mod machine;
+mod old;
 
 pub(crate) use dht::{Store, enter_dht, entered, ping_answer, tell};
+pub(crate) use entries::{admission, ledger_of};
 pub(crate) use flight::GROUP;
 pub(crate) use machine::{Applicant, Flight, Machine, params_of};
 
@@ -23,7 +26,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::invite::InviteRole;
-use wire::{Invite, Name, NodeId};
+use wire::{Invite, Name, NodeId, Revisions};
 
 /// The wall clock when a lab begins, seconds since 1970.
 pub(crate) const UNIX_S: u64 = 1_800_000_000;
@@ -47,6 +50,8 @@ pub(crate) struct Lab {
     pub(crate) datagram_max: usize,
     /// The setting for machines that are added from now on.
     pub(crate) full_replication_max: usize,
+    /// The revisions of machines that are added from now on.
+    revisions: Revisions,
     began: Instant,
     /// Send buffers, shared by all machines.
     batches: SegmentBatches,
@@ -109,6 +114,7 @@ impl Lab {
             is_lan: false,
             datagram_max: 1472,
             full_replication_max: registry::limits::FULL_REPLICATION_MAX,
+            revisions: Revisions::OURS,
             began: now,
             batches: SegmentBatches::new(),
             flights: BTreeMap::new(),
@@ -158,10 +164,11 @@ impl Lab {
         let params = params_of(&identity, &network, &BTreeMap::new(), self.unix_s());
         let rekey_after = params.rekey_after;
         let suites = params.suites.clone();
-        let revisions = params.revisions;
+        let revisions = self.revisions;
         let mut node = Node::new(
             Params {
                 full_replication_max,
+                revisions,
                 ..params
             },
             self.now,
@@ -331,7 +338,18 @@ impl Lab {
         );
         let applicant = self.apply(&invite, name);
         self.run(Duration::from_secs(1));
-        self.move_in(applicant)
+        let at = self.move_in(applicant);
+
+        // It is an admin once it has received its grant.
+        self.run(Duration::from_secs(1));
+        at
+    }
+
+    /// Lets the writes succeed that a machine has begun while its disk delayed them.
+    pub(crate) fn finish_writes(&mut self, at: usize) {
+        for ticket in std::mem::take(&mut self.machines[at].held_writes) {
+            self.command(at, |node, now| node.handle_persisted(ticket, true, now));
+        }
     }
 
     pub(crate) fn invite(&mut self, at: usize, request: &InviteRequest) -> Invite {

@@ -1,18 +1,15 @@
-//! The event log among honest admins. `hostile` has the others.
+//! The ledger as a log.
 
-mod hostile;
-
-use super::lab::{Lab, any_member};
+use super::lab::Lab;
 use super::open::garden;
 use super::policy::{heal, isolate, only, publish};
-use super::revision::range;
 use super::rotation::{replacing, rotate};
-use crate::log::invites::INVITE;
-use crate::log::{EventSource, GapReason, Log, Verb};
-use crate::{CommandError, GuestRequest, InviteRequest, Node};
+use crate::limits::{RENAME_PAUSE_S, REQUESTED_ENTRIES_MAX};
+use crate::log::{Asker, Log};
+use crate::{CommandError, GuestRequest, Node};
+use ledger::{Decision, Item};
 use std::time::{Duration, Instant};
-use wire::record::{Content, LogSeal};
-use wire::{GuestKey, Kind, Name, Revisions};
+use wire::{GuestKey, Name};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -21,7 +18,7 @@ fn name(text: &str) -> Name {
 }
 
 pub(super) fn log(lab: &Lab, at: usize) -> Log {
-    lab.machines[at].node.log_sources().unwrap().read()
+    lab.machines[at].node.log().unwrap()
 }
 
 /// Like [`sentences`], without the invites of admissions. `invites/log.rs` tests those.
@@ -33,38 +30,20 @@ pub(super) fn lines(log: &Log) -> Vec<String> {
         .iter_mut()
         .filter(|event| event.action.name == "admitted" || event.action.name == "admitted-new-keys")
     {
-        event.action.details.remove(INVITE);
+        event.action.details.remove("invite");
     }
     sentences(&log)
 }
 
-/// The events in words. Those without an entry begin with `?`.
+/// The events in words. Void ones begin with `void:`.
 pub(super) fn sentences(log: &Log) -> Vec<String> {
     let mut lines = vec![];
     for event in &log.events {
-        let mark = if event.source == EventSource::Unlogged {
-            "? "
-        } else {
-            ""
-        };
+        let mark = if event.is_void { "void: " } else { "" };
         let actor = event.actor.as_ref().map_or("somebody", |actor| &actor.name);
         lines.push(format!("{mark}{actor} {}", event.sentence()));
     }
     lines
-}
-
-/// The admin, the reason and the count of each gap.
-fn gaps(log: &Log) -> Vec<(&str, GapReason, u64)> {
-    log.gaps
-        .iter()
-        .map(|gap| {
-            (
-                gap.admin.as_ref().map_or("", |it| &it.name),
-                gap.reason,
-                gap.count,
-            )
-        })
-        .collect()
 }
 
 /// The log on which these machines agree.
@@ -129,7 +108,8 @@ fn all_nodes_show_the_same_history_also_after_a_restart() {
     let history = agreed(&lab, &[0, 1]);
     let expected = [
         "a created the network",
-        "a admitted b (address 10.7.0.2, role admin)",
+        "a admitted b (address 10.7.0.2)",
+        "a promoted b to admin",
         "a admitted c (address 10.7.0.3)",
         "b tagged c with prod",
         "a renamed c to web",
@@ -137,13 +117,12 @@ fn all_nodes_show_the_same_history_also_after_a_restart() {
         "b reserved the names git,wiki for web",
         "b approved the route 192.168.5.0/24 via web",
         "a rejected the route 192.168.5.0/24 via web",
-        "a removed all tags of web",
+        "a removed the tags prod of web",
         "a printed a copy of the root key",
         "b revoked web",
         "b rotated the network key",
     ];
     assert_eq!(lines(&history), expected);
-    assert_eq!(history.gaps, []);
     lab.restart(0);
     assert_eq!(log(&lab, 0), history);
     let newcomer = lab.enrol("d");
@@ -177,30 +156,7 @@ fn a_machine_is_found_under_a_former_name_after_it_has_left() {
 }
 
 #[test]
-fn renewals_and_addresses_for_guests_are_no_events() {
-    let mut lab = Lab::with(&["b"]);
-    let before = log(&lab, 1);
-    let claims = lab.view(1).own;
-    act(&mut lab, 0, |node, now| {
-        node.with_membership(|it, context| it.reissue(claims, context), now)
-    });
-    let guest = GuestRequest {
-        name: name("phone"),
-        key: GuestKey([5; 32]),
-        address: None,
-    };
-    act(&mut lab, 1, |node, now| {
-        node.naming_mut().add_guest(guest, now)
-    });
-    lab.run(5 * SECOND);
-    assert!(!lab.view(1).own.prefixes.is_empty());
-    assert_eq!(agreed(&lab, &[0, 1]), before);
-    tag(&mut lab, 0, "phone", "staff");
-    assert_has(&log(&lab, 1), "a tagged phone with staff");
-}
-
-#[test]
-fn changes_in_a_partition_are_merged_without_a_gap() {
+fn changes_in_a_partition_are_merged() {
     let mut lab = Lab::with_two_admins();
     isolate(&mut lab, 1);
     tag(&mut lab, 1, "c", "prod");
@@ -211,11 +167,10 @@ fn changes_in_a_partition_are_merged_without_a_gap() {
     heal(&mut lab);
     let log = agreed(&lab, &[0, 1, 2]);
     assert_eq!(
-        lines(&log)[3..5],
+        lines(&log)[4..6],
         ["b tagged c with prod", "a assigned 10.7.0.99 to c"]
     );
-    assert!(lines(&log)[5].starts_with("b changed the access policy (version "));
-    assert_eq!(log.gaps, []);
+    assert!(lines(&log)[6].starts_with("b changed the access policy (version "));
 }
 
 #[test]
@@ -230,7 +185,7 @@ fn an_admin_that_was_restored_from_a_backup_destroys_no_entry() {
     lab.restart(1);
     tag(&mut lab, 1, "d", "third");
     heal(&mut lab);
-    // The seal must cover both branches.
+    // The cut must cover both branches.
     act(&mut lab, 0, |node, now| node.revoke("b", now));
     let log = agreed(&lab, &[0, 2]);
     for line in [
@@ -240,51 +195,6 @@ fn an_admin_that_was_restored_from_a_backup_destroys_no_entry() {
     ] {
         assert_has(&log, line);
     }
-    assert_eq!(gaps(&log), [("b", GapReason::Forked, 1)]);
-}
-
-#[test]
-fn the_seal_waits_for_the_entries_that_the_root_key_has_missed() {
-    for is_demoted in [false, true] {
-        let mut lab = Lab::with_two_admins();
-        isolate(&mut lab, 0);
-        lab.restart(0);
-        lab.command(1, |node, now| {
-            node.log_action(Verb::ChangedSetting.of("colour"), now)
-        });
-        if is_demoted {
-            act(&mut lab, 0, |node, now| node.demote("b", now));
-        } else {
-            act(&mut lab, 0, |node, now| node.revoke("b", now));
-        }
-        assert_eq!(gaps(&log(&lab, 0)), [("b", GapReason::Unsealed, 0)]);
-        heal(&mut lab);
-        lab.run(240 * SECOND);
-        let log = agreed(&lab, &[0, 2]);
-        assert_has(&log, "b changed the colour");
-        assert!(log.gaps.iter().all(|gap| gap.reason != GapReason::Unsealed));
-    }
-}
-
-#[test]
-fn a_log_is_not_sealed_again_while_the_promotion_of_its_admin_is_on_its_way() {
-    let mut lab = Lab::with_two_admins();
-    lab.run(30 * SECOND);
-    act(&mut lab, 0, |node, now| node.demote("b", now));
-    // Another holder of the root key promotes `b`, but only the end of the seal arrives.
-    let root = lab.machines[0].node.members().network.root.clone().unwrap();
-    let content = Content::LogSeal {
-        seal: LogSeal {
-            admin: lab.id(1),
-            heads: None,
-        },
-    };
-    let record = content
-        .sign(1 << 60, lab.unix_s(), &root, Some(&root))
-        .unwrap();
-    hostile::deliver(&mut lab, 0, &[record]);
-    lab.run(20 * SECOND);
-    assert_eq!(gaps(&log(&lab, 0)), [("b", GapReason::Unsealed, 0)]);
 }
 
 #[test]
@@ -302,62 +212,14 @@ fn new_keys_keep_the_history() {
     lab.run(30 * SECOND);
     let log = agreed(&lab, &[0, 1, 2]);
     assert!(log.events.starts_with(&before.events), "{:#?}", lines(&log));
-    assert_has(
-        &log,
-        "a admitted the new keys of b (address 10.7.0.2, role admin)",
-    );
+    assert_has(&log, "a admitted the new keys of b (address 10.7.0.2)");
     assert_has(&log, "a revoked the old keys of b");
-    assert_has(
-        &log,
-        "a admitted the new keys of a (address 10.7.0.1, role admin)",
-    );
+    assert_has(&log, "a admitted the new keys of a (address 10.7.0.1)");
     assert_has(&log, "a revoked the old keys of a");
-    assert_eq!(log.gaps, []);
 }
 
 #[test]
-fn the_history_before_an_upgrade_is_taken_from_other_records() {
-    let mut lab = Lab::new();
-    lab.machines[0].revisions = range(1, 5);
-    lab.restart(0);
-    lab.run(SECOND);
-    lab.enrol_admin("b");
-    let invite = lab.invite(
-        0,
-        &InviteRequest {
-            tags: vec![name("prod")],
-            ..any_member()
-        },
-    );
-    let applicant = lab.apply(&invite, "c");
-    lab.run(SECOND);
-    lab.move_in(applicant);
-    lab.run(5 * SECOND);
-    act(&mut lab, 0, |node, now| node.revoke("b", now));
-    let expected = [
-        "a created the network",
-        "? somebody admitted b (address 10.7.0.2, role admin)",
-        "? a admitted c (address 10.7.0.3)",
-        "? a tagged c with prod",
-        "? a revoked b",
-        "? a rotated the network key",
-    ];
-    assert_eq!(lines(&log(&lab, 2)), expected);
-    // An accomplice passes on an entry of the revoked admin.
-    let entry = hostile::sign(&lab, 1, hostile::filler(&lab, 1, 0));
-    hostile::deliver(&mut lab, 2, &[entry]);
-    assert!(gaps(&log(&lab, 2)).contains(&("b", GapReason::Unsealed, 1)));
-    lab.machines[0].revisions = Revisions::OURS;
-    lab.restart(0);
-    lab.run(30 * SECOND);
-    assert_eq!(
-        gaps(&agreed(&lab, &[0, 2])),
-        [("", GapReason::Unlogged, 1), ("a", GapReason::Unlogged, 4)]
-    );
-}
-
-#[test]
-fn public_members_neither_fill_nor_receive_the_log() {
+fn public_members_neither_fill_nor_read_the_log() {
     let (mut lab, _) = garden();
     let invited = lab.enrol("c");
     lab.run(5 * SECOND);
@@ -375,15 +237,94 @@ fn public_members_neither_fill_nor_receive_the_log() {
             .count(),
         1
     );
-    assert_eq!(log.gaps, []);
     let public = &lab.machines[1].node;
-    assert!(matches!(public.log_sources(), Err(CommandError::Public(_))));
-    assert_eq!(
-        public.directory.registry().of_kind(Kind::LogEntry).count(),
-        0
-    );
-    assert!(
-        public.directory.has_agreement(),
-        "the missing log must not count as a difference"
-    );
+    assert!(matches!(public.log(), Err(CommandError::Public(_))));
+}
+
+#[test]
+fn addresses_for_guests_and_their_tags_are_events() {
+    let mut lab = Lab::with(&["b"]);
+    let guest = GuestRequest {
+        name: name("phone"),
+        key: GuestKey([5; 32]),
+        address: None,
+    };
+    act(&mut lab, 1, |node, now| {
+        node.naming_mut().add_guest(guest, now)
+    });
+    lab.run(5 * SECOND);
+    tag(&mut lab, 0, "phone", "staff");
+
+    let log = agreed(&lab, &[0, 1]);
+    let block = lab.view(1).own.prefixes[0];
+    assert_has(&log, &format!("a gave b the addresses {block} for guests"));
+    assert_has(&log, "a tagged phone with staff");
+}
+
+#[test]
+fn each_event_names_the_account_or_the_machine_that_has_asked() {
+    let mut lab = Lab::with(&["b", "c"]);
+    lab.command(0, |node, _| node.set_caller(Some("anna".to_owned())));
+    act(&mut lab, 1, |node, now| node.rename(None, name("web"), now));
+    act(&mut lab, 0, |node, now| node.revoke("c", now));
+
+    let log = agreed(&lab, &[0, 1]);
+    let asker = |action: &str| {
+        let event = log.events.iter().find(|it| it.action.name == action);
+        event.unwrap().asked_by.clone().map(|asker| match asker {
+            Asker::User(user) => user,
+            Asker::Machine(machine) => machine.name,
+        })
+    };
+    assert_eq!(asker("renamed").as_deref(), Some("web"));
+    assert_eq!(asker("admitted").as_deref(), Some("web"));
+    assert_eq!(asker("revoked").as_deref(), Some("anna"));
+    assert_eq!(asker("rotated-network-key"), None);
+}
+
+#[test]
+fn a_former_admin_keeps_its_history_and_its_later_entries_are_void() {
+    for end in [Node::revoke, Node::demote] {
+        let mut lab = Lab::with_two_admins();
+        tag(&mut lab, 1, "c", "prod");
+        let mut backup = lab.ledger(1);
+        act(&mut lab, 0, |node, now| end(node, "b", now));
+
+        let machine = lab.id(2);
+        let items = vec![Item::Tag(name("secret"))];
+        lab.spread(1, &mut backup, Decision::Add { machine, items });
+        lab.restart(2);
+
+        let log = agreed(&lab, &[0, 2]);
+        assert_has(&log, "b tagged c with prod");
+        assert_has(&log, "void: b tagged c with secret");
+    }
+}
+
+#[test]
+fn a_member_has_no_log() {
+    let mut lab = Lab::with(&["b"]);
+    let before = log(&lab, 0);
+    let rename = Decision::Rename {
+        machine: lab.id(1),
+        name: name("boss"),
+    };
+    lab.spread(1, &mut lab.ledger(1), rename);
+    assert_eq!(log(&lab, 0), before);
+}
+
+#[test]
+fn a_member_cannot_fill_the_ledger_by_renaming_itself() {
+    let mut lab = Lab::with(&["b"]);
+    for round in 1..REQUESTED_ENTRIES_MAX + 5 {
+        (0..2).for_each(|at| lab.set_clock(at, round as i64 * RENAME_PAUSE_S as i64));
+        act(&mut lab, 1, |node, now| {
+            node.rename(None, name(&format!("b{round}")), now)
+        });
+    }
+
+    // Its admission was its first request.
+    let log = log(&lab, 0);
+    let renames = log.events.iter().filter(|it| it.action.name == "renamed");
+    assert_eq!(renames.count(), REQUESTED_ENTRIES_MAX - 1);
 }

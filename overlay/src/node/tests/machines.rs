@@ -249,7 +249,7 @@ fn a_guest_is_online_while_it_and_its_host_are() {
 
 #[test]
 fn an_older_host_does_not_tell_whether_its_guest_is_online() {
-    let mut lab = Lab::with(&["b"]);
+    let mut lab = Lab::with_one_old(&["b"], 1);
     lab.machines[1].revisions = range(1, 4);
     lab.restart(1);
     lab.command(1, |node, now| {

@@ -1,14 +1,14 @@
 //! The access policy on several nodes: how it spreads, merges and survives, and how it is enforced.
 
 use super::lab::{Lab, any_member};
-use crate::limits::{POLICY_HANDOVER, REJECTIONS_MAX};
+use crate::limits::REJECTIONS_MAX;
 use crate::state::StateFile;
 use crate::{CommandError, DropReason, GuestRequest, InviteRequest};
 use policy::files::{self, RULES};
 use policy::{Ports, RegoResult};
+use problem::Problem;
 use std::time::Duration;
 use wire::icmp::Unreachable;
-use wire::record::OWNER_POLICIES_MAX;
 use wire::{GuestKey, Name, SplitMix64};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -59,7 +59,12 @@ fn authors(lab: &Lab, at: usize) -> Vec<String> {
     let versions = lab.machines[at].node.access().policy().history.versions();
     versions
         .iter()
-        .map(|version| version.author.claims().name.to_string())
+        .map(|version| {
+            lab.machines[at]
+                .node
+                .name_of_node(&version.author)
+                .to_string()
+        })
         .collect()
 }
 
@@ -77,6 +82,12 @@ pub(super) fn isolate(lab: &mut Lab, at: usize) {
 pub(super) fn heal(lab: &mut Lab) {
     lab.lose = Box::new(|_| false);
     lab.run(60 * SECOND);
+}
+
+/// Whether a machine reports that it holds a void version.
+fn holds_a_version(lab: &Lab, at: usize) -> bool {
+    let is_hold = |it: &Problem| matches!(it, Problem::RemovalVoid { is_held: true, .. });
+    lab.view(at).problems.iter().any(is_hold)
 }
 
 fn name(text: &str) -> Name {
@@ -146,7 +157,7 @@ fn a_node_without_the_latest_policy_denies_everything() {
     assert!(reaches(&mut lab, 0, joiner) && !reaches(&mut lab, 1, joiner));
     lab.restart(1);
     assert_eq!(document(&lab, 1), only(&["node:a"]));
-    lab.machines[1].files.remove(&StateFile::Records);
+    lab.machines[1].files.remove(&StateFile::Ledger);
     lab.restart(1);
     assert!(is_closed(&lab, 1));
     lab.run(30 * SECOND);
@@ -186,7 +197,7 @@ fn rules_and_history_survive_their_admin() {
         } else {
             lab.command(1, |node, now| node.leave(false, now)).unwrap();
         }
-        lab.run(2 * POLICY_HANDOVER);
+        lab.run(3 * SECOND);
         lab.restart(2);
         let joiner = lab.enrol("d");
         lab.run(10 * SECOND);
@@ -208,7 +219,7 @@ fn the_policy_survives_new_keys_of_the_founder() {
         .command(0, |node, now| node.successor(&next, now))
         .unwrap();
     lab.restart_as(0, next, &network);
-    lab.run(3 * POLICY_HANDOVER);
+    lab.run(5 * SECOND);
     assert!(!reaches(&mut lab, 1, 0) && reaches(&mut lab, 0, 1));
     assert_eq!(document(&lab, 1), only(&["node:a"]));
 }
@@ -223,11 +234,7 @@ fn a_version_that_an_admin_signs_after_its_revocation_is_dropped() {
     assert_eq!(document(&lab, 2), only(&["everyone"]));
     heal(&mut lab);
     assert_eq!([0, 2].map(|at| document(&lab, at)), [only(&[]), only(&[])]);
-    assert!(
-        lab.problems(2)
-            .iter()
-            .any(|problem| problem.contains("were dropped"))
-    );
+    assert!(holds_a_version(&lab, 2));
 }
 
 #[test]
@@ -382,12 +389,15 @@ fn revoking_the_author_of_the_only_policy_opens_nothing() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     heal(&mut lab);
     assert!(!reaches(&mut lab, 0, 2));
-    assert!(
-        lab.problems(2)
-            .iter()
-            .any(|problem| problem.contains("keeps its last rules"))
-    );
+    assert!(holds_a_version(&lab, 2));
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
+    assert!(
+        !reaches(&mut lab, 0, 2),
+        "the held version must still restrict the new one"
+    );
+
+    lab.command(0, |node, now| node.dismiss(&[], now)).unwrap();
+    lab.run(SECOND);
     assert!(reaches(&mut lab, 0, 2));
 }
 
@@ -485,30 +495,15 @@ fn a_wire_needs_both_grants_and_is_undecided_while_rego_runs() {
     );
 }
 
-mod long {
-    use super::*;
+#[test]
+fn a_long_policy_spreads_and_one_that_is_too_long_is_refused() {
+    let mut lab = Lab::with(&["b"]);
+    let refused = publish(&mut lab, 0, &(only(&[]) + &noise(0, 4000)));
+    assert_eq!(refused, Err(CommandError::PolicyTooLong));
 
-    #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
-    fn a_full_history_drops_its_oldest_versions_without_reviving_rules() {
-        let mut lab = Lab::with_two_admins();
-        assert_eq!(
-            publish(&mut lab, 0, &(only(&[]) + &noise(0, 4000))),
-            Err(CommandError::PolicyTooLong)
-        );
-        publish(&mut lab, 1, &only(&["everyone"])).unwrap();
-        let count = OWNER_POLICIES_MAX / 48;
-        for seed in 0..count {
-            let text = only(&[]) + &noise(seed as u64, 2500);
-            publish(&mut lab, 0, &text).unwrap();
-            assert!(document(&lab, 2) == text, "version {seed}");
-        }
-        let history = &lab.machines[2].node.access().policy().history;
-        assert!(
-            history
-                .versions()
-                .iter()
-                .any(|version| history.follows_gap(version))
-        );
+    for seed in 0..2 {
+        let text = only(&[]) + &noise(seed, 2500);
+        publish(&mut lab, 0, &text).unwrap();
+        assert!(document(&lab, 1) == text, "version {seed}");
     }
 }

@@ -68,7 +68,7 @@ fn nodes_that_would_not_apply_a_policy_are_named() {
         lab.machines[0]
             .node
             .access()
-            .policy_warnings(&files, &document, lab.now)
+            .policy_warnings(&files, &document)
             .iter()
             .map(ToString::to_string)
             .collect::<Vec<_>>()

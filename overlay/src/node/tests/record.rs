@@ -207,11 +207,16 @@ fn a_revocation_ends_all_sessions_and_notifies_the_node() {
     lab.sent.clear();
     lab.run(300 * SECOND);
     let c = lab.machines[2].remote;
+    let b = lab.machines[1].remote;
+    let is_between = |it: &Flight| [(b, c), (c, b)].contains(&(it.from, it.to));
     assert!(
-        !lab.sent
-            .iter()
-            .any(|flight| flight.from == c || flight.to == c),
-        "no traffic must pass to or from the revoked node"
+        !lab.sent.iter().any(is_between),
+        "the revoked node must dial only admins"
+    );
+    let attempts = lab.sent.iter().filter(|flight| flight.from == c).count();
+    assert!(
+        attempts <= 60 && !lab.connected(2, 0),
+        "{attempts} datagrams"
     );
     lab.restart(2);
     assert!(

@@ -1,6 +1,7 @@
 //! The root key outlives the machine that held it.
 
 use super::lab::{Lab, any_member};
+use crate::limits::ROOT_KEY_LOAN;
 use crate::{CommandError, InviteRequest};
 use std::time::Duration;
 use wire::invite::InviteRole;
@@ -146,4 +147,83 @@ fn a_root_key_without_a_backup_is_reported_once_there_are_members() {
     copies(&mut lab, None);
     lab.restart(0);
     assert!(!lab.view(0).is_root_key_only_here);
+}
+
+/// A lab whose founder has erased the root key, and the copy on paper.
+fn with_a_paper_key() -> (Lab, Vec<RecoveryKey>) {
+    let mut lab = Lab::with(&["b", "c"]);
+    let refused = lab.command(0, |node, now| node.erase_root_key(now));
+    assert_eq!(refused, Err(CommandError::NoRootCopy));
+
+    let key = copies(&mut lab, None);
+    lab.command(0, |node, now| node.erase_root_key(now))
+        .unwrap();
+    lab.run(SECOND);
+    (lab, key)
+}
+
+fn lend(lab: &mut Lab, at: usize, key: &[RecoveryKey]) {
+    lab.command(at, |node, now| node.lend_root_key(key, now))
+        .unwrap();
+}
+
+#[test]
+fn a_lent_root_key_works_for_a_while_and_is_never_stored() {
+    let (mut lab, key) = with_a_paper_key();
+    let refused = lab.command(0, |node, now| node.promote("b", now));
+    assert_eq!(refused, Err(CommandError::NotRoot));
+
+    lend(&mut lab, 0, &key);
+    lab.command(0, |node, now| node.promote("b", now)).unwrap();
+    lab.run(ROOT_KEY_LOAN + 5 * SECOND);
+    assert!(lab.view(1).own.roles.admin && !lab.machines[0].node.can_use_root_key());
+
+    lend(&mut lab, 0, &key);
+    let root = RecoveryKey::recover(&key, &lab.view(0).own.network).unwrap();
+    let has_key = |file: &Vec<u8>| file.windows(32).any(|it| it == root.as_bytes());
+    lab.command(0, |node, now| node.close(now));
+    assert!(!lab.machines[0].files.values().any(has_key));
+    lab.restart(0);
+    assert!(!lab.machines[0].node.can_use_root_key());
+}
+
+#[test]
+fn a_member_with_the_paper_key_revokes_a_stolen_founder() {
+    let (mut lab, key) = with_a_paper_key();
+    lend(&mut lab, 1, &key);
+    lab.command(1, |node, now| node.promote("b", now)).unwrap();
+    lab.command(1, |node, now| node.revoke("a", now)).unwrap();
+    lab.command(1, |node, now| node.return_root_key(now));
+    lab.run(20 * SECOND);
+
+    assert!(!lab.machines[1].node.can_use_root_key());
+    assert!(lab.view(0).is_revoked && lab.connected(1, 2) && !lab.connected(2, 0));
+    assert_eq!([0, 1, 2].map(|at| lab.view(at).epoch), [1, 2, 2]);
+}
+
+#[test]
+fn a_returned_root_key_still_serves_an_invite_for_an_admin() {
+    let (mut lab, key) = with_a_paper_key();
+    let request = InviteRequest {
+        role: InviteRole::Admin,
+        ..any_member()
+    };
+    lend(&mut lab, 0, &key);
+    let long = InviteRequest {
+        life: 7200 * SECOND,
+        ..request.clone()
+    };
+    let refused = lab.command(0, |node, now| node.invite(&long, now));
+    assert_eq!(refused, Err(CommandError::LoanTooLong));
+
+    let invite = lab.invite(0, &request);
+    lab.command(0, |node, now| node.return_root_key(now));
+    lab.run(2 * ROOT_KEY_LOAN);
+    assert!(!lab.machines[0].node.can_use_root_key());
+
+    let applicant = lab.apply(&invite, "d");
+    lab.run(SECOND);
+    let d = lab.move_in(applicant);
+    lab.run(SECOND);
+    assert!(lab.view(d).own.roles.admin);
 }

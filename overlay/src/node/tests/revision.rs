@@ -33,7 +33,7 @@ fn start_as(lab: &mut Lab, at: usize, revisions: (u16, u16)) {
 /// The founder and members that speak these revisions, all connected.
 fn lab_of(revisions: &[(u16, u16)]) -> Lab {
     let names = ["b", "c", "d", "e", "f"];
-    let mut lab = Lab::with(&names[..revisions.len() - 1]);
+    let mut lab = Lab::old(&names[..revisions.len() - 1]);
     (0..revisions.len()).for_each(|at| start_as(&mut lab, at, revisions[at]));
     lab.run(3 * SECOND);
     lab
@@ -278,12 +278,12 @@ fn an_upgrade_fetches_newer_records_and_a_downgrade_drops_them() {
 
 #[test]
 fn a_newer_node_with_a_common_revision_gets_a_session() {
-    let mut lab = lab_of(&[BOTH, (1, 9), (2, 9)]);
+    let mut lab = lab_of(&[BOTH, (1, 8), (2, 8)]);
     publish(&mut lab);
     rest(&mut lab);
     talk(&mut lab);
     assert_eq!(lab.peer(0, 1).unwrap().revision, Revision::new(BOTH.1));
-    assert_eq!(lab.peer(1, 2).unwrap().revision, Revision::new(9));
+    assert_eq!(lab.peer(1, 2).unwrap().revision, Revision::new(8));
     (0..3).for_each(|at| assert_eq!(held(&lab, at, Kind::Routes), 3, "at {at}"));
 }
 
@@ -291,9 +291,9 @@ fn a_newer_node_with_a_common_revision_gets_a_session() {
 fn without_a_common_revision_the_node_to_upgrade_is_reported() {
     // Both machines detect it, regardless of the initiator.
     for asks in [0, 1] {
-        let mut lab = Lab::with(&["b"]);
+        let mut lab = Lab::old(&["b"]);
         lab.machines[0].is_up = false;
-        lab.machines[1].revisions = range(9, 10);
+        lab.machines[1].revisions = range(10, 11);
         lab.run(REJECT_AFTER + SECOND);
         let other = 1 - asks;
         let asker = lab.machines[asks].remote;
@@ -323,14 +323,14 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
             (
                 0,
                 [
-                    "b supports protocol revisions 9 to 10, this machine 1 to 8",
+                    "b supports protocol revisions 10 to 11, this machine 1 to 8",
                     "Upgrade Hopmesh on this machine.",
                 ],
             ),
             (
                 1,
                 [
-                    "a supports protocol revisions 1 to 8, this machine 9 to 10",
+                    "a supports protocol revisions 1 to 8, this machine 10 to 11",
                     "Upgrade Hopmesh on a.",
                 ],
             ),
@@ -352,7 +352,7 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
             assert_eq!(lab.peer(at, 1 - at).unwrap().revision, None);
         }
         lab.lose = Box::new(|_| false);
-        start_as(&mut lab, 0, (2, 9));
+        start_as(&mut lab, 0, (2, 10));
         lab.run(3 * SECOND);
         assert!(
             lab.connected(0, 1) && lab.connected(1, 0),

@@ -1,10 +1,8 @@
 //! Key rotation: the machine keeps its name and addresses, and the old keys become invalid.
 
 use super::lab::{Lab, any_member};
-use crate::joiner::JoinError;
 use crate::{CommandError, GuestRequest, Identity, InviteRequest};
 use std::time::Duration;
-use wire::enrolment::EnrolmentRefusal;
 use wire::{GuestKey, Invite};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -134,20 +132,24 @@ fn a_founder_signs_its_own_successor_and_revokes_itself() {
 }
 
 #[test]
-fn a_replacement_invite_fails_for_the_issuer_itself_and_for_revoked_nodes() {
+fn a_replacement_invite_fails_for_the_issuer_itself_and_works_for_a_revoked_machine() {
     let mut lab = Lab::with(&["b", "c"]);
     let oneself = lab
         .command(0, |node, now| node.invite(&replacing("a"), now))
         .unwrap_err();
     assert_eq!(oneself, CommandError::Oneself("a".parse().unwrap()));
-    let invite = lab.invite(0, &replacing("b"));
+    let mesh = lab.mesh(1);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
-    let late = lab.apply(&invite, "b");
+    let invite = lab.invite(0, &replacing("b"));
+    let applicant = lab.apply(&invite, "laptop");
     lab.run(SECOND);
+    let owner = lab.move_in(applicant);
+    lab.run(3 * SECOND);
     assert_eq!(
-        lab.refusal_of(late),
-        JoinError::Refused(EnrolmentRefusal::Revoked)
+        (lab.view(owner).own.name.as_str(), lab.mesh(owner)),
+        ("b", mesh)
     );
+    assert!(lab.connected(owner, 2) && !lab.connected(1, 2));
 }
 
 #[test]

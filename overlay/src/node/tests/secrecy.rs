@@ -139,7 +139,7 @@ fn simultaneous_key_exchanges_agree_on_one_secret() {
 
 #[test]
 fn no_key_exchange_is_sent_to_an_older_revision() {
-    let mut lab = Lab::with(&["b"]);
+    let mut lab = Lab::with_one_old(&["b"], 1);
     lab.machines[1].revisions = range(1, 2);
     lab.restart(1);
     lab.run(SECOND);

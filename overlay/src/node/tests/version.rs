@@ -187,14 +187,14 @@ fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
 #[test]
 fn fields_that_a_later_version_adds_change_nothing() {
     let mut lab = Lab::with(&["b"]);
-    let answer = ask_as_later(&mut lab, range(1, 9));
+    let answer = ask_as_later(&mut lab, range(1, 10));
     let ResponsePayload::Accepted { revisions, .. } = answer else {
         panic!("{answer:?}")
     };
-    assert_eq!(revisions, Revisions::OURS);
-    assert_eq!(lab.peer(0, 1).unwrap().revisions, Some(range(1, 9)));
+    assert_eq!(revisions, Revisions::OURS.at_least(wire::Revision::NINTH));
+    assert_eq!(lab.peer(0, 1).unwrap().revisions, Some(range(1, 10)));
     let mut lab = Lab::with(&["b"]);
-    let answer = ask_as_later(&mut lab, range(9, 10));
+    let answer = ask_as_later(&mut lab, range(10, 11));
     let ResponsePayload::Refused {
         refusal: HandshakeRefusal::Revision,
         revisions,
@@ -203,12 +203,12 @@ fn fields_that_a_later_version_adds_change_nothing() {
     else {
         panic!("{answer:?}")
     };
-    assert_eq!(revisions, Revisions::OURS);
+    assert_eq!(revisions, Revisions::OURS.at_least(wire::Revision::NINTH));
 }
 
 #[test]
 fn an_accepting_response_without_a_common_revision_creates_no_session() {
-    for (revisions, is_taken) in [((2, 8), true), ((9, 10), false)] {
+    for (revisions, is_taken) in [((2, 9), true), ((10, 11), false)] {
         let mut lab = Lab::with(&["b"]);
         lab.machines[1].is_up = false;
         lab.restart(0);

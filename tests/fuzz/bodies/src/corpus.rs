@@ -78,6 +78,7 @@ pub fn corpus() -> Vec<Seed> {
         states(),
         crate::access::seeds(),
         crate::addons::seeds(),
+        crate::entry::seeds(),
         crate::krpc::seeds(),
         crate::kube::seeds(),
         crate::pod::seeds(),
@@ -1114,6 +1115,7 @@ fn states() -> Vec<Seed> {
         is_ephemeral: None,
         uses: None,
         is_cancelled: None,
+        entry: None,
     };
     let published = PublishedService {
         name: name("web"),

@@ -16,6 +16,7 @@ mod broker;
 pub mod corpus;
 mod credential;
 mod datagram;
+mod entry;
 mod krpc;
 mod kube;
 mod merge;
@@ -49,6 +50,8 @@ pub const TARGETS: &[(&str, Body)] = &[
     ("datagram", datagram::datagram),
     ("dns", hopmesh::fuzz::dns),
     ("enrolment", message::enrolment),
+    ("entry", entry::entry),
+    ("exchange", entry::exchange),
     ("filter", access::filter),
     ("handshake", message::handshake),
     ("address_record", address_record::address_record),

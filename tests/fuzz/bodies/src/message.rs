@@ -64,6 +64,9 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
         | Message::View(_)
         | Message::Gossip(_)
         | Message::Epoch(_)
+        | Message::Ledger(_)
+        | Message::WantCredential
+        | Message::Credential { .. }
         | Message::Rest { .. }
         | Message::Find { .. }
         | Message::Found { record: None, .. }

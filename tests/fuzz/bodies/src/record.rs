@@ -4,9 +4,9 @@
 use crate::world;
 use std::collections::BTreeMap;
 use wire::record::{
-    APP_RECORD_LENGTH_MAX, Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, LABELS_MAX, LINKS_MAX,
-    Lease, LogEntry, NAME_LENGTH_MAX, RECORD_LENGTH_MAX, ROUTE_OFFERS_MAX, SHARED_NODES_MAX,
-    TTL_S_MAX,
+    APP_RECORD_LENGTH_MAX, Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, InviteNote, LABELS_MAX,
+    LINKS_MAX, Lease, LogEntry, NAME_LENGTH_MAX, RECORD_LENGTH_MAX, ROUTE_OFFERS_MAX,
+    SHARED_NODES_MAX, TTL_S_MAX,
 };
 use wire::service::Sharing;
 use wire::{Commitment, Kind, Record};
@@ -41,6 +41,9 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
     let name = match choice & 24 {
         _ if kind == Kind::LogEntry => wire::cbor::decode::<LogEntry>(payload)
             .map(|entry| entry.id().record_name())
+            .unwrap_or_default(),
+        _ if kind == Kind::InviteNote => wire::cbor::decode::<InviteNote>(payload)
+            .map(|note| note.invite.to_string())
             .unwrap_or_default(),
         24 if kind == Kind::Sightings => "0".to_owned(),
         24 if kind == Kind::GuestRemoval => world::removed_guest().record_name(&world::network()),
@@ -120,6 +123,7 @@ fn kind_of(choice: u8) -> Kind {
         _ if choice & 227 == 192 => Kind::InviteMacKey,
         _ if choice & 227 == 193 => Kind::Endpoints,
         _ if choice & 227 == 194 => Kind::ForwardingFaults,
+        _ if choice & 227 == 195 => Kind::InviteNote,
         98.. => Kind::Routes,
         97 => Kind::LogSeal,
         96.. => Kind::Guest,
@@ -160,7 +164,7 @@ fn judge(record: &Record) -> Option<Content> {
             };
             assert!(*node == owner && (1..=SHARED_NODES_MAX).contains(&listed));
         }
-        Content::Attestation { by, .. } => assert!(*by == owner),
+        Content::Attestation { by, .. } | Content::InviteNote { by, .. } => assert!(*by == owner),
         Content::Guest { host, .. } => assert!(*host == owner),
         Content::Routes { node, offers } => {
             assert!(*node == owner && offers.len() <= ROUTE_OFFERS_MAX);

@@ -41,6 +41,12 @@ pub(crate) fn state(bytes: &[u8]) -> bool {
     if let Ok(certificates) = wire::cbor::decode::<overlay::SavedCertificates>(bytes) {
         check(&state::encode(&certificates));
     }
+    if let Ok(stored) = state::decode_ledger(bytes) {
+        // Malformed entries are left out.
+        let ledger = ledger::Ledger::restore(crate::entry::scope(), &stored);
+        assert!(ledger.entries().count() <= stored.entries.len());
+        accepted = true;
+    }
     if let Ok(leases) = decode_leases(bytes) {
         // As with records, leases that do not verify are left out. So the bytes can differ.
         let again = decode_leases(&encode_leases(&leases)).expect("the state was just encoded");

@@ -60,6 +60,7 @@ pub fn claims(key: &SigningKey, host: u8, is_admin: bool) -> Claims {
         serial: u64::from(host),
         not_before_s: NOT_BEFORE_S,
         expires_s: NOT_BEFORE_S + 1000,
+        invite: None,
     }
 }
 

@@ -1,13 +1,10 @@
 //! Random events that disturb the network and its machines.
 
-use super::{MACHINES_MAX, Scenario};
+use super::Scenario;
 use crate::machine::MachineState;
-use crate::world::{Family, any_member};
-use overlay::InviteRequest;
-use overlay::state::StateFile;
+use crate::world::Family;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
-use wire::invite::InviteRole;
 
 impl Scenario {
     /// Performs one random action.
@@ -23,30 +20,31 @@ impl Scenario {
             62..=64 => self.trouble_disk(),
             65..=69 => self.lie(),
             70..=77 => self.inject_garbage(),
-            78..=84 => self.newcomer(),
-            85..=89 => self.assign(),
-            90..=93 => self.revoke(),
-            94 => self.leave(),
+            78..=94 => self.administer(),
             _ => self.ping(),
         }
     }
 
-    fn any_machine(&mut self) -> usize {
+    pub(super) fn any_machine(&mut self) -> usize {
         self.random.below(self.world.machines().len())
     }
 
     /// A running admin, or machine 0 if there is none.
     pub(super) fn any_admin(&mut self) -> usize {
-        let is_admin = |number: &usize| {
-            self.world
-                .view(*number)
-                .is_some_and(|view| view.own.roles.admin && !view.is_revoked)
+        self.any_running(|view| view.own.roles.admin)
+    }
+
+    /// A running member with such a view, or machine 0 if there is none.
+    pub(super) fn any_running(&mut self, is_wanted: fn(&overlay::View) -> bool) -> usize {
+        let is_wanted = |number: &usize| {
+            let view = self.world.view(*number);
+            view.is_some_and(|view| is_wanted(&view) && !view.is_revoked)
         };
-        let admins: Vec<usize> = (0..self.world.machines().len()).filter(is_admin).collect();
-        if admins.is_empty() {
+        let machines: Vec<usize> = (0..self.world.machines().len()).filter(is_wanted).collect();
+        if machines.is_empty() {
             0
         } else {
-            *self.random.one_of(&admins)
+            *self.random.one_of(&machines)
         }
     }
 
@@ -63,7 +61,7 @@ impl Scenario {
         }
     }
 
-    fn divide(&mut self) {
+    pub(super) fn divide(&mut self) {
         let machines = self.world.machines().len();
         if self.random.per_mille(500) {
             self.world.network.groups = (0..machines).map(|_| self.random.below(2)).collect();
@@ -99,13 +97,6 @@ impl Scenario {
 
     fn restart(&mut self) {
         let machine = self.any_machine();
-        if self.world.machines()[machine]
-            .disk
-            .has_failed(StateFile::Records)
-        {
-            // The restart would lose a revocation that no other node has received yet.
-            return;
-        }
         match self.world.machines()[machine].state {
             MachineState::Up(_) if self.random.per_mille(500) => self.world.kill(machine),
             MachineState::Up(_) => self.world.stop(machine),
@@ -193,67 +184,6 @@ impl Scenario {
                     self.world.inject(machine, from, bytes);
                 }
             }
-        }
-    }
-
-    /// Invites one more machine, and sometimes two with the same invite.
-    fn newcomer(&mut self) {
-        if self.world.machines().len() >= MACHINES_MAX + 2 {
-            return;
-        }
-        let issuer = self.any_admin();
-        let role = if self.random.per_mille(200) {
-            InviteRole::Admin
-        } else {
-            InviteRole::Member
-        };
-        let wish = Ipv4Addr::new(10, 77, 0, 1 + self.random.below(12) as u8);
-        let address = self.random.per_mille(300).then_some(IpAddr::V4(wish));
-        let request = InviteRequest {
-            role,
-            address,
-            ..any_member()
-        };
-        let Some(invite) = self.world.invite(issuer, &request) else {
-            return;
-        };
-        for _ in 0..self.random.below(2) + 1 {
-            let joiner = self.add_machine();
-            self.world.join(joiner, &invite);
-        }
-    }
-
-    fn assign(&mut self) {
-        let admin = self.any_admin();
-        let machine = self.any_machine();
-        let selector = self.world.machines()[machine].id().to_string();
-        let wish = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 1 + self.random.below(12) as u8));
-        self.world
-            .command(admin, |node, now| node.assign(&selector, wish, now));
-    }
-
-    fn revoke(&mut self) {
-        let admin = self.any_admin();
-        let machine = self.any_machine();
-        if machine != 0 {
-            let selector = self.world.machines()[machine].id().to_string();
-            self.world
-                .command(admin, |node, now| node.revoke(&selector, now));
-        }
-    }
-
-    /// A member leaves. Admins stay, because the credentials that they signed depend on them.
-    fn leave(&mut self) {
-        let machine = self.any_machine();
-        if self
-            .world
-            .view(machine)
-            .is_some_and(|view| !view.own.roles.admin)
-        {
-            self.world
-                .command(machine, |node, now| node.leave(false, now));
-            self.world.stop(machine);
-            self.left.push(machine);
         }
     }
 

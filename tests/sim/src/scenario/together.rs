@@ -3,6 +3,8 @@
 
 use crate::machine::Machine;
 use crate::world::World;
+use crate::world::is_routed;
+use ledger::{Decision, MachineState};
 use overlay::{PeerState, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,10 +19,7 @@ fn beliefs(view: &View) -> Beliefs {
         IpAddr::V6(view.own.ipv6()),
     ];
     let own = (view.own.node, (view.own.name.clone(), addresses));
-    let others = view
-        .peers
-        .iter()
-        .filter(|peer| peer.state != PeerState::Revoked);
+    let others = view.peers.iter().filter(|peer| is_routed(view, peer.node));
     let others = others.map(|peer| (peer.node, (peer.name.clone(), peer.addresses.clone())));
     others.chain((!view.is_revoked).then_some(own)).collect()
 }
@@ -31,28 +30,22 @@ pub(super) fn required(world: &World) -> Vec<usize> {
     let Some(view) = world.view(0) else {
         return vec![];
     };
-    let state = |node: &NodeId| {
-        view.peers
-            .iter()
-            .find(|peer| peer.node == *node)
-            .map(|peer| peer.state)
-    };
-    let is_out = |node: &NodeId| state(node) == Some(PeerState::Revoked);
-    let counts = |machine: &Machine| match state(&machine.id()) {
-        _ if !machine.is_up() || is_out(&machine.id()) || knows_only(world, machine, is_out) => {
-            false
-        }
-        Some(_) => true,
-        // Machine 0 never learns of machines that were enrolled by a revoked admin that did not
-        // know of its revocation yet, or that were revoked before they contacted any other node.
-        None => {
-            !machine.signer().is_some_and(|admin| is_out(&admin))
-                && !is_revoked_somewhere(world, machine)
-        }
+    let is_out = |node: &NodeId| *node != view.own.node && !is_routed(&view, *node);
+    let counts = |machine: &Machine| {
+        is_running_member(machine) && !is_out(&machine.id()) && !knows_only(world, machine, is_out)
     };
     (0..world.machines().len())
         .filter(|number| *number == 0 || counts(&world.machines()[*number]))
         .collect()
+}
+
+/// Whether a machine runs, and does not know that it has left. Its departure may have reached no
+/// other node.
+fn is_running_member(machine: &Machine) -> bool {
+    let state = |node: &overlay::Node| Some(node.ledger().machine_of(&machine.id())?.state);
+    machine
+        .node()
+        .is_some_and(|node| state(node) != Some(MachineState::Left))
 }
 
 /// Whether `condition` is true for all peers that a machine knows. If it has only met a node that
@@ -61,16 +54,6 @@ fn knows_only(world: &World, machine: &Machine, condition: impl Fn(&NodeId) -> b
     let view = machine.node().map(|node| node.status().view(world.now()));
     view.is_some_and(|view| {
         !view.peers.is_empty() && view.peers.iter().all(|peer| condition(&peer.node))
-    })
-}
-
-fn is_revoked_somewhere(world: &World, machine: &Machine) -> bool {
-    let id = machine.id();
-    let mut views = (0..world.machines().len()).filter_map(|number| world.view(number));
-    views.any(|view| {
-        view.peers
-            .iter()
-            .any(|peer| peer.node == id && peer.state == PeerState::Revoked)
     })
 }
 
@@ -95,7 +78,7 @@ pub fn apart(world: &World) -> Option<String> {
     let is_up = |node: &NodeId| {
         world
             .machine_of(node)
-            .is_some_and(|machine| world.is_up(machine))
+            .is_some_and(|machine| is_running_member(&world.machines()[machine]))
     };
     let beliefs = |view: &View| -> Beliefs {
         beliefs(view)
@@ -129,18 +112,37 @@ pub fn apart(world: &World) -> Option<String> {
         }
     }
     claimed_twice(&truth)
+        .or_else(|| find_other_verdict(world, views.keys().copied()))
         .or_else(|| find_overused_invite(world, &truth))
         .or_else(|| find_connected_revoked(world, views.keys().copied()))
         .or_else(|| find_epoch_mismatch(world, &views))
 }
 
-/// Finds an invite through which more than one machine is still a member.
+/// Finds an invite that has admitted too many members without a person's approval.
 fn find_overused_invite(world: &World, members: &Beliefs) -> Option<String> {
+    let ledger = world.machines()[0].node()?.ledger();
+    let is_approved = |node: &NodeId| {
+        let mut statements = ledger.history_of(node).filter_map(|it| it.statement);
+        statements.any(|it| matches!(&it.decision, Decision::Admit(it) if it.is_approved))
+    };
     world.enrolled.iter().find_map(|(invite, chains)| {
+        let uses = ledger
+            .invites_with(invite)
+            .next()
+            .map_or(Some(0), |it| it.terms().uses)?;
         let nodes = chains.iter().map(|chain| chain.claims().node);
-        let staying: BTreeSet<NodeId> = nodes.filter(|node| members.contains_key(node)).collect();
-        (staying.len() > 1).then(|| format!("the invite {invite} has admitted {staying:?}"))
+        let staying = nodes.filter(|node| members.contains_key(node) && !is_approved(node));
+        let staying: BTreeSet<NodeId> = staying.collect();
+        (staying.len() > uses as usize)
+            .then(|| format!("the invite {invite} has admitted {staying:?}"))
     })
+}
+
+/// Finds a member whose verdict differs from the founder's.
+fn find_other_verdict(world: &World, mut members: impl Iterator<Item = usize>) -> Option<String> {
+    let verdict = |machine: usize| Some(world.machines()[machine].node()?.ledger().verdict());
+    let other = members.find(|member| verdict(*member) != verdict(0))?;
+    Some(format!("machine {other} has another verdict than 0"))
 }
 
 /// Finds a revoked machine that is still connected to a member.
@@ -185,6 +187,8 @@ fn find_epoch_mismatch(world: &World, views: &BTreeMap<usize, View>) -> Option<S
         .peers
         .iter()
         .filter(|peer| peer.state == PeerState::Revoked);
+    let ledger = world.machines()[0].node()?.ledger();
+    let revoked = revoked.filter(|peer| ledger.machine_of(&peer.node).is_some());
     let mut revoked = revoked.filter_map(|peer| world.machine_of(&peer.node));
     let of = |machine: usize| world.view(machine).map(|view| view.commitment);
     let in_the_know = revoked.find(|machine| of(*machine) == Some(founder.commitment));

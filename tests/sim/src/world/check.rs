@@ -50,6 +50,13 @@ impl World {
     /// cannot reach each other; `scenario::apart` checks that only one of the machines stays.
     pub(super) fn check_enrolment(&mut self, machine: usize, invite: InviteId, chain: &Chain) {
         let signer = |chain: &Chain| chain.admin().map(|admin| admin.node);
+        let has_forgotten =
+            signer(chain).map_or(!self.restored.is_empty(), |it| self.restored.contains(&it));
+        let uses = self
+            .machines
+            .iter()
+            .filter_map(|it| it.node()?.ledger().invites_with(&invite).next());
+        let is_single = uses.take(1).all(|invite| invite.terms().uses == Some(1));
         let is_second = |earlier: &Chain| {
             let is_provisional = earlier.terms().is_some() || chain.terms().is_some();
             earlier.claims().node != chain.claims().node
@@ -59,7 +66,7 @@ impl World {
         let enrolled = self.enrolled.entry(invite).or_default();
         let was_used = enrolled.iter().any(is_second);
         enrolled.push(chain.clone());
-        if was_used {
+        if was_used && is_single && !has_forgotten {
             self.violate(format!(
                 "machine {machine} was enrolled by an invite that was used"
             ));
@@ -69,14 +76,14 @@ impl World {
     /// Checks a packet that a machine writes to its TUN: it is unaltered, arrives once, and comes
     /// from the member that owns its source address.
     pub(super) fn deliver(&mut self, machine: usize, packet: &[u8]) {
-        let Some(number) = self.ledger.number(packet) else {
+        let Some(number) = self.packets.number(packet) else {
             self.violate(format!("machine {machine} gets a packet that nobody sent"));
             return;
         };
         self.trace
             .note(self.at, machine, "is given packet", &number.to_be_bytes());
         let at = self.at;
-        let sent = self.ledger.packet_mut(number);
+        let sent = self.packets.get_mut(number);
         let from = sent.from;
         let source = sent.source;
         let destination = sent.destination;
@@ -138,8 +145,8 @@ impl World {
         self.drive(machine);
         let before = self.picture(machine);
         let delivered = self
-            .ledger
-            .packets()
+            .packets
+            .all()
             .iter()
             .filter(|sent| sent.arrived.is_some())
             .count();
@@ -148,8 +155,8 @@ impl World {
         self.drive(machine);
         let after = self.picture(machine);
         let delivered_after = self
-            .ledger
-            .packets()
+            .packets
+            .all()
             .iter()
             .filter(|sent| sent.arrived.is_some())
             .count();

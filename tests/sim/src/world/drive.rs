@@ -124,7 +124,7 @@ impl World {
     }
 
     pub(super) fn refuse(&mut self, machine: usize, packet: &[u8], why: &str) {
-        let number = self.ledger.number(packet);
+        let number = self.packets.number(packet);
         self.trace.note(
             self.at,
             machine,
@@ -132,7 +132,7 @@ impl World {
             &number.unwrap_or(usize::MAX).to_be_bytes(),
         );
         if let Some(number) = number {
-            self.ledger.packet_mut(number).refused = true;
+            self.packets.get_mut(number).refused = true;
         }
     }
 
@@ -248,6 +248,7 @@ impl World {
                     .note(self.at, machine, &format!("waits for {reason:?}"), &[]);
                 self.deadline(machine, deadline);
                 self.check_machine(machine);
+                self.audit(machine);
                 return false;
             }
         }

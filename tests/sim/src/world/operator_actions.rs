@@ -2,8 +2,8 @@
 //! give commands.
 
 use super::World;
-use crate::ledger::Sent;
 use crate::machine::{Joining, Machine, MachineState, Up};
+use crate::packets::Sent;
 use crate::underlay::Realm;
 use overlay::Remote;
 use overlay::state::StateFile;
@@ -66,7 +66,7 @@ impl World {
             .add("a node's signing key", &identity.signing.to_bytes());
         self.secrets
             .add("a node's Noise key", &identity.noise.to_bytes());
-        let canary = self.ledger.canary();
+        let canary = self.packets.canary();
         self.secrets.add("an inner packet", &canary);
         self.machines
             .push(Machine::new(name, identity, realm, addresses));
@@ -232,13 +232,21 @@ impl World {
         Some(result)
     }
 
+    /// Dismisses all decisions that do not hold. A member only ends its own holds.
+    pub fn dismiss(&mut self, machine: usize) {
+        self.audit.handle_release(machine);
+        self.command(machine, |node, now| node.dismiss(&[], now));
+    }
+
     /// Creates an invite and saves it before returning it. Returns `None` if the machine is not an
     /// admin or cannot write.
     pub fn invite(&mut self, machine: usize, request: &InviteRequest) -> Option<Invite> {
+        self.machines[machine].up()?.node.take_unsaved();
         let invite = self
             .command(machine, |node, now| node.invite(request, now))?
             .ok()?;
-        if !self.flush(machine, StateFile::Invites) {
+        let is_written = self.flush(machine, StateFile::Invites);
+        if self.machines[machine].up()?.node.take_unsaved() || !is_written {
             self.machines[machine].up()?.node.forget_invite(&invite.id);
             self.drive(machine);
             return None;
@@ -284,7 +292,7 @@ impl World {
         })
     }
 
-    /// Sends an inner packet from one machine to another. Returns its number in the ledger.
+    /// Sends an inner packet from one machine to another. Returns its number.
     pub fn send(&mut self, from: usize, to: usize, family: Family) -> Option<usize> {
         self.send_packet(from, to, family, false)
     }
@@ -305,21 +313,20 @@ impl World {
         let source = self.mesh_address(from, family)?;
         let destination = self.mesh_address(to, family)?;
         let number = self.enter(from, to, source, destination, false, is_tcp);
-        let packet = self.ledger.packet(number).bytes.clone();
+        let packet = self.packets.get(number).bytes.clone();
         self.outbound(from, packet);
         self.drive(from);
         Some(number)
     }
 
-    /// A malicious member sends a packet with a forged source address. Returns its number in the
-    /// ledger.
+    /// A malicious member sends a packet with a forged source address. Returns its number.
     pub fn spoof(&mut self, from: usize, to: usize, source: IpAddr) -> Option<usize> {
         let destination = self.mesh_address(to, family_of(source))?;
         self.lie(from, to, source, destination)
     }
 
     /// A malicious member sends a packet with a destination address that the receiver does not own.
-    /// Returns its number in the ledger.
+    /// Returns its number.
     pub fn misdirect(&mut self, from: usize, to: usize, destination: IpAddr) -> Option<usize> {
         let source = self.mesh_address(from, family_of(destination))?;
         self.lie(from, to, source, destination)
@@ -334,7 +341,7 @@ impl World {
     ) -> Option<usize> {
         let receiver = self.mesh_address(to, family_of(destination))?;
         let number = self.enter(from, to, source, destination, true, false);
-        let packet = self.ledger.packet(number).bytes.clone();
+        let packet = self.packets.get(number).bytes.clone();
         let up = self.machines[from].up()?;
         let lies = Arc::new(up.tables.with_spoofed_route(source, destination, receiver));
         let truth = std::mem::replace(&mut up.tables, lies);
@@ -369,7 +376,7 @@ impl World {
             refused: false,
             bytes: vec![],
         };
-        self.ledger.enter(sent, is_tcp, &filling)
+        self.packets.enter(sent, is_tcp, &filling)
     }
 
     /// Delivers a datagram from an unknown address to a machine.

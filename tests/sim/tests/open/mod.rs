@@ -123,7 +123,7 @@ fn reaches(world: &mut World, from: usize, to: usize) -> bool {
     world.command(to, expose).unwrap().unwrap();
     let number = world.send(from, to, Family::V4).unwrap();
     world.run_for(3 * SECOND).unwrap();
-    world.ledger().packet(number).arrived.is_some()
+    world.packets().get(number).arrived.is_some()
 }
 
 fn service(name: &str, sharing: Sharing) -> PublishedService {

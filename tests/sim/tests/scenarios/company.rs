@@ -88,7 +88,7 @@ fn sessions_per_node_are_bounded_and_every_packet_arrives() {
         let number = world.send(from, to, Family::V4).unwrap();
         world.run_for(2 * SECOND).unwrap();
         assert!(
-            world.ledger().packet(number).arrived.is_some(),
+            world.packets().get(number).arrived.is_some(),
             "{from} to {to}"
         );
     }
@@ -120,7 +120,7 @@ fn used_sessions_stay_and_idle_ones_close_at_both_ends() {
         assert!(
             numbers
                 .iter()
-                .all(|number| world.ledger().packet(*number).arrived.is_some())
+                .all(|number| world.packets().get(*number).arrived.is_some())
         );
         assert!(others.iter().all(|other| !resting(&world, *other)));
     }
@@ -135,7 +135,7 @@ fn used_sessions_stay_and_idle_ones_close_at_both_ends() {
     let number = world.send(other, 0, Family::V4).unwrap();
     world.run_for(SECOND).unwrap();
     assert!(
-        world.ledger().packet(number).arrived.is_some(),
+        world.packets().get(number).arrived.is_some(),
         "the first packet makes a session"
     );
 }

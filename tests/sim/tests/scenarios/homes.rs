@@ -50,7 +50,7 @@ fn talk(world: &mut World, a: usize, b: usize) -> bool {
     world.run_for(SECOND).unwrap();
     numbers
         .iter()
-        .all(|number| world.ledger().packet(*number).arrived.is_some())
+        .all(|number| world.packets().get(*number).arrived.is_some())
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn paths_recover_within_seconds_when_a_router_restarts_or_moves() {
         let number = world.send(home, 0, Family::V4).unwrap();
         world.run_for(SECOND).unwrap();
         assert!(
-            world.ledger().packet(number).arrived.is_some(),
+            world.packets().get(number).arrived.is_some(),
             "moves: {moves}"
         );
         assert!(talk(&mut world, 0, home), "moves: {moves}");
@@ -273,7 +273,7 @@ pub(super) fn converse(world: &mut World, a: usize, b: usize, duration: Duration
             asked.extend(world.send(a, b, Family::V4));
         }
         world.run_for(step).unwrap();
-        let arrived = |world: &World, number: usize| world.ledger().packet(number).arrived;
+        let arrived = |world: &World, number: usize| world.packets().get(number).arrived;
         let heard: Vec<usize> = asked
             .iter()
             .copied()

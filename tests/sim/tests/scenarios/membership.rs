@@ -111,34 +111,43 @@ fn a_revoked_node_is_rejected_everywhere_even_after_a_restart() {
         assert_eq!(state(&world, at, 3), Some(PeerState::Revoked));
         let number = world.send(at, 3, Family::V6);
         world.run_for(SECOND).unwrap();
-        assert!(number.is_none_or(|number| world.ledger().packet(number).arrived.is_none()));
+        assert!(number.is_none_or(|number| world.packets().get(number).arrived.is_none()));
     }
     assert!(is_together(&world));
 }
 
 #[test]
-fn a_failed_write_is_retried_later() {
-    let mut world = network(2, 120 * SECOND);
+fn a_decision_that_cannot_be_written_is_taken_back() {
+    let mut world = network(3, 120 * SECOND);
     world.machine_mut(0).disk.failure = 1000;
-    world.network.groups = vec![0, 1];
-    let id = world.machines()[1].id().to_string();
+    let id = world.machines()[2].id().to_string();
+
+    world.command(0, |node, now| node.revoke(&id, now));
+    let is_taken_back = world.command(0, |node, _| Ok(node.take_unsaved()));
+    assert_eq!(is_taken_back, Some(Ok(true)));
+
+    world.machine_mut(0).disk.failure = 0;
+    world.run_for(10 * SECOND).unwrap();
+    assert!(reaches(&mut world, 2, 0, Family::V4) && reaches(&mut world, 2, 1, Family::V4));
+}
+
+#[test]
+fn a_failed_write_of_received_entries_is_retried_later() {
+    let mut world = network(3, 120 * SECOND);
+    world.machine_mut(1).disk.failure = 1000;
+    let id = world.machines()[2].id().to_string();
     world
         .command(0, |node, now| node.revoke(&id, now))
         .unwrap()
         .unwrap();
-    world
-        .command(0, |node, now| {
-            node.assign("m0", "10.77.0.9".parse().unwrap(), now)
-        })
-        .unwrap()
-        .unwrap();
     world.run_for(SECOND).unwrap();
-    world.machine_mut(0).disk.failure = 0;
+
+    world.machine_mut(1).disk.failure = 0;
     world.run_for(10 * SECOND).unwrap();
     world.kill(0);
-    world.start(0);
-    assert_eq!(state(&world, 0, 1), Some(PeerState::Revoked));
-    assert_eq!(world.mesh_address(0, Family::V4), "10.77.0.9".parse().ok());
+    world.kill(1);
+    world.start(1);
+    assert_eq!(state(&world, 1, 2), Some(PeerState::Revoked));
 }
 
 #[test]
@@ -167,7 +176,7 @@ fn a_live_session_ends_even_if_the_peer_is_unaware_of_its_revocation() {
     assert!(
         packets
             .iter()
-            .all(|number| world.ledger().packet(*number).arrived.is_none())
+            .all(|number| world.packets().get(*number).arrived.is_none())
     );
 }
 
@@ -243,7 +252,7 @@ fn spoofed_and_misdirected_packets_are_dropped() {
     world.run_for(SECOND).unwrap();
     assert_eq!(lies.len(), 9);
     for number in lies {
-        let lie = world.ledger().packet(number);
+        let lie = world.packets().get(number);
         assert!(
             !lie.refused && lie.arrived.is_none(),
             "the packet must be sent, and dropped by the receiver"

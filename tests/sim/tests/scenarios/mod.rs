@@ -10,7 +10,6 @@ mod paths;
 mod recovery;
 mod services;
 mod shaping;
-mod versions;
 
 use overlay::{InviteRequest, JoinError, PeerState};
 use sim::scenario::{self, apart, is_together};
@@ -95,7 +94,7 @@ fn state(world: &World, at: usize, of: usize) -> Option<PeerState> {
 fn reaches(world: &mut World, from: usize, to: usize, family: Family) -> bool {
     let number = world.send(from, to, family).unwrap();
     world.run_for(SECOND).unwrap();
-    world.ledger().packet(number).arrived.is_some()
+    world.packets().get(number).arrived.is_some()
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn a_partition_is_noticed_and_heals() {
     );
     let lost = world.send(0, 2, Family::V6).unwrap();
     world.run_for(5 * SECOND).unwrap();
-    let lost = world.ledger().packet(lost);
+    let lost = world.packets().get(lost);
     assert!(
         lost.refused && lost.arrived.is_none(),
         "the sender must be notified"
@@ -74,7 +74,7 @@ fn rekeying_loses_no_packet() {
             world.run_for(Duration::from_millis(10)).unwrap();
         }
         world.run_for(SECOND).unwrap();
-        let packets = world.ledger().packets();
+        let packets = world.packets().all();
         let lost = packets
             .iter()
             .filter(|packet| packet.arrived.is_none())
@@ -99,8 +99,8 @@ fn rekeying_over_a_bad_network_loses_no_more_than_the_network() {
     }
     world.run_for(SECOND).unwrap();
     let arrived = world
-        .ledger()
         .packets()
+        .all()
         .iter()
         .filter(|packet| packet.arrived.is_some())
         .count();

@@ -61,7 +61,7 @@ fn exchange(world: &mut World, seconds: u32) -> (usize, Vec<Option<Duration>>) {
     world.run_for(SECOND / 2).unwrap();
     paths.dedup();
     let delay =
-        |number| Some(world.ledger().packet(number).arrived? - world.ledger().packet(number).at);
+        |number| Some(world.packets().get(number).arrived? - world.packets().get(number).at);
     (paths.len() - 1, numbers.into_iter().map(delay).collect())
 }
 
@@ -166,7 +166,7 @@ fn segments_arrive_once_and_in_order_and_never_delay_other_packets() {
         world.run_for(5 * MILLISECOND).unwrap();
     }
     world.run_for(2 * SECOND).unwrap();
-    let packet = |number: &usize| world.ledger().packet(*number);
+    let packet = |number: &usize| world.packets().get(*number);
     let arrivals: Option<Vec<Duration>> = segments
         .iter()
         .map(|number| packet(number).arrived)
@@ -193,22 +193,6 @@ fn shaping_sleeps_on_a_local_network_and_wakes_when_that_loses_packets() {
     );
     exchange(&mut world, 40);
     assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::On(1));
-}
-
-#[test]
-fn a_node_of_an_earlier_revision_gets_no_shaped_datagrams() {
-    let mut world = with_link(1, delayed(20));
-    let invite = world.invite(0, &any_member()).unwrap();
-    let old = add(&mut world);
-    world.machine_mut(old).revisions =
-        wire::Revisions::new(wire::Revision::FIRST, wire::Revision::SEVENTH).unwrap();
-    world.join(old, &invite);
-    world.run_for(5 * SECOND).unwrap();
-    assert!(exchange(&mut world, 5).1.iter().all(Option::is_some));
-    assert_eq!(
-        [view(&world, 0, 1), view(&world, 1, 0)].map(|peer| peer.shaping.state),
-        [ShapingState::Refused; 2]
-    );
 }
 
 #[test]

@@ -1,7 +1,8 @@
 use super::*;
+use crate::credential::LeasedInvite;
 use crate::invite::InviteRole;
 use crate::record::{Content, InviteFact, InviteStatus, MadeInvite, RecordError};
-use crate::{Commitment, Invite, InviteId, InviteKey, Revision};
+use crate::{Commitment, EntryId, Invite, InviteId, InviteKey, Revision};
 
 const EXPIRES_S: u64 = 1_800_000_000;
 
@@ -37,6 +38,7 @@ fn setup() -> Setup {
         serial: 7,
         not_before_s: 1,
         expires_s: EXPIRES_S,
+        invite: None,
     };
     let invite = Invite {
         network,
@@ -61,8 +63,8 @@ fn setup() -> Setup {
         tags: vec![name("server"), name("office")],
         services: vec![name("web")],
         replaces: None,
-        epoch: 1,
-        commitment: Commitment([6; 32]),
+        epoch: Some(1),
+        commitment: Some(Commitment([6; 32])),
         policy_number: Some(3),
     };
     let place = Place {
@@ -233,4 +235,43 @@ fn records_of_invites_round_trip_and_only_the_maker_publishes_the_terms() {
         read(&revocation, &setup.joiner),
         Err(RecordError::Authority)
     );
+}
+
+#[test]
+fn terms_without_an_epoch_need_the_ledger() {
+    let mut setup = setup();
+    assert_eq!(setup.chain().unwrap().revision(), Revision::SIXTH);
+
+    (setup.terms.epoch, setup.terms.commitment) = (None, None);
+    let chain = setup.chain().unwrap();
+    assert!(chain.claims().roles.needs_ledger);
+    assert_eq!(chain.revision(), Revision::NINTH);
+    assert_eq!(chain.guarantor(), setup.maker.claims().node);
+}
+
+#[test]
+fn a_lease_carries_the_proof_of_its_invite() {
+    let setup = setup();
+    let provisional = setup.chain().unwrap();
+    let proof = provisional.invite_proof().unwrap();
+    let claims = Claims {
+        roles: Roles {
+            is_ephemeral: true,
+            needs_ledger: true,
+            ..Roles::default()
+        },
+        invite: Some(LeasedInvite {
+            entry: EntryId([6; 32]),
+            proof,
+        }),
+        ..provisional.claims().clone()
+    };
+    let lease = setup
+        .maker
+        .extend(claims.clone(), provisional.binding(), &setup.admin);
+
+    let lease = Chain::verify(&lease.unwrap().encode(), &claims.network).unwrap();
+    assert_eq!(*lease.claims(), claims);
+    assert_eq!(lease.invite_proof(), Some(proof));
+    assert_eq!(lease.revision(), Revision::NINTH);
 }

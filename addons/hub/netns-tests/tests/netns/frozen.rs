@@ -1,12 +1,12 @@
-//! The add-on starts with the frozen state of the oldest supported version, and keeps its meaning.
+//! The add-on starts with the frozen state of version 0.1, and keeps its meaning.
 
 use hub_netns_tests::Hub;
-use netns_tests::frozen::Frozen;
+use netns_tests::frozen::{Frozen, VERSION_0_1};
 use netns_tests::{await_output, words};
 
 #[test]
-fn retained_messages_sessions_and_tokens_of_the_oldest_version_stay_valid() {
-    let frozen = Frozen::restore();
+fn retained_messages_sessions_and_tokens_of_version_0_1_stay_valid() {
+    let frozen = Frozen::restore(VERSION_0_1);
     let member = frozen.start("member");
 
     let hub = Hub::start(member);

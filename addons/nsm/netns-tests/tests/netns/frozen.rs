@@ -1,14 +1,14 @@
-//! The add-on starts with the frozen state of the oldest supported version, and keeps its meaning.
+//! The add-on starts with the frozen state of version 0.1, and keeps its meaning.
 
 use std::fs;
 
-use netns_tests::frozen::{Frozen, SAMPLES};
+use netns_tests::frozen::{Frozen, SAMPLES, VERSION_0_1};
 use netns_tests::{AddOn, words};
 use nsm_netns_tests::Nsm;
 
 #[test]
-fn leases_and_keys_of_the_oldest_version_stay_valid() {
-    let frozen = Frozen::restore();
+fn leases_and_keys_of_version_0_1_stay_valid() {
+    let frozen = Frozen::restore(VERSION_0_1);
     let member = frozen.start("member");
 
     let start = |line: &str| AddOn::start(member, &[], &words(line));
@@ -26,7 +26,7 @@ fn leases_and_keys_of_the_oldest_version_stay_valid() {
         "{addresses}"
     );
     for key in ["authority", "jwt", "manager"] {
-        let old = fs::read(format!("{SAMPLES}/3b3775b/member/nsm/keys/{key}")).unwrap();
+        let old = fs::read(format!("{SAMPLES}/{VERSION_0_1}/member/nsm/keys/{key}")).unwrap();
         assert_eq!(
             fs::read(member.state_dir().join("nsm/keys").join(key)).unwrap(),
             old,

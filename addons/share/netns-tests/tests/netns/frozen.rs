@@ -1,13 +1,13 @@
-//! The add-on starts with the frozen state of the oldest supported version, and keeps its meaning.
+//! The add-on starts with the frozen state of version 0.1, and keeps its meaning.
 
-use netns_tests::frozen::Frozen;
+use netns_tests::frozen::{Frozen, VERSION_0_1};
 use netns_tests::{DEADLINE, Echo, wait_until, words};
 use share_netns_tests::open_without_dht;
 use share_netns_tests::{Share, Visitor, https};
 
 #[test]
-fn links_of_the_oldest_version_stay_valid() {
-    let frozen = Frozen::restore();
+fn links_of_version_0_1_stay_valid() {
+    let frozen = Frozen::restore(VERSION_0_1);
     let member = frozen.start("member");
 
     let (_agent, _echo) = (Share::start(member, &[], &[]), Echo::start(member, 8000));

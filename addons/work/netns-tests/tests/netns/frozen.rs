@@ -1,11 +1,11 @@
-//! The add-on starts with the frozen state of the oldest supported version, and keeps its meaning.
+//! The add-on starts with the frozen state of version 0.1, and keeps its meaning.
 
-use netns_tests::frozen::Frozen;
+use netns_tests::frozen::{Frozen, VERSION_0_1};
 use netns_tests::{AddOn, await_output, words};
 
 #[test]
-fn workloads_and_kubeconfigs_of_the_oldest_version_stay_valid() {
-    let frozen = Frozen::restore();
+fn workloads_and_kubeconfigs_of_version_0_1_stay_valid() {
+    let frozen = Frozen::restore(VERSION_0_1);
     let member = frozen.start("member");
 
     let _agent = AddOn::start(member, &[], &words("work agent"));

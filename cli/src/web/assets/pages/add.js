@@ -136,7 +136,7 @@ function Instructions({ invite, summary, onDone }) {
           </li>
         </ol>`
       }
-      ${older.length > 0 && html`<${Notice} tone="warning" text="Ephemeral machines may not reach ${abridged(older)}: upgrade Hopmesh there." />`}
+      ${older.length > 0 && html`<${Notice} tone="warning" text="The new machine cannot reach ${abridged(older)}: upgrade Hopmesh there." />`}
       <div class="stack" role="status">
         ${
           used > 0 &&

@@ -4,7 +4,7 @@ import { html, useMemo, useState } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
 import { useParameter } from "../router.js";
 import { SLOW_INTERVAL_MS, useQuery } from "../server.js";
-import { capitalised, clean, count, date, matches } from "../text.js";
+import { capitalised, clean, count, date, matches, shortId } from "../text.js";
 import { Badges, Card, Loaded, Notice, Page } from "../ui/elements.js";
 import { Filter, optionsOf } from "../ui/form.js";
 import { Table } from "../ui/table.js";
@@ -16,7 +16,9 @@ const PERIODS = { 3600: "Last hour", 86400: "Last day", 604800: "Last 7 days", 2
 const COLUMNS = [
   { title: "Event", cell: describe },
   { title: "By", cell: (event) => event.by },
+  { title: "Asked by", cell: askerOf },
   { title: "Type", cell: (event) => html`<${Badges} of=${[clean(event.action ?? "unknown")]} />` },
+  { title: "Entry", cell: (event) => shortId(event.entry_id ?? "") },
   { title: "Time", cell: (event) => html`<time>${date(event.time_unix)}</time>` },
 ];
 
@@ -30,9 +32,9 @@ export function Log() {
   const since = useMemo(() => (Object.hasOwn(PERIODS, period) ? Math.floor(Date.now() / 1000) - period : 0), [period]);
   const log = useQuery("log", { machine: machine || null, since_unix: since, count: loaded }, SLOW_INTERVAL_MS);
   const types = optionsOf(log.data?.events.map(({ action }) => action).sort() ?? []);
-  const isShown = (event) => (!type || event.action === type) && matches(search, [event.by, event.text]);
-  const list = ({ events, earlier, gaps }) => html`
-    ${gaps.map(({ text }) => html`<${Notice} tone="warning" text=${text} />`)}
+  const isShown = (event) =>
+    (!type || event.action === type) && matches(search, [event.by, askerOf(event), event.text, event.entry_id]);
+  const list = ({ events, earlier }) => html`
     <${Card}>
       <${Table} key=${[search, type].join()} columns=${COLUMNS} rows=${events.filter(isShown).reverse()}
         empty="No event matches." isCompact />
@@ -45,7 +47,7 @@ export function Log() {
       <//>`
     }`;
   return html`
-    <${Page} title="Log" lead="Who admitted, revoked or changed what, from the network's signed records.">
+    <${Page} title="Log" lead="Who admitted, revoked or changed what, from the network's ledger.">
       <div class="filters">
         <${Filter} label="Search events" state=${[search, setSearch]} />
         <${Filter} label="Machine" all="All machines" options=${optionsOf(machines.map(({ name }) => name))} state=${[machine, setMachine]} />
@@ -56,8 +58,13 @@ export function Log() {
     <//>`;
 }
 
-function describe({ text, is_unlogged }) {
+// An account on the machine that signed, or another machine.
+function askerOf({ asked_by_user, asked_by_machine }) {
+  return clean(asked_by_machine ? `node:${asked_by_machine}` : (asked_by_user ?? ""));
+}
+
+function describe({ text, is_void }) {
   return html`
     ${capitalised(clean(text ?? ""))}
-    ${is_unlogged && html`<small>The admin's log has no entry for this, so the time is an estimate.</small>`}`;
+    ${is_void && html`<small>Void: this decision does not count.</small>`}`;
 }

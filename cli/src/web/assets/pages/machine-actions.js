@@ -13,7 +13,7 @@ export function MachineActions({ machine }) {
   const { isAdmin, hasRootKey, status } = useNetwork();
   const isNode = !machine.isGuest;
   const role = machine.roles[0];
-  // Only the root key signs the credential of an admin.
+  // Only the root key renames, moves or revokes an admin.
   const maySign = role === "admin" ? hasRootKey : isAdmin;
   const isInvited = !machine.roles.includes("public");
   const isOurGuest = machine.host === status.node.name;
@@ -23,7 +23,7 @@ export function MachineActions({ machine }) {
   return html`
     ${mayRename && button("Rename", rename)}
     ${isNode && isInvited && maySign && button("Assign address", assign)}
-    ${isInvited && maySign && button("Edit tags", tag)}
+    ${isInvited && isAdmin && button("Edit tags", tag)}
     ${hasRootKey && isInvited && role === "member" && button("Promote", promote)}
     ${hasRootKey && role === "admin" && !machine.has_root_key && button("Demote", demote)}
     ${mayRevoke && html`<button class="destructive" onClick=${() => revoke(machine)}>Revoke</button>`}`;
@@ -94,7 +94,7 @@ function demote(machine) {
 function revoke(machine) {
   const outlook = machine.roles.includes("public")
     ? "While the network is open, it can join again with new keys."
-    : "You cannot undo this.";
+    : "Only `hopmesh approve` undoes this.";
   const guests = machine.guests.length > 0 ? `, and so do its guests (${machine.guests.join(", ")})` : "";
   ask({
     title: `Revoke ${machine.label}?`,
@@ -104,7 +104,8 @@ function revoke(machine) {
     submit: async () => {
       const reply = await act("revoke", { node: machine.id ?? machine.ipv6 });
       navigate("/machines");
-      return reply;
+      const open = reply.open_invites.map(({ id }) => `It can join again with the open invite ${id.slice(0, 8)}.`);
+      return { warnings: [...open, ...reply.warnings] };
     },
     done: `Revoked ${machine.name}`,
   });

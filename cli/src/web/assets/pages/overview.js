@@ -2,13 +2,16 @@
 
 import { html } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
-import { useView } from "../server.js";
+import { act, useView } from "../server.js";
 import { abridged } from "../text.js";
 import { TrafficChart } from "../ui/chart.js";
+import { ask } from "../ui/dialog.js";
 import { Card, Copy, Loaded, Notice, Page, State } from "../ui/elements.js";
 import { MapLegend, PathMap } from "../ui/map.js";
 import { routersOf } from "./routes.js";
 
+// As many as the problem names.
+const APPROVALS_SHOWN_MAX = 3;
 const isHealthy = (service) => service.instances.some((instance) => instance.is_healthy);
 
 export function Overview() {
@@ -19,13 +22,13 @@ export function Overview() {
   const routes = useView("routes").data?.routes;
   const history = useView("history");
   const problems = [
-    ...problemsOfNode(status),
+    ...problemsOfNode(network),
     ...(addOns?.problems ?? []).map(({ add_on, text }) => ({ tone: "warning", title: `Problem of ${add_on}`, text })),
     ...findings(network, services ?? [], routes ?? []),
   ];
   const step = services && nextStep(network, services);
-  const notice = ({ url, action, ...content }) =>
-    html`<${Notice} key=${content.title + content.text} ...${content}>${url && html`<a class="button" href=${url}>${action}</a>`}<//>`;
+  const notice = ({ url, action, buttons, ...content }) =>
+    html`<${Notice} key=${content.title + content.text} ...${content}>${url ? html`<a class="button" href=${url}>${action}</a>` : buttons}<//>`;
   const isAllKnown = services && routes && addOns && !network.error;
   const health =
     isAllKnown && problems.every(({ tone }) => tone === "info") && html`<${State} tone="good" text="No problems" />`;
@@ -41,13 +44,39 @@ export function Overview() {
 }
 
 // A daemon of version 0.2 sends only sentences.
-function problemsOfNode({ problems, problem_details }) {
+function problemsOfNode({ status: { problems, problem_details }, canAdminister }) {
   if (problem_details.length < problems.length) return problems.map((title) => ({ tone: "warning", title }));
-  return problem_details.map(({ severity, summary, remedy }) => ({
+  return problem_details.map(({ code, fields, severity, summary, remedy }) => ({
     tone: severity === "error" ? "bad" : "warning",
     title: summary,
     text: remedy,
+    buttons: canAdminister ? settlements(code, fields, summary) : undefined,
   }));
+}
+
+// Buttons that settle a decision of the ledger that does not hold.
+function settlements(code, fields, summary) {
+  const button = (verb, title, request, done, isDangerous) => {
+    const submit = () => act(verb.toLowerCase(), request);
+    return html`<button onClick=${() => ask({ title: `${title}?`, text: summary, verb, isDangerous, submit, done })}>${title}</button>`;
+  };
+  const approve = (node) => button("Approve", `Approve ${node}`, { node }, `Approved ${node}`);
+  const dismiss = (isDangerous) =>
+    button("Dismiss", "Dismiss the decision", { entries: [fields.entry] }, "Dismissed the decision", isDangerous);
+  switch (code) {
+    case "machines-wait":
+      return JSON.parse(fields.machines).slice(0, APPROVALS_SHOWN_MAX).map(approve);
+    case "name-changed":
+    case "address-changed":
+      return approve(fields.machine);
+    case "removal-void":
+      return dismiss(true);
+    case "decision-void":
+    case "decision-overruled":
+      return dismiss(false);
+    default:
+      return undefined;
+  }
 }
 
 // Things that need attention, although this machine works.

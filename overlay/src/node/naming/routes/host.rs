@@ -186,7 +186,7 @@ impl Naming {
     /// The problem if the mesh overlaps with a network of this machine, or with the internet.
     pub(crate) fn range_problem(&self, members: &Members) -> Option<Problem> {
         let consent = &self.subnets.consent;
-        let ranges = members.own().claims().network_prefixes();
+        let ranges = members.own().network_prefixes();
         let overlap_with = |others: &[IpNet]| {
             ranges.into_iter().find_map(|range| {
                 let other = others

@@ -27,6 +27,8 @@ pub(super) struct AddressQueries {
     fresh: Vec<SocketAddr>,
     pace: Option<RetrySchedule>,
     round: Option<Round>,
+    /// The number of rounds so far.
+    rounds: usize,
     /// Key of the answers to the previous round.
     previous: Option<SealKey>,
     asked: BTreeMap<SocketAddr, Instant>,
@@ -144,7 +146,8 @@ impl AddressQueries {
             return round.datagram.clone();
         }
         let nonce: [u8; NONCE_LENGTH] = context.random.bytes();
-        let who = SealKey::who(context.secrets().current());
+        let who = SealKey::who(context.secret_for_search(self.rounds));
+        self.rounds += 1;
         let sealed = own_address_record(false, reachability, context, now).seal_ask(&who, nonce);
         let datagram = write_address_record(AddressRecordStage::Ask, who.mark(), &sealed);
         self.end_round();

@@ -44,7 +44,7 @@ impl Beacons {
         let address_record = own_address_record(true, reachability, context, now);
         // Without an address we cannot be dialled. When we get one, beacons start again.
         if !address_record.body().candidates.is_empty() {
-            let key = SealKey::lan(context.secrets().current());
+            let key = SealKey::lan(context.secret_for_search(self.count));
             let sealed = address_record.seal(&key, context.random.bytes());
             let beacon = write_address_record(AddressRecordStage::Beacon, key.mark(), &sealed);
             context.transport.emit(Output::Beacon(beacon));

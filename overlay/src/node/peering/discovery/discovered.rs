@@ -67,8 +67,8 @@ impl DiscoveredPeers {
             .map(|peer| peer.noise_key);
         let noise_key = context
             .members
-            .chain(&body.node)
-            .map(|chain| chain.claims().noise_key)
+            .claims_of(&body.node)
+            .map(|claims| claims.noise_key)
             .or(known);
 
         let last_received = self.last_received.get(&body.node).copied();
@@ -166,7 +166,7 @@ impl DiscoveredPeers {
     /// them.
     pub(crate) fn take_expired(&mut self, members: &Members, now: Instant) -> Vec<NodeId> {
         self.unknown_nodes
-            .retain(|node, _| members.chain(node).is_none());
+            .retain(|node, _| members.claims_of(node).is_none());
         self.unknown_nodes
             .extract_if(.., |_, until| now >= *until)
             .map(|(node, _)| node)

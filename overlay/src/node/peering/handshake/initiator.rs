@@ -172,7 +172,7 @@ impl Initiator {
             timestamp: peer.shown_timestamp,
             unix_s: context.system_s,
             suites: self.suites.clone(),
-            chain: context.members.own().encode().into(),
+            chain: context.members.credential().encode().into(),
             revisions: context.members.usable(self.revisions),
             secret: hybrid.as_ref().map(|(id, _)| *id),
             run: Some(self.run),
@@ -319,7 +319,7 @@ impl Initiator {
             }
         };
 
-        let root = context.members.own().root();
+        let root = context.members.credential().root();
         let chain = Chain::verify_under(&bytes, root).map_err(|_| DropReason::Credential)?;
         let proved = peer.noise_key == chain.claims().noise_key;
         let offered = self.suites.contains(&suite) || suite == Suite::ChaCha20Poly1305;
@@ -329,10 +329,7 @@ impl Initiator {
 
         // Note this first: if its lease seems to have ended, our own clock may be the reason.
         peer.clock = Some(ClockReading { unix_s, at: now });
-        match context
-            .membership
-            .refusal(&chain, context.network_s, context.system_s)
-        {
+        match context.membership.refusal(&chain, context.system_s) {
             None => {}
             Some(HandshakeRefusal::Revoked) => return Err(DropReason::Revoked),
             Some(_) => return Err(DropReason::Credential),
@@ -356,7 +353,7 @@ impl Initiator {
 /// makes the session if the peer knows it. Before it comes the secret that the peer last used, and
 /// after failed attempts also earlier ones in turn, because the peer may have been away.
 fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecret> {
-    let earlier: Vec<&NetworkSecret> = secrets.all().skip(1).collect();
+    let earlier: Vec<&NetworkSecret> = secrets.earlier().iter().map(|it| &it.secret).collect();
     let shown = peer.epoch;
     // A peer that answers under none of the secrets is probably offline. From then on, one secret
     // per attempt is enough.
@@ -382,7 +379,17 @@ fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecre
         .enumerate()
         .filter(is_tried)
         .map(|(_, secret)| (*secret).clone());
-    tried.chain([secrets.current().clone()]).collect()
+
+    // The peer may have missed more secrets than we keep, or we more than it does.
+    let has_shown = |it: &&NetworkSecret| shown == Some(it.epoch());
+    let permanent = secrets
+        .permanent_for(again)
+        .or(secrets.permanent().filter(has_shown));
+    let permanent = permanent.filter(|_| !has_session).cloned();
+    tried
+        .chain(permanent)
+        .chain([secrets.current().clone()])
+        .collect()
 }
 
 /// Whether to make the first contact with a peer through a hop, instead of sending unsolicited

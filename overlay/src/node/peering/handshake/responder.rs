@@ -117,6 +117,11 @@ impl Responder {
             return Err(DropReason::NoCircuit);
         }
 
+        if !context.membership.may_be_peer(&node) {
+            // We are the revoked one. A refusal would tell the peer that it is.
+            return Err(DropReason::Revoked);
+        }
+
         let keys = MacKeys::of_receiver(secret, &chain.claims().noise_key);
         let known = context.transport.peers.get(&node);
         let latest = known.map_or(0, |peer| peer.highest_timestamp);
@@ -137,10 +142,9 @@ impl Responder {
             Ok(revision) => revision,
             Err(refusal) => {
                 let latest = is_stale.then_some(latest);
-                let unix_s = context.system_s;
                 let answer = ResponsePayload::Refused {
                     refusal,
-                    unix_s,
+                    unix_s: context.system_s,
                     revisions,
                     latest,
                 };
@@ -185,7 +189,7 @@ impl Responder {
         let answer = ResponsePayload::Accepted {
             suite,
             observed: remote.candidate(),
-            chain: context.members.own().encode_without_root().into(),
+            chain: context.members.credential().encode_without_root().into(),
             unix_s: context.system_s,
             revisions,
         };
@@ -226,11 +230,7 @@ impl Responder {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<Revision, HandshakeRefusal> {
-        if let Some(refusal) =
-            context
-                .membership
-                .refusal(shown, context.network_s, context.system_s)
-        {
+        if let Some(refusal) = context.membership.refusal(shown, context.system_s) {
             return Err(refusal);
         }
 

@@ -5,14 +5,14 @@ use super::super::{Context, Peering, PeeringOutput, Transport, handle_cookie_rep
 use crate::fastpath::{self, Inbound, SlowInput};
 use crate::identity::Identity;
 use crate::members::found;
-use crate::node::Output;
 use crate::node::directory::Directory;
 use crate::node::membership::Membership;
 use crate::node::naming::{ExitParams, Naming};
-use crate::node::tests::lab::params_of;
+use crate::node::tests::lab::{admission, ledger_of, params_of};
+use crate::node::{Output, Params};
 use crate::peer::Peer;
 use crate::random::Random;
-use crate::state::Network;
+use crate::state::{Network, StoredLedger};
 use crate::tables::Tables;
 use nat::{Remote, SocketId};
 use registry::Zone;
@@ -83,11 +83,20 @@ fn network_of(founder: &Network, admin: &Identity, identity: &Identity, number: 
 }
 
 impl Machine {
-    fn new(identity: Identity, network: &Network, ip: IpAddr, now: Instant) -> Self {
+    fn new(
+        identity: Identity,
+        network: &Network,
+        ledger: StoredLedger,
+        ip: IpAddr,
+        now: Instant,
+    ) -> Self {
         let mut random = Random::new([identity.node().0[0]; 32]);
-        let params = params_of(&identity, network, &BTreeMap::new(), UNIX_S);
+        let params = Params {
+            ledger,
+            ..params_of(&identity, network, &BTreeMap::new(), UNIX_S)
+        };
         let mut peering = Peering::new(&params, &mut random, now);
-        let membership = Membership::new(network.clone(), vec![], now);
+        let membership = Membership::new(&params, &mut random, now);
         let mut transport = Transport::default();
         let zone = Zone::empty(network.name.clone(), identity.node());
         Self {
@@ -132,14 +141,19 @@ impl World {
             sent: vec![],
             flights: BTreeMap::new(),
         };
-        for (at, identity) in identities.iter().take(count).enumerate() {
-            let network = match at {
-                0 => founder.clone(),
-                _ => network_of(&founder, &identities[0], identity, at as u8 + 1),
-            };
+        let mut networks = vec![founder.clone()];
+        for (identity, number) in identities[1..count].iter().zip(2..) {
+            networks.push(network_of(&founder, &identities[0], identity, number));
+        }
+        let ledger = ledger_of(
+            &founder,
+            networks[1..].iter().map(|it| admission(&it.chain)),
+        );
+        for (at, (identity, network)) in identities.iter().zip(&networks).enumerate() {
             world.machines.push(Machine::new(
                 identity.clone(),
-                &network,
+                network,
+                ledger.clone(),
                 ADDRESSES[at].into(),
                 now,
             ));
@@ -157,10 +171,28 @@ impl World {
         world
     }
 
+    /// Lets the founder revoke a machine, and no other one learn of it.
+    pub(super) fn revoke(&mut self, at: usize) {
+        let node = self.machines[at].id;
+        let founder = &mut self.machines[0];
+        let network = &founder.membership.members().network;
+        let params = Params {
+            ledger: ledger_of(
+                network,
+                [ledger::Decision::Revoke {
+                    machine: node,
+                    node,
+                }],
+            ),
+            ..params_of(&founder.identity, network, &BTreeMap::new(), UNIX_S)
+        };
+        founder.membership = Membership::new(&params, &mut founder.random, self.now);
+    }
+
     /// Gives a machine the member record of another.
     fn introduce(&mut self, at: usize, other: usize) {
         let other = &self.machines[other];
-        let chain = other.membership.members().own().clone();
+        let chain = other.membership.members().credential().clone();
         let ip = other.ip;
         let node = chain.claims().node;
         let noise_key = chain.claims().noise_key;
@@ -212,7 +244,7 @@ impl World {
                 | Output::TransmitWhole { remote, bytes, .. },
             ) => self.fly(at, remote, bytes),
             PeeringOutput::Credential(chain) => {
-                _ = self.machines[at].membership.handle_credential(*chain)
+                self.machines[at].membership.handle_credential(*chain);
             }
             PeeringOutput::LinkState(state) => {
                 let node = self.machines[at].id;

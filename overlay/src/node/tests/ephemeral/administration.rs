@@ -51,18 +51,10 @@ fn a_new_name_and_new_tags_last_as_long_as_the_machine() {
     shut_down(&mut lab, 2);
     lab.run(MINUTE);
     assert!(!knows(&lab, 0, 2) && !knows(&lab, 1, 2));
-    assert!((0..2).all(|at| {
-        lab.machines[at]
-            .node
-            .directory
-            .reissues_for(lab.id(2))
-            .next()
-            .is_none()
-    }));
 }
 
 #[test]
-fn the_log_shows_only_the_commands_of_admins_about_it() {
+fn the_log_shows_its_admission_and_the_commands_about_it() {
     let mut lab = lab_with_runner();
     lab.command(0, |node, now| {
         node.access_mut().tag("ci", vec![name("build")], now)
@@ -70,16 +62,14 @@ fn the_log_shows_only_the_commands_of_admins_about_it() {
     .unwrap();
     lab.run(5 * SECOND);
     let read = |lab: &Lab| {
-        let mut log = lab.machines[1].node.log_sources().unwrap().read();
+        let mut log = lab.machines[1].node.log().unwrap();
         log.retain_machine("ci", None);
         log
     };
     let log = read(&lab);
     let sentences: Vec<String> = log.events.iter().map(|event| event.sentence()).collect();
-    assert_eq!(
-        (sentences, &log.gaps),
-        (vec!["tagged ci with build".to_owned()], &vec![])
-    );
+    assert!(sentences[0].starts_with("admitted ci "), "{sentences:?}");
+    assert_eq!(sentences[1..], ["tagged ci with build"]);
     shut_down(&mut lab, 2);
     lab.run(MINUTE);
     assert_eq!(read(&lab), log);
@@ -178,7 +168,7 @@ fn a_revoked_one_disappears_and_stays_out() {
 fn it_cannot_leave_a_revocation_behind() {
     let mut lab = lab_with_runner();
     let node = lab.id(2);
-    let by = Box::new(lab.machines[2].node.members().own().clone());
+    let by = Box::new(lab.machines[2].node.members().credential().clone());
     let content = Content::Revocation {
         node,
         by,

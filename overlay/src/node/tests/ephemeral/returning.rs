@@ -166,7 +166,11 @@ fn it_does_not_take_addresses_from_guests() {
         lab.run(2 * MINUTE);
         let after = lab.view(2).own;
         assert!(!overlaps(&after), "{after:?}");
-        assert_eq!(lab.problems(2), [""; 0]);
+        assert_eq!(
+            lab.problems(2).len(),
+            usize::from(!has_guest),
+            "a new address is reported"
+        );
     }
 }
 

@@ -1,8 +1,7 @@
 //! A revoked or demoted admin reaches another admin before the news does.
 
 use super::*;
-use crate::limits::{RELIANCES_PER_ADMIN, SYNC_DELAY};
-use crate::node::tests::log::sentences;
+use crate::limits::SYNC_DELAY;
 
 const FORMER: usize = 1;
 const MEMBER: usize = 2;
@@ -27,21 +26,17 @@ fn end_unnoticed(lab: &mut Lab, is_demoted: bool) {
     lab.run(30 * SECOND);
 }
 
-fn assert_revoked(lab: &mut Lab, puppet: usize, case: &str) {
-    lab.run(SYNC_DELAY);
+fn assert_refused(lab: &Lab, puppet: usize, case: &str) {
     for at in [0, MEMBER, UNAWARE] {
         assert!(
-            lab.machines[at]
-                .node
-                .members()
-                .is_revoked_by_others(&lab.id(puppet), false),
+            !is_member(lab, at, puppet) && !lab.connected(at, puppet),
             "{case} at {at}"
         );
     }
 }
 
 #[test]
-fn a_machine_that_joins_with_the_invite_of_a_former_admin_is_revoked() {
+fn a_machine_that_joins_with_the_invite_of_a_former_admin_is_refused() {
     for case in ["revoked", "demoted", "ephemeral", "provisional"] {
         let mut lab = three_admins();
         end_unnoticed(&mut lab, case == "demoted");
@@ -65,14 +60,9 @@ fn a_machine_that_joins_with_the_invite_of_a_former_admin_is_revoked() {
         lab.machines[puppet].is_up = false;
         lab.run(30 * SECOND);
         heal(&mut lab);
-        assert_revoked(&mut lab, puppet, case);
-        let refusals = sentences(&log(&lab, MEMBER));
-        assert!(
-            refusals
-                .iter()
-                .any(|line| line.ends_with("only a former admin had vouched for it")),
-            "{case}"
-        );
+        lab.restart(puppet);
+        lab.run(30 * SECOND);
+        assert_refused(&lab, puppet, case);
     }
 }
 
@@ -96,7 +86,7 @@ fn a_new_name_from_another_admin_saves_no_machine_that_a_former_admin_has_admitt
         assert_eq!(lab.view(at).own.name, name(wish));
     }
     heal(&mut lab);
-    assert_revoked(&mut lab, puppet, "renamed");
+    assert_refused(&lab, puppet, "renamed");
     assert!(is_member(&lab, 0, honest) && is_member(&lab, 0, MEMBER));
 }
 
@@ -124,10 +114,7 @@ fn a_fast_clock_revokes_no_machine_that_the_root_key_knows() {
         lab.set_clock(UNAWARE, 3000);
         let nas = join_on_its_word(&mut lab, is_ephemeral);
         heal(&mut lab);
-        let change = lab.command(0, |node, now| node.revoke("b", now)).unwrap();
-        assert_eq!(change.kept_members, [name("nas")]);
-        // The founder's credential for an ephemeral member is a lease, which ends in this time.
-        lab.run(700 * SECOND);
+        lab.command(0, |node, now| node.revoke("b", now)).unwrap();
         lab.restart(UNAWARE);
         lab.run(120 * SECOND);
         assert!(is_member(&lab, 0, nas), "ephemeral: {is_ephemeral}");
@@ -142,41 +129,23 @@ fn a_demotion_does_not_count_against_the_invites_of_a_second_term() {
     lab.command(0, |node, now| node.promote("b", now)).unwrap();
     lab.run(15 * SECOND);
     let nas = join_on_its_word(&mut lab, false);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     heal(&mut lab);
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SYNC_DELAY);
     assert!(is_member(&lab, 0, nas));
 }
 
 #[test]
-fn a_machine_that_joined_before_the_end_of_its_invites_maker_stays() {
+fn a_machine_that_the_root_key_has_missed_waits_when_its_invites_maker_ends() {
     let mut lab = three_admins();
     let nas = join_on_its_word(&mut lab, false);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     heal(&mut lab);
-    lab.run(SYNC_DELAY);
-    assert!(is_member(&lab, 0, nas));
-    assert_has(&log(&lab, MEMBER), "d took the word of b for nas");
-}
+    assert_refused(&lab, nas, "before the approval");
+    assert!(waits(&lab, "nas", VoidCause::InviteCancelled));
 
-#[test]
-fn an_admin_admits_provisionally_before_another_admins_invite_fills_its_log() {
-    let mut lab = Lab::with_two_admins();
-    let invite = lab.invite(FORMER, &with_uses(None));
-    lab.run(SECOND);
-    lab.machines[FORMER].is_up = false;
-    let invite = through(&lab, 0, &invite);
-    let mut provisional = 0;
-    for number in 0..=RELIANCES_PER_ADMIN {
-        let applicant = lab.apply(&invite, &format!("x{number}"));
-        finish(&mut lab, &[applicant]);
-        provisional += usize::from(chain_of(&lab, applicant).unwrap().is_provisional());
-    }
-    lab.restart(0);
-    lab.run(30 * SECOND);
-    let unconfirmed = |lab: &Lab| lab.machines[MEMBER].node.members().provisional().count();
-    assert_eq!((provisional, unconfirmed(&lab)), (1, 1));
-    lab.restart(FORMER);
-    lab.run(30 * SECOND);
-    assert_eq!(unconfirmed(&lab), 0);
+    lab.command(UNAWARE, |node, now| node.approve("nas", now))
+        .unwrap();
+    lab.run(60 * SECOND);
+    assert!(is_member(&lab, 0, nas) && lab.connected(0, nas));
 }

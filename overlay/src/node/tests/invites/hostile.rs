@@ -4,29 +4,48 @@ use super::provisional::{set_rules, wake};
 use super::*;
 use crate::Identity;
 use crate::answer::seal_answer;
-use crate::limits::RECENT_REFUSALS_MAX;
 use crate::node::tests::lab::Flight;
 use crate::noise::Noise;
 use crate::random::Random;
+use ledger::{Admission, Decision};
 use std::net::Ipv4Addr;
 use wire::credential::{Place, SERIAL_BITS};
 use wire::datagram::{Datagram, write_enrolment};
 use wire::enrolment::{Answer, FIRST_LENGTH, Offer, Request, Routing, SignedRequest};
 use wire::invite::{InviteProof, Terms, member_psk};
-use wire::record::{Content, InviteFact, InviteStatus, MadeInvite};
+use wire::record::{Content, InviteNote, MadeInvite};
 use wire::{cbor, secret};
 
 /// The position of the hostile member. It is the senior one, so it ranks first among responders.
 const EVIL: usize = 1;
 
 fn made(lab: &Lab, invite: &Invite) -> MadeInvite {
-    lab.machines[EVIL]
-        .node
-        .members()
-        .invite(&invite.id)
-        .unwrap()
-        .made
-        .clone()
+    let members = lab.machines[0].node.members();
+    let invite = members.invite(&invite.id).unwrap();
+    MadeInvite {
+        maker: members.admin_credential(invite.maker).unwrap(),
+        terms: invite.signed.clone(),
+    }
+}
+
+fn entry_of(lab: &Lab, invite: &Invite) -> wire::EntryId {
+    let members = lab.machines[0].node.members();
+    members.invite(&invite.id).unwrap().entry
+}
+
+/// Gives all other machines a decision of the hostile machine.
+fn decide(lab: &mut Lab, decision: Decision) {
+    lab.spread(EVIL, &mut lab.ledger(0), decision);
+    lab.run(SECOND);
+}
+
+/// The admission of a node with an invite that it has never seen.
+fn made_up_use(lab: &Lab, invite: &Invite, chain: &Chain) -> Decision {
+    Decision::Admit(Box::new(Admission {
+        is_approved: false,
+        invite: Some(entry_of(lab, invite)),
+        ..Admission::of(chain.claims(), chain.binding())
+    }))
 }
 
 /// Answers a joiner in place of the hostile member, faster than any other. Returns the number of
@@ -118,17 +137,14 @@ fn forge(
     (identity, chain)
 }
 
-/// Sends a record that the hostile member has signed to all other machines.
-fn publish(lab: &mut Lab, invite: &Invite, fact: InviteFact) {
-    let content = Content::Invite {
-        by: lab.id(EVIL),
-        invite: invite.id,
-        fact,
+/// Publishes the member record of a forged provisional member.
+fn publish(lab: &mut Lab, (identity, chain): &(Identity, Chain)) {
+    let content = Content::Member {
+        chain: chain.clone(),
+        candidates: vec![],
     };
-    let record = content
-        .sign(1, lab.unix_s(), &lab.machines[EVIL].identity.signing, None)
-        .unwrap();
-    inject(lab, record.bytes());
+    let record = content.sign(1, lab.unix_s(), &identity.signing, None);
+    inject(lab, record.unwrap().bytes());
 }
 
 fn inject(lab: &mut Lab, record: &[u8]) {
@@ -149,7 +165,7 @@ fn make_up(lab: &mut Lab, role: InviteRole, replaces: Option<wire::NodeId>) -> I
     let model = lab.invite(EVIL, &any_member());
     lab.run(SECOND);
     lab.machines[EVIL].is_up = false;
-    let MadeInvite { maker, terms } = made(lab, &model);
+    let terms = made(lab, &model).terms;
     let invite = Invite {
         id: wire::InviteId([7; 16]),
         role,
@@ -162,21 +178,25 @@ fn make_up(lab: &mut Lab, role: InviteRole, replaces: Option<wire::NodeId>) -> I
         ..terms.terms().clone()
     };
     let terms = terms.sign(&invite.network, &lab.machines[EVIL].identity.signing);
-    publish(
-        lab,
-        &invite,
-        InviteFact::Made(Box::new(MadeInvite { maker, terms })),
-    );
-    publish(lab, &invite, InviteFact::MacKey(invite.mac_key().into()));
+    decide(lab, Decision::Invite(terms.bytes().to_vec().into()));
+
+    let note = InviteNote {
+        invite: entry_of(lab, &invite),
+        count: 0,
+        mac_key: Some(invite.mac_key().into()),
+    };
+    let content = Content::InviteNote {
+        by: lab.id(EVIL),
+        note,
+    };
+    let record = content.sign(1, lab.unix_s(), &lab.machines[EVIL].identity.signing, None);
+    inject(lab, record.unwrap().bytes());
     through(lab, 0, &invite)
 }
 
 fn is_accepted(lab: &Lab, at: usize, chain: &Chain) -> bool {
     let node = &lab.machines[at].node;
-    let has_session = node
-        .membership
-        .refusal(chain, lab.unix_s(), lab.unix_s())
-        .is_none();
+    let has_session = node.membership.refusal(chain, lab.unix_s()).is_none();
     assert_eq!(
         has_session,
         node.members().credentials(&chain.claims().node).is_some()
@@ -202,7 +222,7 @@ fn a_hostile_responder_cannot_keep_a_joiner_from_an_honest_one() {
             maker: made.maker.encode().into(),
             terms: made.terms.bytes().to_vec().into(),
             name: name(if lie == "name" { "fool" } else { "nas" }),
-            ipv4: Ipv4Addr::new(10, 7, 0, 1).into(),
+            ipv4: Ipv4Addr::new(10, 7, 0, if lie == "secret" { 50 } else { 1 }).into(),
             joined_s: invite.expires_s - 1,
         };
         let applicant = lab.apply(&invite, "nas");
@@ -236,7 +256,22 @@ fn a_hostile_responder_cannot_keep_a_joiner_from_an_honest_one() {
             "false {lie}"
         );
         let nas = lab.move_in(applicant);
+        if lie == "secret" {
+            // It has believed the answer, and finds the others under the permanent secret.
+            let carriers = crate::Carriers {
+                lan: true,
+                dht: false,
+            };
+            for at in [2, nas] {
+                lab.command(at, |node, now| {
+                    node.peering_mut().handle_carriers(carriers, now)
+                });
+            }
+            lab.run(60 * SECOND);
+        }
         lab.run(3 * SECOND);
+        let [ours, theirs] = [nas, 2].map(|at| lab.machines[at].node.membership.commitment());
+        assert_eq!(ours, theirs, "false {lie}");
         assert!(
             lab.connected(nas, 2) && lab.view(nas).own.name == name("nas"),
             "false {lie}"
@@ -327,30 +362,11 @@ fn a_member_cannot_use_an_invite_with_its_record_or_with_a_joiners_proof() {
 fn a_member_can_neither_cancel_an_invite_nor_use_it_up() {
     let mut lab = Lab::with(&["evil", "c"]);
     let invite = invite_and_sleep(&mut lab, &any_member());
-    publish(
-        &mut lab,
-        &invite,
-        InviteFact::Status(InviteStatus {
-            count: 0,
-            closed_s: Some(1),
-        }),
-    );
-    publish(
-        &mut lab,
-        &invite,
-        InviteFact::Used {
-            node: wire::NodeId([9; 32]),
-            at_s: 1,
-        },
-    );
-    publish(
-        &mut lab,
-        &invite,
-        InviteFact::Status(InviteStatus {
-            count: 9,
-            closed_s: None,
-        }),
-    );
+    let (_, chain) = forge(&lab, &invite, 50, "x", 50, 1);
+    let entry = entry_of(&lab, &invite);
+    for decision in [Decision::Cancel(entry), made_up_use(&lab, &invite, &chain)] {
+        decide(&mut lab, decision);
+    }
     assert_eq!(state(&lab, 2, &invite), (InviteState::Open, 0));
 }
 
@@ -362,25 +378,8 @@ fn a_holder_and_a_member_together_get_no_more_uses_and_displace_no_confirmed_mac
     lab.machines[0].is_up = false;
     let forged =
         [1, 2, 3].map(|n| forge(&lab, &invite, 50 + n, &format!("x{n}"), 50 + n, n.into()));
-    let (identity, unrecorded) = &forged[0];
-    let member = Content::Member {
-        chain: unrecorded.clone(),
-        candidates: vec![],
-    };
-    inject(
-        &mut lab,
-        member.sign(1, 1, &identity.signing, None).unwrap().bytes(),
-    );
-    assert!(
-        !is_accepted(&lab, 2, unrecorded),
-        "a use without a record must not count"
-    );
-    for (_, chain) in forged.iter().rev() {
-        publish(
-            &mut lab,
-            &invite,
-            InviteFact::Provisional(Box::new(chain.clone())),
-        );
+    for join in forged.iter().rev() {
+        publish(&mut lab, join);
     }
     assert_eq!(
         forged
@@ -390,13 +389,9 @@ fn a_holder_and_a_member_together_get_no_more_uses_and_displace_no_confirmed_mac
     );
     wake(&mut lab);
     lab.command(0, |node, now| node.revoke("x1", now)).unwrap();
-    let (_, earlier) = forge(&lab, &invite, 60, "x0", 60, 0);
-    publish(
-        &mut lab,
-        &invite,
-        InviteFact::Provisional(Box::new(earlier.clone())),
-    );
-    assert!(!is_accepted(&lab, 2, &earlier) && is_member(&lab, 2, honest));
+    let earlier = forge(&lab, &invite, 60, "x0", 60, 0);
+    publish(&mut lab, &earlier);
+    assert!(!is_accepted(&lab, 2, &earlier.1) && is_member(&lab, 2, honest));
 }
 
 #[test]
@@ -425,13 +420,9 @@ fn a_provisional_member_takes_no_name_or_address_of_others() {
         ("free", 56),
     ];
     for (seed, (wish, host)) in (50..).zip(wishes) {
-        let (_, chain) = forge(&lab, &invite, seed, wish, host, 1);
-        publish(
-            &mut lab,
-            &invite,
-            InviteFact::Provisional(Box::new(chain.clone())),
-        );
-        assert_eq!(is_accepted(&lab, 2, &chain), wish == "free", "{wish}");
+        let join = forge(&lab, &invite, seed, wish, host, 1);
+        publish(&mut lab, &join);
+        assert_eq!(is_accepted(&lab, 2, &join.1), wish == "free", "{wish}");
     }
 }
 
@@ -449,35 +440,27 @@ fn an_admin_closes_an_expired_invite_against_backdating() {
     lab.machines[0].is_up = false;
     assert_eq!(state(&lab, 2, &invite), (InviteState::Expired, 0));
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Expired);
-    let (_, chain) = forge(&lab, &invite, 50, "x", 50, invite.expires_s - 5);
-    publish(
-        &mut lab,
-        &invite,
-        InviteFact::Provisional(Box::new(chain.clone())),
-    );
-    assert!(!is_accepted(&lab, 2, &chain));
+    let join = forge(&lab, &invite, 50, "x", 50, invite.expires_s - 5);
+    publish(&mut lab, &join);
+    assert!(!is_accepted(&lab, 2, &join.1));
 }
 
 #[test]
-fn a_credential_for_any_reason_takes_the_use_of_a_provisional_member() {
+fn a_new_name_takes_the_use_of_a_provisional_member() {
     let mut lab = Lab::with(&["evil", "c"]);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
-    let (first, chain) = forge(&lab, &invite, 50, "x", 50, 2);
-    publish(&mut lab, &invite, InviteFact::Provisional(Box::new(chain)));
+    let first = forge(&lab, &invite, 50, "x", 50, 2);
+    publish(&mut lab, &first);
     lab.command(0, |node, now| {
         node.with_membership(
-            |it, context| it.handle_rename(first.node(), name("y"), context),
+            |it, context| it.handle_rename(first.0.node(), name("y"), context),
             now,
         );
     });
-    let (_, earlier) = forge(&lab, &invite, 51, "z", 51, 1);
-    publish(
-        &mut lab,
-        &invite,
-        InviteFact::Provisional(Box::new(earlier.clone())),
-    );
-    assert!(!is_accepted(&lab, 2, &earlier));
+    let earlier = forge(&lab, &invite, 51, "z", 51, 1);
+    publish(&mut lab, &earlier);
+    assert!(!is_accepted(&lab, 2, &earlier.1));
 }
 
 #[test]
@@ -531,20 +514,12 @@ fn a_new_admin_believes_only_the_issuer() {
 }
 
 #[test]
-fn a_made_up_replacement_revokes_nobody() {
+fn a_made_up_replacement_makes_no_other_admin_revoke_a_machine() {
     for victim in [0, 2] {
         let mut lab = Lab::with_two_admins();
         let replaces = Some(lab.id(victim));
         let invite = make_up(&mut lab, InviteRole::Member, replaces);
-        publish(
-            &mut lab,
-            &invite,
-            InviteFact::Used {
-                node: wire::NodeId([9; 32]),
-                at_s: 1,
-            },
-        );
-        lab.run(60 * SECOND);
+        assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::NeedsAdmin);
         assert!(
             is_member(&lab, 0, victim) && is_member(&lab, 2, victim),
             "{victim}"
@@ -553,116 +528,59 @@ fn a_made_up_replacement_revokes_nobody() {
 }
 
 #[test]
-fn a_made_up_use_revokes_nobody() {
+fn a_made_up_use_removes_nobody() {
     let mut lab = Lab::with_two_admins();
     let admin = lab.enrol_admin("d");
     lab.run(5 * SECOND);
     let invite = make_up(&mut lab, InviteRole::Member, None);
-    for (at_s, node) in (0..).zip([wire::NodeId([9; 32]), lab.id(admin), lab.id(2)]) {
-        publish(&mut lab, &invite, InviteFact::Used { node, at_s });
+    let (_, stranger) = forge(&lab, &invite, 50, "x", 50, 1);
+    let [of_admin, of_member] = [admin, 2].map(|at| lab.machines[at].network().chain.clone());
+    for chain in [stranger, of_admin, of_member] {
+        let decision = made_up_use(&lab, &invite, &chain);
+        decide(&mut lab, decision);
     }
+
     lab.run(60 * SECOND);
-    assert_eq!(state(&lab, 0, &invite), (InviteState::UsedUp, 3));
+    assert_eq!(state(&lab, 0, &invite).0, InviteState::UsedUp);
     assert!(is_member(&lab, 0, admin) && is_member(&lab, 0, 2));
 }
 
 #[test]
-fn a_made_up_use_with_a_credential_revokes_no_member_of_another_admin() {
-    let mut lab = Lab::with_two_admins();
-    lab.command(EVIL, |node, now| {
-        node.rename(Some("c"), name("victim"), now)
-    })
-    .unwrap();
-    let invite = make_up(&mut lab, InviteRole::Member, None);
-    for (at_s, node) in (0..).zip([wire::NodeId([9; 32]), lab.id(2)]) {
-        publish(&mut lab, &invite, InviteFact::Used { node, at_s });
-    }
-    lab.run(60 * SECOND);
-    assert!(is_member(&lab, 0, 2));
-}
-
-#[test]
-fn a_member_with_a_used_invite_fills_neither_the_log_nor_the_revocations_of_an_admin() {
+fn a_member_with_a_used_invite_does_not_fill_the_ledger() {
     let mut lab = Lab::with(&["evil", "c"]);
     let invite = lab.invite(0, &any_member());
     join(&mut lab, &invite, "honest");
-    for seed in (100..).take(RECENT_REFUSALS_MAX + 5) {
-        let (_, chain) = forge(&lab, &invite, seed, &format!("x{seed}"), seed, 1);
-        publish(
-            &mut lab,
-            &invite,
-            InviteFact::Provisional(Box::new(chain.clone())),
-        );
-        assert!(!is_accepted(&lab, 2, &chain));
+    let before = lab.ledger(0).len();
+    for seed in 100..110 {
+        let join = forge(&lab, &invite, seed, &format!("x{seed}"), seed, 1);
+        publish(&mut lab, &join);
+        assert!(!is_accepted(&lab, 2, &join.1));
     }
+
     lab.restart(0);
     lab.run(60 * SECOND);
-    let revocations = lab.machines[0]
-        .node
-        .directory
-        .registry()
-        .of_kind(Kind::Revocation);
-    assert_eq!(revocations.count(), RECENT_REFUSALS_MAX);
+    assert_eq!(lab.ledger(0).len(), before);
 }
 
 #[test]
-fn neither_a_made_up_use_nor_a_backdated_closing_revokes_a_member_when_their_admin_ends() {
-    for is_closing in [false, true] {
+fn a_former_admin_removes_no_member_with_a_backdated_use_or_cancellation() {
+    for is_cancellation in [false, true] {
         let mut lab = Lab::with_two_admins();
         let invite = lab.invite(0, &any_member());
-        let honest = join(&mut lab, &invite, "honest");
-        lab.machines[EVIL].is_up = false;
-        let fact = if is_closing {
-            InviteFact::Status(InviteStatus {
-                count: 0,
-                closed_s: Some(0),
-            })
-        } else {
-            InviteFact::Used {
-                node: lab.id(2),
-                at_s: lab.unix_s() + 1,
-            }
-        };
-        publish(&mut lab, &invite, fact);
-        lab.run(60 * SECOND);
-        lab.command(0, |node, now| node.revoke("b", now)).unwrap();
-        lab.run(60 * SECOND);
-        assert!(
-            is_member(&lab, 0, 2) && is_member(&lab, 0, honest),
-            "closing: {is_closing}"
-        );
-    }
-}
-
-#[test]
-fn made_up_uses_fill_neither_the_log_nor_the_revocations_of_another_admin() {
-    for maker in [0, EVIL] {
-        let mut lab = Lab::with_two_admins();
-        let invite = lab.invite(
-            maker,
-            &InviteRequest {
-                is_ephemeral: true,
-                ..any_member()
-            },
-        );
+        let mut backup = lab.ledger(0);
         lab.run(SECOND);
-        lab.machines[EVIL].is_up = false;
-        for seed in 100..110 {
-            publish(
-                &mut lab,
-                &invite,
-                InviteFact::Used {
-                    node: wire::NodeId([seed; 32]),
-                    at_s: seed.into(),
-                },
-            );
-        }
-        lab.run(60 * SECOND);
-        let revocations = lab.machines[0]
-            .node
-            .directory
-            .registry()
-            .of_kind(Kind::Revocation);
-        assert_eq!(revocations.count(), 0, "maker {maker}");
+        let (_, stranger) = forge(&lab, &invite, 50, "x", 50, 1);
+        let honest = join(&mut lab, &invite, "honest");
+        lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+        lab.run(SECOND);
+
+        let decision = if is_cancellation {
+            Decision::Cancel(entry_of(&lab, &invite))
+        } else {
+            made_up_use(&lab, &invite, &stranger)
+        };
+        lab.spread(EVIL, &mut backup, decision);
+        lab.run(10 * SECOND);
+        assert!(is_member(&lab, 0, honest) && is_member(&lab, 2, honest));
     }
 }

@@ -2,20 +2,19 @@
 
 use super::{JOIN_TIME, SECOND, cancel, heal, invite_and_sleep, join, through, with_uses};
 use crate::InviteRequest;
-use crate::limits::EPHEMERAL_COUNT_DELAY_S;
+use crate::limits::SYNC_DELAY;
 use crate::node::tests::lab::{Lab, any_member};
 use crate::node::tests::log::{agreed, sentences};
+use wire::Invite;
 use wire::invite::MEMORY_S;
-use wire::{Invite, Kind};
 
 fn short_id(invite: &Invite) -> String {
     invite.id.to_string()[..8].to_owned()
 }
 
-/// The events that mention an invite, with `X` in place of its id. The log must have no gaps.
+/// The events that mention an invite, with `X` in place of its id.
 fn history(lab: &Lab, machines: &[usize], invite: &Invite) -> Vec<String> {
     let log = agreed(lab, machines);
-    assert_eq!(log.gaps, []);
     let id = short_id(invite);
     sentences(&log)
         .iter()
@@ -48,7 +47,7 @@ fn the_log_shows_who_made_used_and_cancelled_an_invite() {
 }
 
 #[test]
-fn the_log_names_the_admitting_member_after_the_invite_is_forgotten() {
+fn the_log_names_the_invite_of_a_provisional_member_after_it_is_forgotten() {
     let mut lab = Lab::with(&["b"]);
     let invite = invite_and_sleep(&mut lab, &any_member());
     join(&mut lab, &invite, "c");
@@ -56,29 +55,8 @@ fn the_log_names_the_admitting_member_after_the_invite_is_forgotten() {
     heal(&mut lab);
     outlive(&mut lab, &invite, MEMORY_S + 1);
     let lasting = history(&lab, &[0, 1, 2], &invite);
-    let is_admission =
-        |line: &String| line.starts_with("a admitted c") && line.contains("provisionally by b");
+    let is_admission = |line: &String| line.starts_with("a admitted c");
     assert!(lasting.iter().any(is_admission), "{lasting:#?}");
-}
-
-#[test]
-fn an_invite_without_an_entry_is_a_gap() {
-    let mut lab = Lab::with(&["b"]);
-    // The entry is deleted before it is sent.
-    let node = &mut lab.machines[0].node;
-    let invite = node.invite(&any_member(), lab.now).unwrap();
-    let entry = node
-        .directory
-        .registry()
-        .of_kind(Kind::LogEntry)
-        .next()
-        .unwrap()
-        .key();
-    node.directory.forget(&entry);
-    lab.command(0, |_, _| ());
-    lab.run(SECOND);
-    let line = format!("? a created the invite {}", short_id(&invite));
-    assert!(sentences(&agreed(&lab, &[0, 1])).contains(&line));
 }
 
 #[test]
@@ -92,34 +70,25 @@ fn the_log_keeps_only_a_count_of_ephemeral_machines() {
         },
     );
     lab.run(SECOND);
-    let entries = |lab: &Lab| {
-        lab.machines[0]
-            .node
-            .directory
-            .registry()
-            .of_kind(Kind::LogEntry)
-            .count()
-    };
+    let entries = |lab: &Lab| lab.ledger(0).len();
     let before = entries(&lab);
     let with_a = through(&lab, 0, &invite);
     for name in ["x", "y", "z"] {
         join(&mut lab, &with_a, name);
     }
     let created = "a created the invite X (machines ephemeral, uses any)";
+    assert_eq!(history(&lab, &[0, 1], &invite), [created]);
+    assert_eq!(entries(&lab), before);
+    outlive(&mut lab, &invite, 1);
+    lab.restart(0);
+    lab.run(SYNC_DELAY + JOIN_TIME);
+    outlive(&mut lab, &invite, MEMORY_S + 1);
     assert_eq!(
         history(&lab, &[0, 1], &invite),
         [
             created,
-            "somebody counted ephemeral machines of the invite X: 3"
+            "a closed the expired invite X",
+            "a counted ephemeral machines of the invite X: 3"
         ]
-    );
-    assert_eq!(entries(&lab), before);
-    outlive(&mut lab, &invite, EPHEMERAL_COUNT_DELAY_S);
-    lab.restart(0);
-    lab.run(JOIN_TIME);
-    outlive(&mut lab, &invite, MEMORY_S + 1);
-    assert_eq!(
-        history(&lab, &[0, 1], &invite),
-        [created, "a counted ephemeral machines of the invite X: 3"]
     );
 }

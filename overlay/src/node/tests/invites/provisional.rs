@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::Event;
-use crate::node::tests::log::{agreed, assert_has};
 use wire::policy::PolicyFiles;
 
 pub(super) fn is_provisional(lab: &Lab, at: usize) -> bool {
@@ -115,7 +114,7 @@ fn a_joiner_gets_the_secret_of_an_epoch_that_began_after_the_invite() {
 }
 
 #[test]
-fn all_nodes_agree_on_who_stays_after_a_partition_and_an_admin_revokes_the_other() {
+fn all_nodes_agree_on_who_stays_after_a_partition_and_the_other_waits_for_an_admin() {
     let mut lab = Lab::with(&["b", "c"]);
     let invite = invite_and_sleep(&mut lab, &any_member());
     partition(&mut lab, &[1]);
@@ -131,43 +130,21 @@ fn all_nodes_agree_on_who_stays_after_a_partition_and_an_admin_revokes_the_other
         );
     }
     assert!(
-        lab.problems(late)[0].contains("used up the invite"),
+        lab.problems(late)
+            .iter()
+            .any(|it| it.contains("hopmesh approve")),
         "{:?}",
         lab.problems(late)
     );
-    let id = &invite.id.to_string()[..8];
-    let log = agreed(&lab, &[1, 2, early]);
-    assert_has(
-        &log,
-        &format!("c admitted early provisionally (invite {id})"),
-    );
-    let reason = format!("other machines have used up the invite (invite {id})");
-    assert_has(
-        &log,
-        &format!("b admitted late provisionally, but {reason}"),
-    );
+
     wake(&mut lab);
-    let log = agreed(&lab, &[0, 1, 2, early]);
-    assert_has(&log, &format!("a confirmed early (invite {id})"));
-    assert_has(&log, &format!("a refused late, because {reason}"));
-    assert!(
-        log.gaps.is_empty()
-            && log
-                .events
-                .iter()
-                .any(|it| it.sentence() == format!("created the invite {id}"))
-    );
-    assert!(!is_provisional(&lab, early));
-    assert!(
-        lab.machines[1]
-            .node
-            .members()
-            .is_revoked_by_others(&lab.id(late), false)
-    );
-    assert_eq!(
-        [0, 1, 2, early, late].map(|at| lab.view(at).epoch),
-        [2, 2, 2, 2, 1]
-    );
+    assert!(!is_provisional(&lab, early) && !is_member(&lab, 0, late));
+    assert!(waits(&lab, "late", VoidCause::InviteUsedUp));
+
+    lab.command(0, |node, now| node.approve("late", now))
+        .unwrap();
+    lab.run(60 * SECOND);
+    assert!(!is_provisional(&lab, late) && lab.connected(late, 2));
 }
 
 #[test]
@@ -186,7 +163,7 @@ fn a_cancellation_in_another_partition_ends_a_provisional_membership() {
         "members must not need an admin for this"
     );
     wake(&mut lab);
-    assert_eq!((lab.view(1).epoch, lab.view(d).epoch), (2, 1));
+    assert!(!is_member(&lab, 0, d) && waits(&lab, "d", VoidCause::InviteCancelled));
 }
 
 #[test]
@@ -237,20 +214,7 @@ fn a_provisional_member_leaves_and_keeps_its_use() {
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Used);
     wake(&mut lab);
     assert!(!is_member(&lab, 0, c) && lab.view(1).epoch == 2);
-}
-
-#[test]
-fn older_nodes_meet_a_provisional_member_only_after_its_confirmation() {
-    let mut lab = Lab::with(&["b", "old"]);
-    lab.machines[2].revisions = range(1, 5);
-    lab.restart(2);
-    lab.run(3 * SECOND);
-    let invite = invite_and_sleep(&mut lab, &any_member());
-    let d = join(&mut lab, &invite, "d");
-    lab.run(30 * SECOND);
-    assert!(lab.connected(d, 1) && lab.peer(2, d).is_none());
-    wake(&mut lab);
-    assert!(lab.connected(d, 2));
+    assert_eq!(state(&lab, 0, &invite), (InviteState::UsedUp, 1));
 }
 
 #[test]
@@ -277,9 +241,11 @@ fn ephemeral_machines_with_a_reusable_invite_leave_only_counts() {
     let runner = join(&mut lab, &invite, "ci");
     wake(&mut lab);
     assert!(!is_provisional(&lab, runner) && lab.view(runner).own.roles.is_ephemeral);
+
+    // Admins count only the machines to which they have given a lease.
     assert_eq!(
         (state(&lab, 0, &invite), held(&lab, 0)),
-        ((InviteState::Open, 7), before + 2)
+        ((InviteState::Open, 4), before)
     );
     assert!(
         !lab.machines[1]

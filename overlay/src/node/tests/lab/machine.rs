@@ -111,6 +111,9 @@ pub(crate) fn params_of(
     Params {
         identity: identity.clone(),
         network: network.clone(),
+        ledger: file(StateFile::Ledger).map_or_else(Default::default, |bytes| {
+            state::decode_ledger(bytes).unwrap()
+        }),
         invites: file(StateFile::Invites).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
         records: file(StateFile::Records).map_or(vec![], |bytes| decode_records(bytes).unwrap()),
         contacts: file(StateFile::Contacts).map_or(vec![], |bytes| state::decode(bytes).unwrap()),

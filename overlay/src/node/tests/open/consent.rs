@@ -1,11 +1,12 @@
 //! A hostile admin takes no addresses, names or ports on the machine of a public member.
 
 use super::{SECOND, garden, list, name};
+use crate::node::tests::authority::invented;
 use crate::node::tests::lab::{Lab, UNIX_S, packet};
 use crate::{DropReason, Exposure, HostNetworks, Identity, RouteRefusal, RouteState};
 use ipnet::IpNet;
 use std::net::IpAddr;
-use wire::record::{AdvertisedRoute, Content};
+use wire::record::AdvertisedRoute;
 use wire::{Admission, Claims};
 
 const ADMIN: usize = 0;
@@ -15,16 +16,16 @@ fn net(text: &str) -> IpNet {
     text.parse().unwrap()
 }
 
-/// Lets the admin sign another credential for a node, and gives it to the member.
-fn reissue(lab: &mut Lab, of: usize, change: impl FnOnce(&mut Claims)) {
+/// Lets the admin sign another credential for the member, as in a renewal.
+fn reissue(lab: &mut Lab, change: impl FnOnce(&mut Claims)) {
     let admin = lab.machines[ADMIN].network().clone();
-    let subject = lab.machines[of].network().chain.clone();
+    let subject = lab.machines[MEMBER].network().chain.clone();
     let mut claims = subject.claims().clone();
     claims.serial += 1;
     change(&mut claims);
     let chain = wire::Chain::of_root(claims, subject.binding(), admin.root.as_ref().unwrap());
     lab.command(MEMBER, |node, now| {
-        node.apply(Content::Reissue { chain }, now)
+        node.with_membership(|membership, context| membership.adopt(chain, context), now);
     });
     lab.run(SECOND);
 }
@@ -98,14 +99,14 @@ fn a_policy_cannot_open_ports_that_the_owner_has_not_exposed() {
 fn an_admin_changes_neither_the_range_nor_the_kind_of_a_membership() {
     let (mut lab, _) = garden();
     let before = lab.machines[MEMBER].node.claims().clone();
-    reissue(&mut lab, MEMBER, |claims| {
+    reissue(&mut lab, |claims| {
         claims.roles.admission = Admission::Invited
     });
-    reissue(&mut lab, MEMBER, |claims| {
+    reissue(&mut lab, |claims| {
         claims.ipv4 = "203.0.113.5/8".parse().unwrap()
     });
     assert_eq!(*lab.machines[MEMBER].node.claims(), before);
-    reissue(&mut lab, MEMBER, |claims| {
+    reissue(&mut lab, |claims| {
         claims.ipv4 = "10.160.0.9/12".parse().unwrap()
     });
     assert_eq!(
@@ -117,19 +118,17 @@ fn an_admin_changes_neither_the_range_nor_the_kind_of_a_membership() {
 #[test]
 fn an_address_outside_the_range_is_not_routed() {
     let (mut lab, _) = garden();
-    reissue(&mut lab, ADMIN, |claims| {
-        claims.ipv4 = "203.0.113.5/24".parse().unwrap()
+    let (node, admission) = invented(&Claims {
+        name: name("eve"),
+        ipv4: "203.0.113.5/24".parse().unwrap(),
+        ..lab.view(ADMIN).own
     });
+    lab.spread(ADMIN, &mut lab.ledger(ADMIN), admission);
+
+    let member = &lab.machines[MEMBER];
     let address: IpAddr = "203.0.113.5".parse().unwrap();
-    assert!(
-        lab.machines[MEMBER]
-            .node
-            .membership
-            .members()
-            .owners()
-            .any(|(it, _)| it == address.into())
-    );
-    assert_eq!(lab.machines[MEMBER].tables.routes.next(address), None);
+    assert!(member.node.members().credentials(&node).is_some());
+    assert_eq!(member.tables.routes.next(address), None);
 }
 
 #[test]

@@ -1,0 +1,156 @@
+//! `revoke`: removes machines, and names or cancels the invites with which they could return.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use api::{InviteSummary, RevokeReply};
+use clap::Args;
+use cmdline::{Context, Failure};
+
+use super::root_key::Lender;
+use super::{invite, question, text, value};
+
+/// Remove machines or guests from the network
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  \
+    hopmesh revoke laptop\n  \
+    hopmesh revoke runner-1 runner-2 phone --cancel-invites\n\n\
+    `hopmesh invite --replace NODE` gives the name and addresses of a revoked machine to a new \
+    one. `hopmesh approve NODE` lifts a revocation. Revoking an admin needs the root key.")]
+pub(super) struct Revoke {
+    /// Name, mesh address or ID prefix of each node or guest
+    #[arg(value_name = "MACHINE", value_parser = value::node, required = true)]
+    machines: Vec<String>,
+    /// Also cancel the open invites with which the machines could join again
+    #[arg(long)]
+    cancel_invites: bool,
+    /// Do not ask first
+    #[arg(long, short = 'y')]
+    yes: bool,
+}
+
+impl Revoke {
+    pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+        let mut lender = Lender::reach(context)?;
+        if !self.yes && question::can_ask() {
+            self.ask(&mut lender, err)?;
+        }
+
+        // A daemon of version 0.2 can only revoke one machine.
+        let machines = match &self.machines[..] {
+            [node] if !self.cancel_invites => vec![lender.call(err, async |client| {
+                let request = api::RevokeRequest { node: node.clone() };
+                client.membership().revoke(request).await
+            })?],
+            _ => revoke_all(&self.request(), &mut lender, err)?,
+        };
+
+        let lines = lines(&machines, context);
+        match &machines[..] {
+            [only] if self.machines.len() == 1 => context.print_ok(only, &lines),
+            _ => context.print_ok(&api::RevokeMachinesReply { machines }, &lines),
+        }
+    }
+
+    fn request(&self) -> api::RevokeMachinesRequest {
+        api::RevokeMachinesRequest {
+            machines: self.machines.clone(),
+            cancel_invites: self.cancel_invites,
+            is_dry_run: false,
+        }
+    }
+
+    /// Shows what the command would do, and fails unless the user agrees.
+    fn ask(&self, lender: &mut Lender, err: &mut dyn Write) -> Result<(), Failure> {
+        let dry_run = api::RevokeMachinesRequest {
+            is_dry_run: true,
+            ..self.request()
+        };
+        let machines = revoke_all(&dry_run, lender, err)?;
+
+        if !question::confirm(&question_about(&machines, self.cancel_invites), err)? {
+            return Err(Failure::Failed("nothing was changed".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+fn revoke_all(
+    request: &api::RevokeMachinesRequest,
+    lender: &mut Lender,
+    err: &mut dyn Write,
+) -> Result<Vec<RevokeReply>, Failure> {
+    let reply = lender.call(err, async |client| {
+        client.membership().revoke_machines(request.clone()).await
+    })?;
+    Ok(reply.machines)
+}
+
+/// Example: `Revoke laptop (id a0a1a2a3a4), and cancel the invite k3vq7dma?`
+fn question_about(machines: &[RevokeReply], cancels_invites: bool) -> String {
+    let describe = |machine: &RevokeReply| match machine.host.as_str() {
+        "" => format!("{} (id {})", machine.node, text::short_id(&machine.id)),
+        host => format!("{} (a guest of {host})", machine.node),
+    };
+    let names = Vec::from_iter(machines.iter().map(describe)).join(", ");
+
+    let invites = invite_ids(machines.iter().flat_map(|machine| &machine.open_invites));
+    let noun = if invites.len() == 1 {
+        "invite"
+    } else {
+        "invites"
+    };
+    if cancels_invites && !invites.is_empty() {
+        format!(
+            "Revoke {names}, and cancel the {noun} {}?",
+            invites.join(", ")
+        )
+    } else {
+        format!("Revoke {names}?")
+    }
+}
+
+fn lines(machines: &[RevokeReply], context: &Context<'_>) -> Vec<String> {
+    let mut lines: Vec<String> = machines.iter().map(result).collect();
+
+    let cancelled = machines.iter().flat_map(|it| &it.cancelled_invites);
+    for id in invite_ids(cancelled) {
+        lines.push(format!("cancelled invite {id}"));
+    }
+
+    let mut warnings: Vec<String> = vec![];
+    for id in invite_ids(machines.iter().flat_map(|it| &it.open_invites)) {
+        let has_it = |machine: &&RevokeReply| invite_ids(&machine.open_invites).contains(&id);
+        let names = machines.iter().filter(has_it).map(|it| it.node.as_str());
+        let names = Vec::from_iter(names).join(", ");
+        let cancel = context.command_line(&format!("invite cancel {id}"));
+        warnings.push(format!(
+            "{names} can join again with the open invite {id}: `{cancel}` prevents that"
+        ));
+    }
+    for warning in machines.iter().flat_map(|machine| &machine.warnings) {
+        if !warnings.contains(warning) {
+            warnings.push(warning.clone());
+        }
+    }
+
+    lines.extend(text::warnings(&warnings));
+    lines
+}
+
+fn result(machine: &RevokeReply) -> String {
+    let RevokeReply { node, id, host, .. } = machine;
+    if !host.is_empty() {
+        format!("removed {node}, a guest of {host}")
+    } else if machine.keeps_key {
+        format!("revoked {node} (id {id})")
+    } else {
+        format!("revoked {node} (id {id}); rotating the network key")
+    }
+}
+
+/// The short IDs of these invites, in order and without repetitions.
+fn invite_ids<'a>(invites: impl IntoIterator<Item = &'a InviteSummary>) -> Vec<String> {
+    let ids = invites.into_iter().map(|it| invite::short_id(&it.id));
+    Vec::from_iter(BTreeSet::from_iter(ids))
+}

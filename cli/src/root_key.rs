@@ -1,0 +1,176 @@
+//! Lends a root key that lives on paper to the daemon, for one call at a time.
+//!
+//! With `--root-key`, the key is lent before the call. At a terminal, the user is asked for it after
+//! the daemon has refused the call without it. The key is never written anywhere.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use api::Client;
+use cmdline::input::ask_line;
+use cmdline::{Context, Failure};
+use tonic::{Response, Status};
+use wire::RecoveryKey;
+use zeroize::Zeroizing;
+
+use super::client::Daemon;
+use super::question;
+
+/// Maximum size of a file with the key, in bytes. Three shares are shorter, even with spaces.
+const FILE_LENGTH_MAX: u64 = 4096;
+/// Timeout for ending a loan. If that fails, the daemon forgets the key within a minute.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// One complete key or two shares, as one line each. Empty if the user has entered nothing.
+pub(super) type KeyLines = Zeroizing<Vec<String>>;
+
+/// Like [`client::call`](super::client::call), for a request that may need the root key.
+pub(super) fn call<R>(
+    context: &Context<'_>,
+    err: &mut dyn Write,
+    request: impl AsyncFn(&Client) -> Result<Response<R>, Status>,
+) -> Result<R, Failure> {
+    Lender::reach(context)?.call(err, request)
+}
+
+/// A connection to the daemon for requests that may need the root key. It reads the key only once.
+pub(super) struct Lender {
+    pub(super) daemon: Daemon,
+    key: KeyLines,
+}
+
+impl Lender {
+    /// Connects to the daemon, and reads the file of `--root-key`.
+    pub(super) fn reach(context: &Context<'_>) -> Result<Self, Failure> {
+        let daemon = Daemon::reach(context)?;
+        let key = read_option(context)?.unwrap_or_default();
+        Ok(Self { daemon, key })
+    }
+
+    /// Sends one request, and waits for the response. If it needs the root key, asks for that.
+    pub(super) fn call<R>(
+        &mut self,
+        err: &mut dyn Write,
+        request: impl AsyncFn(&Client) -> Result<Response<R>, Status>,
+    ) -> Result<R, Failure> {
+        if !self.has_key() {
+            let refusal = match self.daemon.call(&request) {
+                Err(error) if error.metadata().contains_key(api::NEEDS_ROOT_KEY) => error,
+                answer => return Ok(answer?),
+            };
+            if !self.ask(err)? {
+                return Err(refusal.into());
+            }
+        }
+        self.lend(|daemon| Ok(daemon.call(&request)?))
+    }
+
+    /// Whether the user has given the key.
+    pub(super) fn has_key(&self) -> bool {
+        !self.key.is_empty()
+    }
+
+    /// Uses a key that the user has entered elsewhere.
+    pub(super) fn set_key(&mut self, key: KeyLines) {
+        self.key = key;
+    }
+
+    /// Asks for the key if there is a terminal. Returns whether the user has entered it.
+    pub(super) fn ask(&mut self, err: &mut dyn Write) -> Result<bool, Failure> {
+        if !question::can_ask() {
+            return Ok(false);
+        }
+        // A user who may not lend the key learns that before typing it.
+        self.end_loan()?;
+
+        writeln!(
+            err,
+            "This needs the network's root key, which this machine does not have. It will not be \
+             stored."
+        )?;
+        let first = ask_line("Root key, or one of two shares (empty: cancel)", err)?;
+        if !first.trim().is_empty() {
+            self.key = complete(&first, err)?;
+        }
+        Ok(self.has_key())
+    }
+
+    /// Runs `work` while the daemon has the key.
+    pub(super) fn lend<T>(
+        &self,
+        work: impl FnOnce(&Daemon) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let request = api::LendRootKeyRequest {
+            lines: self.key.to_vec(),
+        };
+        self.daemon
+            .call(async |client| client.membership().lend_root_key(request).await)?;
+
+        let result = work(&self.daemon);
+        let _expires_anyway = self.end_loan();
+        result
+    }
+
+    fn end_loan(&self) -> Result<api::ReturnRootKeyReply, Status> {
+        let request = api::ReturnRootKeyRequest {};
+        self.daemon.call_within(RETURN_TIMEOUT, async |client| {
+            client.membership().return_root_key(request).await
+        })
+    }
+}
+
+/// Checks the first line of a key. If it is a share, reads the second one from standard input.
+pub(super) fn complete(first: &str, err: &mut dyn Write) -> Result<KeyLines, Failure> {
+    let key = parse(first)?;
+    let mut lines = Zeroizing::new(vec![first.to_owned()]);
+    if let Some(holder) = key.holder() {
+        let second = ask_line(&format!("This is the share of {holder}. Second share"), err)?;
+        if !second.trim().is_empty() {
+            lines.push(second.to_string());
+        }
+    }
+    Ok(lines)
+}
+
+/// The key in the file of `--root-key`; `None` without that option.
+pub(super) fn read_option(context: &Context<'_>) -> Result<Option<KeyLines>, Failure> {
+    context.global.root_key.as_deref().map(read).transpose()
+}
+
+fn read(path: &Path) -> Result<KeyLines, Failure> {
+    let mut text = Zeroizing::new(String::new());
+    let mut read_from =
+        |source: &mut dyn Read| source.take(FILE_LENGTH_MAX).read_to_string(&mut text);
+    let read = if path == Path::new("-") {
+        read_from(&mut io::stdin())
+    } else {
+        File::open(path).and_then(|mut file| read_from(&mut file))
+    };
+
+    // The message omits the path, which may be the key itself by mistake.
+    read.map_err(|error| Failure::Failed(format!("cannot read the file of --root-key: {error}")))?;
+    split(&text)
+}
+
+/// Finds the key or its shares in a text. A whole key may be wrapped, but each share needs one line.
+fn split(text: &str) -> Result<KeyLines, Failure> {
+    if parse(text).is_ok() {
+        return Ok(Zeroizing::new(vec![text.to_owned()]));
+    }
+
+    let lines = text.lines().filter(|line| !line.trim().is_empty());
+    let lines = Zeroizing::new(lines.map(str::to_owned).collect::<Vec<_>>());
+    if lines.is_empty() {
+        let message = "the file of --root-key is empty: it must contain the key, or two shares";
+        return Err(Failure::Failed(message.to_owned()));
+    }
+    lines.iter().try_for_each(|line| parse(line).map(drop))?;
+    Ok(lines)
+}
+
+fn parse(text: &str) -> Result<RecoveryKey, Failure> {
+    text.parse::<RecoveryKey>()
+        .map_err(|error| Failure::Failed(error.to_string()))
+}

@@ -1,0 +1,162 @@
+//! Tests of `revoke`, `approve`, `dismiss` and single tags, and of a root key that lives on paper.
+
+use std::fs;
+use std::sync::mpsc::{self, Receiver, Sender};
+
+use tonic::Status;
+use wire::RecoveryKey;
+
+use super::{FakeDaemon, assert_sends};
+
+fn texts(texts: &[&str]) -> Vec<String> {
+    texts.iter().map(ToString::to_string).collect()
+}
+
+/// A method that records its name, and then gives this answer.
+fn recorded<R, A: Clone>(
+    calls: &Sender<&'static str>,
+    name: &'static str,
+    answer: Result<A, Status>,
+) -> impl FnMut(R) -> Result<A, Status> + use<R, A> {
+    let calls = calls.clone();
+    move |_| {
+        calls.send(name).unwrap();
+        answer.clone()
+    }
+}
+
+/// A daemon that borrows the root key and answers `promote` in this way, and the calls to it.
+fn borrower(promoted: Result<api::RoleReply, Status>) -> (FakeDaemon, Receiver<&'static str>) {
+    let (calls, received) = mpsc::channel();
+    let lent = Ok(api::LendRootKeyReply {});
+    let returned = Ok(api::ReturnRootKeyReply {});
+    let daemon = FakeDaemon::new()
+        .on::<api::LendRootKeyRequest, _>(recorded(&calls, "lend", lent))
+        .on::<api::PromoteRequest, _>(recorded(&calls, "promote", promoted))
+        .on::<api::ReturnRootKeyRequest, _>(recorded(&calls, "return", returned));
+    (daemon, received)
+}
+
+fn key_file(daemon: &FakeDaemon, content: &str) -> String {
+    let path = daemon.directory().join("root.key");
+    fs::write(&path, content).unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+#[test]
+fn arguments_reach_the_daemon() {
+    let revoke = api::RevokeMachinesRequest {
+        machines: texts(&["b", "c"]),
+        cancel_invites: true,
+        is_dry_run: false,
+    };
+    assert_sends::<_, api::RevokeMachinesReply>(&["revoke", "b", "c", "--cancel-invites"], revoke);
+
+    let node = "b".to_owned();
+    assert_sends::<_, api::ApproveReply>(&["approve", "b"], api::ApproveRequest { node });
+    let entry = api::ApproveEntryRequest {
+        entry: "k3vq".to_owned(),
+    };
+    assert_sends::<_, api::ApproveEntryReply>(&["approve", "--entry", "k3vq"], entry);
+
+    let dismiss = api::DismissRequest {
+        entries: texts(&["k3vq", "a0a1"]),
+        all: false,
+    };
+    assert_sends::<_, api::DismissReply>(&["dismiss", "k3vq", "a0a1"], dismiss);
+
+    let tags = api::ChangeTagsRequest {
+        machine: "b".to_owned(),
+        add: texts(&["db", "eu"]),
+        remove: texts(&["web"]),
+    };
+    let words = ["tag", "b", "--add", "db", "--add", "eu", "--remove", "web"];
+    assert_sends::<_, api::TagReply>(&words, tags);
+}
+
+#[test]
+fn a_revocation_names_each_open_invite_and_each_warning_once() {
+    let invite = api::InviteSummary {
+        id: "k3vq7dmaaaaaaaaaaaaaaaaaaa".to_owned(),
+        ..<_>::default()
+    };
+    let daemon = FakeDaemon::new().on(move |request: api::RevokeMachinesRequest| {
+        let revoked = |node: String| api::RevokeReply {
+            id: format!("{node}0"),
+            node,
+            keeps_key: true,
+            warnings: texts(&["upgrade d"]),
+            open_invites: vec![invite.clone()],
+            ..<_>::default()
+        };
+        let machines = request.machines.into_iter().map(revoked).collect();
+        Ok(api::RevokeMachinesReply { machines })
+    });
+
+    let out = daemon.run(&["revoke", "b", "c"]).out;
+
+    let [first, second, invite, warning] = Vec::from_iter(out.lines())[..] else {
+        panic!("{out}");
+    };
+    assert_eq!([first, second], ["revoked b (id b0)", "revoked c (id c0)"]);
+    assert!(invite.starts_with("Warning: b, c can join again"), "{out}");
+    assert!(invite.contains(" invite cancel k3vq7dma`"), "{out}");
+    assert_eq!(warning, "Warning: upgrade d");
+}
+
+#[test]
+fn a_root_key_is_lent_for_one_call_and_returned_even_after_a_failure() {
+    let key = RecoveryKey::whole(&[7; 32].into()).to_line();
+    let refused = Err(Status::not_found("no such node"));
+    for (answer, code) in [(Ok(api::RoleReply::default()), 0), (refused, 1)] {
+        let (daemon, calls) = borrower(answer);
+        let file = key_file(&daemon, &format!("{}\n", *key));
+
+        let done = daemon.run(&["promote", "b", "--root-key", &file]);
+
+        assert_eq!(done.code, code, "{done:?}");
+        assert_eq!(
+            Vec::from_iter(calls.try_iter()),
+            ["lend", "promote", "return"]
+        );
+    }
+}
+
+#[test]
+fn a_file_without_a_root_key_reaches_no_daemon() {
+    let (daemon, calls) = borrower(Ok(api::RoleReply::default()));
+    for content in ["", "a secret of another kind"] {
+        let file = key_file(&daemon, content);
+
+        let done = daemon.run(&["promote", "b", "--root-key", &file]);
+
+        assert!(
+            done.code == 1 && !done.err.contains("another kind"),
+            "{done:?}"
+        );
+    }
+    assert_eq!(calls.try_iter().count(), 0);
+}
+
+#[test]
+fn the_root_key_is_printed_before_it_is_erased() {
+    let created = api::CreateRecoveryKeyReply {
+        keys: vec![api::RecoveryKey {
+            line: "the-key".to_owned(),
+            holder: None,
+        }],
+    };
+    let (calls, received) = mpsc::channel();
+    let failed = Err::<(), _>(Status::internal("the disk has failed"));
+    let daemon = FakeDaemon::new()
+        .on::<api::CreateRecoveryKeyRequest, _>(recorded(&calls, "create", Ok(created)))
+        .on::<api::EraseRootKeyRequest, _>(recorded(&calls, "erase", failed));
+
+    let done = daemon.run(&["recovery", "create", "--erase"]);
+
+    assert_eq!(Vec::from_iter(received.try_iter()), ["create", "erase"]);
+    assert!(
+        done.code == 1 && done.out.contains("\nthe-key\n"),
+        "{done:?}"
+    );
+}

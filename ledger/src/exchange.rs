@@ -1,0 +1,423 @@
+//! The exchange of entries with peers.
+//!
+//! ```text
+//! a new entry ─▶ pushed to all peers
+//! Status ◀─▶ Status       equal digests: done
+//! Want ─▶ Entries         the peer's log, parents first, without what we have
+//! Fetch ─▶ Entries        refused ancestors of an admin's entry, children first
+//! ```
+//!
+//! Each node reads each peer's log once. The exchange therefore ends even if two nodes store
+//! different void entries, and then sends nothing.
+
+mod orphans;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use minicbor::bytes::ByteVec;
+use wire::ledger::{ENTRY_LENGTH_MAX, HAVE_MAX, LedgerMessage, LogPosition, Status};
+use wire::secret::sha256;
+use wire::{EntryId, NodeId};
+
+use self::orphans::Orphans;
+use crate::graph::Position;
+use crate::limits::{ANSWER_PARTS_MAX, ORPHANS_MAX, RETRY, RETRY_MAX};
+use crate::{Entry, Ledger, Refusal};
+
+/// Bytes that CBOR adds to an entry in a list.
+const ENTRY_OVERHEAD: usize = 3;
+
+/// The state of the exchange with all connected peers.
+pub struct Exchange {
+    run: u32,
+    peers: BTreeMap<NodeId, Peer>,
+    outputs: VecDeque<(NodeId, LedgerMessage)>,
+}
+
+#[derive(Default)]
+struct Peer {
+    /// The end of its log, as last reported.
+    end: Option<LogPosition>,
+    /// How far we have read its log.
+    read: u32,
+    /// How far it has read ours; `None` until it has told us.
+    acknowledged: Option<u32>,
+    /// Whether we wait for the answer to a request.
+    is_asked: bool,
+    /// When to look for unfinished work, and the pause after that.
+    retry: Option<(Instant, Duration)>,
+    orphans: Orphans,
+}
+
+impl Exchange {
+    /// `run` is a random number.
+    #[must_use]
+    pub fn new(run: u32) -> Self {
+        Self {
+            run,
+            peers: BTreeMap::new(),
+            outputs: VecDeque::new(),
+        }
+    }
+
+    /// Begins the exchange with a peer that has connected.
+    pub fn handle_connected(&mut self, node: NodeId, now: Instant) {
+        let peer = self.peers.entry(node).or_default();
+        peer.acknowledged = None;
+        peer.retry = Some((now, RETRY));
+    }
+
+    /// Forgets a peer.
+    pub fn handle_disconnected(&mut self, node: &NodeId) {
+        self.peers.remove(node);
+    }
+
+    /// Sends new entries to all peers except the one that they came from.
+    pub fn push(&mut self, entries: &[Entry], from: Option<NodeId>, now: Instant) {
+        if entries.is_empty() {
+            return;
+        }
+
+        // Peers read a longer run of entries from the log.
+        let parts = pack(entries.iter().map(|entry| (0, entry)));
+        let others = self.peers.keys().filter(|node| Some(**node) != from);
+        for node in others {
+            for (_, entries) in parts.iter().cloned() {
+                let message = LedgerMessage::Entries {
+                    entries,
+                    is_last: false,
+                    span: None,
+                };
+                self.outputs.push_back((*node, message));
+            }
+        }
+        self.retry_all(now);
+    }
+
+    /// Reads the logs of all peers again, because entries that we refused may be wanted now.
+    pub fn rewind(&mut self, now: Instant) {
+        self.peers.values_mut().for_each(|peer| peer.read = 0);
+        self.retry_all(now);
+    }
+
+    fn retry_all(&mut self, now: Instant) {
+        self.peers.values_mut().for_each(|it| it.retry_soon(now));
+    }
+
+    /// Handles a message of a peer. Returns false if it was invalid.
+    pub fn handle_message(
+        &mut self,
+        node: NodeId,
+        message: LedgerMessage,
+        ledger: &mut Ledger,
+        now: Instant,
+    ) -> bool {
+        self.peers.entry(node).or_default().retry_soon(now);
+        match message {
+            LedgerMessage::Status(status) => self.handle_status(node, status, ledger),
+            LedgerMessage::Want { have, .. } if have.len() > HAVE_MAX => return false,
+            LedgerMessage::Want { from, have } => self.handle_want(node, from, &have, ledger),
+            LedgerMessage::Fetch { id } => self.handle_fetch(node, id, ledger),
+            LedgerMessage::Entries {
+                entries,
+                is_last,
+                span,
+            } => {
+                let Some(stored) = self.store(node, &entries, ledger) else {
+                    return false;
+                };
+                if span.is_none() {
+                    self.push(&stored, Some(node), now);
+                } else if !stored.is_empty() {
+                    self.retry_all(now);
+                }
+                self.handle_part(node, span, is_last, ledger, now);
+            }
+        }
+        true
+    }
+
+    fn handle_status(&mut self, node: NodeId, status: Status, ledger: &Ledger) {
+        let peer = self.peers.entry(node).or_default();
+        if peer.end.is_none_or(|end| end.run != status.end.run) {
+            // A restored peer may no longer have the ancestors of what it has sent before.
+            *peer = Peer {
+                retry: peer.retry,
+                ..Peer::default()
+            };
+        }
+
+        let length = peer.end.map_or(0, |end| end.length).max(status.end.length);
+        peer.end = Some(LogPosition {
+            length,
+            ..status.end
+        });
+        let read = status.read.filter(|read| read.run == self.run);
+        peer.acknowledged = peer.acknowledged.max(Some(read.map_or(0, |it| it.length)));
+        if status.digest == digest(ledger) {
+            peer.read = peer.read.max(status.end.length);
+            peer.acknowledged = Some(ledger.len());
+        }
+
+        if status.is_request {
+            self.send_status(node, false, ledger);
+        }
+        self.ask(node, ledger);
+    }
+
+    fn handle_want(&mut self, node: NodeId, from: u32, have: &[EntryId], ledger: &Ledger) {
+        if ledger.has_unsaved() {
+            return;
+        }
+        let graph = ledger.graph();
+        let known = graph.past_of(&graph.positions_of(have));
+        let unread = (from.saturating_add(1)..=graph.len()).map(Position);
+        let missing = unread.filter(|it| !graph.contains(&known, *it));
+
+        let mut parts = pack(missing.map(|it| (it.0, graph.entry(it))));
+        if parts.len() < ANSWER_PARTS_MAX {
+            // The peer has the rest of the log.
+            let entries = parts.pop().map(|(_, entries)| entries).unwrap_or_default();
+            parts.push((graph.len(), entries));
+        }
+
+        let count = parts.len();
+        let mut start = from;
+        for (index, (end, entries)) in parts.into_iter().enumerate() {
+            let message = LedgerMessage::Entries {
+                entries,
+                is_last: index + 1 == count,
+                span: Some((start, end)),
+            };
+            self.outputs.push_back((node, message));
+            start = end;
+        }
+    }
+
+    fn handle_fetch(&mut self, node: NodeId, id: EntryId, ledger: &Ledger) {
+        let graph = ledger.graph();
+        let Some(last) = graph.position(&id).filter(|_| !ledger.has_unsaved()) else {
+            return;
+        };
+        let earlier = (1..=last.0).rev().map(Position);
+        let ancestors = earlier.filter(|it| graph.is_within(*it, &[last]));
+
+        let parts = pack(ancestors.map(|it| (it.0, graph.entry(it))));
+        let count = parts.len();
+        for (index, (_, entries)) in parts.into_iter().enumerate() {
+            let message = LedgerMessage::Entries {
+                entries,
+                is_last: index + 1 == count,
+                span: None,
+            };
+            self.outputs.push_back((node, message));
+        }
+    }
+
+    /// Stores what it can of some entries, and returns the new ones. `None` if one is invalid.
+    fn store(
+        &mut self,
+        node: NodeId,
+        entries: &[ByteVec],
+        ledger: &mut Ledger,
+    ) -> Option<Vec<Entry>> {
+        // Most entries arrive more than once, and signatures are the expensive part.
+        let network = ledger.scope().network();
+        let mut unknown = vec![];
+        for bytes in entries {
+            let entry = Entry::parse_unverified(bytes, &network).ok()?;
+            if !ledger.contains(&entry.id()) {
+                unknown.push(entry.verified().ok()?);
+            }
+        }
+
+        let mut stored = vec![];
+        let orphans = &mut self.peers.entry(node).or_default().orphans;
+        for entry in unknown {
+            match ledger.insert(entry.clone()) {
+                Ok(()) => stored.push(entry),
+                Err(Refusal::Orphan | Refusal::Unwanted) => orphans.offer(entry, ledger),
+                Err(Refusal::Known) => {}
+            }
+        }
+        self.limit_orphans();
+        Some(stored)
+    }
+
+    /// Drops the orphans of the peer that has the most, if there are too many.
+    fn limit_orphans(&mut self) {
+        let total: usize = self.peers.values().map(|peer| peer.orphans.len()).sum();
+        if total > ORPHANS_MAX
+            && let Some(peer) = self.peers.values_mut().max_by_key(|it| it.orphans.len())
+        {
+            peer.orphans = Orphans::default();
+        }
+    }
+
+    /// Notes a part of an answer, and continues after the last one.
+    fn handle_part(
+        &mut self,
+        node: NodeId,
+        span: Option<(u32, u32)>,
+        is_last: bool,
+        ledger: &mut Ledger,
+        now: Instant,
+    ) {
+        let peer = self.peers.entry(node).or_default();
+        if let Some((start, end)) = span
+            && start <= peer.read
+        {
+            peer.read = peer.read.max(end);
+        }
+
+        if peer.orphans.adopt(ledger) {
+            // The log may contain entries of admins that only these have promoted.
+            self.rewind(now);
+        }
+        let peer = self.peers.entry(node).or_default();
+        if is_last && std::mem::take(&mut peer.is_asked) {
+            peer.retry = Some((now + RETRY, RETRY));
+            if !self.ask(node, ledger) {
+                self.send_status(node, false, ledger);
+            }
+        }
+    }
+
+    /// Requests what we lack from a peer. Returns whether we wait for an answer.
+    fn ask(&mut self, node: NodeId, ledger: &Ledger) -> bool {
+        let peer = self.peers.entry(node).or_default();
+        if peer.is_asked {
+            return true;
+        }
+
+        let request = if peer.end.is_some_and(|end| peer.read < end.length) {
+            LedgerMessage::Want {
+                from: peer.read,
+                have: landmarks(ledger),
+            }
+        } else if let Some(id) = peer.orphans.missing() {
+            LedgerMessage::Fetch { id }
+        } else {
+            return false;
+        };
+        peer.is_asked = true;
+        self.outputs.push_back((node, request));
+        true
+    }
+
+    fn send_status(&mut self, node: NodeId, is_request: bool, ledger: &Ledger) {
+        if ledger.has_unsaved() {
+            return;
+        }
+        let peer = self.peers.entry(node).or_default();
+        let status = Status {
+            end: LogPosition {
+                run: self.run,
+                length: ledger.len(),
+            },
+            digest: digest(ledger),
+            is_request,
+            read: peer.end.map(|end| LogPosition {
+                length: peer.read,
+                ..end
+            }),
+        };
+        self.outputs
+            .push_back((node, LedgerMessage::Status(status)));
+    }
+
+    /// Repeats what is unanswered. It may be called at any time.
+    pub fn handle_timeout(&mut self, ledger: &Ledger, now: Instant) {
+        let is_due = |peer: &Peer| peer.retry.is_some_and(|(at, _)| now >= at);
+        let due = self.peers.iter().filter(|(_, peer)| is_due(peer));
+        for node in due.map(|(node, _)| *node).collect::<Vec<_>>() {
+            let peer = self.peers.entry(node).or_default();
+            let pause = peer.retry.take().map_or(RETRY, |(_, pause)| pause);
+            let is_behind = peer.acknowledged < Some(ledger.len());
+            peer.is_asked = false;
+
+            // A peer that has restarted may have a shorter log, which only its status shows.
+            if self.ask(node, ledger) || is_behind {
+                self.send_status(node, true, ledger);
+                let peer = self.peers.entry(node).or_default();
+                peer.retry = Some((now + pause, (pause * 2).min(RETRY_MAX)));
+            }
+        }
+    }
+
+    /// When to call [`Exchange::handle_timeout`].
+    #[must_use]
+    pub fn deadline(&self) -> Option<Instant> {
+        let retries = self.peers.values().filter_map(|peer| peer.retry);
+        retries.map(|(at, _)| at).min()
+    }
+
+    /// Returns the next message to send. Call it after each input, until there is none.
+    pub fn poll_output(&mut self) -> Option<(NodeId, LedgerMessage)> {
+        self.outputs.pop_front()
+    }
+
+    /// The peers whose whole log we have read.
+    pub fn caught_up_with(&self) -> impl Iterator<Item = NodeId> {
+        let is_read = |peer: &Peer| {
+            peer.end.is_some_and(|end| peer.read >= end.length) && peer.orphans.len() == 0
+        };
+        let peers = self.peers.iter().filter(move |(_, peer)| is_read(peer));
+        peers.map(|(node, _)| *node)
+    }
+}
+
+impl Peer {
+    fn retry_soon(&mut self, now: Instant) {
+        if self.retry.is_none_or(|(at, _)| at > now + RETRY) {
+            self.retry = Some((now + RETRY, RETRY));
+        }
+    }
+}
+
+fn digest(ledger: &Ledger) -> [u8; 16] {
+    let heads: Vec<&[u8]> = ledger.graph().heads().iter().map(|it| &it.0[..]).collect();
+    sha256(&heads)
+}
+
+/// Entries from which a peer can tell most of what we have: the latest heads, and earlier entries
+/// at growing distances.
+fn landmarks(ledger: &Ledger) -> Vec<EntryId> {
+    let graph = ledger.graph();
+    let distances = std::iter::successors(Some(1_u32), |distance| distance.checked_mul(3));
+    let earlier = distances.map_while(|distance| graph.len().checked_sub(distance));
+    let earlier: Vec<Position> = earlier.filter(|it| *it > 0).map(Position).collect();
+
+    let heads = graph.heads().iter().filter_map(|id| graph.position(id));
+    let mut heads: Vec<Position> = heads.collect();
+    heads.sort_unstable();
+
+    let all = earlier.into_iter().chain(heads.into_iter().rev());
+    all.take(HAVE_MAX).map(|it| graph.id(it)).collect()
+}
+
+/// Fills up to [`ANSWER_PARTS_MAX`] datagrams with the first of some numbered entries. Each part
+/// has the number of its last entry.
+fn pack<'a>(entries: impl Iterator<Item = (u32, &'a Entry)>) -> Vec<(u32, Vec<ByteVec>)> {
+    let mut parts: Vec<(u32, Vec<ByteVec>)> = vec![];
+    let mut room = 0;
+    for (number, entry) in entries {
+        let bytes = entry.encode();
+        let length = bytes.len() + ENTRY_OVERHEAD;
+        if length > room {
+            if parts.len() == ANSWER_PARTS_MAX {
+                break;
+            }
+            parts.push((number, vec![]));
+            room = ENTRY_LENGTH_MAX + ENTRY_OVERHEAD;
+        }
+
+        room -= length;
+        if let Some((last, part)) = parts.last_mut() {
+            *last = number;
+            part.push(bytes);
+        }
+    }
+    parts
+}

@@ -1,0 +1,420 @@
+//! One node's ledger: its entries, their verdict, and its holds.
+
+mod holds;
+mod storing;
+mod writing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use minicbor::bytes::ByteVec;
+use minicbor::{Decode, Encode};
+use wire::policy::PolicyVersion;
+use wire::{Chain, EntryId, InviteId, Name, NetworkId, NodeId};
+
+pub use self::storing::Refusal;
+use self::storing::Usage;
+pub use self::writing::WriteError;
+use crate::graph::{Graph, Position};
+use crate::verdict::Judge;
+use crate::{
+    Admission, Decision, Entry, Inherited, Invite, Machine, NetworkKey, Office, Reason, Setback,
+    Statement, Verdict,
+};
+
+/// What is fixed when a network is created.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Scope {
+    /// The public half of the root key.
+    pub root: [u8; 32],
+    /// The IPv4 range.
+    pub range: Ipv4Net,
+    /// The parts of the range that are kept for public members.
+    pub pools: Vec<Ipv4Net>,
+}
+
+impl Scope {
+    /// The network's id.
+    #[must_use]
+    pub fn network(&self) -> NetworkId {
+        NetworkId::of_root(&self.root)
+    }
+
+    /// The root key as the signer of entries.
+    #[must_use]
+    pub fn root_id(&self) -> NodeId {
+        NodeId(self.root)
+    }
+
+    pub(crate) fn is_host(&self, address: Ipv4Addr) -> bool {
+        let ends = [self.range.network(), self.range.broadcast()];
+        self.range.contains(&address) && !ends.contains(&address)
+    }
+
+    /// All addresses for invited members, beginning at one that depends on a machine's id.
+    pub(crate) fn addresses_from(&self, id: NodeId) -> impl Iterator<Item = Ipv4Addr> {
+        let mask = self.range.hostmask().to_bits();
+        let first = u32::from_be_bytes([id.0[0], id.0[1], id.0[2], id.0[3]]);
+        (0..=mask)
+            .map(move |step| self.range.network() | Ipv4Addr::from(first.wrapping_add(step) & mask))
+            .filter(|it| self.is_host(*it) && !self.pools.iter().any(|pool| pool.contains(it)))
+    }
+}
+
+/// The parts of the verdict and of the holds that may have changed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// The nodes whose membership or claims may differ.
+    pub nodes: BTreeSet<NodeId>,
+    /// Who is an admin.
+    pub offices: bool,
+    /// The invites.
+    pub invites: bool,
+    /// The removed guests.
+    pub guests: bool,
+    /// The versions of the policy.
+    pub versions: bool,
+    /// See [`Ledger::network_key`].
+    pub network_key: bool,
+    /// See [`Ledger::setbacks`].
+    pub setbacks: bool,
+}
+
+/// A ledger on disk. Its entries are not verified again.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct StoredLedger {
+    /// The entries, parents first.
+    #[n(0)]
+    pub entries: Vec<ByteVec>,
+    /// The removals that this node has applied, and that have become void.
+    #[n(1)]
+    pub voided: Vec<EntryId>,
+}
+
+/// An entry that ends a statement.
+#[derive(Debug, Clone, Copy)]
+pub struct Decided<'a> {
+    /// The entry.
+    pub entry: &'a Entry,
+    /// The statement; `None` if a later version has written it.
+    pub statement: Option<&'a Statement>,
+    /// Why it is void; `None` if it is valid.
+    pub void: Option<Reason>,
+}
+
+/// The entries that a node holds, and what follows from them.
+#[derive(Clone)]
+pub struct Ledger {
+    pub(crate) judge: Judge,
+    assumed: Vec<Inherited>,
+    usage: BTreeMap<NodeId, Usage>,
+    /// The bytes of all entries.
+    size: usize,
+    /// The void removals that stay in force here.
+    holds: holds::Holds,
+    /// Our own entries that are not on disk yet. No other node may see them.
+    unsaved: Vec<Position>,
+}
+
+impl Ledger {
+    /// An empty ledger.
+    #[must_use]
+    pub fn new(scope: Scope) -> Self {
+        Self {
+            judge: Judge::new(scope),
+            assumed: vec![],
+            usage: BTreeMap::new(),
+            size: 0,
+            holds: holds::Holds::default(),
+            unsaved: vec![],
+        }
+    }
+
+    /// Reads a stored ledger, and judges it from scratch. Skips what is malformed.
+    #[must_use]
+    pub fn restore(scope: Scope, stored: &StoredLedger) -> Self {
+        let network = scope.network();
+        let parse = |bytes: &ByteVec| Entry::parse_unverified(bytes, &network).ok();
+        let mut ledger = Self::new(scope);
+        ledger.load(stored.entries.iter().filter_map(parse));
+        ledger.count_void_entries();
+
+        ledger.judge.voided = stored.voided.iter().copied().collect();
+        ledger.review_holds();
+        ledger
+    }
+
+    /// Stores entries that come after their parents, whatever the limits, and then judges them.
+    pub(crate) fn load(&mut self, entries: impl Iterator<Item = Entry>) {
+        for entry in entries {
+            if !self.contains(&entry.id()) && self.has_parents_of(&entry) {
+                let statement = self.graph().statement_of(&entry);
+                self.store(entry, statement);
+            }
+        }
+        self.settle();
+    }
+
+    /// The form for the disk.
+    #[must_use]
+    pub fn stored(&self) -> StoredLedger {
+        StoredLedger {
+            entries: self.entries().map(Entry::encode).collect(),
+            voided: self.judge.voided.iter().copied().collect(),
+        }
+    }
+
+    /// Applies facts from version 0.2 as if the root key had signed them, in place of those from
+    /// the previous call. Returns whether they differ.
+    pub fn assume(&mut self, facts: Vec<Inherited>) -> bool {
+        if facts == self.assumed {
+            return false;
+        }
+        self.judge.assume(&self.assumed, &facts);
+        self.assumed = facts;
+        self.settle();
+        true
+    }
+
+    /// The facts of the last call of [`Ledger::assume`].
+    #[must_use]
+    pub fn assumed(&self) -> &[Inherited] {
+        &self.assumed
+    }
+
+    fn settle(&mut self) {
+        self.judge.settle();
+        self.review_holds();
+    }
+
+    /// What has changed since the last call.
+    pub fn take_changes(&mut self) -> Changes {
+        std::mem::take(&mut self.judge.changes)
+    }
+
+    pub(crate) fn graph(&self) -> &Graph {
+        &self.judge.graph
+    }
+}
+
+/// Queries.
+impl Ledger {
+    /// The network.
+    #[must_use]
+    pub fn scope(&self) -> &Scope {
+        &self.judge.scope
+    }
+
+    /// The verdict, without this node's holds.
+    #[must_use]
+    pub fn verdict(&self) -> &Verdict {
+        &self.judge.verdict
+    }
+
+    /// Whether a node is an admin now.
+    #[must_use]
+    pub fn is_admin(&self, node: &NodeId) -> bool {
+        self.verdict().offices.get(node) == Some(&Office::Admin)
+    }
+
+    /// Whether a node was an admin, and no longer is one.
+    #[must_use]
+    pub fn is_former_admin(&self, node: &NodeId) -> bool {
+        self.verdict().offices.contains_key(node) && !self.is_admin(node)
+    }
+
+    /// The machine that has or had these keys.
+    #[must_use]
+    pub fn machine_of(&self, node: &NodeId) -> Option<&Machine> {
+        self.verdict().machines.get(self.verdict().keys.get(node)?)
+    }
+
+    /// The credential in an admin's grant; `None` if it has inherited its role.
+    #[must_use]
+    pub fn granted_credential(&self, node: NodeId) -> Option<Chain> {
+        let chain = Chain::verify_under(self.judge.granted_credential(node)?, &self.scope().root);
+        chain.ok().filter(|it| it.claims().node == node)
+    }
+
+    /// The invites with this id. There are several only if an admin has copied it.
+    pub fn invites_with(&self, id: &InviteId) -> impl Iterator<Item = &Invite> + use<'_> {
+        let entries = self.judge.index.invite_ids.get(id).into_iter().flatten();
+        entries.filter_map(|entry| self.verdict().invites.get(&self.graph().id(*entry)))
+    }
+
+    /// The terms of the invite in an entry, whether it counts or not.
+    #[must_use]
+    pub fn terms_in(&self, entry: &EntryId) -> Option<&wire::invite::Terms> {
+        let invite = self
+            .judge
+            .index
+            .invites
+            .get(&self.graph().position(entry)?)?;
+        Some(invite.terms.terms())
+    }
+
+    /// The valid admissions with an invite.
+    pub fn uses_of(&self, invite: &EntryId) -> impl Iterator<Item = &Admission> + use<'_> {
+        let invite = self.graph().position(invite).into_iter();
+        invite
+            .flat_map(|invite| self.judge.admissions_of(invite))
+            .filter(|(entry, _)| self.judge.void_reason(*entry).is_none())
+            .map(|(_, admission)| admission)
+    }
+
+    /// The latest network key; `None` if no entry has one.
+    #[must_use]
+    pub fn network_key(&self) -> Option<NetworkKey> {
+        self.judge.network_key()
+    }
+
+    /// The decisions that do not hold, and that no admin has dismissed.
+    pub fn setbacks(&self) -> impl Iterator<Item = &Setback> {
+        self.judge.setbacks()
+    }
+
+    /// The void admissions among the setbacks.
+    pub fn waiting(&self) -> impl Iterator<Item = (&Setback, &Admission)> {
+        let void = self.setbacks().filter(|setback| setback.reason.is_void());
+        void.filter_map(|setback| match self.decision(&setback.entry) {
+            Some(Decision::Admit(admission)) => Some((setback, &**admission)),
+            _ => None,
+        })
+    }
+
+    /// Whether these keys have a void admission, even one that an admin has dismissed.
+    pub(crate) fn has_void_admission(&self, node: &NodeId) -> bool {
+        let admits = |it: &Decision| matches!(it, Decision::Admit(it) if it.keys.node == *node);
+        let mut void = self.judge.all_setbacks().filter(|it| it.reason.is_void());
+        void.any(|setback| self.decision(&setback.entry).is_some_and(admits))
+    }
+
+    /// The members that have a derived name or address, with the name and the address that they
+    /// still claim. Admins must not give these to others.
+    pub fn displaced(&self) -> impl Iterator<Item = (NodeId, &Name, Ipv4Addr)> {
+        self.judge.lost_places()
+    }
+
+    /// The versions of the policy that do not count.
+    pub fn void_versions(&self) -> impl Iterator<Item = PolicyVersion> {
+        self.judge.void_versions()
+    }
+
+    /// Whether a machine has joined with version 0.2.
+    #[must_use]
+    pub fn is_inherited(&self, machine: &NodeId) -> bool {
+        self.judge.index.inherited.machine(machine).is_some()
+    }
+
+    /// Whether version 0.2 has revoked these keys. No approval lifts that.
+    #[must_use]
+    pub fn is_revoked_for_good(&self, node: &NodeId) -> bool {
+        self.judge.index.inherited.is_revoked(node)
+    }
+
+    /// Whether a node has signed an entry, and so runs a version that follows the ledger.
+    #[must_use]
+    pub fn has_signed(&self, node: &NodeId) -> bool {
+        self.usage.contains_key(node)
+    }
+
+    /// The number of entries.
+    #[must_use]
+    pub fn len(&self) -> u32 {
+        self.graph().len()
+    }
+
+    /// Whether there is no entry.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Whether an entry is stored.
+    #[must_use]
+    pub fn contains(&self, id: &EntryId) -> bool {
+        self.graph().position(id).is_some()
+    }
+
+    /// Whether the first entry is in the past of the second. False if either is not stored.
+    #[must_use]
+    pub fn precedes(&self, earlier: &EntryId, later: &EntryId) -> bool {
+        let positions = self
+            .graph()
+            .position(earlier)
+            .zip(self.graph().position(later));
+        positions.is_some_and(|(earlier, later)| self.graph().precedes(earlier, later))
+    }
+
+    /// All entries, parents first.
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+        let graph = self.graph();
+        graph.positions().map(|position| graph.entry(position))
+    }
+
+    /// The decision that ends in an entry.
+    #[must_use]
+    pub fn decision(&self, id: &EntryId) -> Option<&Decision> {
+        self.graph().decision(self.graph().position(id)?)
+    }
+
+    /// The statement that ends in an entry.
+    #[must_use]
+    pub fn decided(&self, id: &EntryId) -> Option<Decided<'_>> {
+        Some(self.decided_at(self.graph().position(id)?))
+    }
+
+    /// The statements about a machine.
+    pub fn history_of(&self, machine: &NodeId) -> impl Iterator<Item = Decided<'_>> + use<'_> {
+        let entries = self.judge.index.about_machine(machine).iter();
+        entries.map(|entry| self.decided_at(*entry))
+    }
+
+    /// The statements of a signer.
+    pub fn signed_by(&self, signer: &NodeId) -> impl Iterator<Item = &Decision> + use<'_> {
+        let entries = self.judge.index.entries_of(signer).iter();
+        entries.filter_map(|entry| self.graph().decision(*entry))
+    }
+
+    /// All statements: each after those in its past, and concurrent ones by their dates. Nodes with
+    /// the same entries get the same order.
+    #[must_use]
+    pub fn history(&self) -> Vec<Decided<'_>> {
+        let graph = self.graph();
+
+        // A wrong clock must not put an entry before its parents.
+        let mut times_s = vec![0];
+        for position in graph.positions() {
+            let entry = graph.entry(position);
+            let parents = graph.positions_of(entry.parents()).into_iter();
+            let of_parents = parents.map(|parent| times_s[parent.0 as usize]);
+            times_s.push(of_parents.fold(entry.time_s(), u64::max));
+        }
+
+        let ends_statement = |it: &Position| graph.entry(*it).body().parts > 0;
+        let mut positions: Vec<Position> = graph.positions().filter(ends_statement).collect();
+        positions.sort_by_key(|it| (times_s[it.0 as usize], graph.depth(*it), graph.id(*it)));
+        positions
+            .into_iter()
+            .map(|it| self.decided_at(it))
+            .collect()
+    }
+
+    fn decided_at(&self, position: Position) -> Decided<'_> {
+        let entry = self.graph().entry(position);
+        let is_void_version = matches!(
+            self.graph().decision(position),
+            Some(Decision::Policy { .. })
+        ) && !self
+            .verdict()
+            .versions
+            .contains_key(&wire::ChunkId(entry.id().0));
+        let void = self.judge.void_reason(position);
+        Decided {
+            entry,
+            statement: self.graph().statement(position),
+            void: void.or(is_void_version.then_some(Reason::RestsOnVoid)),
+        }
+    }
+}

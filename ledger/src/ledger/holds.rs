@@ -1,0 +1,116 @@
+//! Holds: removals that this node has applied, and that have become void.
+//!
+//! The admin that revoked a stolen laptop may lose its role to a holder of the root key that has
+//! not heard of that. The laptop must not return because of it. But a former admin must not lock
+//! anybody out for good either, so a hold lasts only as long as its setback.
+
+use std::collections::BTreeSet;
+
+use wire::policy::PolicyVersion;
+use wire::record::RemovedGuest;
+use wire::{EntryId, NodeId};
+
+use super::Ledger;
+use crate::{Decision, Invite, InviteEnd, Item, Machine, Reason};
+
+/// The entries that are held.
+#[derive(Clone, Default)]
+pub(super) struct Holds(BTreeSet<EntryId>);
+
+impl Ledger {
+    pub(super) fn review_holds(&mut self) {
+        if self.judge.voided.is_empty() {
+            return;
+        }
+        let setbacks = self.setbacks().filter(|it| it.reason != Reason::Overruled);
+        let entries = setbacks.map(|setback| setback.entry);
+        let held = entries
+            .filter(|it| self.judge.voided.contains(it))
+            .collect();
+        self.replace_holds(held);
+    }
+
+    fn replace_holds(&mut self, held: BTreeSet<EntryId>) {
+        let changed: Vec<EntryId> = self.holds.0.symmetric_difference(&held).copied().collect();
+        self.holds.0 = held;
+
+        for id in changed {
+            let id = self.decision(&id).and_then(Decision::machine);
+            let machine = id.and_then(|id| self.verdict().machines.get(&id));
+            let node = machine.map(|machine| machine.keys.node).or(id);
+
+            let changes = &mut self.judge.changes;
+            changes.nodes.extend(node);
+            changes.setbacks = true;
+            changes.invites |= node.is_none();
+            changes.guests |= node.is_none();
+            changes.versions |= node.is_none();
+        }
+    }
+
+    /// Ends a hold on this node alone. Returns whether there was one.
+    pub fn release(&mut self, entry: &EntryId) -> bool {
+        let mut held = self.holds.0.clone();
+        let was_held = held.remove(entry);
+        self.judge.voided.remove(entry);
+        self.replace_holds(held);
+        was_held
+    }
+
+    /// Whether this void entry stays in force here.
+    #[must_use]
+    pub fn is_held(&self, entry: &EntryId) -> bool {
+        self.holds.0.contains(entry)
+    }
+
+    fn held(&self) -> impl Iterator<Item = &Decision> {
+        self.holds.0.iter().filter_map(|id| self.decision(id))
+    }
+
+    /// Whether a void revocation of these keys stays in force here. It never does for an admin.
+    pub(crate) fn holds_revocation_of(&self, keys: &NodeId) -> bool {
+        let revokes = |it: &Decision| matches!(it, Decision::Revoke { node, .. } if node == keys);
+        !self.is_admin(keys) && self.held().any(revokes)
+    }
+
+    /// A machine's items, without those whose removal is held.
+    pub fn items_of<'a>(&'a self, of: &'a Machine) -> impl Iterator<Item = &'a Item> {
+        of.items.iter().filter(|item| {
+            !self.held().any(|held| {
+                matches!(held, Decision::Remove { machine, items }
+                    if *machine == of.id && items.contains(item))
+            })
+        })
+    }
+
+    /// How an invite has ended, also by a cancellation that is held.
+    #[must_use]
+    pub fn end_of_invite(&self, invite: &Invite) -> Option<InviteEnd> {
+        let is_held = self.held().any(|it| *it == Decision::Cancel(invite.entry));
+        invite.end.max(is_held.then_some(InviteEnd::Cancelled))
+    }
+
+    /// The removed guests, also those whose removal is held.
+    pub fn removed_guests(&self) -> impl Iterator<Item = &RemovedGuest> {
+        let held = self.held().filter_map(|decision| {
+            let Decision::RemoveGuest(guest) = decision else {
+                return None;
+            };
+            Some(guest)
+        });
+        self.verdict().removed_guests.values().chain(held)
+    }
+
+    /// The latest void versions of the policy that are held. This node allows only what they allow
+    /// too.
+    #[must_use]
+    pub fn held_versions(&self) -> Vec<PolicyVersion> {
+        let graph = self.graph();
+        let is_version = |id: &&EntryId| matches!(self.decision(id), Some(Decision::Policy { .. }));
+        let held = self.holds.0.iter().filter(is_version);
+        let held: BTreeSet<_> = held.filter_map(|id| graph.position(id)).collect();
+
+        let latest = graph.latest(held).into_iter();
+        latest.filter_map(|it| self.judge.version(it)).collect()
+    }
+}

@@ -1,0 +1,27 @@
+#![doc = include_str!("../README.md")]
+
+mod decision;
+mod entry;
+mod exchange;
+mod graph;
+mod import;
+mod ledger;
+pub mod limits;
+mod standing;
+mod verdict;
+
+pub use decision::{
+    Admission, Cause, Decision, Inherited, InheritedMachine, InheritedRole, Item, Keys, Note,
+    Statement,
+};
+pub use entry::{Entry, EntryError};
+pub use exchange::Exchange;
+pub use import::Importer;
+pub use ledger::{Changes, Decided, Ledger, Refusal, Scope, StoredLedger, WriteError};
+pub use standing::Standing;
+pub use verdict::{
+    Invite, InviteEnd, Machine, MachineState, NetworkKey, Office, Reason, Setback, Verdict,
+};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,35 @@
+//! Every deadline and maximum of the ledger, with its reason.
+
+use std::time::Duration;
+
+/// Parents of an entry. An admin that knows more heads merges them in further entries.
+pub const PARENTS_MAX: usize = 6;
+/// Bytes of a statement in one entry, so that the entry fits in a datagram with all its parents.
+pub const PART_LENGTH_MAX: usize = 800;
+/// Entries of one statement: enough for the longest policy.
+pub const PARTS_MAX: usize = 64;
+
+/// Bytes of the entries of a network, except for those of the root key. A node can store a third
+/// more, so the root key can always end an admin that has filled the ledger.
+pub const LEDGER_SIZE_MAX: usize = 96 << 20;
+/// Bytes of the entries of one admin: about 100,000 admissions.
+pub const ADMIN_SIZE_MAX: usize = 40 << 20;
+/// Concurrent entries of one admin. Each restored backup adds one, until the admin has caught up.
+pub const BRANCHES_MAX: usize = 16;
+/// Entries of a former admin beyond its cut. They count for nothing, but admins must learn that a
+/// removal was lost.
+pub const VOID_ENTRIES_MAX: usize = 1024;
+/// Entries of a member that was never an admin. It reports its upgrade, and it leaves.
+pub const MEMBER_ENTRIES_MAX: usize = 4;
+
+/// A machine's previous name keeps working for this many seconds.
+pub const FORMER_NAME_LIFE_S: u64 = 30 * 24 * 3600;
+
+/// Datagrams in the answer to one request: few enough for the queue of a slow receiver.
+pub const ANSWER_PARTS_MAX: usize = 16;
+/// Entries of all peers that wait for their parents: as many as one admin can sign.
+pub const ORPHANS_MAX: usize = ADMIN_SIZE_MAX / 128;
+/// The first pause before a peer is asked again. New entries that were pushed arrive within it.
+pub const RETRY: Duration = Duration::from_millis(500);
+/// The longest such pause.
+pub const RETRY_MAX: Duration = Duration::from_secs(16);

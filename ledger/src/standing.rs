@@ -1,0 +1,81 @@
+//! Whether a node is a member: by the ledger, or else by the credential that it shows.
+
+use wire::{Chain, NodeId};
+
+use crate::{Invite, InviteEnd, Ledger, Machine, MachineState};
+
+/// What a node is to this one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing<'a> {
+    /// The ledger has admitted it.
+    Member(&'a Machine),
+    /// It has a lease from an admin. Its credential has its claims, and it is a member until the
+    /// lease ends.
+    Leased,
+    /// It holds this invite. It is a provisional member if the invite has a use left for it.
+    Pending(&'a Invite),
+    /// It holds an invite of version 0.2; see [`crate::Importer::admits`].
+    PendingInRecords,
+    /// The entries that would make it a member may be on their way, or its revocation is held. It
+    /// may exchange entries, but no packets.
+    Undecided,
+    /// It is not a member.
+    Refused,
+}
+
+impl Ledger {
+    /// The standing of a node. `credential` is the one that it has shown, if any.
+    #[must_use]
+    pub fn standing(&self, node: &NodeId, credential: Option<&Chain>) -> Standing<'_> {
+        let standing = match (self.machine_of(node), credential) {
+            (Some(machine), _) if machine.keys.node != *node => Standing::Refused,
+            (Some(machine), _) if machine.state != MachineState::Member => Standing::Refused,
+            (Some(machine), _) => Standing::Member(machine),
+            (None, _) if self.verdict().revoked_keys.contains(node) => Standing::Refused,
+            (None, Some(credential)) => self.standing_by(credential),
+            (None, None) => Standing::Undecided,
+        };
+
+        if standing != Standing::Refused && self.holds_revocation_of(node) {
+            return Standing::Undecided;
+        }
+        standing
+    }
+
+    /// The standing of a node that the ledger does not know.
+    fn standing_by(&self, credential: &Chain) -> Standing<'_> {
+        let claims = credential.claims();
+        let guarantor = credential.guarantor();
+        if self.is_former_admin(&guarantor) {
+            return Standing::Refused;
+        }
+
+        if let Some(terms) = credential.terms() {
+            let mut invites = self.invites_with(&terms.id);
+            return match invites.find(|it| it.maker == guarantor && it.terms().key == terms.key) {
+                Some(invite) => Standing::Pending(invite),
+                None if terms.needs_ledger() => Standing::Undecided,
+                None if self.verdict().is_upgraded => Standing::Refused,
+                None => Standing::PendingInRecords,
+            };
+        }
+
+        if self.has_void_admission(&claims.node) {
+            return Standing::Refused;
+        }
+        if !claims.roles.has_lease() || !self.is_admin(&guarantor) {
+            return Standing::Undecided;
+        }
+
+        let Some(leased) = claims.invite else {
+            return Standing::Leased;
+        };
+        match self.verdict().invites.get(&leased.entry) {
+            None if self.contains(&leased.entry) => Standing::Refused,
+            Some(it) if self.end_of_invite(it) == Some(InviteEnd::Cancelled) => Standing::Refused,
+            Some(it) if it.terms().is_only_counted() => Standing::Leased,
+            // Each use of a limited invite has an admission.
+            None | Some(_) => Standing::Undecided,
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! The verdict: a function of the set of entries.
+//!
+//! Each entry is about one or two *subjects*, such as a machine or an invite. A new entry marks its
+//! subjects, and [`Judge::settle`] judges only those again, from their own entries. A subject whose
+//! result has changed marks the subjects that depend on it:
+//!
+//! ```text
+//! offices ─▶ invites ─▶ machines ─▶ names and addresses
+//!        └─▶ versions of the policy, removed guests, dismissals
+//! ```
+//!
+//! Judging from scratch is the same code with all subjects marked.
+
+mod displaced;
+mod fields;
+mod index;
+mod invites;
+mod machines;
+mod offices;
+mod places;
+mod setback;
+mod versions;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
+use std::sync::Arc;
+
+use wire::policy::PolicyVersion;
+use wire::record::RemovedGuest;
+use wire::{ChunkId, Commitment, EntryId, GuestKey, NodeId};
+
+use self::displaced::Lost;
+use self::index::Index;
+pub use self::invites::{Invite, InviteEnd};
+use self::machines::Draft;
+pub use self::machines::{Machine, MachineState};
+pub use self::offices::Office;
+use self::offices::Term;
+use self::places::{Claim, Place};
+pub use self::setback::{Reason, Setback};
+use crate::graph::{Graph, Position};
+use crate::{Changes, Decision, Scope};
+
+/// Everything that the entries decide.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Verdict {
+    /// The present and former admins.
+    pub offices: BTreeMap<NodeId, Office>,
+    /// The present and former members, by the id of their first keys.
+    pub machines: BTreeMap<NodeId, Machine>,
+    /// The machine of all keys that were ever admitted.
+    pub keys: BTreeMap<NodeId, NodeId>,
+    /// Revoked keys that were never admitted, such as those of leases.
+    pub revoked_keys: BTreeSet<NodeId>,
+    /// The invites, by their entries.
+    pub invites: BTreeMap<EntryId, Invite>,
+    /// The removed guests, by the IPv6 address of their host and their key.
+    pub removed_guests: BTreeMap<(Ipv6Addr, GuestKey), RemovedGuest>,
+    /// The versions of the policy.
+    pub versions: BTreeMap<ChunkId, Arc<PolicyVersion>>,
+    /// Whether the records of version 0.2 no longer count.
+    pub is_upgraded: bool,
+}
+
+/// The network key that members should use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NetworkKey {
+    /// The number of its epoch.
+    pub epoch: u32,
+    /// The commitment to it.
+    pub commitment: Commitment,
+    /// Whether a machine may know it that has been removed.
+    pub is_exposed: bool,
+}
+
+/// Something that is judged as a whole. Each depends only on subjects that sort before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Office(NodeId),
+    Invite(Position),
+    Machine(NodeId),
+    /// The name and the addresses of a machine, which depend on the claims of all others.
+    Places(NodeId),
+    Guest(Ipv6Addr, GuestKey),
+    Version(Position),
+    Dismissals,
+}
+
+/// The entries and their verdict.
+#[derive(Clone)]
+pub(crate) struct Judge {
+    pub(crate) scope: Scope,
+    pub(crate) graph: Graph,
+    pub(crate) index: Index,
+    pub(crate) verdict: Verdict,
+    terms: BTreeMap<NodeId, Vec<Term>>,
+    /// For each invite, the entries that end it, and the admissions beyond its limit.
+    limits: BTreeMap<Position, invites::Limits>,
+    drafts: BTreeMap<NodeId, Draft>,
+    claims: BTreeMap<Place, BTreeMap<NodeId, Claim>>,
+    /// The machines that have a rival for one of their places.
+    rivals: BTreeSet<NodeId>,
+    /// The members that have lost their name or their address, still with these.
+    displaced: BTreeMap<NodeId, (Machine, Lost)>,
+    setbacks: BTreeMap<Subject, Vec<Setback>>,
+    dismissed: BTreeSet<Setback>,
+    marked: BTreeSet<Subject>,
+    /// The removals that have counted, and have stopped to.
+    pub(crate) voided: BTreeSet<EntryId>,
+    pub(crate) changes: Changes,
+    /// How many subjects have been judged.
+    #[cfg(test)]
+    pub(crate) judged: usize,
+}
+
+impl Judge {
+    pub(crate) fn new(scope: Scope) -> Self {
+        Self {
+            scope,
+            graph: Graph::default(),
+            index: Index::default(),
+            verdict: Verdict::default(),
+            terms: BTreeMap::new(),
+            limits: BTreeMap::new(),
+            drafts: BTreeMap::new(),
+            claims: BTreeMap::new(),
+            rivals: BTreeSet::new(),
+            displaced: BTreeMap::new(),
+            setbacks: BTreeMap::new(),
+            dismissed: BTreeSet::new(),
+            marked: BTreeSet::new(),
+            voided: BTreeSet::new(),
+            changes: Changes::default(),
+            #[cfg(test)]
+            judged: 0,
+        }
+    }
+
+    /// Judges the marked subjects, and those that depend on them.
+    pub(crate) fn settle(&mut self) {
+        let mut has_moved = false;
+        while let Some(subject) = self.marked.pop_first() {
+            let setbacks = match subject {
+                Subject::Office(node) => self.judge_office(node),
+                Subject::Invite(invite) => self.judge_invite(invite),
+                Subject::Machine(machine) => self.judge_machine(machine),
+                Subject::Places(machine) => self.judge_places(machine),
+                Subject::Guest(host, key) => self.judge_guest((host, key)),
+                Subject::Version(version) => self.judge_version(version),
+                Subject::Dismissals => self.judge_dismissals(),
+            };
+            has_moved |= matches!(subject, Subject::Places(_));
+            self.note_setbacks(subject, setbacks);
+            #[cfg(test)]
+            {
+                self.judged += 1;
+            }
+        }
+
+        if has_moved {
+            self.house_displaced();
+        }
+    }
+
+    fn note_setbacks(&mut self, subject: Subject, setbacks: Vec<Setback>) {
+        let before = self.setbacks.remove(&subject).unwrap_or_default();
+        self.changes.setbacks |= before != setbacks;
+        if !setbacks.is_empty() {
+            self.setbacks.insert(subject, setbacks);
+        }
+    }
+
+    /// The decisions that do not hold, and that no admin has dismissed.
+    pub(crate) fn setbacks(&self) -> impl Iterator<Item = &Setback> {
+        self.all_setbacks()
+            .filter(|setback| !self.dismissed.contains(setback))
+    }
+
+    pub(crate) fn all_setbacks(&self) -> impl Iterator<Item = &Setback> {
+        self.setbacks.values().flatten()
+    }
+
+    fn judge_dismissals(&mut self) -> Vec<Setback> {
+        let counting = self.index.dismissals.iter().filter(|it| self.counts(**it));
+        let lists = counting.filter_map(|entry| match self.graph.decision(*entry) {
+            Some(Decision::Dismiss(setbacks)) => Some(setbacks),
+            _ => None,
+        });
+        self.dismissed = lists.flatten().copied().collect();
+        self.changes.setbacks = true;
+        vec![]
+    }
+
+    fn judge_guest(&mut self, guest: (Ipv6Addr, GuestKey)) -> Vec<Setback> {
+        let entries = self.index.guests.get(&guest).into_iter().flatten().copied();
+        let (counting, void): (Vec<_>, Vec<_>) = entries.partition(|entry| self.counts(*entry));
+
+        let latest = counting.into_iter().max_by_key(|it| self.graph.date(*it));
+        let removed = match latest.and_then(|entry| self.graph.decision(entry)) {
+            Some(Decision::RemoveGuest(removed)) => Some(removed.clone()),
+            _ => self.index.inherited.guest(&guest).cloned(),
+        };
+        self.changes.guests = true;
+
+        if let Some(removed) = removed {
+            self.verdict.removed_guests.insert(guest, removed);
+            return vec![];
+        }
+        self.verdict.removed_guests.remove(&guest);
+        let setback = |entry| self.setback(entry, None, Reason::SignerNotAdmin);
+        void.into_iter().map(setback).collect()
+    }
+
+    /// The latest network key. Between concurrent ones, the higher epoch wins, and then the lower
+    /// commitment.
+    pub(crate) fn network_key(&self) -> Option<NetworkKey> {
+        let counting = self.index.network_keys.iter().copied();
+        let latest = self.graph.latest(counting.filter(|it| self.counts(*it)));
+        let keys = latest.into_iter().filter_map(|entry| {
+            let Decision::NetworkKey { epoch, commitment } = self.graph.decision(entry)? else {
+                return None;
+            };
+            Some((
+                *epoch,
+                std::cmp::Reverse(*commitment),
+                self.graph.date(entry),
+                entry,
+            ))
+        });
+        let (epoch, commitment, _, entry) = keys.max()?;
+
+        let is_later = |it: &Position| !self.graph.precedes(*it, entry) && self.counts(*it);
+        Some(NetworkKey {
+            epoch,
+            commitment: commitment.0,
+            is_exposed: self.index.departures.iter().any(is_later),
+        })
+    }
+
+    /// Whether a claim comes before a concurrent one: if the root key has seen it first, or else if
+    /// it is the earlier one. An admin can backdate its entries, but not those of the root key.
+    fn has_priority(&self, claim: Position, rival: Position) -> bool {
+        if self.graph.precedes(claim, rival) || self.graph.precedes(rival, claim) {
+            return self.graph.precedes(claim, rival);
+        }
+        self.priority(claim) < self.priority(rival)
+    }
+
+    fn priority(&self, claim: Position) -> impl Ord + use<> {
+        let by_root = self.index.entries_of(&self.scope.root_id()).iter();
+        let witnesses = by_root.filter(|entry| self.graph.is_within(claim, &[**entry]));
+        let first = witnesses.map(|entry| self.graph.depth(*entry)).min();
+        (first.unwrap_or(u32::MAX), self.graph.date(claim))
+    }
+}

@@ -1,0 +1,99 @@
+//! Gives derived names and addresses to the members that have lost their own.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use wire::{Name, NodeId};
+
+use super::places::Place;
+use super::{Judge, Machine, MachineState, Reason};
+use crate::Item;
+
+impl Judge {
+    /// Gives a derived name or address to each member that has lost its own.
+    pub(super) fn house_displaced(&mut self) {
+        let mut derived = BTreeSet::new();
+        for (id, (mut machine, lost)) in self.displaced.clone() {
+            let mut take = |place: Place| !self.is_claimed(&place) && derived.insert(place);
+
+            if lost.name {
+                let mut names = derived_names(machine.name.clone(), id);
+                let name = names.find(|name| take(Place::Name(name.clone())));
+                machine.name = name.expect("there are more numbers than machines");
+                machine.former_name = None;
+            }
+            if lost.address {
+                let mut addresses = self.scope.addresses_from(id);
+                match addresses
+                    .find(|it| !self.is_in_block(*it) && take(Place::Addresses((*it).into())))
+                {
+                    Some(address) => machine.ipv4 = address,
+                    None => machine.state = MachineState::Displaced,
+                }
+            }
+            self.set_machine(id, Some(machine));
+        }
+    }
+
+    /// Whether a member claims a place, even if it has lost that.
+    fn is_claimed(&self, place: &Place) -> bool {
+        let mut claims = self.claims.get(place).into_iter().flatten();
+        claims.any(|(_, claim)| claim.releases.is_none())
+    }
+
+    fn is_in_block(&self, address: Ipv4Addr) -> bool {
+        let blocks = std::iter::successors(Ipv4Net::from(address).supernet(), Ipv4Net::supernet);
+        blocks
+            .take_while(|block| self.scope.range.contains(block))
+            .any(|block| self.is_claimed(&Place::Addresses(block)))
+    }
+
+    /// The names and addresses that displaced members still claim. A new claim would lose to them.
+    pub(crate) fn lost_places(&self) -> impl Iterator<Item = (NodeId, &Name, Ipv4Addr)> {
+        let displaced = self.displaced.iter();
+        displaced.map(|(id, (machine, _))| (*id, &machine.name, machine.ipv4))
+    }
+}
+
+/// What a member needs a replacement for.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Lost {
+    name: bool,
+    address: bool,
+}
+
+impl Lost {
+    pub(super) fn needs_replacement(self) -> bool {
+        self.name || self.address
+    }
+
+    /// Takes a place from a machine. Returns the reason if people must know.
+    pub(super) fn take_from(&mut self, machine: &mut Machine, place: &Place) -> Option<Reason> {
+        match place {
+            Place::Keys(node) => {
+                let is_in_use = *node == machine.keys.node && machine.state == MachineState::Member;
+                is_in_use.then(|| {
+                    machine.state = MachineState::Displaced;
+                    Reason::Overruled
+                })
+            }
+            Place::Name(_) => {
+                self.name = true;
+                Some(Reason::NameTaken)
+            }
+            Place::Addresses(addresses) => {
+                self.address |= *addresses == machine.ipv4.into();
+                machine.items.remove(&Item::Prefix((*addresses).into()));
+                Some(Reason::AddressTaken)
+            }
+        }
+    }
+}
+
+/// The name with a number from the machine's id, which no admin gives out by chance.
+fn derived_names(name: Name, id: NodeId) -> impl Iterator<Item = Name> {
+    const LOWEST: u32 = 10_000;
+    let first = LOWEST + u32::from(u16::from_be_bytes([id.0[0], id.0[1]]));
+    (first..).map(move |number| name.numbered(number))
+}

@@ -1,0 +1,297 @@
+//! Finds the entries of each subject, whether they count or not.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
+use std::sync::Arc;
+
+use wire::invite::SignedTerms;
+use wire::policy::PolicyVersion;
+use wire::record::RemovedGuest;
+use wire::{ChunkId, GuestKey, InviteId, NodeId};
+
+use super::{Judge, Subject};
+use crate::graph::Position;
+use crate::{Decision, Entry, Inherited, InheritedMachine, Statement};
+
+/// The positions of entries, each list in ascending order.
+#[derive(Clone, Default)]
+pub(crate) struct Index {
+    signers: BTreeMap<NodeId, Vec<Position>>,
+    /// The grants and ends of each node, its departures, and its revocations by the root key.
+    pub(super) offices: BTreeMap<NodeId, Vec<Position>>,
+    pub(super) machines: BTreeMap<NodeId, Vec<Position>>,
+    /// The invites with valid terms.
+    pub(crate) invites: BTreeMap<Position, InviteEntries>,
+    pub(crate) invite_ids: BTreeMap<InviteId, Vec<Position>>,
+    pub(super) guests: BTreeMap<(Ipv6Addr, GuestKey), Vec<Position>>,
+    pub(super) versions: Vec<Position>,
+    pub(super) network_keys: Vec<Position>,
+    /// The entries after which the network needs a new key.
+    pub(super) departures: Vec<Position>,
+    pub(super) dismissals: Vec<Position>,
+    pub(crate) inherited: Inheritance,
+}
+
+#[derive(Clone)]
+pub(crate) struct InviteEntries {
+    pub(crate) terms: SignedTerms,
+    /// The entries that cancel or close it.
+    pub(super) ends: Vec<Position>,
+    pub(super) admissions: Vec<Position>,
+}
+
+/// The facts from version 0.2.
+#[derive(Clone, Default)]
+pub(crate) struct Inheritance {
+    /// Those that the root key has signed.
+    pub(crate) signed: Facts,
+    /// Those that this node has found, and that the root key has not signed yet.
+    assumed: Facts,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Facts {
+    pub(crate) machines: BTreeMap<NodeId, InheritedMachine>,
+    pub(crate) revoked_keys: BTreeSet<NodeId>,
+    pub(crate) guests: BTreeMap<(Ipv6Addr, GuestKey), RemovedGuest>,
+    pub(crate) versions: BTreeMap<ChunkId, Arc<PolicyVersion>>,
+}
+
+impl Index {
+    pub(crate) fn entries_of(&self, signer: &NodeId) -> &[Position] {
+        self.signers.get(signer).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn about_machine(&self, machine: &NodeId) -> &[Position] {
+        self.machines.get(machine).map_or(&[], Vec::as_slice)
+    }
+}
+
+impl Inheritance {
+    pub(crate) fn machine(&self, machine: &NodeId) -> Option<&InheritedMachine> {
+        let signed = || self.signed.machines.get(machine);
+        self.assumed.machines.get(machine).or_else(signed)
+    }
+
+    pub(crate) fn is_revoked(&self, node: &NodeId) -> bool {
+        self.signed.revoked_keys.contains(node) || self.assumed.revoked_keys.contains(node)
+    }
+
+    pub(super) fn guest(&self, guest: &(Ipv6Addr, GuestKey)) -> Option<&RemovedGuest> {
+        let assumed = || self.assumed.guests.get(guest);
+        self.signed.guests.get(guest).or_else(assumed)
+    }
+
+    fn version(&self, id: &ChunkId) -> Option<&Arc<PolicyVersion>> {
+        let assumed = || self.assumed.versions.get(id);
+        self.signed.versions.get(id).or_else(assumed)
+    }
+}
+
+impl Facts {
+    /// Adds a fact. The result does not depend on the order.
+    fn add(&mut self, fact: &Inherited) {
+        match fact {
+            Inherited::Machine(machine) => {
+                let rank = |it: &InheritedMachine| (it.serial, it.role, wire::cbor::encode(it));
+                let known = self.machines.get(&machine.admission.keys.node);
+                if known.is_none_or(|known| rank(known) < rank(machine)) {
+                    self.machines
+                        .insert(machine.admission.keys.node, machine.clone());
+                }
+            }
+            Inherited::RevokedKeys(node) => {
+                self.revoked_keys.insert(*node);
+            }
+            Inherited::RemovedGuest(guest) => {
+                let known = self.guests.get(&(guest.host, guest.key));
+                if known.is_none_or(|it| (it.ipv4, &it.name) < (guest.ipv4, &guest.name)) {
+                    self.guests.insert((guest.host, guest.key), guest.clone());
+                }
+            }
+            Inherited::Policy(version) => {
+                self.versions.insert(version.id, Arc::new(version.clone()));
+            }
+            Inherited::Complete => {}
+        }
+    }
+}
+
+impl Judge {
+    /// Stores an entry whose parents are stored, and marks its subjects.
+    pub(crate) fn add(&mut self, entry: Entry, statement: Option<Statement>) -> Position {
+        let signer = entry.signer();
+        let is_of_root = signer == self.scope.root_id();
+        let decision = statement.as_ref().map(|it| it.decision.clone());
+        let position = self.graph.push(entry, statement);
+
+        self.index.signers.entry(signer).or_default().push(position);
+        if let Some(decision) = decision.filter(|it| is_of_root || !it.needs_root_key()) {
+            self.file(position, signer, &decision);
+            self.mark_subjects_of(position);
+        }
+
+        if is_of_root {
+            // The root key may be the first to see one of two rival claims.
+            let machines = self.rivals.iter().copied().map(Subject::Places);
+            let invites = self.limits.iter().filter(|(_, it)| it.is_exceeded());
+            self.marked.extend(machines);
+            self.marked
+                .extend(invites.map(|(invite, _)| Subject::Invite(*invite)));
+        }
+        position
+    }
+
+    /// Enters a decision in the lists of its subjects.
+    fn file(&mut self, entry: Position, signer: NodeId, decision: &Decision) {
+        let invite = self.invite_named_by(entry);
+        let index = &mut self.index;
+        if let Some(machine) = decision.machine() {
+            index.machines.entry(machine).or_default().push(entry);
+        }
+
+        match decision {
+            Decision::Grant { node, .. } => index.offices.entry(*node).or_default().push(entry),
+            Decision::End { node, .. } => {
+                index.offices.entry(*node).or_default().push(entry);
+                index.departures.push(entry);
+            }
+            Decision::Leave { .. } => {
+                index.offices.entry(signer).or_default().push(entry);
+                index.departures.push(entry);
+            }
+            Decision::Revoke { node, .. } => {
+                if signer == self.scope.root_id() {
+                    index.offices.entry(*node).or_default().push(entry);
+                }
+                index.departures.push(entry);
+            }
+            Decision::Invite(terms) => self.file_invite(entry, signer, terms),
+            Decision::Cancel(_) | Decision::Close(_) | Decision::Admit(_) => {
+                if let Some(invite) = invite.and_then(|it| index.invites.get_mut(&it)) {
+                    let is_admission = matches!(decision, Decision::Admit(_));
+                    let list = if is_admission {
+                        &mut invite.admissions
+                    } else {
+                        &mut invite.ends
+                    };
+                    list.push(entry);
+                }
+            }
+            Decision::RemoveGuest(guest) => {
+                let entries = index.guests.entry((guest.host, guest.key)).or_default();
+                entries.push(entry);
+            }
+            Decision::Policy { .. } => index.versions.push(entry),
+            Decision::NetworkKey { .. } => index.network_keys.push(entry),
+            Decision::Dismiss(_) => index.dismissals.push(entry),
+            Decision::Inherit(fact) => {
+                index.inherited.signed.add(fact);
+                self.verdict.is_upgraded |= **fact == Inherited::Complete;
+                self.mark_fact(fact);
+            }
+            Decision::Rename { .. }
+            | Decision::Assign { .. }
+            | Decision::Add { .. }
+            | Decision::Remove { .. }
+            | Decision::Note(_) => {}
+        }
+    }
+
+    fn file_invite(&mut self, entry: Position, maker: NodeId, terms: &[u8]) {
+        let Ok(terms) = SignedTerms::verify_signer(terms, &self.scope.network(), &maker) else {
+            return;
+        };
+        let with_id = self.index.invite_ids.entry(terms.terms().id).or_default();
+        with_id.push(entry);
+
+        let entries = InviteEntries {
+            terms,
+            ends: vec![],
+            admissions: vec![],
+        };
+        self.index.invites.insert(entry, entries);
+    }
+
+    /// The invite that an entry makes, ends or uses.
+    pub(super) fn invite_named_by(&self, entry: Position) -> Option<Position> {
+        let invite = match self.graph.decision(entry) {
+            Some(Decision::Invite(_)) => entry,
+            Some(Decision::Cancel(id) | Decision::Close(id)) => self.graph.named_by(entry, id)?,
+            Some(Decision::Admit(it)) => self.graph.named_by(entry, it.invite.as_ref()?)?,
+            _ => return None,
+        };
+        self.index.invites.contains_key(&invite).then_some(invite)
+    }
+
+    /// Marks the subjects that depend on an entry.
+    pub(super) fn mark_subjects_of(&mut self, entry: Position) {
+        let Some(decision) = self.graph.decision(entry) else {
+            return;
+        };
+        let other = match decision {
+            Decision::Grant { node, .. }
+            | Decision::End { node, .. }
+            | Decision::Revoke { node, .. } => Some(Subject::Office(*node)),
+            Decision::Leave { .. } => Some(Subject::Office(self.graph.entry(entry).signer())),
+            Decision::RemoveGuest(guest) => Some(Subject::Guest(guest.host, guest.key)),
+            Decision::Policy { .. } => Some(Subject::Version(entry)),
+            Decision::Dismiss(_) => Some(Subject::Dismissals),
+            Decision::Invite(_) | Decision::Cancel(_) | Decision::Close(_) | Decision::Admit(_) => {
+                self.invite_named_by(entry).map(Subject::Invite)
+            }
+            Decision::Rename { .. }
+            | Decision::Assign { .. }
+            | Decision::Add { .. }
+            | Decision::Remove { .. }
+            | Decision::NetworkKey { .. }
+            | Decision::Inherit(_)
+            | Decision::Note(_) => None,
+        };
+
+        self.changes.network_key |= matches!(
+            decision,
+            Decision::NetworkKey { .. }
+                | Decision::Revoke { .. }
+                | Decision::Leave { .. }
+                | Decision::End { .. }
+        );
+        self.marked.extend(decision.machine().map(Subject::Machine));
+        self.marked.extend(other);
+    }
+
+    /// Replaces the inherited facts that the root key has not signed.
+    pub(crate) fn assume(&mut self, before: &[Inherited], facts: &[Inherited]) {
+        self.index.inherited.assumed = Facts::default();
+        for fact in facts {
+            self.index.inherited.assumed.add(fact);
+        }
+        for fact in before.iter().chain(facts) {
+            self.mark_fact(fact);
+        }
+
+        // Another role or serial may change which of two rivals is the senior one.
+        let rivals = self.rivals.iter().copied();
+        self.marked.extend(rivals.map(Subject::Places));
+    }
+
+    fn mark_fact(&mut self, fact: &Inherited) {
+        match fact {
+            Inherited::Machine(machine) => self.mark_node(machine.admission.keys.node),
+            Inherited::RevokedKeys(node) => self.mark_node(*node),
+            Inherited::RemovedGuest(guest) => {
+                self.marked.insert(Subject::Guest(guest.host, guest.key));
+            }
+            Inherited::Policy(PolicyVersion { id, .. }) => {
+                let version = self.index.inherited.version(id).cloned();
+                self.set_version(*id, version);
+            }
+            Inherited::Complete => {}
+        }
+    }
+
+    fn mark_node(&mut self, node: NodeId) {
+        self.marked
+            .extend([Subject::Office(node), Subject::Machine(node)]);
+    }
+}

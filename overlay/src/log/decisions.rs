@@ -1,0 +1,317 @@
+//! Turns decisions into actions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ledger::{Admission, Decided, Decision, Inherited, Item, Ledger, Note};
+use policy::History;
+use wire::invite::{InviteRole, Terms};
+use wire::{ChunkId, EntryId, Name, NodeId};
+
+use super::verb::{EPOCH, Verb};
+use super::{Action, policies};
+use crate::members::Members;
+
+/// Number of characters of an invite's id, as in `hopmesh invite list`.
+const SHORT_ID_LENGTH: usize = 8;
+/// The entries with which a network is created.
+const FOUNDING_ENTRIES: usize = 4;
+
+/// Reads the decisions in order, and remembers what they have said so far.
+pub(super) struct Reader<'a> {
+    members: &'a Members,
+    /// The versions of the policy, also the void ones.
+    policies: History,
+    /// The name and the keys of each machine.
+    machines: BTreeMap<NodeId, (Name, NodeId)>,
+    former_admins: BTreeSet<NodeId>,
+    /// How many of the next entries belong to the creation of the network.
+    founding: usize,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(members: &'a Members) -> Self {
+        let ledger = &members.ledger;
+        let void: Vec<_> = ledger.void_versions().collect();
+        Self {
+            members,
+            policies: History::new(ledger.verdict().versions.clone()).with(&void),
+            machines: BTreeMap::new(),
+            former_admins: BTreeSet::new(),
+            founding: 0,
+        }
+    }
+
+    pub(super) fn ledger(&self) -> &'a Ledger {
+        &self.members.ledger
+    }
+
+    /// The latest name of a node's machine, or else the node's short id.
+    pub(super) fn latest_name(&self, node: &NodeId) -> String {
+        let name = self.ledger().machine_of(node).map(|machine| &machine.name);
+        let name = name.or_else(|| self.machines.get(node).map(|(name, _)| name));
+        name.map_or_else(|| node.short(), Name::to_string)
+    }
+
+    /// The actions of the next decision. `next` is the one after it.
+    pub(super) fn actions(
+        &mut self,
+        decided: &Decided<'_>,
+        next: Option<&Decided<'_>>,
+    ) -> Vec<Action> {
+        let Some(statement) = decided.statement else {
+            return vec![Verb::Unknown.of_network()];
+        };
+        let decision = &statement.decision;
+        let next = next.and_then(|it| it.statement).map(|it| &it.decision);
+
+        let is_complete = matches!(decision, Decision::Inherit(it) if **it == Inherited::Complete);
+        if is_complete && matches!(statement.cause, ledger::Cause::Command { .. }) {
+            self.founding = FOUNDING_ENTRIES;
+        }
+        let actions = match (self.founding, decision) {
+            (0, _) => self.describe(decision, decided.entry.id(), next),
+            (_, Decision::Admit(it)) => vec![Verb::Created.of_node(it.keys.node, it.name.as_str())],
+            _ => vec![],
+        };
+        self.founding = self.founding.saturating_sub(1);
+
+        self.remember(decision, decided.void.is_some());
+        actions
+    }
+
+    fn remember(&mut self, decision: &Decision, is_void: bool) {
+        let mut admit = |it: &Admission| {
+            if !is_void || !self.machines.contains_key(&it.machine()) {
+                self.machines
+                    .insert(it.machine(), (it.name.clone(), it.keys.node));
+            }
+        };
+        if let Decision::Admit(admission) = decision {
+            admit(admission);
+        } else if let Decision::Inherit(fact) = decision
+            && let Inherited::Machine(machine) = &**fact
+        {
+            admit(&machine.admission);
+        } else if let Decision::Rename { machine, name } = decision
+            && let Some((known, _)) = self.machines.get_mut(machine).filter(|_| !is_void)
+        {
+            known.clone_from(name);
+        } else if let Decision::End { node, .. } = decision {
+            self.former_admins.insert(*node);
+        } else if let Decision::Grant { node, .. } = decision {
+            self.former_admins.remove(node);
+        }
+    }
+
+    fn describe(
+        &self,
+        decision: &Decision,
+        entry: EntryId,
+        next: Option<&Decision>,
+    ) -> Vec<Action> {
+        let next_machine = next.and_then(Decision::machine);
+        let action = match decision {
+            Decision::Add { machine, items } => return self.items(machine, items, true),
+            Decision::Remove { machine, items } => return self.items(machine, items, false),
+            Decision::Policy { .. } => return policies::actions(ChunkId(entry.0), &self.policies),
+            // These only prepare the promotion or the revocation that follows.
+            Decision::Admit(admission)
+                if self.is_known(admission) && matches!(next, Some(Decision::Grant { .. })) =>
+            {
+                return vec![];
+            }
+            Decision::End { node, .. } if matches!(next, Some(Decision::Revoke { node: revoked, .. }) if revoked == node) =>
+            {
+                return vec![];
+            }
+
+            Decision::Admit(admission) => self.admission(admission),
+            Decision::Grant { machine, .. } => self.about(Verb::Promoted, machine),
+            Decision::End { node, .. } if self.former_admins.contains(node) => {
+                self.about(Verb::WidenedCut, &self.members.machine_id(node))
+            }
+            Decision::End { node, .. } => self.about(Verb::Demoted, &self.members.machine_id(node)),
+            Decision::Leave { machine } => self.about(Verb::Left, machine),
+            Decision::Revoke { machine, node }
+                if next_machine == Some(*machine) && self.is_replaced(node) =>
+            {
+                self.about(Verb::RevokedOldKeys, machine)
+            }
+            Decision::Revoke { machine, node } => Verb::Revoked.of_node(*node, &self.name(machine)),
+            Decision::Rename { machine, name } => Action {
+                subject: name.to_string(),
+                ..self
+                    .about(Verb::Renamed, machine)
+                    .with("former name", self.name(machine))
+            },
+            Decision::Assign { machine, ipv4 } => {
+                self.about(Verb::Assigned, machine).with("address", ipv4)
+            }
+            Decision::Invite(_) => self
+                .ledger()
+                .terms_in(&entry)
+                .map_or(Verb::Unknown.of_network(), invited),
+            Decision::Cancel(invite) => Verb::CancelledInvite.of(&self.invite(invite)),
+            Decision::Close(invite) => Verb::ClosedInvite.of(&self.invite(invite)),
+            Decision::RemoveGuest(guest) => {
+                let mut machines = self.ledger().verdict().machines.values();
+                let host = machines.find(|machine| machine.ipv6 == guest.host);
+                let host = host.map_or_else(|| guest.host.to_string(), |it| it.name.to_string());
+                Verb::RemovedGuest
+                    .of(guest.name.as_str())
+                    .with("host", host)
+            }
+            Decision::NetworkKey { epoch, .. } => {
+                Verb::RotatedNetworkKey.of_network().with(EPOCH, epoch)
+            }
+            Decision::Dismiss(setbacks) => {
+                Verb::Dismissed.of_network().with("count", setbacks.len())
+            }
+            Decision::Inherit(fact) => self.inheritance(fact),
+            Decision::Note(note) => self.note(note),
+        };
+        vec![action]
+    }
+
+    fn is_known(&self, admission: &Admission) -> bool {
+        let known = self.machines.get(&admission.machine());
+        known.is_some_and(|(_, node)| *node == admission.keys.node)
+    }
+
+    fn is_replaced(&self, node: &NodeId) -> bool {
+        self.ledger()
+            .machine_of(node)
+            .is_some_and(|machine| machine.keys.node != *node)
+    }
+
+    fn admission(&self, admission: &Admission) -> Action {
+        let verb = match admission.successor_of {
+            _ if admission.is_approved && self.is_known(admission) => Verb::Approved,
+            Some(_) => Verb::AdmittedNewKeys,
+            None => Verb::Admitted,
+        };
+        let action = verb.of_node(admission.keys.node, admission.name.as_str());
+        let (tags, services) = names_in(&admission.items);
+        let invite = admission.invite.map(|it| self.invite(&it));
+        let details = [("tags", tags), ("services", services), ("invite", invite)];
+        with_details(action.with("address", admission.ipv4), details)
+    }
+
+    /// One action for the tags, one for the service names, and one for each prefix.
+    fn items(&self, machine: &NodeId, items: &[Item], is_added: bool) -> Vec<Action> {
+        let action = |added, removed| self.about(if is_added { added } else { removed }, machine);
+        let (tags, services) = names_in(items);
+        let tags = tags.map(|it| action(Verb::Tagged, Verb::RemovedTags).with("tags", it));
+        let services =
+            services.map(|it| action(Verb::Delegated, Verb::Undelegated).with("services", it));
+
+        let prefixes = items.iter().filter_map(|item| match item {
+            Item::Prefix(block) if self.members.own().is_of_network(block) => {
+                Some(action(Verb::GaveAddresses, Verb::TookAddresses).with("addresses", block))
+            }
+            Item::Prefix(route) => {
+                Some(action(Verb::ApprovedRoute, Verb::RejectedRoute).with("route", route))
+            }
+            Item::Tag(_) | Item::Service(_) => None,
+        });
+        tags.into_iter().chain(services).chain(prefixes).collect()
+    }
+
+    fn inheritance(&self, fact: &Inherited) -> Action {
+        match fact {
+            Inherited::Machine(machine) => {
+                let Admission { keys, name, .. } = &machine.admission;
+                Verb::Inherited.of_node(keys.node, name.as_str())
+            }
+            Inherited::RevokedKeys(node) => self.about(Verb::InheritedRemoval, node),
+            Inherited::RemovedGuest(guest) => Verb::InheritedRemoval.of(guest.name.as_str()),
+            Inherited::Policy(version) => Verb::Inherited
+                .of("the policy")
+                .with("version", policies::short(version.id)),
+            Inherited::Complete => Verb::CompletedUpgrade.of_network(),
+        }
+    }
+
+    fn note(&self, note: &Note) -> Action {
+        match note {
+            Note::CopiedRootKey => Verb::CopiedRootKey.of_network(),
+            Note::RecoveredRootKey => Verb::RecoveredRootKey.of_network(),
+            Note::ErasedRootKey => Verb::ErasedRootKey.of_network(),
+            Note::Certified { machine, name } => {
+                self.about(Verb::Certified, machine).with("name", name)
+            }
+            Note::Upgraded => Verb::Upgraded.of_network(),
+            Note::Counted { invite, count } => Verb::CountedEphemerals
+                .of(&self.invite(invite))
+                .with("count", count),
+        }
+    }
+
+    /// An action about a machine, under the name and the keys that it had then.
+    fn about(&self, verb: Verb, machine: &NodeId) -> Action {
+        let node = self
+            .machines
+            .get(machine)
+            .map_or(*machine, |(_, node)| *node);
+        verb.of_node(node, &self.name(machine))
+    }
+
+    fn name(&self, machine: &NodeId) -> String {
+        let known = self.machines.get(machine);
+        known.map_or_else(|| self.latest_name(machine), |(name, _)| name.to_string())
+    }
+
+    /// The short id of the invite in an entry.
+    fn invite(&self, entry: &EntryId) -> String {
+        self.ledger()
+            .terms_in(entry)
+            .map_or_else(|| entry.short(), short)
+    }
+}
+
+/// The action that makes an invite. Tags and services are left to the admission.
+fn invited(terms: &Terms) -> Action {
+    let uses = terms
+        .uses
+        .map_or_else(|| "any".to_owned(), |uses| uses.to_string());
+    let details = [
+        ("uses", (terms.uses != Some(1)).then_some(uses)),
+        ("name", terms.name.as_ref().map(Name::to_string)),
+        (
+            "role",
+            (terms.role == InviteRole::Admin).then(|| "admin".to_owned()),
+        ),
+        (
+            "machines",
+            terms.is_ephemeral.then(|| "ephemeral".to_owned()),
+        ),
+        ("replaces", terms.replaces.map(|node| node.short())),
+    ];
+    with_details(Verb::Invited.of(&short(terms)), details)
+}
+
+fn with_details<const N: usize>(action: Action, details: [(&str, Option<String>); N]) -> Action {
+    let present = details
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)));
+    present.fold(action, |action, (name, value)| action.with(name, value))
+}
+
+/// The tags and the service names among some items, each as a list with commas.
+fn names_in(items: &[Item]) -> (Option<String>, Option<String>) {
+    let mut tags = vec![];
+    let mut services = vec![];
+    for item in items {
+        match item {
+            Item::Tag(tag) => tags.push(tag.as_str()),
+            Item::Service(name) => services.push(name.as_str()),
+            Item::Prefix(_) => {}
+        }
+    }
+    let list = |names: Vec<&str>| (!names.is_empty()).then(|| names.join(","));
+    (list(tags), list(services))
+}
+
+fn short(terms: &Terms) -> String {
+    format!("{:.SHORT_ID_LENGTH$}", terms.id.to_string())
+}

@@ -1,0 +1,352 @@
+//! Writes, saves and exchanges the entries of the ledger, and reports what they change.
+//!
+//! ```text
+//! write ─▶ it applies here ─▶ on disk ─▶ pushed to peers ─▶ joiners are answered, revoked peers dropped
+//!                             └ fails ─▶ taken back
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ledger::{Cause, Changes, Decision, Entry, Exchange, Statement, WriteError};
+use wire::control::Message;
+use wire::ledger::LedgerMessage;
+use wire::limiter::TokenBucket;
+use wire::{EntryId, NodeId, Revision};
+
+use super::{Context, Membership, MembershipOutput};
+use crate::drops::DropReason;
+use crate::limits::{PERSIST_DELAY, UNASKED_ENTRY_RATE};
+use crate::node::CommandError;
+use crate::peer::Peer;
+use crate::state::StateFile;
+
+/// The state of our own entries, and of the exchange.
+pub(super) struct Entries {
+    pub(super) exchange: Exchange,
+    /// The account whose command is running.
+    caller: Option<String>,
+    budget: TokenBucket,
+    /// Whether we have signed entries since the last write began.
+    needs_write: bool,
+    /// The tickets of the writes in progress, each with the number of its entries.
+    writes: BTreeMap<u64, u32>,
+    /// Whether entries were taken back.
+    has_failed: bool,
+    /// The nodes that our unsaved entries remove. They must still receive these.
+    leaving: BTreeSet<NodeId>,
+}
+
+impl Entries {
+    pub(super) fn new(run: u32) -> Self {
+        Self {
+            exchange: Exchange::new(run),
+            caller: None,
+            budget: TokenBucket::default(),
+            needs_write: false,
+            writes: BTreeMap::new(),
+            has_failed: false,
+            leaving: BTreeSet::new(),
+        }
+    }
+}
+
+/// Our own entries.
+impl Membership {
+    pub(crate) fn set_caller(&mut self, user: Option<String>) {
+        self.entries.caller = user;
+    }
+
+    /// The cause of what the running command decides.
+    pub(crate) fn command(&self) -> Cause {
+        Cause::Command {
+            user: self.entries.caller.clone(),
+        }
+    }
+
+    /// Takes a decision as an admin. It needs the root key if it concerns who an admin is.
+    pub(crate) fn decide(
+        &mut self,
+        decision: Decision,
+        cause: Cause,
+        context: &Context<'_>,
+    ) -> Result<EntryId, CommandError> {
+        let machines = &self.members.ledger.verdict().machines;
+        let machine = decision.machine().and_then(|id| machines.get(&id));
+        let is_about_admin = machine.is_some_and(|it| self.members.ledger.is_admin(&it.keys.node));
+        if is_about_admin && decision.concerns_identity() {
+            return self.decide_as_root(decision, cause, context);
+        }
+
+        self.must_be_admin()?;
+        let is_command = matches!(cause, Cause::Command { .. });
+        if !is_command && !self.entries.budget.take(UNASKED_ENTRY_RATE, 1, context.now) {
+            return Err(CommandError::LedgerFull);
+        }
+        self.sign(decision, cause, context)
+    }
+
+    /// Signs a decision with this node's key, whatever its role.
+    pub(super) fn sign(
+        &mut self,
+        decision: Decision,
+        cause: Cause,
+        context: &Context<'_>,
+    ) -> Result<EntryId, CommandError> {
+        let statement = Statement {
+            decision,
+            cause,
+            through: None,
+        };
+        let key = &context.identity.signing;
+        let unix_s = self.date_of(&statement.decision, context);
+        let written = self.members.ledger.write(&statement, key, unix_s);
+        self.handle_own_entry(written)
+    }
+
+    pub(super) fn decide_as_root(
+        &mut self,
+        decision: Decision,
+        cause: Cause,
+        context: &Context<'_>,
+    ) -> Result<EntryId, CommandError> {
+        let root = self.root_key()?.clone();
+        let statement = Statement {
+            decision,
+            cause,
+            through: Some(context.identity.node()),
+        };
+        let written = self
+            .members
+            .ledger
+            .write(&statement, &root, context.system_s);
+        self.handle_own_entry(written)
+    }
+
+    /// The date of a new entry. A slow clock must not make a newcomer senior to this machine.
+    fn date_of(&self, decision: &Decision, context: &Context<'_>) -> u64 {
+        if matches!(decision, Decision::Admit(_)) {
+            context.system_s.max(self.members.own().not_before_s)
+        } else {
+            context.system_s
+        }
+    }
+
+    fn handle_own_entry(
+        &mut self,
+        written: Result<EntryId, WriteError>,
+    ) -> Result<EntryId, CommandError> {
+        let id = written.map_err(|error| match error {
+            WriteError::TooLong => CommandError::TooLong,
+            WriteError::Full => CommandError::LedgerFull,
+        })?;
+        self.write_ledger();
+        Ok(id)
+    }
+
+    /// Applies a change of the ledger, and writes it at once.
+    pub(super) fn write_ledger(&mut self) {
+        self.entries.needs_write = true;
+        self.members.refresh();
+    }
+
+    /// Notes that a write of the whole ledger has begun.
+    pub(crate) fn handle_ledger_ticket(&mut self, ticket: u64) {
+        if self.members.ledger.has_unsaved() {
+            self.entries
+                .writes
+                .insert(ticket, self.members.ledger.len());
+        }
+    }
+
+    /// Whether a write contains entries that are taken back if it fails.
+    pub(crate) fn waits_for(&self, ticket: u64) -> bool {
+        self.entries.writes.contains_key(&ticket)
+    }
+
+    /// Handles the result of any write.
+    pub(crate) fn handle_written(&mut self, ticket: u64, written: bool, context: &mut Context<'_>) {
+        let Some(length) = self.entries.writes.remove(&ticket) else {
+            return;
+        };
+        let has_removed = written && !self.entries.leaving.is_empty();
+        if written {
+            self.release_entries(length, context);
+        } else {
+            // A later write may contain the entries, so another one must follow it.
+            self.entries.writes.clear();
+            self.entries.has_failed = true;
+            self.members.ledger.discard_unsaved();
+            self.write_ledger();
+        }
+
+        if !self.members.ledger.has_unsaved() {
+            self.answer_waiting_joiners(written, context);
+            self.publish_notes(context);
+            self.review_network_key(context);
+            if has_removed {
+                self.hasten_epoch(context.now);
+            }
+        }
+    }
+
+    /// Sends our entries among the first `length` to our peers.
+    pub(super) fn release_entries(&mut self, length: u32, context: &Context<'_>) {
+        let entries = self.members.ledger.handle_saved(length);
+        self.push_entries(&entries, context);
+        for entry in &entries {
+            self.tell_version_0_2(entry, context);
+        }
+    }
+
+    fn push_entries(&mut self, entries: &[Entry], context: &Context<'_>) {
+        self.entries.exchange.push(entries, None, context.now);
+        self.send_ledger_messages(context);
+    }
+
+    /// Whether entries were taken back since the last call.
+    pub(crate) fn take_unsaved(&mut self) -> bool {
+        std::mem::take(&mut self.entries.has_failed)
+    }
+
+    /// Stores the entries that came with our membership, once we have their parents.
+    pub(crate) fn store_first_entries(&mut self, context: &Context<'_>) {
+        let members = &mut self.members;
+        let mut stored = members.network.entries.clone();
+        stored.retain(|entry| members.ledger.insert(entry.clone()).is_ok());
+        if !stored.is_empty() {
+            self.write_ledger();
+            self.push_entries(&stored, context);
+        }
+    }
+}
+
+/// The entries of others.
+impl Membership {
+    /// Begins the exchange with a peer that has connected.
+    pub(crate) fn handle_connected(&mut self, node: NodeId, context: &Context<'_>) {
+        if speaks_ledger(&node, context) {
+            self.entries.exchange.handle_connected(node, context.now);
+        }
+    }
+
+    pub(crate) fn handle_disconnected(&mut self, node: &NodeId) {
+        self.entries.exchange.handle_disconnected(node);
+    }
+
+    pub(crate) fn handle_ledger(
+        &mut self,
+        node: NodeId,
+        message: LedgerMessage,
+        context: &Context<'_>,
+    ) {
+        let ledger = &mut self.members.ledger;
+        let before = ledger.len();
+        let is_pushed = matches!(message, LedgerMessage::Entries { span: None, .. });
+        if !self
+            .entries
+            .exchange
+            .handle_message(node, message, ledger, context.now)
+        {
+            self.count_drop(DropReason::Control);
+        }
+
+        if self.members.ledger.len() > before {
+            self.members.refresh();
+            if !is_pushed {
+                self.tell_removed_peers(node, before, context);
+            }
+
+            // A removal must survive a crash, but a long log is not written again for each part.
+            let is_urgent =
+                is_pushed || self.entries.exchange.caught_up_with().any(|it| it == node);
+            let at = if is_urgent {
+                context.now
+            } else {
+                context.now + PERSIST_DELAY
+            };
+            self.push(MembershipOutput::WriteBy(StateFile::Ledger, at));
+        }
+        self.send_ledger_messages(context);
+    }
+
+    /// Pushes the entries after the first `known`, if they remove a connected peer. It is about to
+    /// lose its session, so it can no longer request them.
+    fn tell_removed_peers(&mut self, from: NodeId, known: u32, context: &Context<'_>) {
+        let mut peers = context.peers.connected();
+        if peers.any(|peer| self.members.is_former(&peer.node)) {
+            let new = self.members.ledger.entries().skip(known as usize);
+            let new: Vec<Entry> = new.cloned().collect();
+            self.entries.exchange.push(&new, Some(from), context.now);
+        }
+    }
+
+    pub(super) fn run_exchange(&mut self, context: &Context<'_>) {
+        self.entries
+            .exchange
+            .handle_timeout(&self.members.ledger, context.now);
+        self.send_ledger_messages(context);
+    }
+
+    pub(super) fn send_ledger_messages(&mut self, context: &Context<'_>) {
+        while let Some((node, message)) = self.entries.exchange.poll_output() {
+            if speaks_ledger(&node, context) {
+                self.send(node, Message::Ledger(message));
+            } else {
+                self.entries.exchange.handle_disconnected(&node);
+            }
+        }
+    }
+
+    /// Whether we have read the whole ledger of a connected member other than `except`, or there is
+    /// none.
+    pub(crate) fn is_caught_up(&self, except: Option<NodeId>) -> bool {
+        let is_other = |node: &NodeId| *node != self.members.own_id() && Some(*node) != except;
+        let mut read = self.entries.exchange.caught_up_with();
+        let is_alone = || !self.members.invited().any(|claims| is_other(&claims.node));
+        read.any(|node| self.members.credentials(&node).is_some())
+            || (is_alone() && !self.members.lacks_ledger())
+    }
+}
+
+/// Effects.
+impl Membership {
+    /// Reports what has changed since the last call. The router calls it after every input.
+    pub(crate) fn settle(&mut self, context: &Context<'_>) {
+        self.import(context);
+        self.members.review_provisional();
+        if std::mem::take(&mut self.entries.needs_write) {
+            self.push(MembershipOutput::Write(StateFile::Ledger));
+        }
+
+        let mut changes = self.members.take_changes();
+        if self.members.ledger.has_unsaved() {
+            let leaving = changes
+                .nodes
+                .extract_if(.., |it| self.members.is_former(it));
+            let before = self.entries.leaving.len();
+            self.entries.leaving.extend(leaving);
+            if self.entries.leaving.len() > before {
+                self.push(MembershipOutput::RoutesChanged);
+            }
+        } else {
+            changes.nodes.append(&mut self.entries.leaving);
+        }
+        if changes == Changes::default() {
+            return;
+        }
+
+        if changes.network_key || changes.offices {
+            self.review_network_key(context);
+        }
+        if changes.nodes.remove(&self.members.own_id()) {
+            self.review_own_claims();
+        }
+        self.push(MembershipOutput::Changed(Box::new(changes)));
+    }
+}
+
+/// Whether we have a session with a node that follows the ledger.
+pub(super) fn speaks_ledger(node: &NodeId, context: &Context<'_>) -> bool {
+    let peer = context.peers.get(node);
+    peer.and_then(Peer::revision) >= Some(Revision::NINTH)
+}

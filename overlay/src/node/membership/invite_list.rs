@@ -1,0 +1,281 @@
+//! Lists and cancels the invites of all admins, and keeps the notes about them.
+
+use ledger::{Cause, Decision, Invite, InviteEnd, Note};
+use registry::Registry;
+use wire::record::{Content, InviteNote};
+use wire::{EntryId, InviteId, Kind, NodeId, Record};
+
+use super::{Context, Membership, MembershipOutput};
+use crate::limits::ID_PREFIX_MIN;
+use crate::members::seconds_left;
+use crate::node::{CommandError, InviteState, InviteView};
+use crate::state::StateFile;
+
+/// Notes.
+impl Membership {
+    /// Stores the MAC key in a note, if the maker of the invite has sent it.
+    pub(crate) fn handle_note(&mut self, by: NodeId, note: &InviteNote) {
+        let invite = self.members.ledger.verdict().invites.get(&note.invite);
+        if let Some((invite, key)) = invite.filter(|it| it.maker == by).zip(note.mac_key) {
+            self.mac_keys.insert(invite.entry, *key);
+            self.push(MembershipOutput::InvitesChanged);
+        }
+    }
+
+    /// Publishes the MAC keys of our invites that are on disk, unless we have.
+    pub(super) fn publish_notes(&mut self, context: &Context<'_>) {
+        if !self.is_admin() || self.members.ledger.has_unsaved() {
+            return;
+        }
+        let is_open = |entry: &EntryId| {
+            let invite = self.members.ledger.verdict().invites.get(entry);
+            invite.is_some_and(|invite| invite.is_open(context.system_s))
+        };
+        let entries = self.invites.iter().filter_map(|issued| issued.entry);
+        let due = entries.filter(|entry| !self.mac_keys.contains_key(entry) && is_open(entry));
+        for entry in due.collect::<Vec<_>>() {
+            self.publish_note(self.own_note(entry, context.registry));
+        }
+    }
+
+    /// Adds one to our count of the machines that have joined with an invite.
+    pub(super) fn count_use(&mut self, invite: EntryId, context: &Context<'_>) {
+        let mut note = self.own_note(invite, context.registry);
+        note.count = note.count.saturating_add(1);
+        self.publish_note(note);
+    }
+
+    fn own_note(&self, invite: EntryId, registry: &Registry) -> InviteNote {
+        let issued = self.invites.iter().find(|it| it.entry == Some(invite));
+        InviteNote {
+            invite,
+            count: self.count_by(self.members.own_id(), invite, registry),
+            mac_key: issued.map(|it| wire::invite::mac_key(&it.secret).into()),
+        }
+    }
+
+    fn count_by(&self, admin: NodeId, invite: EntryId, registry: &Registry) -> u32 {
+        let record = registry.get(&InviteNote::key(admin, &invite));
+        match record.map(|record| record.content(&self.members.id())) {
+            Some(Ok(Content::InviteNote { note, .. })) => note.count,
+            _ => 0,
+        }
+    }
+
+    fn publish_note(&mut self, note: InviteNote) {
+        let by = self.members.own_id();
+        let key = InviteNote::key(by, &note.invite);
+        self.publish(Content::InviteNote { by, note }, key);
+    }
+
+    /// Deletes the notes of former admins, and those about invites that expired long ago.
+    pub(super) fn forget_notes(&mut self, context: &Context<'_>) {
+        let is_obsolete = |record: &&Record| {
+            let content = record.content(&self.members.id());
+            let is_kept = content.is_ok_and(|it| {
+                self.members
+                    .keeps(record, &it, context.system_s, context.network_s)
+            });
+            !is_kept || !self.members.is_admin(&record.body().owner)
+        };
+        let notes = context.registry.of_kind(Kind::InviteNote);
+        let obsolete: Vec<_> = notes.filter(is_obsolete).map(Record::key).collect();
+
+        if !obsolete.is_empty() {
+            let invites = &self.members.ledger.verdict().invites;
+            self.mac_keys.retain(|entry, _| {
+                let key = invites
+                    .get(entry)
+                    .map(|it| InviteNote::key(it.maker, entry));
+                key.is_some_and(|key| !obsolete.contains(&key))
+            });
+            self.push(MembershipOutput::InvitesChanged);
+        }
+        self.forget_records(obsolete);
+    }
+}
+
+/// Commands.
+impl Membership {
+    /// The invites that are open or have recently expired, in the order of their expiry.
+    pub(crate) fn invite_views(&self, registry: &Registry, unix_s: u64) -> Vec<InviteView> {
+        let invites = self.members.invites(unix_s);
+        let mut views: Vec<_> = invites
+            .map(|it| self.view_of(it, registry, unix_s))
+            .collect();
+        views.extend(self.old_views(unix_s));
+        views.sort_by_key(|view| view.terms.expires_s);
+        views
+    }
+
+    fn view_of(&self, invite: &Invite, registry: &Registry, unix_s: u64) -> InviteView {
+        let terms = invite.terms();
+        let admitted = self
+            .members
+            .ledger
+            .uses_of(&invite.entry)
+            .map(|it| it.keys.node);
+        let pending = self.members.pending(invite).map(|it| it.claims().node);
+        let mut nodes: Vec<NodeId> = vec![];
+        for node in admitted.chain(pending) {
+            if !nodes.contains(&node) {
+                nodes.push(node);
+            }
+        }
+
+        let mut use_count = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
+        if terms.is_only_counted() {
+            let unconfirmed = self.members.pending(invite).count();
+            let unconfirmed = u32::try_from(unconfirmed).unwrap_or(u32::MAX);
+            use_count = self
+                .count_of(invite.entry, registry)
+                .saturating_add(unconfirmed);
+            nodes.clear();
+        }
+
+        let state = if terms.uses.is_some_and(|uses| use_count >= uses) {
+            InviteState::UsedUp
+        } else if self.members.end_of(invite) == Some(InviteEnd::Cancelled) {
+            InviteState::Cancelled
+        } else if self.members.is_usable(invite, unix_s) {
+            InviteState::Open
+        } else {
+            InviteState::Expired
+        };
+        InviteView {
+            state,
+            use_count,
+            ..self.open_view(invite.maker, terms, nodes, unix_s)
+        }
+    }
+
+    fn open_view(
+        &self,
+        maker: NodeId,
+        terms: &wire::invite::Terms,
+        nodes: Vec<NodeId>,
+        unix_s: u64,
+    ) -> InviteView {
+        InviteView {
+            terms: terms.clone(),
+            maker: self.members.name_of(&maker),
+            replaces: terms.replaces.map(|node| self.members.name_of(&node)),
+            state: InviteState::Open,
+            left_s: seconds_left(terms.expires_s, unix_s),
+            use_count: u32::try_from(nodes.len()).unwrap_or(u32::MAX),
+            machines: nodes.iter().map(|it| self.members.name_of(it)).collect(),
+        }
+    }
+
+    /// The open invites of the admins that run version 0.2.
+    fn old_views(&self, unix_s: u64) -> Vec<InviteView> {
+        let mut views = vec![];
+        for (maker, terms, used) in self.members.importer.open_invites() {
+            let is_open = self.members.invite(&terms.id).is_none()
+                && self.members.is_admin(&maker)
+                && seconds_left(terms.expires_s, unix_s) > 0
+                && terms.uses.is_none_or(|uses| used.len() < uses as usize);
+            if is_open {
+                views.push(self.open_view(maker, terms, used.iter().copied().collect(), unix_s));
+            }
+        }
+        views
+    }
+
+    /// The number of machines that all admins have given a lease with an invite.
+    fn count_of(&self, invite: EntryId, registry: &Registry) -> u32 {
+        let counts = self
+            .members
+            .admins()
+            .map(|it| self.count_by(it, invite, registry));
+        counts.fold(0, u32::saturating_add)
+    }
+
+    /// The ids of the invites that a node has joined with, and of those that would replace it.
+    pub(crate) fn invites_of(&self, node: &NodeId, unix_s: u64) -> Vec<InviteId> {
+        let ledger = &self.members.ledger;
+        let machine = self.members.machine_id(node);
+        let behind = self
+            .members
+            .chain(node)
+            .and_then(|it| self.invite_behind(it));
+        let joined_with = ledger.machine_of(node).and_then(|it| it.invite);
+        let joined_with = joined_with.or(behind.map(|invite| invite.entry));
+
+        let is_related = |invite: &&Invite| {
+            let replaces = invite.terms().replaces;
+            Some(invite.entry) == joined_with
+                || replaces.is_some_and(|old| self.members.machine_id(&old) == machine)
+        };
+        let related = self.members.invites(unix_s).filter(is_related);
+        let old = self.members.importer.open_invites();
+        let old = old
+            .filter(|(.., used)| used.contains(node))
+            .map(|(_, terms, _)| terms.id);
+        related.map(|invite| invite.terms().id).chain(old).collect()
+    }
+
+    /// Cancels the invite whose id begins with `prefix`. Returns it as it was before.
+    pub(crate) fn cancel_invite(
+        &mut self,
+        prefix: &str,
+        context: &Context<'_>,
+    ) -> Result<InviteView, CommandError> {
+        self.must_be_admin()?;
+        let lowercase = prefix.to_ascii_lowercase();
+        let mut views = self.invite_views(context.registry, context.system_s);
+        views.retain(|it| {
+            prefix.len() >= ID_PREFIX_MIN && it.terms.id.to_string().starts_with(&lowercase)
+        });
+
+        let view = views
+            .pop()
+            .ok_or_else(|| CommandError::NoSuchInvite(prefix.to_owned()))?;
+        let id = view.terms.id;
+        if views.iter().any(|other| other.terms.id != id) {
+            return Err(CommandError::AmbiguousInvite(prefix.to_owned()));
+        }
+
+        let invites = self.members.ledger.invites_with(&id);
+        let uncancelled = invites.filter(|it| it.end != Some(InviteEnd::Cancelled));
+        for entry in uncancelled.map(|it| it.entry).collect::<Vec<_>>() {
+            let uses_it =
+                |lease: &wire::Chain| lease.claims().invite.is_some_and(|it| it.entry == entry);
+            for admission in self.admissions_for_leases(uses_it) {
+                self.decide(admission, self.command(), context)?;
+            }
+            self.end_invite(Decision::Cancel(entry), self.command(), context)?;
+        }
+
+        self.close_old_invite(id, context);
+        if let Some(issued) = self
+            .invites
+            .iter_mut()
+            .find(|it| it.id == id && it.entry.is_none())
+        {
+            issued.is_cancelled = Some(true);
+            self.push(MembershipOutput::Write(StateFile::Invites));
+        }
+        Ok(view)
+    }
+
+    /// Writes the decision that cancels or closes an invite, and the number of its leases.
+    pub(super) fn end_invite(
+        &mut self,
+        end: Decision,
+        cause: Cause,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
+        let (Decision::Cancel(invite) | Decision::Close(invite)) = end else {
+            return Ok(());
+        };
+        self.decide(end, cause, context)?;
+
+        let count = self.count_of(invite, context.registry);
+        if count > 0 {
+            let note = Decision::Note(Note::Counted { invite, count });
+            self.decide(note, Cause::Duty, context)?;
+        }
+        Ok(())
+    }
+}

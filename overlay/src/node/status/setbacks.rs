@@ -1,0 +1,226 @@
+//! The problems of the decisions that do not hold. Admins see all of them, and other members those
+//! that concern them.
+
+use std::collections::BTreeMap;
+
+use ledger::{Cause, Decision, InviteEnd, Office, Reason, Setback, Standing};
+use problem::{Problem, VoidCause};
+
+use super::StatusQueries;
+use crate::log::Log;
+use crate::members::Objection;
+
+/// Decisions that `status` names. A former admin can sign many more.
+const NAMED_MAX: usize = 10;
+
+impl StatusQueries<'_> {
+    /// The problem of this machine, if it lacks its admission or that is void.
+    pub(super) fn own_admission(self) -> Option<Problem> {
+        let members = self.node.members();
+        let own = members.own_id();
+        if let Some((setback, _)) = members.ledger.waiting().find(|(_, it)| it.keys.node == own) {
+            let cause = cause_of(setback.reason)?;
+            return Some(Problem::AdmissionVoid { cause });
+        }
+        if members.ledger.standing(&own, Some(members.credential())) == Standing::Refused {
+            let has_admin = members.ledger.is_admin(&members.credential().guarantor());
+            let cause = if has_admin {
+                VoidCause::InviteCancelled
+            } else {
+                VoidCause::SignerNotAdmin
+            };
+            return Some(Problem::AdmissionVoid { cause });
+        }
+        members.lacks_ledger().then_some(Problem::LedgerMissing)
+    }
+
+    pub(super) fn setbacks(self) -> Vec<Problem> {
+        let mut problems = self.lost_decisions();
+        if self.node.membership.is_admin() {
+            problems.extend(self.waiting_machines());
+            problems.extend(self.resigned_admins());
+        }
+        problems
+    }
+
+    /// One problem for each setback other than a void admission, the removals first.
+    fn lost_decisions(self) -> Vec<Problem> {
+        let members = self.node.members();
+        let ledger = &members.ledger;
+        let own = members.machine_id(&members.own_id());
+        let is_ours = |it: &&Setback| {
+            self.node.membership.is_admin() || it.machine == Some(own) || ledger.is_held(&it.entry)
+        };
+        let waits = |it: &&Setback| {
+            it.reason.is_void() && matches!(ledger.decision(&it.entry), Some(Decision::Admit(_)))
+        };
+        let mut setbacks: Vec<&Setback> = ledger
+            .setbacks()
+            .filter(|it| is_ours(it) && !waits(it))
+            .collect();
+        if setbacks.is_empty() {
+            return vec![];
+        }
+
+        let is_removal =
+            |it: &Setback| ledger.decision(&it.entry).is_some_and(Decision::is_removal);
+        setbacks.sort_by_key(|it| {
+            (
+                !ledger.is_held(&it.entry),
+                it.reason.is_void() && !is_removal(it),
+            )
+        });
+        let log = Log::of(members);
+        let named = setbacks.iter().take(NAMED_MAX);
+        let mut problems: Vec<Problem> = named.map(|it| self.problem_of(it, &log)).collect();
+        let count = setbacks.len() - problems.len();
+        problems.extend((count > 0).then_some(Problem::MoreDecisionsVoid { count }));
+        problems
+    }
+
+    fn problem_of(self, setback: &Setback, log: &Log) -> Problem {
+        if let Some(problem) = self.lost_place(setback) {
+            return problem;
+        }
+
+        let ledger = &self.node.members().ledger;
+        let (signer, decision) = log.describe(&setback.entry);
+        let entry = setback.entry.short();
+        let Some(cause) = cause_of(setback.reason) else {
+            return Problem::DecisionOverruled {
+                decision,
+                signer,
+                entry,
+            };
+        };
+        let Some(removal) = ledger.decision(&setback.entry).filter(|it| it.is_removal()) else {
+            return Problem::DecisionVoid {
+                decision,
+                signer,
+                entry,
+                cause,
+            };
+        };
+
+        let machine = if let Decision::Revoke { node, .. } = removal {
+            Some(self.node.name_of(node).to_string())
+        } else {
+            None
+        };
+        let is_held = ledger.is_held(&setback.entry);
+        Problem::RemovalVoid {
+            decision,
+            signer,
+            entry,
+            machine,
+            cause,
+            is_held,
+        }
+    }
+
+    /// The problem of a machine that has lost its name or its address.
+    fn lost_place(self, setback: &Setback) -> Option<Problem> {
+        let ledger = &self.node.members().ledger;
+        let present = ledger.verdict().machines.get(&setback.machine?)?;
+        let claimed = ledger.displaced().find(|(id, ..)| *id == present.id);
+        let statement = ledger.decided(&setback.entry).and_then(|it| it.statement);
+        let (name, ipv4) = match statement.map(|it| &it.cause) {
+            Some(Cause::Conflict { name, ipv4 }) => (name.as_ref(), *ipv4),
+            _ => (None, None),
+        };
+
+        let machine = present.name.to_string();
+        if setback.reason == Reason::NameTaken {
+            let wanted = name.or(claimed.map(|(_, name, _)| name));
+            let wanted = wanted.filter(|it| **it != present.name)?.to_string();
+            return Some(Problem::NameChanged { machine, wanted });
+        }
+        let wanted = ipv4.or(claimed.map(|(.., ipv4)| ipv4))?.to_string();
+        let address = present.ipv4.to_string();
+        (setback.reason == Reason::AddressTaken).then_some(Problem::AddressChanged {
+            machine,
+            address,
+            wanted,
+        })
+    }
+
+    /// One problem for each cause for which machines wait for an approval.
+    fn waiting_machines(self) -> Vec<Problem> {
+        let members = self.node.members();
+        let admissions = members.ledger.waiting().filter_map(|(setback, admission)| {
+            Some((
+                cause_of(setback.reason)?,
+                admission.keys.node,
+                &admission.name,
+            ))
+        });
+        let pending = members.provisional().filter_map(|chain| {
+            let cause = match members.objection(chain)? {
+                Objection::Surplus => VoidCause::InviteUsedUp,
+                Objection::Ended(InviteEnd::Cancelled) => VoidCause::InviteCancelled,
+                Objection::Ended(InviteEnd::Closed) => VoidCause::InviteClosed,
+                Objection::Left | Objection::SwitchedOff | Objection::Displaced => return None,
+            };
+            let claims = chain.claims();
+            let is_gone = chain.is_departure() || members.is_removed(&claims.node);
+            (!is_gone).then_some((cause, claims.node, &claims.name))
+        });
+
+        let by_node: BTreeMap<_, _> = pending
+            .chain(admissions)
+            .map(|(cause, node, name)| (node, (cause, name)))
+            .collect();
+        let mut groups = BTreeMap::<VoidCause, Vec<String>>::new();
+        for (cause, name) in by_node.into_values() {
+            groups.entry(cause).or_default().push(name.to_string());
+        }
+        let problem = |(cause, mut machines): (VoidCause, Vec<String>)| {
+            machines.sort();
+            let entry = (cause == VoidCause::SignerNotAdmin).then(|| self.latest_void_admission());
+            Problem::MachinesWait {
+                machines,
+                cause,
+                entry: entry.flatten(),
+            }
+        };
+        groups.into_iter().map(problem).collect()
+    }
+
+    /// The short id of the latest admission that is beyond the cut of its signer.
+    fn latest_void_admission(self) -> Option<String> {
+        let ledger = &self.node.members().ledger;
+        let setbacks = ledger.waiting().map(|(setback, _)| setback);
+        let beyond_cut = setbacks.filter(|setback| setback.reason == Reason::SignerNotAdmin);
+        let entries = beyond_cut.filter_map(|setback| ledger.decided(&setback.entry));
+        Some(
+            entries
+                .max_by_key(|it| it.entry.time_s())?
+                .entry
+                .id()
+                .short(),
+        )
+    }
+
+    /// The admins that have left. Until the root key ends them, a copy of their keys could void
+    /// their decisions.
+    fn resigned_admins(self) -> Vec<Problem> {
+        let offices = self.node.members().ledger.verdict().offices.iter();
+        let resigned = offices.filter(|(_, office)| **office == Office::Resigned);
+        let name = |node| self.node.name_of(node).to_string();
+        resigned
+            .map(|(node, _)| Problem::AdminLeft { admin: name(node) })
+            .collect()
+    }
+}
+
+/// `None` if the decision is not void.
+fn cause_of(reason: Reason) -> Option<VoidCause> {
+    match reason {
+        Reason::SignerNotAdmin => Some(VoidCause::SignerNotAdmin),
+        Reason::MachineIsAdmin => Some(VoidCause::MachineIsAdmin),
+        Reason::RestsOnVoid => Some(VoidCause::RestsOnVoid),
+        Reason::InviteCancelled => Some(VoidCause::InviteCancelled),
+        Reason::InviteUsedUp => Some(VoidCause::InviteUsedUp),
+        Reason::Overruled | Reason::NameTaken | Reason::AddressTaken => None,
+    }
+}

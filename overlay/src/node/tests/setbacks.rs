@@ -1,0 +1,341 @@
+//! Decisions that do not hold: their problems, their holds, and the commands that end them.
+
+use super::authority::revocation;
+use super::lab::{Lab, any_member};
+use super::policy::{heal, isolate, reaches};
+use crate::{CommandError, Dismissal};
+use ledger::{Decision, Item};
+use problem::{Problem, VoidCause};
+use std::time::Duration;
+use wire::Name;
+
+const SECOND: Duration = Duration::from_secs(1);
+const FOUNDER: usize = 0;
+const ADMIN: usize = 1;
+const MEMBER: usize = 2;
+
+fn name(text: &str) -> Name {
+    text.parse().unwrap()
+}
+
+/// Lets a machine join with an invite of this admin.
+fn admit(lab: &mut Lab, admin: usize, name: &str) -> usize {
+    let mut invite = lab.invite(admin, &any_member());
+    invite.addresses = Vec::from_iter(lab.machines[admin].remote.candidate());
+    let applicant = lab.apply(&invite, name);
+    lab.run(SECOND);
+    let at = lab.move_in(applicant);
+    lab.run(3 * SECOND);
+    at
+}
+
+/// The founder demotes `b`, and no other machine learns of it yet.
+fn demote_unnoticed(lab: &mut Lab) {
+    isolate(lab, FOUNDER);
+    lab.command(FOUNDER, |node, now| node.demote("b", now))
+        .unwrap();
+}
+
+/// A lab in which `b` has admitted `late` after its demotion. Returns that machine too.
+fn with_a_void_admission() -> (Lab, usize) {
+    let mut lab = Lab::with_two_admins();
+    demote_unnoticed(&mut lab);
+    let late = admit(&mut lab, ADMIN, "late");
+    assert!(reaches(&mut lab, late, MEMBER));
+
+    heal(&mut lab);
+    assert!(!reaches(&mut lab, late, MEMBER) && !reaches(&mut lab, late, FOUNDER));
+    (lab, late)
+}
+
+/// A lab in which `b` has revoked `stolen` after its demotion. Returns that machine too.
+fn with_a_void_revocation() -> (Lab, usize) {
+    let mut lab = Lab::with_two_admins();
+    let stolen = admit(&mut lab, FOUNDER, "stolen");
+    demote_unnoticed(&mut lab);
+    lab.command(ADMIN, |node, now| node.revoke("stolen", now))
+        .unwrap();
+    lab.run(SECOND);
+
+    heal(&mut lab);
+    assert!(!reaches(&mut lab, stolen, MEMBER));
+    (lab, stolen)
+}
+
+/// The entry of the void revocation that a machine reports, and whether it is held there.
+fn void_revocation(lab: &Lab, at: usize) -> (String, bool) {
+    let problems = lab.view(at).problems;
+    let [
+        Problem::RemovalVoid {
+            decision,
+            signer,
+            entry,
+            machine,
+            cause,
+            is_held,
+        },
+    ] = &problems[..]
+    else {
+        panic!("{problems:?}");
+    };
+    assert_eq!((&decision[..], &signer[..]), ("revoked stolen", "b"));
+    assert_eq!(
+        (machine.as_deref(), *cause),
+        (Some("stolen"), VoidCause::SignerNotAdmin)
+    );
+    (entry.clone(), *is_held)
+}
+
+#[track_caller]
+fn assert_no_problems(lab: &Lab) {
+    for at in 0..lab.machines.len() {
+        assert_eq!(lab.view(at).problems, [], "at {at}");
+    }
+}
+
+#[test]
+fn a_void_admission_waits_for_an_approval() {
+    let (mut lab, late) = with_a_void_admission();
+    let cause = VoidCause::SignerNotAdmin;
+    let problems = lab.view(FOUNDER).problems;
+    assert!(
+        matches!(&problems[..], [Problem::MachinesWait { machines, .. }] if machines == &["late"]),
+        "{problems:?}"
+    );
+    assert_eq!(lab.view(late).problems[0], Problem::AdmissionVoid { cause });
+    assert_eq!(lab.view(MEMBER).problems, []);
+
+    let refused = lab.command(ADMIN, |node, now| node.approve("late", now));
+    assert_eq!(refused, Err(CommandError::NotAdmin));
+    lab.command(FOUNDER, |node, now| node.approve("late", now))
+        .unwrap();
+    lab.run(60 * SECOND);
+    assert!(reaches(&mut lab, late, MEMBER) && reaches(&mut lab, FOUNDER, late));
+    assert_no_problems(&lab);
+
+    let again = lab.command(FOUNDER, |node, now| node.approve("late", now));
+    assert_eq!(again, Err(CommandError::NotWaiting(name("late"))));
+}
+
+#[test]
+fn revoking_a_machine_that_waits_ends_its_problem() {
+    let (mut lab, late) = with_a_void_admission();
+    lab.command(FOUNDER, |node, now| node.revoke("late", now))
+        .unwrap();
+    lab.run(SECOND);
+    assert_eq!(lab.view(FOUNDER).problems, []);
+    assert!(!reaches(&mut lab, late, MEMBER));
+}
+
+#[test]
+fn the_root_key_lets_a_void_entry_count() {
+    let (mut lab, late) = with_a_void_admission();
+    let Problem::MachinesWait {
+        entry: Some(entry), ..
+    } = lab.view(FOUNDER).problems.remove(0)
+    else {
+        panic!("the problem must name the entry");
+    };
+    let refused = lab.command(MEMBER, |node, now| node.approve_entry(&entry, now));
+    assert_eq!(refused, Err(CommandError::NotRoot));
+
+    // The invite counts too.
+    let count = lab.command(FOUNDER, |node, now| node.approve_entry(&entry, now));
+    assert_eq!(count, Ok(2));
+    lab.run(60 * SECOND);
+    assert!(reaches(&mut lab, late, MEMBER) && !lab.view(ADMIN).own.roles.admin);
+    assert_no_problems(&lab);
+
+    let again = lab.command(FOUNDER, |node, now| node.approve_entry(&entry, now));
+    assert_eq!(again, Err(CommandError::NoSuchEntry(entry)));
+}
+
+#[test]
+fn an_approval_lifts_a_revocation() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let before = lab.view(2).own;
+    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.run(30 * SECOND);
+    lab.restart(2);
+    assert!(lab.view(2).is_revoked);
+
+    lab.command(0, |node, now| node.approve("c", now)).unwrap();
+    lab.run(60 * SECOND);
+    assert!(reaches(&mut lab, 2, 1) && reaches(&mut lab, 1, 2));
+    assert_eq!((lab.view(2).own, lab.view(2).epoch), (before, 2));
+    assert_no_problems(&lab);
+}
+
+#[test]
+fn a_void_revocation_is_held_until_an_admin_dismisses_it() {
+    let (mut lab, stolen) = with_a_void_revocation();
+    lab.restart(MEMBER);
+    lab.run(10 * SECOND);
+    assert!(!reaches(&mut lab, stolen, MEMBER));
+    let (entry, is_held) = void_revocation(&lab, MEMBER);
+    assert!(is_held);
+    assert_eq!(void_revocation(&lab, FOUNDER), (entry.clone(), false));
+
+    let unknown = lab.command(FOUNDER, |node, now| node.dismiss(&["2222".to_owned()], now));
+    assert_eq!(unknown, Err(CommandError::NoSuchEntry("2222".to_owned())));
+    let dismissal = lab.command(FOUNDER, |node, now| node.dismiss(&[entry], now));
+    assert_eq!(
+        dismissal,
+        Ok(Dismissal {
+            count: 1,
+            is_only_here: false
+        })
+    );
+    lab.run(10 * SECOND);
+    assert!(reaches(&mut lab, stolen, MEMBER) && reaches(&mut lab, ADMIN, stolen));
+    assert_no_problems(&lab);
+}
+
+#[test]
+fn a_member_releases_only_its_own_holds() {
+    let (mut lab, stolen) = with_a_void_revocation();
+    let dismissal = lab.command(MEMBER, |node, now| node.dismiss(&[], now));
+    assert_eq!(
+        dismissal,
+        Ok(Dismissal {
+            count: 1,
+            is_only_here: true
+        })
+    );
+
+    lab.restart(MEMBER);
+    lab.run(10 * SECOND);
+    assert!(reaches(&mut lab, stolen, MEMBER) && !reaches(&mut lab, stolen, ADMIN));
+    assert_eq!(lab.view(MEMBER).problems, []);
+    assert!(void_revocation(&lab, ADMIN).1);
+}
+
+#[test]
+fn repeating_a_void_revocation_ends_its_problem() {
+    let (mut lab, stolen) = with_a_void_revocation();
+    lab.command(FOUNDER, |node, now| node.revoke("stolen", now))
+        .unwrap();
+    lab.run(SECOND);
+    for at in [FOUNDER, ADMIN, MEMBER] {
+        assert!(!reaches(&mut lab, stolen, at), "at {at}");
+        assert_eq!(lab.view(at).problems, [], "at {at}");
+    }
+}
+
+#[test]
+fn the_loser_of_a_name_keeps_a_derived_one_after_an_approval() {
+    let mut lab = Lab::with_two_admins();
+    let d = admit(&mut lab, FOUNDER, "d");
+    isolate(&mut lab, ADMIN);
+    for (admin, machine) in [(FOUNDER, "c"), (ADMIN, "d")] {
+        lab.command(admin, |node, now| {
+            node.rename(Some(machine), name("web"), now)
+        })
+        .unwrap();
+        lab.run(SECOND);
+    }
+    heal(&mut lab);
+
+    let derived = lab.view(d).own.name.to_string();
+    let problem = Problem::NameChanged {
+        machine: derived.clone(),
+        wanted: "web".to_owned(),
+    };
+    for at in [FOUNDER, d] {
+        assert_eq!(
+            lab.view(at).problems,
+            std::slice::from_ref(&problem),
+            "at {at}"
+        );
+    }
+
+    lab.command(ADMIN, |node, now| node.approve(&derived, now))
+        .unwrap();
+    lab.run(SECOND);
+    assert_eq!(
+        [MEMBER, d].map(|at| lab.view(at).own.name),
+        [name("web"), name(&derived)]
+    );
+    assert_no_problems(&lab);
+}
+
+#[test]
+fn tags_of_two_admins_merge_and_an_overruled_one_is_reported() {
+    let mut lab = Lab::with_two_admins();
+    let change = |lab: &mut Lab, at, add: &[&str], remove: &[&str]| {
+        let [add, remove] =
+            [add, remove].map(|tags| Vec::from_iter(tags.iter().copied().map(name)));
+        let changed = lab.command(at, |node, now| {
+            node.access_mut().change_tags("c", &add, &remove, now)
+        });
+        lab.run(SECOND);
+        changed.map(|(_, tags)| Vec::from_iter(tags.iter().map(Name::to_string)).join(","))
+    };
+    assert_eq!(
+        change(&mut lab, MEMBER, &["x"], &[]),
+        Err(CommandError::NotAdmin)
+    );
+    assert_eq!(
+        change(&mut lab, FOUNDER, &["web", "old"], &[]).unwrap(),
+        "old,web"
+    );
+
+    isolate(&mut lab, ADMIN);
+    assert_eq!(
+        change(&mut lab, FOUNDER, &["db", "prod"], &["old"]).unwrap(),
+        "db,prod,web"
+    );
+    change(&mut lab, FOUNDER, &[], &["prod"]).unwrap();
+    change(&mut lab, ADMIN, &["prod"], &[]).unwrap();
+    heal(&mut lab);
+
+    assert_eq!(lab.view(MEMBER).own.tags, [name("db"), name("web")]);
+    let problems = lab.view(ADMIN).problems;
+    assert!(
+        matches!(&problems[..], [Problem::DecisionOverruled { decision, signer, .. }]
+            if decision == "tagged c with prod" && signer == "b"),
+        "{problems:?}"
+    );
+}
+
+#[test]
+fn status_names_ten_void_decisions_with_the_removals_first() {
+    let mut lab = Lab::with_two_admins();
+    let mut backup = lab.ledger(ADMIN);
+    lab.command(FOUNDER, |node, now| node.demote("b", now))
+        .unwrap();
+    lab.run(SECOND);
+
+    let machine = lab.id(MEMBER);
+    for number in 0..12 {
+        let items = vec![Item::Tag(name(&format!("t{number}")))];
+        lab.spread(ADMIN, &mut backup, Decision::Add { machine, items });
+    }
+    lab.spread(ADMIN, &mut backup, revocation(machine));
+
+    let problems = lab.view(FOUNDER).problems;
+    assert!(matches!(problems[0], Problem::RemovalVoid { .. }));
+    assert!(
+        problems[1..10]
+            .iter()
+            .all(|it| matches!(it, Problem::DecisionVoid { .. }))
+    );
+    assert_eq!(problems[10..], [Problem::MoreDecisionsVoid { count: 3 }]);
+
+    lab.command(FOUNDER, |node, now| node.dismiss(&[], now))
+        .unwrap();
+    lab.run(5 * SECOND);
+    assert_no_problems(&lab);
+}
+
+#[test]
+fn a_newcomer_reports_the_missing_ledger_until_it_has_caught_up() {
+    let mut lab = Lab::with(&["b"]);
+    let c = lab.enrol("c");
+    assert_eq!(lab.view(c).problems[0], Problem::LedgerMissing);
+    assert!(!lab.machines[c].node.is_caught_up());
+
+    lab.run(SECOND);
+    assert!(lab.machines[c].node.is_caught_up() && reaches(&mut lab, 1, c));
+    assert_no_problems(&lab);
+}
