@@ -196,9 +196,11 @@ fn is_approved_after(ledger: &Ledger, node: &NodeId, revocation: &EntryId) -> bo
 
 fn dismissed(ledger: &Ledger) -> impl Iterator<Item = Setback> {
     let all = ledger.entries().filter_map(|it| decided(ledger, it.id()));
-    let lists = all.filter_map(|(id, decision)| match decision {
-        Decision::Dismiss(setbacks) if is_valid(ledger, &id) => Some(setbacks),
-        _ => None,
+    let lists = all.filter_map(|(id, decision)| {
+        let Decision::Dismiss(setbacks) = decision else {
+            return None;
+        };
+        is_valid(ledger, &id).then_some(setbacks)
     });
     lists.flatten().copied()
 }
