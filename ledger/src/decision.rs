@@ -422,6 +422,16 @@ impl Decision {
         }
     }
 
+    /// The items that it gives or takes.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have none")]
+    pub(crate) fn items(&self) -> &[Item] {
+        match self {
+            Self::Admit(admission) => &admission.items,
+            Self::Add { items, .. } | Self::Remove { items, .. } => items,
+            _ => &[],
+        }
+    }
+
     /// Whether only the root key may take it.
     pub(crate) fn needs_root_key(&self) -> bool {
         matches!(

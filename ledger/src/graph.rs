@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use wire::{EntryId, cbor};
 
+use crate::limits::ITEMS_MAX;
 use crate::{Decision, Entry, Statement};
 
 /// The number of an entry in the order in which this node has stored it, from 1. Parents come
@@ -109,7 +110,8 @@ impl Graph {
         }
 
         let bytes = parts.iter().rev().flat_map(|it| it.body().part.iter());
-        cbor::decode(&bytes.copied().collect::<Vec<u8>>()).ok()
+        let statement: Statement = cbor::decode(&bytes.copied().collect::<Vec<u8>>()).ok()?;
+        (statement.decision.items().len() <= ITEMS_MAX).then_some(statement)
     }
 
     pub(crate) fn len(&self) -> u32 {

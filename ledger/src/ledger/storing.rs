@@ -5,6 +5,7 @@ use wire::NodeId;
 
 use super::Ledger;
 use crate::graph::Position;
+use crate::limits::PART_LENGTH_MAX;
 use crate::limits::{
     ADMIN_SIZE_MAX, BRANCHES_MAX, LEDGER_SIZE_MAX, MEMBER_ENTRIES_MAX, VOID_ENTRIES_MAX,
 };
@@ -100,7 +101,7 @@ impl Ledger {
         if signer == self.scope().root_id() {
             return true;
         }
-        if self.room_of(&signer) < entry.encode().len() {
+        if self.room_of(&signer) < weight(entry) {
             return false;
         }
 
@@ -109,9 +110,9 @@ impl Ledger {
         let usage = self.usage.get(&signer).cloned().unwrap_or_default();
         let decision = statement.map(|statement| &statement.decision);
 
-        // A second resignation would narrow the cut, whichever state it is signed on.
-        let has_resigned = self.verdict().offices.get(&signer) == Some(&Office::Resigned);
-        if has_resigned && matches!(decision, Some(Decision::Leave { .. })) {
+        // A second departure would narrow the cut of an admin, and force another network key.
+        let is_departure = |it: &Decision| matches!(it, Decision::Leave { .. });
+        if decision.is_some_and(is_departure) && self.signed_by(&signer).any(is_departure) {
             return false;
         }
 
@@ -133,21 +134,26 @@ impl Ledger {
     pub(super) fn count_void_entries(&mut self) {
         for (signer, usage) in &mut self.usage {
             let entries = self.judge.index.entries_of(signer).iter();
-            usage.late = entries.filter(|it| !self.judge.counts(**it)).count();
+            let void = entries.filter(|it| !self.judge.counts(**it));
+            usage.late = void.map(|it| parts_of(self.judge.graph.entry(*it))).sum();
         }
     }
 
     pub(super) fn store(&mut self, entry: Entry, statement: Option<Statement>) -> Position {
         let signer = entry.signer();
-        let is_late = self.is_former_admin(&signer);
-        let size = entry.encode().len();
+        let late = if self.is_former_admin(&signer) {
+            parts_of(&entry)
+        } else {
+            0
+        };
+        let size = weight(&entry);
         let position = self.judge.add(entry, statement);
         self.size += size;
 
         let usage = self.usage.entry(signer).or_default();
         usage.entries += 1;
         usage.size += size;
-        usage.late += usize::from(is_late);
+        usage.late += late;
         let graph = &self.judge.graph;
         usage.tips.retain(|tip| !graph.precedes(*tip, position));
         usage.tips.push(position);
@@ -156,5 +162,15 @@ impl Ledger {
 }
 
 fn total_size<'a>(entries: impl Iterator<Item = &'a Entry>) -> usize {
-    entries.map(|entry| entry.encode().len()).sum()
+    entries.map(weight).sum()
+}
+
+/// The bytes that an entry costs. Many statements can share their first parts, so the last entry
+/// of each pays for them again.
+fn weight(entry: &Entry) -> usize {
+    entry.encode().len() + (parts_of(entry) - 1) * PART_LENGTH_MAX
+}
+
+fn parts_of(entry: &Entry) -> usize {
+    usize::from(entry.body().parts).max(1)
 }

@@ -41,7 +41,7 @@ impl Ledger {
         if count > PARTS_MAX {
             return Err(WriteError::TooLong);
         }
-        let needed = (count + self.graph().heads().len()) * ENTRY_LENGTH_MAX;
+        let needed = (2 * count + self.graph().heads().len()) * ENTRY_LENGTH_MAX;
         if signer != self.scope().root_id() && self.room_of(&signer) < needed {
             return Err(WriteError::Full);
         }

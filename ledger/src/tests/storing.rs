@@ -6,7 +6,8 @@ use wire::{NetworkId, cbor};
 use super::*;
 use crate::entry::Body;
 use crate::limits::{
-    BRANCHES_MAX, MEMBER_ENTRIES_MAX, PARENTS_MAX, PART_LENGTH_MAX, PARTS_MAX, VOID_ENTRIES_MAX,
+    BRANCHES_MAX, ITEMS_MAX, MEMBER_ENTRIES_MAX, PARENTS_MAX, PART_LENGTH_MAX, PARTS_MAX,
+    VOID_ENTRIES_MAX,
 };
 use crate::{EntryError, Note, WriteError};
 
@@ -167,6 +168,28 @@ fn a_second_resignation_is_refused_on_any_state() {
         [1; 2]
     );
     assert!(view.accepts("web"));
+}
+
+#[test]
+fn a_demoted_admin_cannot_force_key_rotations_by_leaving_again_and_again() {
+    let mut view = View::founded();
+    view.demote("a");
+    let mut former = view.clone();
+    for _ in 0..3 {
+        former.decide("a", Decision::Leave { machine: id("b") });
+    }
+    assert_eq!(view.offer(&former), 2);
+}
+
+#[test]
+fn a_decision_with_too_many_items_is_ignored() {
+    let mut view = View::founded();
+    let decision = Decision::Add {
+        machine: id("b"),
+        items: vec![tag("x").remove(0); ITEMS_MAX + 1],
+    };
+    let entry = view.decide("a", decision);
+    assert_eq!(view.decision(&entry), None);
 }
 
 #[test]
