@@ -284,7 +284,8 @@ impl Ledger {
     }
 
     /// Whether these keys have a void admission, even one that an admin has dismissed.
-    pub(crate) fn has_void_admission(&self, node: &NodeId) -> bool {
+    #[must_use]
+    pub fn has_void_admission(&self, node: &NodeId) -> bool {
         let admits = |it: &Decision| matches!(it, Decision::Admit(it) if it.keys.node == *node);
         let mut void = self.judge.all_setbacks().filter(|it| it.reason.is_void());
         void.any(|setback| self.decision(&setback.entry).is_some_and(admits))

@@ -1,7 +1,9 @@
 //! Whether a node is a member: by the ledger, or else by the credential that it shows.
 
+use wire::Revision;
 use wire::{Chain, NodeId};
 
+use crate::Decision;
 use crate::{Invite, InviteEnd, Ledger, Machine, MachineState};
 
 /// What a node is to this one.
@@ -36,10 +38,32 @@ impl Ledger {
             (None, None) => Standing::Undecided,
         };
 
-        if standing != Standing::Refused && self.holds_revocation_of(node) {
-            return Standing::Undecided;
+        if standing == Standing::Undecided && self.has_void_admission(node) {
+            return Standing::Refused;
         }
-        standing
+
+        let is_undecided = if standing == Standing::Refused {
+            credential.is_some_and(|it| self.lacks_grant_of(it))
+        } else {
+            self.holds_revocation_of(node)
+        };
+        if is_undecided {
+            Standing::Undecided
+        } else {
+            standing
+        }
+    }
+
+    /// Whether the root key has signed this credential with a grant that has not arrived. That may
+    /// undo a revocation, so its node must be heard.
+    #[must_use]
+    pub fn lacks_grant_of(&self, credential: &Chain) -> bool {
+        if !credential.is_of_root() || credential.revision() < Revision::NINTH {
+            return false;
+        }
+        let encoded = credential.encode_without_root();
+        let is_its_grant = |it: &Decision| matches!(it, Decision::Grant { credential, .. } if **credential == encoded);
+        !self.signed_by(&self.scope().root_id()).any(is_its_grant)
     }
 
     /// The standing of a node that the ledger does not know.
@@ -60,9 +84,6 @@ impl Ledger {
             };
         }
 
-        if self.has_void_admission(&claims.node) {
-            return Standing::Refused;
-        }
         if !claims.roles.has_lease() || !self.is_admin(&guarantor) {
             return Standing::Undecided;
         }

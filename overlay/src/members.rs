@@ -108,7 +108,8 @@ impl Members {
     pub(crate) fn outranks(&self, first: &Chain, second: &Chain) -> bool {
         let rank = |chain: &Chain| {
             let Claims { roles, serial, .. } = *chain.claims();
-            let has_guarantor = !self.ledger.is_former_admin(&chain.guarantor());
+            let has_guarantor = !self.ledger.is_former_admin(&chain.guarantor())
+                || self.ledger.lacks_grant_of(chain);
             (
                 has_guarantor,
                 !roles.is_provisional,
@@ -370,6 +371,18 @@ impl Members {
     /// The claims of any node that we know, also of a former member.
     pub(crate) fn claims_of(&self, node: &NodeId) -> Option<&Claims> {
         Some(&self.known.get(node)?.claims)
+    }
+
+    /// A node's tags, service names and prefixes, also those whose removal is only held here.
+    pub(crate) fn granted_items(&self, node: &NodeId) -> Vec<Item> {
+        match self.ledger.machine_of(node) {
+            Some(machine) => machine.items.iter().cloned().collect(),
+            None => self
+                .claims_of(node)
+                .into_iter()
+                .flat_map(Item::all_of)
+                .collect(),
+        }
     }
 
     /// The id of a node's machine in the ledger.

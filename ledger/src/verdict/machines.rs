@@ -282,7 +282,11 @@ impl Judge {
         fields: &Fields<'_>,
         machine: Option<&Machine>,
     ) -> Option<Reason> {
-        let reason = revocation.void?;
+        let Some(reason) = revocation.void else {
+            return self
+                .misses_new_keys(revocation, fields, machine?)
+                .then_some(Reason::Overruled);
+        };
         let may_be_member = match machine {
             Some(it) => it.state == MachineState::Member && it.keys.node == revocation.value,
             // Keys without an admission may have a lease.
@@ -292,6 +296,23 @@ impl Judge {
         let mut admissions = fields.admissions.valid();
         let is_lifted = admissions.any(|it| self.lifts(it, revocation.entry));
         (may_be_member && !is_lifted).then_some(reason)
+    }
+
+    /// Whether a machine has escaped a revocation, because its keys were replaced concurrently.
+    fn misses_new_keys(
+        &self,
+        revocation: Change<NodeId>,
+        fields: &Fields<'_>,
+        machine: &Machine,
+    ) -> bool {
+        let mut admissions = fields.admissions.valid();
+        let knows_keys = admissions.any(|it| {
+            it.value.keys.node == machine.keys.node
+                && self.graph.precedes(it.entry, revocation.entry)
+        });
+        machine.state == MachineState::Member
+            && !knows_keys
+            && !fields.admissions.is_replaced(revocation.entry, &self.graph)
     }
 
     /// The changes of a member's name, address and items that do not hold.
@@ -329,9 +350,11 @@ impl Judge {
         field: &Field<T>,
         present: Option<T>,
     ) -> Vec<(Position, Reason)> {
+        let latest = self.graph.latest(field.valid().map(|change| change.entry));
+        let is_replaced = |entry| latest.iter().any(|it| self.graph.precedes(entry, *it));
         let others = field.0.iter().filter(|it| Some(it.value) != present);
         others
-            .filter(|change| !field.is_replaced(change.entry, &self.graph))
+            .filter(|change| !is_replaced(change.entry))
             .map(|change| (change.entry, change.void.unwrap_or(Reason::Overruled)))
             .collect()
     }

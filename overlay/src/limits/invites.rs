@@ -55,3 +55,8 @@ pub const ROOT_KEY_LOAN_FOR_INVITE: Duration = Duration::from_secs(3600);
 pub const CREDENTIALS_PER_SECOND: u32 = 64;
 /// `status` describes this many decisions that do not hold, and counts the others.
 pub const SETBACKS_SHOWN_MAX: usize = 10;
+/// An admin remembers this many refused machines that it could approve. A former admin can invent
+/// any number.
+pub const REFUSED_REMEMBERED_MAX: usize = 32;
+/// It forgets one this long after its last handshake: several retries.
+pub const REFUSED_MEMORY: Duration = Duration::from_secs(600);

@@ -63,7 +63,7 @@ impl Node {
     /// Whether this node has read the whole ledger of a connected peer, or is the only member.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
-        self.membership.is_caught_up(None)
+        self.membership.is_caught_up()
     }
 
     /// New keys for this machine. Its guests continue to use the key in their configuration.
@@ -224,7 +224,11 @@ impl Node {
     ) -> Result<Selected, CommandError> {
         self.membership.must_be_admin()?;
         let claims = self.membership.select_claims(selector, &self.naming)?;
-        if !claims.routed_prefixes().any(|routed| routed == prefix) {
+        let is_approved = self
+            .members()
+            .granted_items(&claims.node)
+            .contains(&Item::Prefix(prefix));
+        if !is_approved || claims.is_of_network(&prefix) {
             return Err(CommandError::NoSuchRoute(claims.name, prefix));
         }
         self.replace_items(&claims, |item| *item == Item::Prefix(prefix), vec![], now)

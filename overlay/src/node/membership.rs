@@ -6,7 +6,8 @@
 //! ```
 //!
 //! * `entries` writes and exchanges entries, and `upgrade` takes over the records of version 0.2.
-//! * `status` decides who gets a session. `selection` finds machines by name.
+//! * `status` decides who gets a session, and `callers` remembers some that get none.
+//!   `selection` finds machines by name.
 //! * `machines`, `renaming`, `roles`, `setbacks`, `invites` and `invite_list` carry out an admin's
 //!   commands, and `duties` what it does by itself.
 //! * `issuer` runs an enrolment. `responders` chooses the node that answers, and `enrolment_relay`
@@ -19,6 +20,7 @@
 //! from them.
 
 mod admission;
+mod callers;
 mod duties;
 mod enrolment_relay;
 mod entries;
@@ -159,6 +161,7 @@ pub(super) struct Membership {
     offers: provisional::Offers,
     /// The MAC keys of the invites of all admins.
     mac_keys: BTreeMap<EntryId, [u8; 32]>,
+    callers: callers::Callers,
     duties: duties::Duties,
     entries: entries::Entries,
     loans: keys::Loans,
@@ -189,6 +192,7 @@ impl Membership {
             responders: responders::Responders::default(),
             offers: provisional::Offers::default(),
             mac_keys: BTreeMap::new(),
+            callers: callers::Callers::default(),
             duties: duties::Duties::default(),
             entries: entries::Entries::new(random.u32()),
             loans: keys::Loans::default(),
@@ -261,6 +265,7 @@ impl Membership {
     pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) {
         self.offers.forget(now);
         self.loans.forget(now);
+        self.callers.forget(now);
         self.issuer_state.forget(now);
         self.run_exchange(context);
         self.run_epochs(context);

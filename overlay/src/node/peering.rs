@@ -206,6 +206,8 @@ pub(crate) enum PeeringOutput {
     /// Let a worker try this packet again. It had outdated tables, or the peer's exit budget was
     /// used up.
     Retry { node: NodeId, packet: Vec<u8> },
+    /// A node with this verified credential was refused.
+    RefusedCredential(Box<Chain>),
     /// A node has become a peer.
     Added(NodeId),
     /// A node is no longer a peer.

@@ -119,7 +119,7 @@ impl Node {
     fn end_of_admin(&self, selected: Selected) -> RoleChange {
         let admin = selected.name.to_string();
         let mut warnings = vec![];
-        if !self.membership.is_caught_up(Some(selected.node)) {
+        if !self.membership.is_caught_up() {
             warnings.push(Warning::NotCaughtUp {
                 admin: admin.clone(),
             });

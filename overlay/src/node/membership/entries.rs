@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ed25519_dalek::SigningKey;
 use ledger::{Cause, Changes, Decision, Entry, Exchange, Statement, WriteError};
 use wire::control::Message;
 use wire::ledger::LedgerMessage;
@@ -110,6 +111,16 @@ impl Membership {
         context: &Context<'_>,
     ) -> Result<EntryId, CommandError> {
         let root = self.root_key()?.clone();
+        self.sign_as_root(&root, decision, cause, context)
+    }
+
+    pub(super) fn sign_as_root(
+        &mut self,
+        root: &SigningKey,
+        decision: Decision,
+        cause: Cause,
+        context: &Context<'_>,
+    ) -> Result<EntryId, CommandError> {
         let statement = Statement {
             decision,
             cause,
@@ -118,7 +129,7 @@ impl Membership {
         let written = self
             .members
             .ledger
-            .write(&statement, &root, context.system_s);
+            .write(&statement, root, context.system_s);
         self.handle_own_entry(written)
     }
 
@@ -297,12 +308,11 @@ impl Membership {
         }
     }
 
-    /// Whether we have read the whole ledger of a connected member other than `except`, or there is
+    /// Whether we have read the whole ledger of a connected member, or there is
     /// none.
-    pub(crate) fn is_caught_up(&self, except: Option<NodeId>) -> bool {
-        let is_other = |node: &NodeId| *node != self.members.own_id() && Some(*node) != except;
+    pub(crate) fn is_caught_up(&self) -> bool {
         let mut read = self.entries.exchange.caught_up_with();
-        let is_alone = || !self.members.invited().any(|claims| is_other(&claims.node));
+        let is_alone = || self.members.invited().nth(1).is_none();
         read.any(|node| self.members.credentials(&node).is_some())
             || (is_alone() && !self.members.lacks_ledger())
     }

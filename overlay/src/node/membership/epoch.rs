@@ -85,7 +85,7 @@ impl Membership {
 
         // A joiner has a later secret than the first entries that it receives.
         let current = members.network.secrets.current().epoch();
-        let is_outdated = |epoch| epoch < current && !self.is_caught_up(None);
+        let is_outdated = |epoch| epoch < current && !self.is_caught_up();
         match latest.filter(|(epoch, it)| *it != self.commitment() && !is_outdated(*epoch)) {
             Some((epoch, commitment)) => self.find_secret(epoch, commitment, context),
             None => self.epochs.request = None,

@@ -200,7 +200,12 @@ impl Membership {
         keys: &[RecoveryKey],
         context: &mut Context<'_>,
     ) -> Result<Selected, CommandError> {
-        if self.is_revoked {
+        let was_revoked = self.is_revoked;
+        let is_for_good = self
+            .members
+            .ledger
+            .is_revoked_for_good(&self.members.own_id());
+        if was_revoked && (is_for_good || !self.may_return()) {
             return Err(CommandError::Revoked);
         }
         let root = RecoveryKey::recover(keys, &self.members.id())?;
@@ -215,6 +220,9 @@ impl Membership {
             return Err(CommandError::LedgerMissing);
         }
 
+        if was_revoked {
+            self.readmit_oneself(&root, context)?;
+        }
         self.members.network.root = Some(root);
         self.members.network.has_root_copy = true;
         self.push(MembershipOutput::Write(StateFile::Network));
@@ -229,7 +237,27 @@ impl Membership {
         if !own.roles.admin {
             self.promote(own.node, context)?;
         }
+
+        // Peers refuse our old credential. This one shows that they lack an entry of the root key.
+        if was_revoked && let Some(granted) = self.members.ledger.granted_credential(own.node) {
+            self.adopt(granted, context);
+        }
         Ok(Selected::from(&own))
+    }
+
+    /// Lifts this machine's revocation. A thief with an admin's keys may have revoked all machines.
+    fn readmit_oneself(
+        &mut self,
+        root: &SigningKey,
+        context: &mut Context<'_>,
+    ) -> Result<(), CommandError> {
+        let admission = self.missing_admission(self.members.own_id());
+        let admission = admission.ok_or(CommandError::Revoked)?;
+        for (decision, cause) in self.readmission(admission, None, self.command(), context)? {
+            self.sign_as_root(root, decision, cause, context)?;
+        }
+        self.review_own_claims();
+        Ok(())
     }
 
     /// Erases the root key from this machine.

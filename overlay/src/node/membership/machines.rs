@@ -22,7 +22,8 @@ impl Membership {
     ) -> Result<(), CommandError> {
         let claims = self.members.claims_of(&node);
         let present: Vec<Item> = claims.into_iter().flat_map(Item::all_of).collect();
-        let lost = present
+        let granted = self.members.granted_items(&node);
+        let lost = granted
             .iter()
             .filter(|it| is_replaced(it) && !wanted.contains(it));
         let lost: Vec<Item> = lost.cloned().collect();

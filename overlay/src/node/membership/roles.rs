@@ -124,13 +124,10 @@ impl Membership {
             self.record(node, &self.command(), context)?;
         }
 
-        let waiting = self
-            .members
-            .ledger
-            .waiting()
-            .find(|(_, it)| it.keys.node == node);
-        let waiting = waiting.map(|(_, admission)| admission.machine());
-        let machine = waiting.unwrap_or_else(|| self.members.machine_id(&node));
+        let machine = match self.waiting_admission(node) {
+            Some((_, admission)) => admission.machine(),
+            None => self.members.machine_id(&node),
+        };
         let revocation = Decision::Revoke { machine, node };
         self.decide(revocation, self.command(), context).map(drop)
     }

@@ -100,6 +100,7 @@ impl Membership {
         let known = members
             .revoked()
             .chain(members.with_status(Status::Undecided));
+        let known = known.chain(self.callers().map(wire::Chain::claims));
         let known = known.map(|claims| (claims.node, &claims.name));
         let waiting = members
             .ledger

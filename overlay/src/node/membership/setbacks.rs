@@ -61,6 +61,16 @@ impl Membership {
         self.only_one(matching, selector)?.map_or(member, Ok)
     }
 
+    /// The void admission of keys that have no valid one. A former admin can name any keys in a
+    /// void admission, so that says nothing about a known machine.
+    pub(super) fn waiting_admission(&self, node: NodeId) -> Option<(&Setback, &Admission)> {
+        let ledger = &self.members.ledger;
+        if ledger.machine_of(&node).is_some() {
+            return None;
+        }
+        ledger.waiting().find(|(_, it)| it.keys.node == node)
+    }
+
     /// The approval of a void admission. The person sees only its name, so of a former admin's
     /// word, nothing else counts.
     fn approval_of(&self, void: &Admission, reason: Reason) -> Admission {
@@ -78,12 +88,16 @@ impl Membership {
     }
 
     /// The approved admission that would make a node a member; `None` if it is one, or cannot be.
-    fn missing_admission(&self, node: NodeId) -> Option<Admission> {
+    pub(super) fn missing_admission(&self, node: NodeId) -> Option<Admission> {
         let ledger = &self.members.ledger;
-        if let Some((setback, void)) = ledger.waiting().find(|(_, it)| it.keys.node == node) {
+        if let Some((setback, void)) = self.waiting_admission(node) {
             return Some(self.approval_of(void, setback.reason));
         }
 
+        if let Some(chain) = self.callers().find(|chain| chain.claims().node == node) {
+            let admission = Admission::of(chain.claims(), chain.binding());
+            return Some(self.approval_of(&admission, Reason::SignerNotAdmin));
+        }
         let Some(machine) = ledger.machine_of(&node) else {
             let is_refused = self.members.is_former(&node) && !self.members.is_removed(&node);
             return self.admission_of(node, true).ok().filter(|_| is_refused);

@@ -35,14 +35,26 @@ impl Membership {
     /// Whether we want sessions with a node. Once we are revoked, only with admins: one of them may
     /// approve us, or know that the revocation is void.
     pub(crate) fn may_be_peer(&self, node: &NodeId) -> bool {
-        if !self.is_revoked {
-            return true;
-        }
+        !self.is_revoked || (self.may_return() && self.members.is_admin(node))
+    }
+
+    /// Like [`Membership::may_be_peer`] for a node that calls us, and may be a new admin.
+    pub(crate) fn may_answer(&self, shown: &Chain) -> bool {
+        self.may_be_peer(&shown.claims().node)
+            || (self.may_return() && self.members.ledger.lacks_grant_of(shown))
+    }
+
+    /// Whether this node was removed, and no approval can undo that. Until then, an admin must be
+    /// able to find it.
+    pub(crate) fn is_out_for_good(&self) -> bool {
+        self.is_revoked && !self.may_return()
+    }
+
+    /// Whether an approval would make this node a member again.
+    pub(super) fn may_return(&self) -> bool {
         let own = self.members.own_id();
         let machine = self.members.ledger.machine_of(&own);
-        let may_return =
-            machine.is_some_and(|it| it.keys.node == own && it.state != MachineState::Left);
-        may_return && self.members.is_admin(node)
+        machine.is_some_and(|it| it.keys.node == own && it.state != MachineState::Left)
     }
 
     /// Why a node with this credential gets no session. We may know a better credential of the node
@@ -51,7 +63,7 @@ impl Membership {
         let chain = self.members.best(shown);
         let claims = chain.claims();
         let status = self.members.status_of(&claims.node, Some(chain));
-        if status == Status::Refused || !self.may_be_peer(&claims.node) {
+        if status == Status::Refused || !self.may_answer(shown) {
             return Some(HandshakeRefusal::Revoked);
         }
 

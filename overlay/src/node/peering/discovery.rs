@@ -326,7 +326,7 @@ impl Discovery {
         now: Instant,
     ) {
         self.handed_over.store(0, Relaxed);
-        if context.membership.is_revoked() {
+        if context.membership.is_out_for_good() {
             return;
         }
         self.beacons.handle_timeout(reachability, context, now);
@@ -354,7 +354,7 @@ impl Discovery {
         context: &Context<'_>,
         now: Instant,
     ) -> Option<Instant> {
-        if context.membership.is_revoked() {
+        if context.membership.is_out_for_good() {
             return None;
         }
 

@@ -103,7 +103,17 @@ impl Roster {
         if node == context.own || !context.membership.may_be_peer(&node) {
             return None;
         }
+        self.accept_peer(node, noise_key, context, now)
+    }
 
+    /// Like [`Roster::ensure_peer`], for a node whose credential was accepted.
+    pub(super) fn accept_peer<'a>(
+        &mut self,
+        node: NodeId,
+        noise_key: NoisePublicKey,
+        context: &'a mut Context<'_>,
+        now: Instant,
+    ) -> Option<&'a mut Peer> {
         if !context.transport.peers.contains_key(&node) {
             if context.transport.peers.len() >= PEERS_MAX {
                 return None;

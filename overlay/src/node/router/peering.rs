@@ -101,6 +101,9 @@ impl Node {
                 self.report(Event::RefusedBy(self.name_of(&node), refusal));
             }
             PeeringOutput::Credential(chain) => self.learn_chain(*chain, now),
+            PeeringOutput::RefusedCredential(chain) => {
+                self.membership.handle_refused_credential(*chain, now)
+            }
             PeeringOutput::Duplicate => self.membership.handle_duplicate(now),
             PeeringOutput::AddressesChanged => self.announce(now),
             PeeringOutput::LinkState(state) => {

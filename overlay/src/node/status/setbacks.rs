@@ -166,7 +166,10 @@ impl StatusQueries<'_> {
             (!is_gone).then_some((cause, claims.node, &claims.name))
         });
 
+        let callers = self.node.membership.callers().map(wire::Chain::claims);
+        let callers = callers.map(|it| (VoidCause::SignerNotAdmin, it.node, &it.name));
         let by_node: BTreeMap<_, _> = pending
+            .chain(callers)
             .chain(admissions)
             .map(|(cause, node, name)| (node, (cause, name)))
             .collect();

@@ -18,7 +18,7 @@ use wire::rendezvous::{self, Slot};
 use wire::{Candidate, NoisePublicKey};
 
 const SECOND: Duration = Duration::from_secs(1);
-const LAN: Carriers = Carriers {
+pub(super) const LAN: Carriers = Carriers {
     lan: true,
     dht: false,
 };
@@ -45,7 +45,7 @@ fn initiations_to(lab: &Lab, to: SocketAddr) -> usize {
     lab.sent.iter().filter(is_match).count()
 }
 
-fn carriers(lab: &mut Lab, carriers: Carriers) {
+pub(super) fn carriers(lab: &mut Lab, carriers: Carriers) {
     for at in 0..lab.machines.len() {
         lab.command(at, |node, now| {
             node.peering_mut().handle_carriers(carriers, now)

@@ -339,3 +339,127 @@ fn a_newcomer_reports_the_missing_ledger_until_it_has_caught_up() {
     assert!(lab.machines[c].node.is_caught_up() && reaches(&mut lab, 1, c));
     assert_no_problems(&lab);
 }
+
+#[test]
+fn a_void_admission_does_not_shield_a_member_from_its_revocation() {
+    let mut lab = Lab::with_two_admins();
+    lab.command(FOUNDER, |node, now| node.demote("b", now))
+        .unwrap();
+    lab.run(SECOND);
+    let decoy = ledger::Admission {
+        successor_of: Some(wire::NodeId([7; 32])),
+        ..ledger::Admission::of(
+            &lab.view(ADMIN).own,
+            lab.machines[ADMIN].network().chain.binding(),
+        )
+    };
+    lab.spread(
+        ADMIN,
+        &mut lab.ledger(ADMIN),
+        Decision::Admit(Box::new(decoy)),
+    );
+    lab.run(SECOND);
+
+    let id = lab.id(ADMIN).to_string();
+    lab.command(FOUNDER, |node, now| node.revoke(&id, now))
+        .unwrap();
+    lab.run(SECOND);
+    assert!(!reaches(&mut lab, ADMIN, MEMBER));
+}
+
+#[test]
+fn repeating_a_held_removal_of_a_tag_makes_it_count() {
+    let mut lab = Lab::with_two_admins();
+    let holder = lab.enrol_admin("holder");
+    let tag = |lab: &mut Lab, admin, tags| {
+        lab.command(admin, |node, now| node.access_mut().tag("c", tags, now))
+            .unwrap();
+        lab.run(3 * SECOND);
+    };
+    tag(&mut lab, FOUNDER, vec![name("prod")]);
+    demote_unnoticed(&mut lab);
+    tag(&mut lab, ADMIN, vec![]);
+    heal(&mut lab);
+
+    tag(&mut lab, holder, vec![]);
+    assert_eq!(lab.view(MEMBER).own.tags, []);
+    assert_no_problems(&lab);
+}
+
+#[test]
+fn a_revocation_that_misses_new_keys_is_reported() {
+    let mut lab = Lab::with_two_admins();
+    isolate(&mut lab, ADMIN);
+    let request = crate::InviteRequest {
+        replaces: Some("c".to_owned()),
+        ..any_member()
+    };
+    let invite = lab.invite(FOUNDER, &request);
+    let successor = lab.apply(&invite, "c");
+    lab.run(SECOND);
+    lab.move_in(successor);
+    lab.command(ADMIN, |node, now| node.revoke("c", now))
+        .unwrap();
+    heal(&mut lab);
+
+    let problems = lab.view(ADMIN).problems;
+    assert!(
+        matches!(&problems[..], [Problem::DecisionOverruled { decision, .. }] if decision == "revoked c"),
+        "{problems:?}"
+    );
+}
+
+#[test]
+fn the_printed_root_key_restores_the_machines_that_a_thief_has_revoked() {
+    let mut lab = Lab::with(&["laptop", "nas"]);
+    let (laptop, nas) = (1, 2);
+    super::discovery::carriers(&mut lab, super::discovery::LAN);
+    let keys = lab
+        .command(FOUNDER, |node, now| node.recovery_keys(None, now))
+        .unwrap();
+    lab.command(FOUNDER, |node, now| node.erase_root_key(now))
+        .unwrap();
+    for victim in ["nas", "laptop"] {
+        lab.command(FOUNDER, |node, now| node.revoke(victim, now))
+            .unwrap();
+        lab.run(5 * SECOND);
+    }
+    lab.machines[FOUNDER].is_up = false;
+
+    lab.command(laptop, |node, now| node.recover(&keys, now))
+        .unwrap();
+    lab.command(laptop, |node, now| node.revoke("a", now))
+        .unwrap();
+    lab.command(laptop, |node, now| node.approve("nas", now))
+        .unwrap();
+    lab.run(120 * SECOND);
+    assert!(reaches(&mut lab, laptop, nas) && reaches(&mut lab, nas, laptop));
+}
+
+#[test]
+fn a_machine_whose_admission_never_arrived_can_be_approved() {
+    let mut lab = Lab::with(&["laptop"]);
+    let laptop = 1;
+    let keys = lab
+        .command(FOUNDER, |node, now| node.recovery_keys(None, now))
+        .unwrap();
+    lab.run(5 * SECOND);
+    isolate(&mut lab, laptop);
+    let nas = admit(&mut lab, FOUNDER, "nas");
+    lab.machines[FOUNDER].is_up = false;
+    lab.command(laptop, |node, now| node.recover(&keys, now))
+        .unwrap();
+    lab.command(laptop, |node, now| node.revoke("a", now))
+        .unwrap();
+    heal(&mut lab);
+
+    let problems = lab.view(laptop).problems;
+    assert!(
+        matches!(&problems[..], [Problem::MachinesWait { machines, .. }] if machines == &["nas"]),
+        "{problems:?}"
+    );
+    lab.command(laptop, |node, now| node.approve("nas", now))
+        .unwrap();
+    lab.run(60 * SECOND);
+    assert!(reaches(&mut lab, laptop, nas) && reaches(&mut lab, nas, laptop));
+}

@@ -9,6 +9,7 @@ use crate::node::{ClockReading, Params};
 use crate::noise::{Handshake, Noise};
 use crate::random::Random;
 use crate::runs::Run;
+use crate::secrets::Secrets;
 use crate::session::{Role, Session};
 use nat::Remote;
 use std::sync::Arc;
@@ -103,21 +104,14 @@ impl Responder {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<(), DropReason> {
-        let place = self
-            .mac1_keys
-            .place(initiation.macs.mark, |keys| initiation.macs.passes(keys));
-        // The secrets are in the same order as their keys.
-        let secret = place
-            .and_then(|place| context.secrets().all().nth(place))
-            .ok_or(DropReason::BadMac1)?;
-
+        let secret = self.secret_of(initiation, context.secrets())?;
         let (mut handshake, payload, chain) = read_initiation(initiation, secret, context)?;
         let node = chain.claims().node;
         if !context.transport.circuits.is_end_of(&node, remote) {
             return Err(DropReason::NoCircuit);
         }
 
-        if !context.membership.may_be_peer(&node) {
+        if !context.membership.may_answer(&chain) {
             // We are the revoked one. A refusal would tell the peer that it is.
             return Err(DropReason::Revoked);
         }
@@ -150,6 +144,10 @@ impl Responder {
                 };
                 let bytes = write_answer(&mut handshake, &answer, 0, initiation.sender, &keys)?;
                 context.transport.transmit(remote, bytes);
+                if refusal == HandshakeRefusal::Revoked {
+                    let refused = PeeringOutput::RefusedCredential(Box::new(chain));
+                    context.transport.push(refused);
+                }
                 return Err(drop_reason(refusal));
             }
         };
@@ -162,7 +160,7 @@ impl Responder {
             .transport
             .push(PeeringOutput::Credential(Box::new(chain)));
         let peer = roster
-            .ensure_peer(node, noise_key, context, now)
+            .accept_peer(node, noise_key, context, now)
             .ok_or(DropReason::HandshakeFlood)?;
 
         peer.highest_timestamp = payload.timestamp;
@@ -219,6 +217,20 @@ impl Responder {
         context.transport.push(PeeringOutput::PublishTables);
         context.transport.transmit(remote, bytes);
         Ok(())
+    }
+
+    /// The network secret with which an initiation was made.
+    fn secret_of<'a>(
+        &self,
+        initiation: &Initiation<'_>,
+        secrets: &'a Secrets,
+    ) -> Result<&'a NetworkSecret, DropReason> {
+        let macs = &initiation.macs;
+        let place = self.mac1_keys.place(macs.mark, |keys| macs.passes(keys));
+
+        // The secrets are in the same order as their keys.
+        let secret = place.and_then(|place| secrets.all().nth(place));
+        secret.ok_or(DropReason::BadMac1)
     }
 
     /// The revision for a session that a peer has requested, or the reason to refuse it.

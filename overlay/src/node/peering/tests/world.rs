@@ -273,6 +273,7 @@ impl World {
             | PeeringOutput::Lost(_)
             | PeeringOutput::Disconnected(_)
             | PeeringOutput::RefusedBy(..)
+            | PeeringOutput::RefusedCredential(_)
             | PeeringOutput::Duplicate
             | PeeringOutput::AddressesChanged
             | PeeringOutput::Ipv6Changed => self.machines[at].outputs.push(output),
