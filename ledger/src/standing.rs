@@ -61,8 +61,19 @@ impl Ledger {
         if !credential.is_of_root() || credential.revision() < Revision::NINTH {
             return false;
         }
-        let encoded = credential.encode_without_root();
-        let is_its_grant = |it: &Decision| matches!(it, Decision::Grant { credential, .. } if **credential == encoded);
+
+        // The node can sign its key binding again, so only the claims identify a credential.
+        let claims = credential.claims();
+        let is_its_grant = |decision: &Decision| {
+            let Decision::Grant {
+                node, credential, ..
+            } = decision
+            else {
+                return false;
+            };
+            let granted = || Chain::verify_under(credential, &self.scope().root);
+            *node == claims.node && granted().is_ok_and(|it| it.claims() == claims)
+        };
         !self.signed_by(&self.scope().root_id()).any(is_its_grant)
     }
 
@@ -89,7 +100,12 @@ impl Ledger {
         }
 
         let Some(leased) = claims.invite else {
-            return Standing::Leased;
+            // Only public members and those of version 0.2 have neither an invite nor an admission.
+            return if claims.roles.needs_ledger {
+                Standing::Undecided
+            } else {
+                Standing::Leased
+            };
         };
         match self.verdict().invites.get(&leased.entry) {
             None if self.contains(&leased.entry) => Standing::Refused,

@@ -26,8 +26,8 @@ impl Problem {
         match self {
             // Membership.
             Self::Revoked => error("This machine was revoked.").remedy(
-                "To rejoin the network, run `hopmesh leave`, then `hopmesh join` with a new \
-                 invite.",
+                "If that was a mistake, an admin can undo it with `hopmesh approve`. Otherwise run \
+                 `hopmesh leave`, then `hopmesh join` with a new invite.",
             ),
             Self::ReportedAsRevoked { machines } => {
                 let says = agree(machines, "says", "say");

@@ -31,7 +31,8 @@ pub(super) fn log(event: &Event) {
         Event::Epoch(number) => tracing::info!(number, "the network key was rotated"),
         Event::SelfReinstated => tracing::info!("this machine is a member of the network again"),
         Event::SelfRevoked => tracing::warn!(
-            "this machine was revoked: run `hopmesh leave`, then `hopmesh join` with a new invite"
+            "this machine was revoked: ask an admin to run `hopmesh approve`, or run \
+             `hopmesh leave` and join with a new invite"
         ),
     }
 }

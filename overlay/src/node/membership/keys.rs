@@ -15,6 +15,7 @@ use std::time::Instant;
 use ed25519_dalek::SigningKey;
 use ledger::{Admission, Decision, Keys, Note, Statement};
 use registry::Registry;
+use wire::Revision;
 use wire::record::{Content, Key};
 use wire::recovery::SHARES;
 use wire::{InviteId, Kind, Name, NodeId, RecoveryKey};
@@ -238,8 +239,13 @@ impl Membership {
             self.promote(own.node, context)?;
         }
 
-        // Peers refuse our old credential. This one shows that they lack an entry of the root key.
-        if was_revoked && let Some(granted) = self.members.ledger.granted_credential(own.node) {
+        // Peers may know of a revocation that we do not. This credential shows them that they lack
+        // an entry of the root key. But version 0.2 cannot read it.
+        let is_readable = self.members.ledger.verdict().is_upgraded
+            || self.members.credential().revision() >= Revision::NINTH;
+        if (was_revoked || is_readable)
+            && let Some(granted) = self.members.ledger.granted_credential(own.node)
+        {
             self.adopt(granted, context);
         }
         Ok(Selected::from(&own))

@@ -463,3 +463,46 @@ fn a_machine_whose_admission_never_arrived_can_be_approved() {
     lab.run(60 * SECOND);
     assert!(reaches(&mut lab, laptop, nas) && reaches(&mut lab, nas, laptop));
 }
+
+#[test]
+fn the_printed_root_key_restores_a_machine_that_was_revoked_while_it_was_off() {
+    let mut lab = Lab::with(&["laptop", "nas"]);
+    let (laptop, nas) = (1, 2);
+    let keys = lab
+        .command(FOUNDER, |node, now| node.recovery_keys(None, now))
+        .unwrap();
+    lab.run(5 * SECOND);
+    isolate(&mut lab, laptop);
+    lab.command(FOUNDER, |node, now| node.revoke("laptop", now))
+        .unwrap();
+    lab.run(5 * SECOND);
+    lab.machines[FOUNDER].is_up = false;
+
+    lab.command(laptop, |node, now| node.recover(&keys, now))
+        .unwrap();
+    lab.command(laptop, |node, now| node.revoke("a", now))
+        .unwrap();
+    heal(&mut lab);
+    assert!(reaches(&mut lab, laptop, nas) && reaches(&mut lab, nas, laptop));
+}
+
+#[test]
+fn a_credential_does_not_outlast_the_void_admission_of_an_ephemeral_machine() {
+    let (lab, late) = with_a_void_admission();
+    let shown = &lab.machines[late].network().chain;
+    let mut claims = shown.claims().clone();
+    claims.roles.is_ephemeral = true;
+    let founder = &lab.machines[FOUNDER];
+    let key = founder.identity().signing;
+    let lease = founder
+        .network()
+        .chain
+        .extend(claims, shown.binding(), &key)
+        .unwrap();
+
+    let ledger = lab.ledger(MEMBER);
+    assert_eq!(
+        ledger.standing(&lab.id(late), Some(&lease)),
+        ledger::Standing::Refused
+    );
+}

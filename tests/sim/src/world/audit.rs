@@ -90,6 +90,7 @@ impl Audit {
 
         places_are_unique(ledger.verdict())?;
         ends::former_admins_change_nothing(ledger)?;
+        decisions::invites_keep_their_limits(ledger)?;
         decisions::hold_or_are_reported(ledger)
     }
 }

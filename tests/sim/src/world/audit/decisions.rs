@@ -50,7 +50,9 @@ fn holds(ledger: &Ledger, entry: EntryId, decision: &Decision) -> bool {
         Decision::End { node, .. } => !is_of_root || !ledger.is_admin(node),
         Decision::Admit(admission) => has_keys(&admission.keys.node),
         Decision::Revoke { node, .. } => !has_keys(node),
-        Decision::Leave { .. } => !signer.as_ref().is_some_and(has_keys),
+        Decision::Leave { .. } => {
+            signer.is_none_or(|signer| !has_keys(&signer) && !ledger.is_admin(&signer))
+        }
         Decision::Rename { name, .. } => member.is_none_or(|it| it.name == *name),
         Decision::Assign { ipv4, .. } => member.is_none_or(|it| it.ipv4 == *ipv4),
         Decision::Add { items, .. } => {
@@ -123,6 +125,38 @@ fn subject_of(ledger: &Ledger, decision: &Decision) -> Option<NodeId> {
         return ledger.machine_of(node).map(|machine| machine.id);
     }
     decision.machine()
+}
+
+/// Checks that without a person's approval, an invite admits no machine after its cancellation or
+/// beyond its uses.
+pub(super) fn invites_keep_their_limits(ledger: &Ledger) -> Result<(), String> {
+    let all = ledger.entries().filter_map(|it| decided(ledger, it.id()));
+    let valid: Vec<_> = all.filter(|(id, _)| is_valid(ledger, id)).collect();
+
+    for invite in ledger.verdict().invites.values() {
+        let cancellations = valid
+            .iter()
+            .filter(|(_, it)| **it == Decision::Cancel(invite.entry));
+        let mut nodes = BTreeSet::new();
+        for (entry, decision) in &valid {
+            if let Decision::Admit(admission) = decision
+                && admission.invite == Some(invite.entry)
+                && !admission.is_approved
+            {
+                let is_timely = cancellations
+                    .clone()
+                    .all(|(id, _)| ledger.precedes(entry, id));
+                ensure(is_timely, "a cancelled invite admits")?;
+                nodes.insert(admission.keys.node);
+            }
+        }
+        let is_within = invite
+            .terms()
+            .uses
+            .is_none_or(|uses| nodes.len() <= uses as usize);
+        ensure(is_within, "an invite admits too many")?;
+    }
+    Ok(())
 }
 
 /// Checks that the `status` of an admin is never silent about setbacks.
