@@ -1,4 +1,4 @@
-//! What entries say.
+//! The decisions that entries contain.
 //!
 //! A *machine* is named by the id of its first keys, so it keeps its name, addresses and tags when
 //! its keys are replaced. A *node* is one set of keys.
@@ -21,7 +21,7 @@ pub struct Statement {
     /// The decision.
     #[n(0)]
     pub decision: Decision,
-    /// Who has asked for it, by the word of the signer.
+    /// Its cause, according to the signer.
     #[n(1)]
     pub cause: Cause,
     /// The node that has used the root key, if that has signed the entry.
@@ -29,7 +29,7 @@ pub struct Statement {
     pub through: Option<NodeId>,
 }
 
-/// Who has asked for a decision.
+/// The cause of a decision.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Cause {
     /// A person or a program on the signer's machine.
@@ -131,7 +131,7 @@ pub enum Decision {
         /// The machine.
         #[n(0)]
         machine: NodeId,
-        /// What it gains.
+        /// The items to add.
         #[n(1)]
         items: Vec<Item>,
     },
@@ -141,7 +141,7 @@ pub enum Decision {
         /// The machine.
         #[n(0)]
         machine: NodeId,
-        /// What it loses.
+        /// The items to remove.
         #[n(1)]
         items: Vec<Item>,
     },
@@ -233,7 +233,7 @@ pub struct Admission {
     /// The IPv4 mesh address.
     #[n(2)]
     pub ipv4: Ipv4Addr,
-    /// What the machine gains, as in [`Decision::Add`].
+    /// The items to add, as in [`Decision::Add`].
     #[n(3)]
     pub items: Vec<Item>,
     /// Whether it is a member only while it runs. It then claims neither its name nor its address.

@@ -1,6 +1,6 @@
 //! Reads the records of version 0.2, by the rules of that version. It writes none.
 //!
-//! What the ledger lacks of them is [`Inherited`]. The holder of the root key signs those facts,
+//! Facts that the ledger lacks are [`Inherited`]. The holder of the root key signs them,
 //! and every other node [assumes](Ledger::assume) them. So machines can be upgraded in any order,
 //! and the decisions of admins that still run version 0.2 apply meanwhile.
 

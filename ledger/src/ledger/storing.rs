@@ -90,8 +90,8 @@ impl Ledger {
     }
 
     /// How many more bytes a signer may add.
-    pub(super) fn room_of(&self, admin: &NodeId) -> usize {
-        let used = self.usage.get(admin).map_or(0, |usage| usage.size);
+    pub(super) fn room_of(&self, signer: &NodeId) -> usize {
+        let used = self.usage.get(signer).map_or(0, |usage| usage.size);
         let of_network = LEDGER_SIZE_MAX.saturating_sub(self.size);
         ADMIN_SIZE_MAX.saturating_sub(used).min(of_network)
     }

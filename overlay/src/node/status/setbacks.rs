@@ -7,11 +7,9 @@ use ledger::{Cause, Decision, InviteEnd, Office, Reason, Setback, Standing};
 use problem::{Problem, VoidCause};
 
 use super::StatusQueries;
+use crate::limits::SETBACKS_SHOWN_MAX;
 use crate::log::Log;
 use crate::members::Objection;
-
-/// Decisions that `status` names. A former admin can sign many more.
-const NAMED_MAX: usize = 10;
 
 impl StatusQueries<'_> {
     /// The problem of this machine, if it lacks its admission or that is void.
@@ -71,7 +69,7 @@ impl StatusQueries<'_> {
             )
         });
         let log = Log::of(members);
-        let named = setbacks.iter().take(NAMED_MAX);
+        let named = setbacks.iter().take(SETBACKS_SHOWN_MAX);
         let mut problems: Vec<Problem> = named.map(|it| self.problem_of(it, &log)).collect();
         let count = setbacks.len() - problems.len();
         problems.extend((count > 0).then_some(Problem::MoreDecisionsVoid { count }));
