@@ -140,7 +140,7 @@ impl Ledger {
         ledger.load(stored.entries.iter().filter_map(parse));
         ledger.count_void_entries();
 
-        ledger.judge.voided = stored.voided.iter().copied().collect();
+        ledger.judge.applied.extend(&stored.voided);
         ledger.review_holds();
         ledger
     }
@@ -159,9 +159,10 @@ impl Ledger {
     /// The form for the disk.
     #[must_use]
     pub fn stored(&self) -> StoredLedger {
+        let is_void = |id: &EntryId| self.decided(id).is_some_and(|it| it.void.is_some());
         StoredLedger {
             entries: self.entries().map(Entry::encode).collect(),
-            voided: self.judge.voided.iter().copied().collect(),
+            voided: self.judge.applied.iter().copied().filter(is_void).collect(),
         }
     }
 
@@ -403,19 +404,10 @@ impl Ledger {
     }
 
     fn decided_at(&self, position: Position) -> Decided<'_> {
-        let entry = self.graph().entry(position);
-        let is_void_version = matches!(
-            self.graph().decision(position),
-            Some(Decision::Policy { .. })
-        ) && !self
-            .verdict()
-            .versions
-            .contains_key(&wire::ChunkId(entry.id().0));
-        let void = self.judge.void_reason(position);
         Decided {
-            entry,
+            entry: self.graph().entry(position),
             statement: self.graph().statement(position),
-            void: void.or(is_void_version.then_some(Reason::RestsOnVoid)),
+            void: self.judge.void_reason(position),
         }
     }
 }

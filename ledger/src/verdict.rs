@@ -105,8 +105,8 @@ pub(crate) struct Judge {
     setbacks: BTreeMap<Subject, Vec<Setback>>,
     dismissed: BTreeSet<Setback>,
     marked: BTreeSet<Subject>,
-    /// The removals that have counted, and have stopped to.
-    pub(crate) voided: BTreeSet<EntryId>,
+    /// The removals that have been valid at some time.
+    pub(crate) applied: BTreeSet<EntryId>,
     pub(crate) changes: Changes,
     /// How many subjects have been judged.
     #[cfg(test)]
@@ -129,7 +129,7 @@ impl Judge {
             setbacks: BTreeMap::new(),
             dismissed: BTreeSet::new(),
             marked: BTreeSet::new(),
-            voided: BTreeSet::new(),
+            applied: BTreeSet::new(),
             changes: Changes::default(),
             #[cfg(test)]
             judged: 0,
@@ -151,6 +151,7 @@ impl Judge {
             };
             has_moved |= matches!(subject, Subject::Places(_));
             self.note_setbacks(subject, setbacks);
+            self.note_removals(subject);
             #[cfg(test)]
             {
                 self.judged += 1;
@@ -167,6 +168,20 @@ impl Judge {
         self.changes.setbacks |= before != setbacks;
         if !setbacks.is_empty() {
             self.setbacks.insert(subject, setbacks);
+        }
+    }
+
+    /// Remembers the valid removals of a subject. They are held if they become void, whatever the
+    /// reason.
+    fn note_removals(&mut self, subject: Subject) {
+        for entry in self.index.removals_of(&subject) {
+            let is_removal = self
+                .graph
+                .decision(*entry)
+                .is_some_and(Decision::is_removal);
+            if is_removal && self.void_reason(*entry).is_none() {
+                self.applied.insert(self.graph.id(*entry));
+            }
         }
     }
 

@@ -11,7 +11,7 @@ use wire::record::RemovedGuest;
 use wire::{EntryId, NodeId};
 
 use super::Ledger;
-use crate::{Decision, Invite, InviteEnd, Item, Machine, Reason};
+use crate::{Decision, Invite, InviteEnd, Item, Machine};
 
 /// The entries that are held.
 #[derive(Clone, Default)]
@@ -19,13 +19,10 @@ pub(super) struct Holds(BTreeSet<EntryId>);
 
 impl Ledger {
     pub(super) fn review_holds(&mut self) {
-        if self.judge.voided.is_empty() {
-            return;
-        }
-        let setbacks = self.setbacks().filter(|it| it.reason != Reason::Overruled);
+        let setbacks = self.setbacks().filter(|it| it.reason.is_void());
         let entries = setbacks.map(|setback| setback.entry);
         let held = entries
-            .filter(|it| self.judge.voided.contains(it))
+            .filter(|it| self.judge.applied.contains(it))
             .collect();
         self.replace_holds(held);
     }
@@ -51,10 +48,12 @@ impl Ledger {
     /// Ends a hold on this node alone. Returns whether there was one.
     pub fn release(&mut self, entry: &EntryId) -> bool {
         let mut held = self.holds.0.clone();
-        let was_held = held.remove(entry);
-        self.judge.voided.remove(entry);
+        if !held.remove(entry) {
+            return false;
+        }
+        self.judge.applied.remove(entry);
         self.replace_holds(held);
-        was_held
+        true
     }
 
     /// Whether this void entry stays in force here.

@@ -5,7 +5,6 @@ use ed25519_dalek::SigningKey;
 use wire::ledger::ENTRY_LENGTH_MAX;
 use wire::{EntryId, NodeId, cbor};
 
-use super::holds::Holds;
 use super::{Changes, Ledger};
 use crate::entry::Body;
 use crate::graph::Position;
@@ -167,9 +166,7 @@ impl Ledger {
         earlier.load(saved.map(|position| graph.entry(position).clone()));
         earlier.count_void_entries();
 
-        // Judging again must not make holds of removals that this node has never applied.
-        earlier.judge.voided = std::mem::take(&mut self.judge.voided);
-        earlier.holds = Holds::default();
+        earlier.judge.applied.append(&mut self.judge.applied);
         earlier.review_holds();
 
         let verdicts = [self.verdict(), earlier.verdict()];

@@ -347,6 +347,21 @@ fn demoting_an_admin_does_not_let_in_the_laptop_that_it_revoked() {
 }
 
 #[test]
+fn a_revocation_that_a_concurrent_promotion_voids_is_held_after_the_demotion() {
+    let mut view = View::founded();
+    view.admit("a", "d");
+    let mut unaware = view.clone();
+    let revocation = view.revoke("a", "d");
+    unaware.promote("d");
+    view.learn(&unaware);
+    assert_eq!(view.reasons(revocation), [Reason::MachineIsAdmin]);
+    assert!(view.accepts("d"));
+
+    view.demote("d");
+    assert!(!view.accepts("d") && !view.restarted().accepts("d"));
+}
+
+#[test]
 fn a_hold_ends_by_dismissal_approval_or_release() {
     let (view, revocation) = with_a_hold();
     let (mut dismissed, mut approved, mut released) = (view.clone(), view.clone(), view);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use wire::{Name, NodeId};
+use wire::{ChunkId, Name, NodeId};
 
 use super::{Judge, Reason};
 use crate::graph::{Graph, Position};
@@ -140,6 +140,11 @@ impl Judge {
         let is_of_root = self.is_of_root(entry);
         if !self.counts(entry) || (decision.needs_root_key() && !is_of_root) {
             return Some(Reason::SignerNotAdmin);
+        }
+
+        if let Decision::Policy { .. } = decision {
+            let version = ChunkId(self.graph.id(entry).0);
+            return (!self.verdict.versions.contains_key(&version)).then_some(Reason::RestsOnVoid);
         }
 
         let machine = decision.machine()?;

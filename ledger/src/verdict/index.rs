@@ -65,6 +65,17 @@ impl Index {
     pub(crate) fn about_machine(&self, machine: &NodeId) -> &[Position] {
         self.machines.get(machine).map_or(&[], Vec::as_slice)
     }
+
+    /// The entries of a subject among which its removals are.
+    pub(super) fn removals_of<'a>(&'a self, subject: &'a Subject) -> &'a [Position] {
+        match subject {
+            Subject::Machine(machine) => self.about_machine(machine),
+            Subject::Invite(invite) => &self.invites[invite].ends,
+            Subject::Guest(host, key) => self.guests.get(&(*host, *key)).map_or(&[], Vec::as_slice),
+            Subject::Version(version) => std::slice::from_ref(version),
+            Subject::Office(_) | Subject::Places(_) | Subject::Dismissals => &[],
+        }
+    }
 }
 
 impl Inheritance {

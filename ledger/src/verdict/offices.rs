@@ -171,12 +171,8 @@ impl Judge {
 
     /// Marks the subjects of an entry, if the new terms of its signer affect it.
     fn review_entry(&mut self, entry: Position, counted: bool) {
-        let counts = self.counts(entry);
-        let decision = self.graph.decision(entry);
-        if counted && !counts && decision.is_some_and(Decision::is_removal) {
-            self.voided.insert(self.graph.id(entry));
-        }
-        if counted != counts || matches!(decision, Some(Decision::Invite(_))) {
+        let is_invite = matches!(self.graph.decision(entry), Some(Decision::Invite(_)));
+        if counted != self.counts(entry) || is_invite {
             self.mark_subjects_of(entry);
         }
     }

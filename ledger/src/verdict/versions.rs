@@ -30,9 +30,6 @@ impl Judge {
                 .take_while(|it| **it > entry);
             self.marked.extend(later.map(|it| Subject::Version(*it)));
         }
-        if counted && reason.is_some() {
-            self.voided.insert(self.graph.id(entry));
-        }
 
         self.set_version(version.id, reason.is_none().then(|| Arc::new(version)));
         Vec::from_iter(reason.map(|reason| self.setback(entry, None, reason)))
