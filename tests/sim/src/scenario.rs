@@ -121,9 +121,9 @@ impl Scenario {
                 .duration(Duration::ZERO, Duration::from_millis(1200));
             self.world.run_for(pause)?;
             if self.random.per_mille(administration) {
-                self.administer();
+                self.administer()?;
             } else {
-                self.act();
+                self.act()?;
             }
         }
         self.heal()?;

@@ -2,13 +2,13 @@
 
 use super::Scenario;
 use crate::machine::MachineState;
-use crate::world::Family;
+use crate::world::{Family, Violation};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 impl Scenario {
     /// Performs one random action.
-    pub(super) fn act(&mut self) {
+    pub(super) fn act(&mut self) -> Result<(), Violation> {
         match self.random.below(100) {
             0..=22 => self.talk(),
             23..=27 => self.misset_clock(),
@@ -20,9 +20,10 @@ impl Scenario {
             62..=64 => self.trouble_disk(),
             65..=69 => self.lie(),
             70..=77 => self.inject_garbage(),
-            78..=94 => self.administer(),
+            78..=94 => self.administer()?,
             _ => self.ping(),
         }
+        Ok(())
     }
 
     pub(super) fn any_machine(&mut self) -> usize {

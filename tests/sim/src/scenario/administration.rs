@@ -1,18 +1,20 @@
 //! Random decisions of admins, who act on whatever their own Node knows.
 
 use super::{MACHINES_MAX, Scenario};
-use crate::world::any_member;
+use crate::world::{Violation, any_member};
 use ledger::Office;
 use overlay::state::StateFile;
 use overlay::{CommandError, InviteRequest, Node};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::time::Instant;
-use wire::Name;
+use std::time::{Duration, Instant};
 use wire::invite::InviteRole;
+use wire::{Candidate, Name};
 
 /// Machines that may be added after the beginning.
 const NEWCOMERS_MAX: usize = 4;
+/// Long enough for an entry or an enrolment to arrive under most conditions.
+const SPREADING: Duration = Duration::from_secs(2);
 /// Few names, so that machines compete for them.
 pub(super) const NAMES: [&str; 3] = ["web", "db", "twin"];
 
@@ -24,10 +26,11 @@ pub(super) struct Backup {
 
 impl Scenario {
     /// Performs one random action that concerns the ledger.
-    pub(super) fn administer(&mut self) {
+    pub(super) fn administer(&mut self) -> Result<(), Violation> {
         self.back_up();
         match self.random.below(100) {
-            0..12 => self.newcomer_of_any_admin(),
+            0..8 => self.newcomer_of_any_admin(),
+            8..12 => self.race_for_invite()?,
             12..17 => self.use_earlier_invite(),
             17..22 => self.cancel_invite(),
             22..28 => self.assign(),
@@ -45,6 +48,7 @@ impl Scenario {
             85..93 => self.forge(),
             _ => self.divide(),
         }
+        Ok(())
     }
 
     /// Does what `status` asks of the founder, so that all nodes end their holds.
@@ -120,6 +124,32 @@ impl Scenario {
             self.join(&invite);
         }
         self.invites.push(invite);
+    }
+
+    /// Two admins cannot reach each other. One admits a machine, while the other cancels its invite
+    /// or admits another machine with it.
+    fn race_for_invite(&mut self) -> Result<(), Violation> {
+        let (maker, other) = (self.any_admin(), self.any_admin());
+        let Some(mut invite) = self.world.invite(maker, &any_member()) else {
+            return Ok(());
+        };
+        self.world.run_for(SPREADING)?;
+
+        self.join(&invite);
+        let machines = 0..self.world.machines().len();
+        self.world.network.groups = machines.map(|it| usize::from(it == other)).collect();
+
+        if self.random.per_mille(500) {
+            let id = invite.id.to_string();
+            self.world
+                .command(other, |node, now| node.cancel_invite(&id, now));
+        } else {
+            let addresses = self.world.machines()[other].addresses.iter();
+            invite.addresses = addresses.filter_map(|it| Candidate::new(*it)).collect();
+            self.world.network.groups.push(1);
+            self.join(&invite);
+        }
+        self.world.run_for(SPREADING)
     }
 
     fn use_earlier_invite(&mut self) {
@@ -223,7 +253,11 @@ impl Scenario {
     }
 
     fn leave(&mut self) {
-        let machine = self.any_machine();
+        let machine = if self.random.per_mille(500) {
+            self.any_admin()
+        } else {
+            self.any_machine()
+        };
         if machine != 0
             && let Some(Ok(())) = self
                 .world

@@ -51,10 +51,16 @@ fn is_running_member(machine: &Machine) -> bool {
 /// Whether `condition` is true for all peers that a machine knows. If it has only met a node that
 /// was revoked afterwards, it is isolated until nodes can find each other in another way.
 fn knows_only(world: &World, machine: &Machine, condition: impl Fn(&NodeId) -> bool) -> bool {
-    let view = machine.node().map(|node| node.status().view(world.now()));
-    view.is_some_and(|view| {
-        !view.peers.is_empty() && view.peers.iter().all(|peer| condition(&peer.node))
-    })
+    let Some(node) = machine.node() else {
+        return false;
+    };
+    let peers = node.status().view(world.now()).peers;
+    if peers.is_empty() {
+        // Without the ledger, it lists not even the admin through which it has joined.
+        let mut chains = world.enrolled.values().flatten();
+        return chains.any(|it| it.claims().node == machine.id() && condition(&it.guarantor()));
+    }
+    peers.iter().all(|peer| condition(&peer.node))
 }
 
 /// Whether all required machines are connected and agree.
