@@ -65,9 +65,7 @@ impl StateDirectory {
             if let Some(name) = self.replaced_by(&copy) {
                 let path = self.path().join(name);
                 fs::read(&copy)
-                    .and_then(|framed| {
-                        durable::write(&path, &Zeroizing::new(framed), durable::PRIVATE)
-                    })
+                    .and_then(|framed| durable::write_secret(&path, &Zeroizing::new(framed)))
                     .map_err(|error| StoreError::new(&path, error))?;
             }
             fs::remove_file(&copy).map_err(|error| StoreError::new(&copy, error))?;

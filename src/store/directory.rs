@@ -15,6 +15,9 @@ use platform::file::{give_to_root, is_open_to_others, make_directory_private, mo
 use platform::lock::{LOCK_FILE, StateLock};
 use platform::process::effective_uid;
 
+/// The file that may have the root key. Its earlier contents must not stay in unused blocks.
+const WITH_ROOT_KEY: &str = "network";
+
 /// The user ID of root.
 const ROOT: u32 = 0;
 /// Separates the name of a damaged file from its number after the file was set aside.
@@ -175,8 +178,13 @@ impl StateDirectory {
             memory.write(file, content);
             return Ok(());
         }
-        durable::write(&path, &frame::seal(file, content), durable::PRIVATE)
-            .map_err(|error| StoreError::new(&path, error))
+        let framed = frame::seal(file, content);
+        let written = if file.name() == WITH_ROOT_KEY {
+            durable::write_secret(&path, &framed)
+        } else {
+            durable::write(&path, &framed, durable::PRIVATE)
+        };
+        written.map_err(|error| StoreError::new(&path, error))
     }
 
     /// Renames a damaged file to `NAME.state.corrupt-N`, so that a new one can be written. Returns

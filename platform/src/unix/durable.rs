@@ -5,12 +5,12 @@
 //! directory. Without the second step, the file may be empty after a power failure. Without the
 //! last one, it may have its old content.
 //!
-//! Must never: write to an existing file, or follow a link in its place. Root may write to another
+//! Must never: write to a file that has a name already, or follow a link in its place. Root may write to another
 //! user's directory.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -37,6 +37,32 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let replacement = Replacement::begin(path, mode)?;
     replacement.file().write_all(content)?;
     replacement.commit().map(drop)
+}
+
+/// Like [`write()`] for a private file, and then overwrites the old content with zeros. An SSD or a
+/// copy-on-write file system may still keep it.
+///
+/// # Errors
+/// Like [`write()`].
+pub fn write_secret(path: &Path, content: &[u8]) -> io::Result<()> {
+    let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let old = rustix::fs::open(path, flags, Mode::empty()).map(File::from);
+    write(path, content, PRIVATE)?;
+
+    if let Ok(old) = old {
+        let _is_replaced_anyway = zero_unlinked(old);
+    }
+    Ok(())
+}
+
+/// Overwrites a file with zeros, unless it still has a name, as a backup with hard links does.
+fn zero_unlinked(mut file: File) -> io::Result<()> {
+    let metadata = file.metadata()?;
+    if metadata.is_file() && metadata.nlink() == 0 {
+        io::copy(&mut io::repeat(0).take(metadata.len()), &mut file)?;
+        file.sync_all()?;
+    }
+    Ok(())
 }
 
 /// Writes a file of the system's configuration, which all users may read, and creates its directory
@@ -215,6 +241,22 @@ mod tests {
 
     fn count(directory: &Path) -> usize {
         fs::read_dir(directory).unwrap().count()
+    }
+
+    #[test]
+    fn a_replaced_secret_is_overwritten_unless_a_backup_links_to_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let [path, backup] = ["key", "backup"].map(|name| directory.path().join(name));
+        write_secret(&path, b"one").unwrap();
+        let replaced = File::open(&path).unwrap();
+
+        write_secret(&path, b"two").unwrap();
+        fs::hard_link(&path, &backup).unwrap();
+        write_secret(&path, b"three").unwrap();
+
+        assert_eq!(io::read_to_string(replaced).unwrap(), "\0\0\0");
+        assert_eq!(fs::read(&backup).unwrap(), b"two");
+        assert_eq!(fs::read(&path).unwrap(), b"three");
     }
 
     #[test]

@@ -42,6 +42,15 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     replacement.commit()
 }
 
+/// Like [`write()`] for a private file. Windows cannot replace a file that is open, so the old
+/// content is not overwritten.
+///
+/// # Errors
+/// Like [`write()`].
+pub fn write_secret(path: &Path, content: &[u8]) -> io::Result<()> {
+    write(path, content, PRIVATE)
+}
+
 /// The next content of a file, for callers that need more than [`write()`]. Dropping it leaves the
 /// file as it was.
 #[derive(Debug)]
