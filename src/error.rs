@@ -168,6 +168,7 @@ fn of_command(error: &CommandError) -> CallError {
         CommandError::NotAdmin
         | CommandError::NotWaiting(_)
         | CommandError::NoRootCopy
+        | CommandError::NoRootKeyStored
         | CommandError::LedgerFull
         | CommandError::LedgerMissing
         | CommandError::HoldsRootKey(_)

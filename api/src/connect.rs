@@ -9,7 +9,7 @@ use platform::socket::Connection;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::SudoUser;
+use crate::Metadata;
 use crate::generated::certificates_client::CertificatesClient;
 use crate::generated::daemon_client::DaemonClient;
 use crate::generated::diagnosis_client::DiagnosisClient;
@@ -28,117 +28,134 @@ use crate::generated::tunnels_client::TunnelsClient;
 use crate::generated::wires_client::WiresClient;
 
 /// The connection that the clients of all services share.
-type Transport = InterceptedService<Channel, SudoUser>;
+type Transport = InterceptedService<Channel, Metadata>;
 
 /// A client of the daemon behind one socket, with a client for each of its services.
 ///
 /// The client is bound to one connection. After that connection closes, calls fail with
 /// `UNAVAILABLE` and never reach another daemon that listens on the same socket by then.
 #[derive(Debug, Clone)]
-pub struct Client(Transport, Descriptors);
+pub struct Client {
+    channel: Channel,
+    metadata: Metadata,
+    descriptors: Descriptors,
+}
 
 impl Client {
+    /// A client on the same connection whose requests carry the printed root key, or two shares.
+    #[must_use]
+    pub fn with_root_key(&self, lines: &[String]) -> Self {
+        Self {
+            metadata: self.metadata.with_root_key(lines),
+            ..self.clone()
+        }
+    }
+
     /// The state of the node, its metrics and its connectivity.
     #[must_use]
     pub fn diagnosis(&self) -> DiagnosisClient<Transport> {
-        DiagnosisClient::new(self.0.clone())
+        DiagnosisClient::new(self.transport())
     }
 
     /// The identity behind a mesh address.
     #[must_use]
     pub fn identity(&self) -> IdentityClient<Transport> {
-        IdentityClient::new(self.0.clone())
+        IdentityClient::new(self.transport())
     }
 
     /// The machines of the network, and the keys.
     #[must_use]
     pub fn membership(&self) -> MembershipClient<Transport> {
-        MembershipClient::new(self.0.clone())
+        MembershipClient::new(self.transport())
     }
 
     /// The event log. The limits of the ledger bound the length of a reply.
     #[must_use]
     pub fn log(&self) -> LogClient<Transport> {
-        LogClient::new(self.0.clone()).max_decoding_message_size(usize::MAX)
+        LogClient::new(self.transport()).max_decoding_message_size(usize::MAX)
     }
 
     /// The access policy, and tags.
     #[must_use]
     pub fn policy(&self) -> PolicyClient<Transport> {
-        PolicyClient::new(self.0.clone())
+        PolicyClient::new(self.transport())
     }
 
     /// Services of all nodes.
     #[must_use]
     pub fn services(&self) -> ServicesClient<Transport> {
-        ServicesClient::new(self.0.clone())
+        ServicesClient::new(self.transport())
     }
 
     /// Certificates for HTTPS.
     #[must_use]
     pub fn certificates(&self) -> CertificatesClient<Transport> {
-        CertificatesClient::new(self.0.clone())
+        CertificatesClient::new(self.transport())
     }
 
     /// Application records of all nodes.
     #[must_use]
     pub fn records(&self) -> RecordsClient<Transport> {
-        RecordsClient::new(self.0.clone())
+        RecordsClient::new(self.transport())
     }
 
     /// All nodes and guests, and their roles.
     #[must_use]
     pub fn machines(&self) -> MachinesClient<Transport> {
-        MachinesClient::new(self.0.clone())
+        MachinesClient::new(self.transport())
     }
 
     /// WireGuard clients.
     #[must_use]
     pub fn guests(&self) -> GuestsClient<Transport> {
-        GuestsClient::new(self.0.clone())
+        GuestsClient::new(self.transport())
     }
 
     /// DNS records and name servers.
     #[must_use]
     pub fn dns(&self) -> DnsClient<Transport> {
-        DnsClient::new(self.0.clone())
+        DnsClient::new(self.transport())
     }
 
     /// Routes to subnets.
     #[must_use]
     pub fn routes(&self) -> RoutesClient<Transport> {
-        RoutesClient::new(self.0.clone())
+        RoutesClient::new(self.transport())
     }
 
     /// Routes to the internet.
     #[must_use]
     pub fn exits(&self) -> ExitsClient<Transport> {
-        ExitsClient::new(self.0.clone())
+        ExitsClient::new(self.transport())
     }
 
     /// Local ports that lead to other hosts.
     #[must_use]
     pub fn tunnels(&self) -> TunnelsClient<Transport> {
-        TunnelsClient::new(self.0.clone())
+        TunnelsClient::new(self.transport())
     }
 
     /// Virtual wires.
     #[must_use]
     pub fn wires(&self) -> WiresClient<Transport> {
-        WiresClient::new(self.0.clone())
+        WiresClient::new(self.transport())
     }
 
     /// Sends a descriptor with the next request, and returns the number by which that request can
     /// name it.
     #[must_use]
     pub fn send_descriptor(&self, descriptor: Descriptor) -> u64 {
-        self.1.send(descriptor)
+        self.descriptors.send(descriptor)
     }
 
     /// The daemon itself.
     #[must_use]
     pub fn daemon(&self) -> DaemonClient<Transport> {
-        DaemonClient::new(self.0.clone())
+        DaemonClient::new(self.transport())
+    }
+
+    fn transport(&self) -> Transport {
+        InterceptedService::new(self.channel.clone(), self.metadata.clone())
     }
 }
 
@@ -183,8 +200,11 @@ pub async fn connect(path: &Path) -> Result<Client, ConnectError> {
         .await
         .map_err(|e| ConnectError::Os(io::Error::other(e)))?;
 
-    let transport = InterceptedService::new(channel, SudoUser::of_this_process());
-    Ok(Client(transport, descriptors))
+    Ok(Client {
+        channel,
+        metadata: Metadata::of_this_process(),
+        descriptors,
+    })
 }
 
 fn refused(error: io::Error) -> ConnectError {

@@ -10,8 +10,8 @@
 
 mod connect;
 mod json;
+mod metadata;
 mod problems;
-mod sudo;
 
 #[expect(
     clippy::too_many_lines,
@@ -27,6 +27,6 @@ mod generated {
 pub use connect::{Client, ConnectError, connect};
 pub use generated::*;
 pub use json::Named;
+pub use metadata::{Metadata, ROOT_KEY, SUDO_USER};
 pub use platform::descriptors::{DescriptorStream, Descriptors};
 pub use problems::{ERROR_LINE, NEEDS_ROOT_KEY};
-pub use sudo::{SUDO_USER, SudoUser};

@@ -1,7 +1,6 @@
 //! `recovery`: moves the network's root key to paper, uses it from there, and restores it.
 
 use std::io::Write;
-use std::time::Duration;
 
 use clap::Subcommand;
 use cmdline::input::ask_line;
@@ -10,11 +9,8 @@ use sdk::qr;
 use serde_json::json;
 
 use super::client::{self, Daemon};
-use super::root_key::{self, Lender};
-use super::{machines, question, value};
-
-/// How long `renew` lends the key: enough for the connected admins to ask for their intermediates.
-const RENEWAL_TIME: Duration = Duration::from_secs(5);
+use super::root_key;
+use super::{machines, question, text, value};
 
 /// Back up the network's root key on paper, or restore it
 #[derive(Debug, Subcommand)]
@@ -57,7 +53,7 @@ impl Recovery {
         match self {
             Self::Create { shares, erase, yes } => {
                 // The key is erased only after its copy has been written out.
-                create(shares, context)?;
+                create(shares, context, err)?;
                 if !erase {
                     return Ok(());
                 }
@@ -78,10 +74,17 @@ impl Recovery {
     }
 }
 
-fn create(shares: Vec<String>, context: &mut Context<'_>) -> Result<(), Failure> {
+fn create(
+    shares: Vec<String>,
+    context: &mut Context<'_>,
+    err: &mut dyn Write,
+) -> Result<(), Failure> {
     let request = api::CreateRecoveryKeyRequest { holders: shares };
-    let reply = client::call(context, async |client| {
-        client.membership().create_recovery_key(request).await
+    let reply = root_key::call(context, err, async |client| {
+        client
+            .membership()
+            .create_recovery_key(request.clone())
+            .await
     })?;
     if context.json() {
         return context.print_json(&reply);
@@ -143,7 +146,8 @@ fn erase_key(yes: bool, context: &Context<'_>, err: &mut dyn Write) -> Result<()
 
 fn erased_lines() -> [&'static str; 2] {
     [
-        "The root key is erased from this machine. Earlier backups of its state still contain it.",
+        "The root key is erased from this machine. Backups of its state still contain it, and so may \
+         unused blocks of the disk.",
         "Commands that need it ask for it, or read it with --root-key FILE.",
     ]
 }
@@ -155,14 +159,9 @@ fn renew(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> 
         return context.print(&json!({ "ok": true }), [line]);
     }
 
-    let mut lender = Lender::reach(context)?;
-    if !lender.has_key() && !lender.ask(err)? {
-        let message = "this needs the root key: give its printed copy with --root-key FILE";
-        return Err(Failure::Failed(message.to_owned()));
-    }
-    lender.lend(|daemon| {
-        daemon.pause(RENEWAL_TIME);
-        Ok(())
+    root_key::call(context, err, async |client| {
+        let request = api::RenewIntermediatesRequest {};
+        client.membership().renew_intermediates(request).await
     })?;
 
     let is_missed =
@@ -171,7 +170,7 @@ fn renew(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> 
     let missed = Vec::from_iter(missed);
 
     let mut lines = vec![
-        "Renewed the intermediate certificates that were due, here and on the connected admins."
+        "Renewing the intermediate certificates that are due, here and on the connected admins."
             .to_owned(),
     ];
     if !missed.is_empty() {
@@ -196,12 +195,13 @@ fn recover(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure
     let reply = daemon.call(async |client| client.membership().use_recovery_key(request).await)?;
 
     let revoke = context.command_line("revoke NODE");
-    let lines = [
+    let mut lines = vec![
         format!(
             "{} now holds the network's root key and is an admin.",
             reply.node
         ),
         format!("If the machine that held it before is lost or stolen, remove it: `{revoke}`"),
     ];
+    lines.extend(text::warnings(&reply.warnings));
     context.print_ok(&reply, &lines)
 }

@@ -128,6 +128,15 @@ fn lines(machines: &[RevokeReply], context: &Context<'_>) -> Vec<String> {
             "{names} can join again with the open invite {id}: `{cancel}` prevents that"
         ));
     }
+    for admin in machines.iter().filter(|it| !it.kept_members.is_empty()) {
+        let log = context.command_line("log");
+        warnings.push(format!(
+            "the machines that {} has admitted stay members: {}. If it was stolen, check `{log}`, \
+             and revoke those that you do not know",
+            admin.node,
+            admin.kept_members.join(", ")
+        ));
+    }
     for warning in machines.iter().flat_map(|machine| &machine.warnings) {
         if !warnings.contains(warning) {
             warnings.push(warning.clone());

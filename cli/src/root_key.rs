@@ -1,12 +1,11 @@
-//! Lends a root key that lives on paper to the daemon, for one call at a time.
+//! Sends a root key that lives on paper with the requests that need it.
 //!
-//! With `--root-key`, the key is lent before the call. At a terminal, the user is asked for it after
-//! the daemon has refused the call without it. The key is never written anywhere.
+//! The key comes from `--root-key`. Without that, a user at a terminal is asked for it after the
+//! daemon has refused a request. The key is never written anywhere.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
-use std::time::Duration;
 
 use api::Client;
 use cmdline::input::ask_line;
@@ -20,8 +19,6 @@ use super::question;
 
 /// Maximum size of a file with the key, in bytes. Three shares are shorter, even with spaces.
 const FILE_LENGTH_MAX: u64 = 4096;
-/// Timeout for ending a loan. If that fails, the daemon forgets the key within a minute.
-const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One complete key or two shares, as one line each. Empty if the user has entered nothing.
 pub(super) type KeyLines = Zeroizing<Vec<String>>;
@@ -38,15 +35,20 @@ pub(super) fn call<R>(
 /// A connection to the daemon for requests that may need the root key. It reads the key only once.
 pub(super) struct Lender {
     pub(super) daemon: Daemon,
-    key: KeyLines,
+    has_key: bool,
 }
 
 impl Lender {
     /// Connects to the daemon, and reads the file of `--root-key`.
     pub(super) fn reach(context: &Context<'_>) -> Result<Self, Failure> {
-        let daemon = Daemon::reach(context)?;
-        let key = read_option(context)?.unwrap_or_default();
-        Ok(Self { daemon, key })
+        let mut lender = Self {
+            daemon: Daemon::reach(context)?,
+            has_key: false,
+        };
+        if let Some(key) = read_option(context)? {
+            lender.set_key(&key)?;
+        }
+        Ok(lender)
     }
 
     /// Sends one request, and waits for the response. If it needs the root key, asks for that.
@@ -55,7 +57,7 @@ impl Lender {
         err: &mut dyn Write,
         request: impl AsyncFn(&Client) -> Result<Response<R>, Status>,
     ) -> Result<R, Failure> {
-        if !self.has_key() {
+        if !self.has_key {
             let refusal = match self.daemon.call(&request) {
                 Err(error) if error.metadata().contains_key(api::NEEDS_ROOT_KEY) => error,
                 answer => return Ok(answer?),
@@ -64,26 +66,27 @@ impl Lender {
                 return Err(refusal.into());
             }
         }
-        self.lend(|daemon| Ok(daemon.call(&request)?))
+        Ok(self.daemon.call(&request)?)
     }
 
-    /// Whether the user has given the key.
-    pub(super) fn has_key(&self) -> bool {
-        !self.key.is_empty()
-    }
+    /// Adds a key to all further requests.
+    pub(super) fn set_key(&mut self, key: &KeyLines) -> Result<(), Failure> {
+        // People may wrap a line or add spaces, which a header cannot carry.
+        let lines = key
+            .iter()
+            .map(|line| Ok(parse(line)?.to_line().to_string()));
+        let lines = Zeroizing::new(lines.collect::<Result<Vec<_>, Failure>>()?);
 
-    /// Uses a key that the user has entered elsewhere.
-    pub(super) fn set_key(&mut self, key: KeyLines) {
-        self.key = key;
+        self.daemon.client = self.daemon.client.with_root_key(&lines);
+        self.has_key = true;
+        Ok(())
     }
 
     /// Asks for the key if there is a terminal. Returns whether the user has entered it.
-    pub(super) fn ask(&mut self, err: &mut dyn Write) -> Result<bool, Failure> {
+    fn ask(&mut self, err: &mut dyn Write) -> Result<bool, Failure> {
         if !question::can_ask() {
             return Ok(false);
         }
-        // A user who may not lend the key learns that before typing it.
-        self.end_loan()?;
 
         writeln!(
             err,
@@ -92,32 +95,9 @@ impl Lender {
         )?;
         let first = ask_line("Root key, or one of two shares (empty: cancel)", err)?;
         if !first.trim().is_empty() {
-            self.key = complete(&first, err)?;
+            self.set_key(&complete(&first, err)?)?;
         }
-        Ok(self.has_key())
-    }
-
-    /// Runs `work` while the daemon has the key.
-    pub(super) fn lend<T>(
-        &self,
-        work: impl FnOnce(&Daemon) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
-        let request = api::LendRootKeyRequest {
-            lines: self.key.to_vec(),
-        };
-        self.daemon
-            .call(async |client| client.membership().lend_root_key(request).await)?;
-
-        let result = work(&self.daemon);
-        let _expires_anyway = self.end_loan();
-        result
-    }
-
-    fn end_loan(&self) -> Result<api::ReturnRootKeyReply, Status> {
-        let request = api::ReturnRootKeyRequest {};
-        self.daemon.call_within(RETURN_TIMEOUT, async |client| {
-            client.membership().return_root_key(request).await
-        })
+        Ok(self.has_key)
     }
 }
 

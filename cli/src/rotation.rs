@@ -35,11 +35,7 @@ impl RotateKey {
         err: &mut dyn Write,
     ) -> Result<(), Failure> {
         let mut lender = Lender::reach(context)?;
-        let mut reply = if lender.has_key() {
-            lender.lend(|daemon| rotate(daemon, None))?
-        } else {
-            rotate(&lender.daemon, None)?
-        };
+        let mut reply = rotate(&lender.daemon, None)?;
         if reply.needs_invite {
             reply = rotate_with_approval(&mut lender, err)?;
         }
@@ -77,8 +73,8 @@ fn rotate_with_approval(
     if answer.parse::<RecoveryKey>().is_err() {
         return rotate(&lender.daemon, Some(answer.trim().to_owned()));
     }
-    lender.set_key(root_key::complete(&answer, err)?);
-    lender.lend(|daemon| rotate(daemon, None))
+    lender.set_key(&root_key::complete(&answer, err)?)?;
+    rotate(&lender.daemon, None)
 }
 
 fn rotate(daemon: &Daemon, invite: Option<String>) -> Result<api::RotateKeyReply, Failure> {

@@ -4,6 +4,7 @@
 //! [`Job`], a closure that the loop runs, and awaits the result. Each file in `grpc` implements a
 //! service for [`ControlThread`].
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hopmesh::engine::CallError;
@@ -13,6 +14,7 @@ use platform::clock;
 use problem::Warning;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
+use wire::RecoveryKey;
 
 use crate::daemon::Daemon;
 use crate::grpc::convert::{shutting_down, status};
@@ -49,6 +51,8 @@ pub(crate) struct ControlThread {
     pub(crate) is_viewer: bool,
     /// The account that the log names for the decisions of these calls.
     account: Option<String>,
+    /// The printed root key that these calls carry, if any.
+    root_key: Arc<[RecoveryKey]>,
 }
 
 impl ControlThread {
@@ -64,6 +68,7 @@ impl ControlThread {
             reserved,
             is_viewer: false,
             account: None,
+            root_key: Arc::default(),
         }
     }
 
@@ -75,12 +80,18 @@ impl ControlThread {
             reserved,
             is_viewer: true,
             account: None,
+            root_key: Arc::default(),
         }
     }
 
-    /// Names the account that the log shows for the decisions of these calls.
-    pub(crate) fn asked_by(self, account: Option<String>) -> Self {
-        Self { account, ..self }
+    /// Names the account that the log shows for the decisions of these calls, and the root key that
+    /// they may use. The node has that key only while it runs one of them.
+    pub(crate) fn asked_by(self, account: Option<String>, root_key: Arc<[RecoveryKey]>) -> Self {
+        Self {
+            account,
+            root_key,
+            ..self
+        }
     }
 
     /// Runs `work` with the driver, and returns its result.
@@ -98,6 +109,7 @@ impl ControlThread {
     ) -> Result<T, Status> {
         self.run(|driver| {
             let done = command(&mut driver.node, clock::now()).map_err(status)?;
+            driver.node.use_lent_root_key(clock::now());
             driver.save().map_err(status)?;
             Ok(done)
         })
@@ -155,11 +167,18 @@ impl ControlThread {
         }
 
         let (answer, result) = oneshot::channel();
-        let account = self.account.clone();
-        let job: Job = Box::new(|daemon, driver| {
+        let (account, root_key) = (self.account.clone(), self.root_key.clone());
+        let job: Job = Box::new(move |daemon, driver| {
+            if !root_key.is_empty()
+                && let Err(error) = driver.node.lend_root_key(&root_key)
+            {
+                return drop(answer.send(Err(status(error))));
+            }
+
             driver.node.set_caller(account);
             work(daemon, driver, answer);
             driver.node.set_caller(None);
+            driver.node.return_root_key();
         });
 
         self.jobs.try_send(job).map_err(|error| match error {

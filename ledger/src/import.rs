@@ -108,6 +108,31 @@ impl Importer {
         }
     }
 
+    /// Whether a new record is a decision of version 0.2 by a former admin. The caller must drop it
+    /// unnoted. Records that it holds already stay in force.
+    #[must_use]
+    pub fn is_beyond_cut(owner: &NodeId, content: &Content, ledger: &Ledger) -> bool {
+        if let Content::Member { chain, .. } | Content::Reissue { chain } = content {
+            return Self::is_credential_beyond_cut(chain, ledger);
+        }
+
+        let is_removal = matches!(
+            content,
+            Content::Revocation { .. } | Content::GuestRemoval { .. }
+        );
+        let is_decision = is_removal || matches!(content, Content::Policy { .. });
+        (is_removal && is_ended(owner, ledger)) || (is_decision && has_resigned(owner, ledger))
+    }
+
+    /// Like [`Importer::is_beyond_cut`], for a credential in a record or a handshake.
+    #[must_use]
+    pub fn is_credential_beyond_cut(chain: &Chain, ledger: &Ledger) -> bool {
+        let claims = chain.claims();
+        let machine = ledger.machine_of(&claims.node);
+        let is_news = machine.is_none_or(|machine| claims.serial > machine.serial);
+        is_news && chain.revision() < Revision::NINTH && has_resigned(&chain.guarantor(), ledger)
+    }
+
     /// Whether a record was noted since the last call.
     pub fn take_news(&mut self) -> bool {
         std::mem::take(&mut self.has_news)
@@ -149,7 +174,7 @@ impl Importer {
         let is_valid = |chain: &&Chain| {
             let guarantor = chain.admin().unwrap_or(chain.claims());
             let by = (guarantor.node, guarantor.serial);
-            self.is_valid(by) && (chain.is_of_root() || !self.is_ended_in(ledger, &by.0))
+            self.is_valid(by) && (chain.is_of_root() || !is_ended(&by.0, ledger))
         };
         let valid = self.credentials.get(node)?.values().filter(is_valid);
         valid.max_by_key(|chain| {
@@ -269,23 +294,13 @@ impl Importer {
 
     /// Whether the root key has ended an admin neither by a record nor by an entry.
     fn counts(&self, by: Signer, ledger: &Ledger) -> bool {
-        self.is_valid(by) && !self.is_ended_in(ledger, &by.0)
+        self.is_valid(by) && !is_ended(&by.0, ledger)
     }
 
     /// Whether the root key has neither revoked nor demoted an admin by a record.
     fn is_valid(&self, (admin, serial): Signer) -> bool {
         let is_void = self.demotions.get(&admin).is_some_and(|it| serial <= *it);
         !is_void && !self.is_revoked_by_root(&admin)
-    }
-
-    /// Whether the root key has ended an admin by an entry. It has first inherited the admin's
-    /// records, so later ones are beyond the cut. Removals that were noted stay in force, so the
-    /// caller must accept no further ones from such an admin.
-    #[must_use]
-    pub fn is_ended_in(&self, ledger: &Ledger, admin: &NodeId) -> bool {
-        let inherited = ledger.judge.index.inherited.machine(admin);
-        let has_ended_before = inherited.is_some_and(|it| it.role == InheritedRole::FormerAdmin);
-        ledger.verdict().offices.get(admin) == Some(&Office::Ended) && !has_ended_before
     }
 
     fn is_revoked_by_root(&self, node: &NodeId) -> bool {
@@ -300,6 +315,19 @@ impl Importer {
         let credentials = self.credentials.get(node);
         credentials.is_some_and(|it| it.contains_key(node)) || self.demotions.contains_key(node)
     }
+}
+
+/// Whether the root key has ended an admin by an entry. It has first inherited the admin's records,
+/// so all others are beyond the cut.
+fn is_ended(admin: &NodeId, ledger: &Ledger) -> bool {
+    let inherited = ledger.judge.index.inherited.machine(admin);
+    let has_ended_before = inherited.is_some_and(|it| it.role == InheritedRole::FormerAdmin);
+    ledger.verdict().offices.get(admin) == Some(&Office::Ended) && !has_ended_before
+}
+
+/// Whether an admin has left after its upgrade. The records that a node held then are the cut.
+fn has_resigned(admin: &NodeId, ledger: &Ledger) -> bool {
+    ledger.verdict().offices.get(admin) == Some(&Office::Resigned) && ledger.has_signed(admin)
 }
 
 /// The admin with this chain; `None` for other chains, and those of later versions.

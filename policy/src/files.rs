@@ -124,11 +124,22 @@ pub fn changes(before: &PolicyFiles, after: &PolicyFiles) -> PolicyFiles {
         .collect()
 }
 
-/// A copy of `ours` that allows only what `theirs` allow too. Settings and DNS entries stay.
+/// Whether a change of this file can deny something. Settings and DNS entries cannot.
 #[must_use]
-pub fn intersection(ours: &PolicyFiles, theirs: &PolicyFiles) -> PolicyFiles {
+pub fn can_deny(name: &str) -> bool {
+    name == RULES || is_rego(name) || guest_of(name).is_some()
+}
+
+/// A copy of `ours` whose files with these names allow only what `theirs` allow too.
+#[must_use]
+pub fn intersection(
+    ours: &PolicyFiles,
+    theirs: &PolicyFiles,
+    names: &BTreeSet<String>,
+) -> PolicyFiles {
     let mut files = ours.clone();
-    for name in changes(ours, theirs).into_keys() {
+    let differing = changes(ours, theirs).into_keys();
+    for name in differing.filter(|name| names.contains(name)) {
         let [our, their] = [ours, theirs].map(|files| text(files, &name));
         let common = if name == RULES {
             merge::intersect(our, their).unwrap_or_else(|| our.to_owned())

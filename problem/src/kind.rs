@@ -104,6 +104,8 @@ pub enum Problem {
     MoreDecisionsVoid { count: usize },
     /// An admin has left, and the root key has not confirmed that yet.
     AdminLeft { admin: String },
+    /// The network has no admin any more.
+    NoAdmin,
     /// The root key is on no machine, and HTTPS needs it within this many days.
     RootKeyNeeded { days: u32 },
 

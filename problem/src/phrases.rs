@@ -178,7 +178,7 @@ impl CertificateError {
         let (fact, advice) = match self {
             Self::Revoked => (
                 "this machine was revoked",
-                "run `hopmesh leave`, then join again with a new invite",
+                "`hopmesh status` says how it can return",
             ),
             Self::NotAdmitted => (
                 "only machines that an admin has admitted get certificates",

@@ -24,6 +24,10 @@ pub enum Warning {
     DecisionIgnored { machines: Vec<String> },
     /// An admin was removed while no peer was connected, so its latest decisions may be void.
     NotCaughtUp { admin: String },
+    /// Peers know of a revocation of this machine that it has not received, so a recovery may not lift it.
+    RevocationUnknown,
+    /// The public members that a former admin has admitted get other names and addresses.
+    PublicMembersMove { admin: String },
     /// Browsers still accept the certificates that a former admin signs.
     CertificatesOutliveAdmin { admin: String },
     /// A new guest may reach this machine only from its local network.
@@ -110,6 +114,15 @@ impl fmt::Display for Warning {
                 f,
                 "this machine has not caught up with a peer, so the decisions of {admin} that it \
                  has not received become void: watch `hopmesh status` once it is connected"
+            ),
+            Self::PublicMembersMove { admin } => write!(
+                f,
+                "the public members that {admin} has admitted get other names and addresses from \
+                 another admin"
+            ),
+            Self::RevocationUnknown => f.write_str(
+                "other machines say that this one was revoked: if `hopmesh status` still says so \
+                 in a minute, run this command again",
             ),
             Self::CertificatesOutliveAdmin { admin } => write!(
                 f,

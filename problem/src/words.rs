@@ -15,6 +15,10 @@ use crate::{Description, Problem, Severity};
 const APPROVE_OR_REJOIN: &str = "Ask an admin to run `hopmesh approve MACHINE` with this machine's \
                                  name. Otherwise, run `hopmesh leave` and join with a new invite.";
 
+const REVOKED_REMEDY: &str = "An invited machine returns when an admin runs `hopmesh approve` for \
+    it, or with the root key and `hopmesh recovery use`. Otherwise run `hopmesh leave`, then `hopmesh \
+    join` with a new invite.";
+
 impl Problem {
     /// Describes the problem to a user of the command line on this system.
     #[must_use]
@@ -25,15 +29,12 @@ impl Problem {
     pub fn describe(&self) -> Description {
         match self {
             // Membership.
-            Self::Revoked => error("This machine was revoked.").remedy(
-                "If that was a mistake, an admin can undo it with `hopmesh approve`. Otherwise run \
-                 `hopmesh leave`, then `hopmesh join` with a new invite.",
-            ),
+            Self::Revoked => error("This machine was revoked.").remedy(REVOKED_REMEDY),
             Self::ReportedAsRevoked { machines } => {
                 let says = agree(machines, "says", "say");
                 let machines = listed(machines);
                 error(format!("{machines} {says} that this machine was revoked."))
-                    .remedy("Ask an admin to run `hopmesh approve` for it, or rejoin with `hopmesh leave` and a new invite.")
+                    .remedy(REVOKED_REMEDY)
             }
             Self::CredentialsRejected { machines, ahead_s } => {
                 credentials_rejected(machines, *ahead_s)
@@ -179,10 +180,20 @@ impl Problem {
             .remedy(format!(
                 "Run `hopmesh revoke {admin}`, which needs the root key."
             )),
-            Self::RootKeyNeeded { days } => warning(format!(
-                "HTTPS certificates need the root key within {days} days, and no machine has it."
-            ))
-            .remedy("Run `hopmesh recovery renew` on an admin's machine, and enter the key."),
+            Self::NoAdmin => warning(
+                "The network has no admin any more, so nobody can add, change or revoke machines.",
+            )
+            .remedy("Run `hopmesh recovery use` on a member, and enter the printed root key."),
+            Self::RootKeyNeeded { days } => {
+                let when = match days {
+                    0 | 1 => "now".to_owned(),
+                    _ => format!("within {days} days"),
+                };
+                warning(format!(
+                    "HTTPS certificates need the root key {when}, and no machine has it."
+                ))
+                .remedy("Run `hopmesh recovery renew` on an admin's machine, and enter the key.")
+            }
 
             // Clocks and versions.
             Self::ClockBeforeCredentials { early_s } => {

@@ -42,7 +42,8 @@ pub fn require_membership(context: &Context<'_>, status: &api::StatusReply) -> R
     }
     let leave = context.command_line("leave");
     Err(Failure::Failed(format!(
-        "this machine was revoked: run `{leave}`, then join with a new invite"
+        "this machine was revoked: ask an admin to approve it, or run `{leave}` and join with a \
+         new invite"
     )))
 }
 

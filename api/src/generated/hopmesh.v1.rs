@@ -6700,6 +6700,9 @@ pub struct RevokeReply {
     /// The invites of that kind that this call has cancelled, as they were before.
     #[prost(message, repeated, tag = "8")]
     pub cancelled_invites: ::prost::alloc::vec::Vec<InviteSummary>,
+    /// Of an admin: the names of the machines that it has admitted. They stay members.
+    #[prost(string, repeated, tag = "9")]
+    pub kept_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Request to revoke several machines.
 #[derive(serde::Serialize)]
@@ -6847,7 +6850,7 @@ pub struct UseRecoveryKeyRequest {
 }
 /// The node that now holds the root key.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UseRecoveryKeyReply {
     /// Its name.
     #[prost(string, tag = "1")]
@@ -6857,31 +6860,23 @@ pub struct UseRecoveryKeyReply {
     #[prost(string, tag = "2")]
     #[serde(serialize_with = "crate::json::text")]
     pub id: ::prost::alloc::string::String,
+    /// One sentence with the solution for each reason why the recovery may not be enough.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "4")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
-/// Request to lend the root key to this node.
-#[derive(serde::Serialize)]
-#[derive(serde::Deserialize)]
-#[serde(default, deny_unknown_fields)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct LendRootKeyRequest {
-    /// One complete key, or two shares: one line of text each.
-    #[prost(string, repeated, tag = "1")]
-    pub lines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-/// The node can use the root key.
-#[derive(serde::Serialize)]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct LendRootKeyReply {}
-/// Request to forget a lent root key.
+/// Request to renew the intermediate certificates.
 #[derive(serde::Serialize)]
 #[derive(serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReturnRootKeyRequest {}
-/// The loan has ended.
+pub struct RenewIntermediatesRequest {}
+/// The renewal has begun.
 #[derive(serde::Serialize)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReturnRootKeyReply {}
+pub struct RenewIntermediatesReply {}
 /// Request to erase the stored root key.
 #[derive(serde::Serialize)]
 #[derive(serde::Deserialize)]
@@ -7391,7 +7386,7 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Membership", "Dismiss"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns copies of the network's root key, for printing. Requires a node that holds the key, and a caller that is
+        /// Returns copies of the network's root key, for printing. Requires that key, and a caller that is
         /// root or the daemon's own user.
         pub async fn create_recovery_key(
             &mut self,
@@ -7442,13 +7437,13 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Membership", "UseRecoveryKey"));
             self.inner.unary(req, path, codec).await
         }
-        /// Keeps the root key in the daemon's memory for up to a minute, for the calls that follow. It is never stored. Like
-        /// the next two methods, this requires a caller that is root or the daemon's own user.
-        pub async fn lend_root_key(
+        /// Renews the intermediate HTTPS certificates that are due: this node's at once, and those of the connected admins
+        /// within ten seconds. Requires the root key.
+        pub async fn renew_intermediates(
             &mut self,
-            request: impl tonic::IntoRequest<super::LendRootKeyRequest>,
+            request: impl tonic::IntoRequest<super::RenewIntermediatesRequest>,
         ) -> std::result::Result<
-            tonic::Response<super::LendRootKeyReply>,
+            tonic::Response<super::RenewIntermediatesReply>,
             tonic::Status,
         > {
             self.inner
@@ -7461,41 +7456,15 @@ pub mod membership_client {
                 })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
-                "/hopmesh.v1.Membership/LendRootKey",
+                "/hopmesh.v1.Membership/RenewIntermediates",
             );
             let mut req = request.into_request();
             req.extensions_mut()
-                .insert(GrpcMethod::new("hopmesh.v1.Membership", "LendRootKey"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Makes the daemon forget a lent root key. If an invite for an admin needs it, it stays until that invite is used or
-        /// expires, for at most an hour.
-        pub async fn return_root_key(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ReturnRootKeyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReturnRootKeyReply>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/hopmesh.v1.Membership/ReturnRootKey",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("hopmesh.v1.Membership", "ReturnRootKey"));
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "RenewIntermediates"));
             self.inner.unary(req, path, codec).await
         }
         /// Erases the stored root key from this node. FAILED_PRECONDITION means that no copy was printed, or that this node
-        /// does not hold the key.
+        /// does not hold the key. Requires a caller that is root or the daemon's own user.
         pub async fn erase_root_key(
             &mut self,
             request: impl tonic::IntoRequest<super::EraseRootKeyRequest>,
@@ -7666,7 +7635,7 @@ pub mod membership_server {
             &self,
             request: tonic::Request<super::DismissRequest>,
         ) -> std::result::Result<tonic::Response<super::DismissReply>, tonic::Status>;
-        /// Returns copies of the network's root key, for printing. Requires a node that holds the key, and a caller that is
+        /// Returns copies of the network's root key, for printing. Requires that key, and a caller that is
         /// root or the daemon's own user.
         async fn create_recovery_key(
             &self,
@@ -7683,26 +7652,17 @@ pub mod membership_server {
             tonic::Response<super::UseRecoveryKeyReply>,
             tonic::Status,
         >;
-        /// Keeps the root key in the daemon's memory for up to a minute, for the calls that follow. It is never stored. Like
-        /// the next two methods, this requires a caller that is root or the daemon's own user.
-        async fn lend_root_key(
+        /// Renews the intermediate HTTPS certificates that are due: this node's at once, and those of the connected admins
+        /// within ten seconds. Requires the root key.
+        async fn renew_intermediates(
             &self,
-            request: tonic::Request<super::LendRootKeyRequest>,
+            request: tonic::Request<super::RenewIntermediatesRequest>,
         ) -> std::result::Result<
-            tonic::Response<super::LendRootKeyReply>,
-            tonic::Status,
-        >;
-        /// Makes the daemon forget a lent root key. If an invite for an admin needs it, it stays until that invite is used or
-        /// expires, for at most an hour.
-        async fn return_root_key(
-            &self,
-            request: tonic::Request<super::ReturnRootKeyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReturnRootKeyReply>,
+            tonic::Response<super::RenewIntermediatesReply>,
             tonic::Status,
         >;
         /// Erases the stored root key from this node. FAILED_PRECONDITION means that no copy was printed, or that this node
-        /// does not hold the key.
+        /// does not hold the key. Requires a caller that is root or the daemon's own user.
         async fn erase_root_key(
             &self,
             request: tonic::Request<super::EraseRootKeyRequest>,
@@ -8469,25 +8429,26 @@ pub mod membership_server {
                     };
                     Box::pin(fut)
                 }
-                "/hopmesh.v1.Membership/LendRootKey" => {
+                "/hopmesh.v1.Membership/RenewIntermediates" => {
                     #[allow(non_camel_case_types)]
-                    struct LendRootKeySvc<T: Membership>(pub Arc<T>);
+                    struct RenewIntermediatesSvc<T: Membership>(pub Arc<T>);
                     impl<
                         T: Membership,
-                    > tonic::server::UnaryService<super::LendRootKeyRequest>
-                    for LendRootKeySvc<T> {
-                        type Response = super::LendRootKeyReply;
+                    > tonic::server::UnaryService<super::RenewIntermediatesRequest>
+                    for RenewIntermediatesSvc<T> {
+                        type Response = super::RenewIntermediatesReply;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::LendRootKeyRequest>,
+                            request: tonic::Request<super::RenewIntermediatesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as Membership>::lend_root_key(&inner, request).await
+                                <T as Membership>::renew_intermediates(&inner, request)
+                                    .await
                             };
                             Box::pin(fut)
                         }
@@ -8498,52 +8459,7 @@ pub mod membership_server {
                     let max_encoding_message_size = self.max_encoding_message_size;
                     let inner = self.inner.clone();
                     let fut = async move {
-                        let method = LendRootKeySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/hopmesh.v1.Membership/ReturnRootKey" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReturnRootKeySvc<T: Membership>(pub Arc<T>);
-                    impl<
-                        T: Membership,
-                    > tonic::server::UnaryService<super::ReturnRootKeyRequest>
-                    for ReturnRootKeySvc<T> {
-                        type Response = super::ReturnRootKeyReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReturnRootKeyRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Membership>::return_root_key(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReturnRootKeySvc(inner);
+                        let method = RenewIntermediatesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

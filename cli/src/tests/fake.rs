@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::fs;
 use std::future::{Ready, ready};
 use std::path::Path;
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
@@ -120,6 +121,20 @@ impl FakeDaemon {
                     .await)
             })
         })
+    }
+
+    /// Reports the values of a header in each call of the methods that are defined so far.
+    pub(crate) fn reporting(self, header: &'static str, to: Sender<Vec<String>>) -> Self {
+        for method in self.methods.lock().unwrap().values_mut() {
+            let (answer, to) = (method.clone(), to.clone());
+            *method = Arc::new(move |request| {
+                let values = request.headers().get_all(header).iter();
+                let values = values.map(|value| value.to_str().unwrap().to_owned());
+                to.send(values.collect()).unwrap();
+                answer(request)
+            });
+        }
+        self
     }
 
     /// Answers requests of type `R` with a stream of these messages.

@@ -205,7 +205,7 @@ fn invite_assign_revoke_down_leave() {
         (
             &["revoke", "b"],
             json!({ "ok": true, "node": "b", "id": "b0", "keeps_key": false, "host": null, "warnings": [],
-                    "warning_details": [], "open_invites": [], "cancelled_invites": [] }),
+                    "warning_details": [], "open_invites": [], "cancelled_invites": [], "kept_members": [] }),
         ),
         (&["down"], json!({ "ok": true })),
         (&["leave"], json!({ "ok": true })),

@@ -25,16 +25,11 @@ fn recorded<R, A: Clone>(
     }
 }
 
-/// A daemon that borrows the root key and answers `promote` in this way, and the calls to it.
-fn borrower(promoted: Result<api::RoleReply, Status>) -> (FakeDaemon, Receiver<&'static str>) {
-    let (calls, received) = mpsc::channel();
-    let lent = Ok(api::LendRootKeyReply {});
-    let returned = Ok(api::ReturnRootKeyReply {});
-    let daemon = FakeDaemon::new()
-        .on::<api::LendRootKeyRequest, _>(recorded(&calls, "lend", lent))
-        .on::<api::PromoteRequest, _>(recorded(&calls, "promote", promoted))
-        .on::<api::ReturnRootKeyRequest, _>(recorded(&calls, "return", returned));
-    (daemon, received)
+/// A daemon that answers `promote`, and the root key that each of these calls has carried.
+fn borrower() -> (FakeDaemon, Receiver<Vec<String>>) {
+    let (keys, received) = mpsc::channel();
+    let daemon = FakeDaemon::new().on(|_: api::PromoteRequest| Ok(api::RoleReply::default()));
+    (daemon.reporting(api::ROOT_KEY, keys), received)
 }
 
 fn key_file(daemon: &FakeDaemon, content: &str) -> String {
@@ -105,26 +100,39 @@ fn a_revocation_names_each_open_invite_and_each_warning_once() {
 }
 
 #[test]
-fn a_root_key_is_lent_for_one_call_and_returned_even_after_a_failure() {
+fn the_revocation_of_an_admin_names_the_machines_that_it_has_admitted() {
+    let daemon = FakeDaemon::new().on(|request: api::RevokeRequest| {
+        Ok(api::RevokeReply {
+            node: request.node,
+            kept_members: texts(&["evil", "nas"]),
+            ..<_>::default()
+        })
+    });
+
+    let out = daemon.run(&["revoke", "b"]).out;
+
+    assert!(
+        out.contains("b has admitted stay members: evil, nas."),
+        "{out}"
+    );
+}
+
+#[test]
+fn a_wrapped_root_key_travels_with_the_request() {
     let key = RecoveryKey::whole(&[7; 32].into()).to_line();
-    let refused = Err(Status::not_found("no such node"));
-    for (answer, code) in [(Ok(api::RoleReply::default()), 0), (refused, 1)] {
-        let (daemon, calls) = borrower(answer);
-        let file = key_file(&daemon, &format!("{}\n", *key));
+    let (daemon, keys) = borrower();
+    let (start, end) = key.split_at(40);
+    let file = key_file(&daemon, &format!("{start}\n{end}\n"));
 
-        let done = daemon.run(&["promote", "b", "--root-key", &file]);
+    let done = daemon.run(&["promote", "b", "--root-key", &file]);
 
-        assert_eq!(done.code, code, "{done:?}");
-        assert_eq!(
-            Vec::from_iter(calls.try_iter()),
-            ["lend", "promote", "return"]
-        );
-    }
+    assert_eq!(done.code, 0, "{done:?}");
+    assert_eq!(Vec::from_iter(keys.try_iter()), [[key.to_string()]]);
 }
 
 #[test]
 fn a_file_without_a_root_key_reaches_no_daemon() {
-    let (daemon, calls) = borrower(Ok(api::RoleReply::default()));
+    let (daemon, calls) = borrower();
     for content in ["", "a secret of another kind"] {
         let file = key_file(&daemon, content);
 

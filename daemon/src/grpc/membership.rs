@@ -226,12 +226,7 @@ impl api::membership_server::Membership for ControlThread {
     ) -> Reply<api::CreateRecoveryKeyReply> {
         let holders = parse_holders(&call.into_inner().holders)?;
         let keys = self
-            .run(move |driver| {
-                driver
-                    .node
-                    .recovery_keys(holders, clock::now())
-                    .map_err(status)
-            })
+            .change(move |node, now| node.recovery_keys(holders, now))
             .await?;
         let key = |key: &RecoveryKey| api::RecoveryKey {
             line: key.to_line().to_string(),
@@ -247,38 +242,25 @@ impl api::membership_server::Membership for ControlThread {
         call: Request<api::UseRecoveryKeyRequest>,
     ) -> Reply<api::UseRecoveryKeyReply> {
         let keys = parse_keys(call.into_inner().lines)?;
-        let own = self
-            .change(move |node, now| node.recover(&keys, now))
+        let (warnings, own) = self
+            .change(move |node, now| Ok((node.recovery_warnings(), node.recover(&keys, now)?)))
             .await?;
         tracing::info!("this machine now holds the network's root key");
         Ok(Response::new(api::UseRecoveryKeyReply {
             node: own.name.to_string(),
             id: own.node.to_string(),
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
         }))
     }
 
-    async fn lend_root_key(
+    async fn renew_intermediates(
         &self,
-        call: Request<api::LendRootKeyRequest>,
-    ) -> Reply<api::LendRootKeyReply> {
-        let keys = parse_keys(call.into_inner().lines)?;
-        let lent = self.run(move |driver| {
-            let node = &mut driver.node;
-            node.lend_root_key(&keys, clock::now()).map_err(status)
-        });
-        lent.await?;
-        Ok(Response::new(api::LendRootKeyReply {}))
-    }
-
-    async fn return_root_key(
-        &self,
-        _: Request<api::ReturnRootKeyRequest>,
-    ) -> Reply<api::ReturnRootKeyReply> {
-        let returned = self.run(|driver| {
-            driver.node.return_root_key(clock::now());
-            Ok(api::ReturnRootKeyReply {})
-        });
-        returned.await.map(Response::new)
+        _: Request<api::RenewIntermediatesRequest>,
+    ) -> Reply<api::RenewIntermediatesReply> {
+        // Every change renews them if its call carries the root key.
+        self.change(|node, _| node.must_have_root_key()).await?;
+        Ok(Response::new(api::RenewIntermediatesReply {}))
     }
 
     async fn erase_root_key(

@@ -71,10 +71,9 @@ const PING: &str = "/hopmesh.v1.Diagnosis/Ping";
 /// are named here.
 pub(crate) fn access(path: &str) -> Access {
     let permission = match path {
-        "/hopmesh.v1.Membership/CreateRecoveryKey"
-        | "/hopmesh.v1.Membership/LendRootKey"
-        | "/hopmesh.v1.Membership/ReturnRootKey"
-        | "/hopmesh.v1.Membership/EraseRootKey" => return Access::Owner,
+        "/hopmesh.v1.Membership/CreateRecoveryKey" | "/hopmesh.v1.Membership/EraseRootKey" => {
+            return Access::Owner;
+        }
         "/hopmesh.v1.Diagnosis/Status" => return Access::Viewer(Some(Permission::Status)),
         "/hopmesh.v1.Services/List" | "/hopmesh.v1.Services/Resolve" => {
             return Access::Viewer(Some(Permission::Services));
@@ -111,12 +110,12 @@ pub(crate) fn services(
     jobs: mpsc::Sender<Job>,
     viewers: Viewers,
 ) -> impl Fn(&Caller, Request<Body>) -> GrpcFuture + Clone + Send + 'static {
-    move |caller, request| match admit(caller, request.uri().path(), jobs.clone(), &viewers) {
-        Ok(thread) => {
-            let thread = thread.asked_by(account(caller, &request));
-            answer(thread, caller.clone(), request)
+    move |caller, request| {
+        let admitted = admit(caller, request.uri().path(), jobs.clone(), &viewers);
+        match admitted.and_then(|thread| with_metadata(thread, caller, &request)) {
+            Ok(thread) => answer(thread, caller.clone(), request),
+            Err(refusal) => Box::pin(ready(Ok(refusal.into_http()))),
         }
-        Err(refusal) => Box::pin(ready(Ok(refusal.into_http()))),
     }
 }
 
@@ -143,16 +142,25 @@ fn admit(
     Ok(ControlThread::for_viewer(jobs))
 }
 
-/// The account that the log names for a request. The methods of viewers and programs decide nothing,
-/// and are too frequent to look it up.
-fn account(caller: &Caller, request: &Request<Body>) -> Option<String> {
-    match access(request.uri().path()) {
-        Access::Owner | Access::Operator => {
-            let sudo_user = request.headers().get(api::SUDO_USER);
-            caller.account(sudo_user.and_then(|name| name.to_str().ok()))
-        }
-        Access::Program(_) | Access::Viewer(_) => None,
+/// Adds the account that the log names for a request, and the root key that it carries. The methods
+/// of viewers and programs decide nothing, and are too frequent to look up an account.
+fn with_metadata(
+    thread: ControlThread,
+    caller: &Caller,
+    request: &Request<Body>,
+) -> Result<ControlThread, Status> {
+    if let Access::Program(_) | Access::Viewer(_) = access(request.uri().path()) {
+        return Ok(thread);
     }
+
+    let headers = request.headers();
+    let sudo_user = headers.get(api::SUDO_USER).and_then(|it| it.to_str().ok());
+    let lines = headers.get_all(api::ROOT_KEY).iter();
+    let root_key = lines.map(|line| line.to_str().unwrap_or_default().parse());
+    let root_key = root_key
+        .collect::<Result<_, _>>()
+        .map_err(convert::invalid)?;
+    Ok(thread.asked_by(caller.account(sudo_user), root_key))
 }
 
 /// Passes a request to the service that its path names.
@@ -212,9 +220,7 @@ mod tests {
             of(Access::Owner),
             [
                 "/hopmesh.v1.Membership/CreateRecoveryKey",
-                "/hopmesh.v1.Membership/EraseRootKey",
-                "/hopmesh.v1.Membership/LendRootKey",
-                "/hopmesh.v1.Membership/ReturnRootKey"
+                "/hopmesh.v1.Membership/EraseRootKey"
             ]
         );
         let for_viewers = paths

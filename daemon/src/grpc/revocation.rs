@@ -111,11 +111,17 @@ fn revoke(
 ) -> Result<Vec<api::RevokeReply>, CommandError> {
     let mut revoked = vec![];
     for target in targets {
-        let warnings = match &target {
-            Target::Guest(guest) => remove_guest(node, &guest.v6.to_string(), now)?.1,
-            Target::Node(selected, _) => node.revoke(&selected.node.to_string(), now)?.warnings,
+        let (kept_members, warnings) = match &target {
+            Target::Guest(guest) => (vec![], remove_guest(node, &guest.v6.to_string(), now)?.1),
+            Target::Node(selected, _) => {
+                let change = node.revoke(&selected.node.to_string(), now)?;
+                (change.kept_members, change.warnings)
+            }
         };
-        revoked.push(describe(node, &target, &warnings));
+        revoked.push(api::RevokeReply {
+            kept_members: texts(kept_members),
+            ..describe(node, &target, &warnings)
+        });
     }
 
     for reply in &mut revoked {

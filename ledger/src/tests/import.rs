@@ -139,8 +139,29 @@ fn the_end_of_an_admin_voids_its_late_credentials_but_keeps_its_revocations() {
     let chain = credential("a", "stranger", "stranger", 1);
     node.receive(&Content::Reissue { chain });
 
-    assert!(node.importer.is_ended_in(&node.view, &id("a")));
     assert!(!node.view.accepts("laptop") && !node.view.accepts("stranger"));
+}
+
+#[test]
+fn a_former_admin_is_not_heard_because_it_has_signed_its_key_binding_again() {
+    let mut view = View::founded();
+    let mut claims = admin("d").claims().clone();
+    claims.roles.needs_ledger = true;
+    let with_binding = |binding| Chain::of_root(claims.clone(), binding, key(ROOT));
+    let granted = with_binding(admin("d").binding());
+    assert!(view.lacks_grant_of(&granted));
+
+    view.admit(ROOT, "d");
+    let grant = Decision::Grant {
+        machine: id("d"),
+        node: id("d"),
+        credential: granted.encode_without_root().into(),
+    };
+    view.decide(ROOT, grant);
+
+    // Ed25519 lets the owner of a key make any number of valid signatures of one message.
+    let rebound = with_binding(admin("b").binding());
+    assert!(!view.lacks_grant_of(&granted) && !view.lacks_grant_of(&rebound));
 }
 
 #[test]

@@ -55,6 +55,12 @@ fn an_erased_root_key_is_borrowed_for_one_command_and_never_stored() {
     let file = a.folder().join("root.key");
     fs::write(&file, line).expect("the test's folder must be writable");
     let path = file.to_str().expect("the path must be UTF-8");
+    a.json(&["--root-key", path, "recovery", "renew"]);
+    a.refused(&["demote", "b"], &["root key"]);
+    let copy = a.json(&["--root-key", path, "recovery", "create"]);
+    assert_eq!(copy["keys"][0]["line"], line);
+    a.refused(&["recovery", "erase"], &["does not store"]);
+
     a.json(&["--root-key", path, "demote", "b"]);
     assert_eq!(a.json(&words("machines show b"))["roles"][0], "member");
 }

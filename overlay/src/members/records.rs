@@ -1,8 +1,6 @@
 //! Which records about members and invites a node holds.
 
-use ledger::Office;
 use ledger::Standing;
-use wire::NodeId;
 use wire::record::Content;
 use wire::{Admission, Chain, Record, Revision};
 
@@ -57,33 +55,5 @@ impl Members {
             // Nodes with version 0.2 hold it, and would send it again and again.
             Standing::Refused => is_for_version_0_2,
         }
-    }
-
-    /// Whether a new record is a decision of version 0.2 by a former admin. Those that we hold stay
-    /// in force.
-    pub(crate) fn is_beyond_cut(&self, record: &Record, content: &Content) -> bool {
-        if let Content::Member { chain, .. } | Content::Reissue { chain } = content {
-            let claims = chain.claims();
-            let machine = self.ledger.machine_of(&claims.node);
-            let is_news = machine.is_none_or(|machine| claims.serial > machine.serial);
-            return is_news
-                && chain.revision() < Revision::NINTH
-                && self.has_resigned(&chain.guarantor());
-        }
-
-        let is_removal = matches!(
-            content,
-            Content::Revocation { .. } | Content::GuestRemoval { .. }
-        );
-        let is_decision = is_removal || matches!(content, Content::Policy { .. });
-        let owner = &record.body().owner;
-        (is_removal && self.importer.is_ended_in(&self.ledger, owner))
-            || (is_decision && self.has_resigned(owner))
-    }
-
-    /// Whether a node is an admin that has left after its upgrade.
-    fn has_resigned(&self, node: &NodeId) -> bool {
-        let office = self.ledger.verdict().offices.get(node);
-        office == Some(&Office::Resigned) && self.ledger.has_signed(node)
     }
 }

@@ -41,6 +41,7 @@ use rego::RegoCache;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
+use wire::EntryId;
 use wire::policy::PolicyFiles;
 use wire::policy::PolicyVersion;
 use wire::record::PolicyReport;
@@ -205,10 +206,14 @@ impl Access {
             return false;
         }
 
+        // A held DNS entry must not freeze the rules that it was made on.
+        let void = self.policy.void.iter();
+        let all_held = void.filter(|version| ledger.is_held(&EntryId(version.id.0)));
+        let changed = all_held.flat_map(denying_files).collect();
         let held = ledger.held_versions();
         let with_void = history.with(&self.policy.void);
         for version in &held {
-            files = files::intersection(&files, &with_void.files(version));
+            files = files::intersection(&files, &with_void.files(version), &changed);
         }
 
         let required = latest.or(self.required.map(|_| 0));
@@ -337,4 +342,10 @@ impl Access {
         }
         problems
     }
+}
+
+/// The names of the files that a version sets, and that can deny something.
+pub(super) fn denying_files(version: &PolicyVersion) -> impl Iterator<Item = String> + use<> {
+    let names = version.files.open().unwrap_or_default().into_keys();
+    names.filter(|name| files::can_deny(name))
 }

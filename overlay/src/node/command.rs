@@ -211,6 +211,9 @@ pub enum CommandError {
     /// Erasing the root key would lose it.
     #[error("no copy of the root key was printed on this machine")]
     NoRootCopy,
+    /// There is no root key to erase.
+    #[error("this machine does not store the root key")]
+    NoRootKeyStored,
     /// A lent root key would have to stay in memory for too long.
     #[error("without a stored root key, an invite for an admin can be valid for at most one hour")]
     LoanTooLong,

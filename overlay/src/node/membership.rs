@@ -6,13 +6,14 @@
 //! ```
 //!
 //! * `entries` writes and exchanges entries, and `upgrade` takes over the records of version 0.2.
-//! * `status` decides who gets a session, and `callers` remembers some that get none.
+//! * `status` decides who gets a session, and `waiting` lists those that need an approval.
 //!   `selection` finds machines by name.
 //! * `machines`, `renaming`, `roles`, `setbacks`, `invites` and `invite_list` carry out an admin's
 //!   commands, and `duties` what it does by itself.
 //! * `issuer` runs an enrolment. `responders` chooses the node that answers, and `enrolment_relay`
 //!   leads there. An admin decides in `redemption`, any other member in `provisional`.
-//! * `signing` signs credentials, `epoch` replaces the network key, and `keys` has the root key.
+//! * `signing` signs credentials, `epoch` replaces the network key, `successor` this machine's
+//!   keys, and `root_key` has the root key.
 //! * In an open network, `admission` admits machines with the link, `link_relay` helps them, and
 //!   `lease` keeps them members.
 //!
@@ -20,7 +21,6 @@
 //! from them.
 
 mod admission;
-mod callers;
 mod duties;
 mod enrolment_relay;
 mod entries;
@@ -28,7 +28,6 @@ mod epoch;
 mod invite_list;
 mod invites;
 mod issuer;
-mod keys;
 mod lease;
 mod link_relay;
 mod machines;
@@ -37,13 +36,17 @@ mod redemption;
 mod renaming;
 mod responders;
 mod roles;
+mod root_key;
 mod selection;
 mod setbacks;
 mod signing;
 mod status;
+mod successor;
 mod upgrade;
+mod waiting;
 
 pub(super) use invites::{is_promised, taken};
+pub(super) use waiting::cause_of;
 
 use super::naming::Naming;
 use super::{Event, WaitReason};
@@ -128,6 +131,8 @@ pub(super) enum MembershipOutput {
     SecretsChanged,
     /// This node was revoked or reinstated.
     RevocationChanged,
+    /// The root key was copied, restored or erased.
+    RootKeyChanged,
     /// The mesh addresses of this node have changed.
     Addresses(Vec<IpAddr>),
     /// Our own name, addresses, role or items have changed.
@@ -161,10 +166,12 @@ pub(super) struct Membership {
     offers: provisional::Offers,
     /// The MAC keys of the invites of all admins.
     mac_keys: BTreeMap<EntryId, [u8; 32]>,
-    callers: callers::Callers,
+    refused: waiting::RefusedCredentials,
     duties: duties::Duties,
     entries: entries::Entries,
-    loans: keys::Loans,
+    loans: root_key::Loans,
+    /// The changes that wait for their entries to be saved.
+    root_key_changes: Vec<root_key::RootKeyChange>,
     upgrade: upgrade::Upgrade,
     epochs: Epochs,
     admissions: admission::Admissions,
@@ -192,10 +199,11 @@ impl Membership {
             responders: responders::Responders::default(),
             offers: provisional::Offers::default(),
             mac_keys: BTreeMap::new(),
-            callers: callers::Callers::default(),
+            refused: waiting::RefusedCredentials::default(),
             duties: duties::Duties::default(),
             entries: entries::Entries::new(random.u32()),
-            loans: keys::Loans::default(),
+            loans: root_key::Loans::default(),
+            root_key_changes: vec![],
             upgrade: upgrade::Upgrade::new(params.revisions),
             epochs: Epochs::default(),
             admissions: admission::Admissions::default(),
@@ -265,7 +273,7 @@ impl Membership {
     pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) {
         self.offers.forget(now);
         self.loans.forget(now);
-        self.callers.forget(now);
+        self.refused.forget(now);
         self.issuer_state.forget(now);
         self.run_exchange(context);
         self.run_epochs(context);

@@ -110,17 +110,17 @@ impl Node {
         Ok(change)
     }
 
-    fn must_have_root_key(&self) -> Result<(), CommandError> {
-        let key = self.membership.root_key().map(drop);
-        key.map_err(|error| self.with_root_key_holder(error))
-    }
-
     /// The effects that the end of an admin is about to have.
     fn end_of_admin(&self, selected: Selected) -> RoleChange {
         let admin = selected.name.to_string();
         let mut warnings = vec![];
         if !self.membership.is_caught_up() {
             warnings.push(Warning::NotCaughtUp {
+                admin: admin.clone(),
+            });
+        }
+        if self.members().is_open() {
+            warnings.push(Warning::PublicMembersMove {
                 admin: admin.clone(),
             });
         }

@@ -2,7 +2,9 @@
 
 use std::time::Instant;
 
+use problem::Warning;
 use wire::Name;
+use wire::handshake::HandshakeRefusal;
 use wire::recovery::{RecoveryKey, SHARES};
 
 use super::{CommandError, Node, Selected};
@@ -34,47 +36,65 @@ impl Node {
         keys: &[RecoveryKey],
         now: Instant,
     ) -> Result<Selected, CommandError> {
-        let own =
-            self.with_membership(|membership, context| membership.recover(keys, context), now)?;
-        self.presence_mut().report_machine(now);
-        self.renew_intermediates(now);
-        Ok(own)
+        self.with_membership(|membership, context| membership.recover(keys, context), now)
+    }
+
+    /// The warnings for [`Node::recover`], which must follow. The root key may have revoked this
+    /// machine, and a recovery can only lift a revocation that it knows.
+    #[must_use]
+    pub fn recovery_warnings(&self) -> Vec<Warning> {
+        let mut peers = self.transport.peers.values();
+        let is_refused = peers.any(|peer| peer.refusal == Some(HandshakeRefusal::Revoked));
+        if is_refused && !self.membership.is_revoked() {
+            vec![Warning::RevocationUnknown]
+        } else {
+            vec![]
+        }
     }
 
     /// Erases the root key from this machine.
     ///
     /// # Errors
-    /// [`CommandError::NotRoot`], and [`CommandError::NoRootCopy`] unless a copy was printed.
+    /// [`CommandError::NoRootKeyStored`], and [`CommandError::NoRootCopy`] unless a copy was printed.
     pub fn erase_root_key(&mut self, now: Instant) -> Result<(), CommandError> {
         self.renew_intermediates(now);
         self.command(
             |membership, context| membership.erase_root_key(context),
             now,
-        )?;
-        self.presence_mut().report_machine(now);
-        Ok(())
+        )
     }
 
-    /// Keeps the root key in memory for the following commands, for at most
-    /// [`crate::limits::ROOT_KEY_LOAN`]. It also does the work that has waited for it.
+    /// Keeps the root key in memory until [`Node::return_root_key`], which must follow the next
+    /// command.
     ///
     /// # Errors
     /// [`CommandError::Recovery`] if the copies do not give this network's root key.
-    pub fn lend_root_key(
-        &mut self,
-        keys: &[RecoveryKey],
-        now: Instant,
-    ) -> Result<(), CommandError> {
-        self.membership.lend_root_key(keys, now)?;
-        self.renew_intermediates(now);
-        self.review_upgrade(now);
-        Ok(())
+    pub fn lend_root_key(&mut self, keys: &[RecoveryKey]) -> Result<(), CommandError> {
+        self.membership.lend_root_key(keys)
+    }
+
+    /// Does the work that has waited for the root key, if that is lent. The key then stays in memory
+    /// for [`crate::limits::ROOT_KEY_LOAN_FOR_CERTIFICATES`], only for the certificates of admins.
+    pub fn use_lent_root_key(&mut self, now: Instant) {
+        if self.membership.keep_root_key_for_certificates(now) {
+            self.renew_intermediates(now);
+            self.review_upgrade(now);
+            self.assign_pools(now);
+        }
     }
 
     /// Forgets the lent root key, except for the invites that wait for it.
-    pub fn return_root_key(&mut self, now: Instant) {
-        self.assign_pools(now);
+    pub fn return_root_key(&mut self) {
         self.membership.return_root_key();
+    }
+
+    /// Checks that the root key is stored or lent.
+    ///
+    /// # Errors
+    /// [`CommandError`] if it is not, or this machine is revoked.
+    pub fn must_have_root_key(&self) -> Result<(), CommandError> {
+        let key = self.membership.root_key().map(drop);
+        key.map_err(|error| self.with_root_key_holder(error))
     }
 
     /// Whether the root key is stored or lent.

@@ -47,6 +47,7 @@ mod setbacks;
 mod sharding;
 mod staged;
 mod stream;
+mod theft;
 mod unsaved;
 mod upgrade;
 mod version;

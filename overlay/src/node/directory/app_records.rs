@@ -36,7 +36,7 @@ pub enum AppRecordError {
     )]
     Public,
     /// This node was revoked.
-    #[error("this machine was revoked: run `hopmesh leave`, then join again with a new invite")]
+    #[error("this machine was revoked: `hopmesh status` says how it can return")]
     Revoked,
     /// The record would be too long.
     #[error(

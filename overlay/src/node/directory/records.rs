@@ -6,6 +6,7 @@ use crate::drops::DropReason;
 use crate::limits::{AGE_SLACK, LEASES_DELAY, PERSIST_DELAY};
 use crate::state::{StateFile, encode_records};
 use ed25519_dalek::SigningKey;
+use ledger::Importer;
 use registry::Merge;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -153,7 +154,7 @@ impl Directory {
         } = verified;
         if !is_acceptable(&record, context)
             || self.is_invalid(&record, &content, context)
-            || context.members.is_beyond_cut(&record, &content)
+            || Importer::is_beyond_cut(&record.body().owner, &content, &context.members.ledger)
             || self.apply_public_quota(record.body().owner, &content, context, now)
         {
             return self.push(DirectoryOutput::Dropped(DropReason::Record));

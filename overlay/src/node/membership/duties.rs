@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use ledger::Note;
 use ledger::{Cause, Decision, Invite, Item};
 use wire::Name;
+use wire::invite::InviteRole;
 use wire::{Chain, Claims, EntryId, NodeId};
 
 use super::{Context, Membership, MembershipOutput};
@@ -18,6 +19,7 @@ use crate::limits::{
 use crate::members::{Objection, may_admit, seconds_left};
 use crate::node::CommandError;
 use crate::peer::Peer;
+use crate::state::IssuedInvite;
 
 /// The work that an admin has noticed, and since when. It waits for the entries and records that may
 /// change its decision.
@@ -37,6 +39,7 @@ impl Membership {
         let turn = RENEWAL_CHECK_INTERVAL * self.stagger();
         self.witness(context);
         self.close_postdated_invites(context);
+        self.cancel_invites_without_root_key(context);
 
         let losers = self.losers(context);
         for node in due(&mut self.duties.losers, losers, turn, now) {
@@ -81,6 +84,28 @@ impl Membership {
             self.members.ledger.witness(root, context.system_s);
             self.duties.witnessed = Some(context.now);
             self.write_ledger();
+        }
+    }
+
+    /// Cancels our open invites for admins if the root key is no longer at hand. A lent key does not
+    /// survive a restart.
+    fn cancel_invites_without_root_key(&mut self, context: &Context<'_>) {
+        if self.members.network.root.is_some() {
+            return;
+        }
+        let lacks_key = |issued: &&IssuedInvite| {
+            issued.role == InviteRole::Admin
+                && self.is_open(issued, context.system_s)
+                && !self.loans.has_key_for(&issued.id)
+        };
+
+        let entries = self
+            .invites
+            .iter()
+            .filter(lacks_key)
+            .filter_map(|it| it.entry);
+        for invite in entries.collect::<Vec<_>>() {
+            let _failed = self.end_invite(Decision::Cancel(invite), Cause::Duty, context);
         }
     }
 

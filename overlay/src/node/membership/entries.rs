@@ -186,11 +186,13 @@ impl Membership {
             // A later write may contain the entries, so another one must follow it.
             self.entries.writes.clear();
             self.entries.has_failed = true;
+            self.root_key_changes.clear();
             self.members.ledger.discard_unsaved();
             self.write_ledger();
         }
 
         if !self.members.ledger.has_unsaved() {
+            self.change_root_key(context);
             self.answer_waiting_joiners(written, context);
             self.publish_notes(context);
             self.review_network_key(context);

@@ -32,29 +32,12 @@ impl Membership {
     ) -> Result<Invite, CommandError> {
         self.must_be_admin()?;
         let (replaces, role) = self.replaced(request, context)?;
-        if role == InviteRole::Admin && self.root_key().is_err() {
-            return Err(CommandError::NotRoot);
-        }
-        if role == InviteRole::Admin && request.is_ephemeral {
-            return Err(CommandError::EphemeralAdmin);
-        }
         let needs_loan = role == InviteRole::Admin && self.members.network.root.is_none();
-        if needs_loan && request.life > ROOT_KEY_LOAN_FOR_INVITE {
-            return Err(CommandError::LoanTooLong);
+        if role == InviteRole::Admin {
+            self.check_admin_invite(request)?;
         }
-        if request.life < Duration::from_secs(1) || request.life > INVITE_LIFE_MAX {
-            return Err(CommandError::Expiry);
-        }
-        if request
-            .uses
-            .is_some_and(|uses| !(1..=USES_MAX).contains(&uses))
-        {
-            return Err(CommandError::Uses);
-        }
-        let is_for_one = request.name.is_some() || request.address.is_some() || replaces.is_some();
-        if request.uses != Some(1) && (is_for_one || role != InviteRole::Member) {
-            return Err(CommandError::SingleUse);
-        }
+        check_limits(request, role)?;
+
         if let Some(name) = &request.name {
             self.must_be_free(name, context)?;
         }
@@ -67,12 +50,14 @@ impl Membership {
         let address = requested
             .map(|requested| self.free_address(Some(requested), None))
             .transpose()?;
+
         let system_s = context.system_s;
         self.invites
             .retain(|i| i.expires_s + INVITE_MEMORY_S > system_s);
         if self.invites.len() >= INVITES_MAX {
             return Err(CommandError::TooManyInvites);
         }
+
         let mut issued = IssuedInvite {
             id: InviteId(context.random.bytes()),
             secret: context.random.bytes().into(),
@@ -112,6 +97,18 @@ impl Membership {
             addresses: self.invite_addresses(context),
             endpoints: vec![],
         })
+    }
+
+    /// Checks that the root key will be at hand when the invite is used.
+    fn check_admin_invite(&self, request: &InviteRequest) -> Result<(), CommandError> {
+        self.root_key()?;
+        if request.is_ephemeral {
+            return Err(CommandError::EphemeralAdmin);
+        }
+        if self.members.network.root.is_none() && request.life > ROOT_KEY_LOAN_FOR_INVITE {
+            return Err(CommandError::LoanTooLong);
+        }
+        Ok(())
     }
 
     pub(super) fn terms_of(&self, issued: &IssuedInvite) -> Terms {
@@ -284,6 +281,26 @@ impl Membership {
             context.random.u32(),
         )
     }
+}
+
+/// Checks the life and the uses of an invite.
+fn check_limits(request: &InviteRequest, role: InviteRole) -> Result<(), CommandError> {
+    if request.life < Duration::from_secs(1) || request.life > INVITE_LIFE_MAX {
+        return Err(CommandError::Expiry);
+    }
+    if request
+        .uses
+        .is_some_and(|uses| !(1..=USES_MAX).contains(&uses))
+    {
+        return Err(CommandError::Uses);
+    }
+
+    let is_for_one =
+        request.name.is_some() || request.address.is_some() || request.replaces.is_some();
+    if request.uses != Some(1) && (is_for_one || role != InviteRole::Member) {
+        return Err(CommandError::SingleUse);
+    }
+    Ok(())
 }
 
 /// Addresses in use, and those reserved by open invites other than `own`.

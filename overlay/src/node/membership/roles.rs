@@ -125,7 +125,7 @@ impl Membership {
         }
 
         let machine = match self.waiting_admission(node) {
-            Some((_, admission)) => admission.machine(),
+            Some(waiting) => waiting.admission.machine(),
             None => self.members.machine_id(&node),
         };
         let revocation = Decision::Revoke { machine, node };

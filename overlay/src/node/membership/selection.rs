@@ -100,12 +100,9 @@ impl Membership {
         let known = members
             .revoked()
             .chain(members.with_status(Status::Undecided));
-        let known = known.chain(self.callers().map(wire::Chain::claims));
         let known = known.map(|claims| (claims.node, &claims.name));
-        let waiting = members
-            .ledger
-            .waiting()
-            .map(|(_, it)| (it.keys.node, &it.name));
+        let waiting = self.waiting();
+        let waiting = waiting.iter().map(|(node, it)| (*node, &it.admission.name));
         let ephemeral = members
             .ledger
             .verdict()

@@ -2,8 +2,10 @@
 //! them.
 
 use ledger::{Admission, Decision, MachineState, Reason, Setback};
+use problem::VoidCause;
 use wire::{EntryId, NodeId};
 
+use super::waiting::Waiting;
 use super::{Context, Membership};
 use crate::limits::ID_PREFIX_MIN;
 use crate::node::{CommandError, Dismissal, Selected};
@@ -61,27 +63,31 @@ impl Membership {
         self.only_one(matching, selector)?.map_or(member, Ok)
     }
 
-    /// The void admission of keys that have no valid one. A former admin can name any keys in a
-    /// void admission, so that says nothing about a known machine.
-    pub(super) fn waiting_admission(&self, node: NodeId) -> Option<(&Setback, &Admission)> {
-        let ledger = &self.members.ledger;
-        if ledger.machine_of(&node).is_some() {
+    /// The admission that waits for keys which have no valid one. A former admin can name any keys
+    /// in a void admission, so that says nothing about a known machine.
+    pub(super) fn waiting_admission(&self, node: NodeId) -> Option<Waiting> {
+        if self.members.ledger.machine_of(&node).is_some() {
             return None;
         }
-        ledger.waiting().find(|(_, it)| it.keys.node == node)
+        self.waiting().remove(&node)
     }
 
-    /// The approval of a void admission. The person sees only its name, so of a former admin's
+    /// The approval of a waiting machine. The person sees only its name, so of a former admin's
     /// word, nothing else counts.
-    fn approval_of(&self, void: &Admission, reason: Reason) -> Admission {
+    fn approval_of(&self, waiting: Waiting) -> Admission {
         let mut admission = Admission {
             is_approved: true,
-            ..void.clone()
+            ..waiting.admission
         };
-        if !matches!(reason, Reason::InviteCancelled | Reason::InviteUsedUp) {
+        let has_valid_invite = matches!(
+            waiting.cause,
+            VoidCause::InviteCancelled | VoidCause::InviteUsedUp | VoidCause::InviteClosed
+        );
+        if !has_valid_invite {
             let machines = &self.members.ledger.verdict().machines;
-            let has_name = |id: &NodeId| machines.get(id).is_some_and(|it| it.name == void.name);
-            admission.successor_of = void.successor_of.filter(has_name);
+            let has_name =
+                |id: &NodeId| machines.get(id).is_some_and(|it| it.name == admission.name);
+            admission.successor_of = admission.successor_of.filter(has_name);
             admission.items.clear();
         }
         admission
@@ -90,14 +96,10 @@ impl Membership {
     /// The approved admission that would make a node a member; `None` if it is one, or cannot be.
     pub(super) fn missing_admission(&self, node: NodeId) -> Option<Admission> {
         let ledger = &self.members.ledger;
-        if let Some((setback, void)) = self.waiting_admission(node) {
-            return Some(self.approval_of(void, setback.reason));
+        if let Some(waiting) = self.waiting_admission(node) {
+            return Some(self.approval_of(waiting));
         }
 
-        if let Some(chain) = self.callers().find(|chain| chain.claims().node == node) {
-            let admission = Admission::of(chain.claims(), chain.binding());
-            return Some(self.approval_of(&admission, Reason::SignerNotAdmin));
-        }
         let Some(machine) = ledger.machine_of(&node) else {
             let is_refused = self.members.is_former(&node) && !self.members.is_removed(&node);
             return self.admission_of(node, true).ok().filter(|_| is_refused);

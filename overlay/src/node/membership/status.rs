@@ -83,7 +83,7 @@ impl Membership {
     /// Stores a verified credential from a handshake or a record.
     pub(crate) fn handle_credential(&mut self, chain: Chain) {
         let node = chain.claims().node;
-        if node != self.members.own_id() {
+        if node != self.members.own_id() && !self.is_beyond_cut(&chain) {
             self.members.note_chain(chain);
         }
         if self.members.credentials(&node).is_some() {

@@ -9,7 +9,7 @@
 //! Until then, members keep their old credentials and the network key, so that they still reach the
 //! machines with version 0.2.
 
-use ledger::{Cause, Decision, Entry, Inherited, Note};
+use ledger::{Cause, Decision, Entry, Importer, Inherited, Note};
 use wire::Chain;
 use wire::invite::Terms;
 use wire::record::{Content, InviteFact, InviteStatus, Key};
@@ -78,6 +78,12 @@ impl Membership {
         if is_better && chain != own && own.revision() < Revision::NINTH {
             self.adopt(chain.clone(), context);
         }
+    }
+
+    /// Whether a peer shows a credential of version 0.2 that a former admin may just have signed.
+    pub(super) fn is_beyond_cut(&self, chain: &Chain) -> bool {
+        !self.upgrade.is_restoring
+            && Importer::is_credential_beyond_cut(chain, &self.members.ledger)
     }
 
     /// Ends the reading of the stored records.

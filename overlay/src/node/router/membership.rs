@@ -89,6 +89,10 @@ impl Node {
             MembershipOutput::Addresses(addresses) => {
                 self.outputs.push_back(Output::Addresses(addresses))
             }
+            MembershipOutput::RootKeyChanged => {
+                self.presence_mut().report_machine(now);
+                self.renew_intermediates(now);
+            }
             MembershipOutput::ClaimsChanged => self.handle_own_claims(now),
             MembershipOutput::Changed(changes) => self.handle_changes(&changes, now),
             MembershipOutput::Review => self.review(now),

@@ -107,7 +107,9 @@ impl StatusQueries<'_> {
         }
 
         let mut problems = vec![];
-        if !revoked.is_empty() {
+        // A machine that waits for an approval is refused in the same way.
+        let is_waiting = matches!(self.own_admission(), Some(Problem::AdmissionVoid { .. }));
+        if !revoked.is_empty() && !is_waiting {
             problems.push(Problem::ReportedAsRevoked { machines: revoked });
         }
         if let Some(first) = outdated.first() {

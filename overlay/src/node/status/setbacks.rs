@@ -3,15 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use ledger::{Cause, Decision, InviteEnd, Office, Reason, Setback, Standing};
+use ledger::{Cause, Decision, Office, Reason, Setback, Standing};
 use problem::{Problem, VoidCause};
 
 use super::StatusQueries;
 use crate::limits::SETBACKS_SHOWN_MAX;
 use crate::log::Log;
-use crate::members::Objection;
+use crate::node::access::denying_files;
+use crate::node::membership::cause_of;
 
-impl StatusQueries<'_> {
+impl<'a> StatusQueries<'a> {
     /// The problem of this machine, if it lacks its admission or that is void.
     pub(super) fn own_admission(self) -> Option<Problem> {
         let members = self.node.members();
@@ -38,7 +39,17 @@ impl StatusQueries<'_> {
             problems.extend(self.waiting_machines());
             problems.extend(self.resigned_admins());
         }
+        problems.extend(self.has_no_admin().then_some(Problem::NoAdmin));
         problems
+    }
+
+    /// Whether all admins have left, or have ended each other.
+    fn has_no_admin(self) -> bool {
+        let offices = &self.node.members().ledger.verdict().offices;
+        let have_ended = !offices.is_empty() && offices.values().all(|it| *it != Office::Admin);
+
+        // The next admin's grant may be on its way.
+        have_ended && self.node.membership.is_caught_up()
     }
 
     /// One problem for each setback other than a void admission, the removals first.
@@ -47,7 +58,8 @@ impl StatusQueries<'_> {
         let ledger = &members.ledger;
         let own = members.machine_id(&members.own_id());
         let is_ours = |it: &&Setback| {
-            self.node.membership.is_admin() || it.machine == Some(own) || ledger.is_held(&it.entry)
+            let is_held = || ledger.is_held(&it.entry) && self.removal(it).is_some();
+            self.node.membership.is_admin() || it.machine == Some(own) || is_held()
         };
         let waits = |it: &&Setback| {
             it.reason.is_void() && matches!(ledger.decision(&it.entry), Some(Decision::Admit(_)))
@@ -60,12 +72,10 @@ impl StatusQueries<'_> {
             return vec![];
         }
 
-        let is_removal =
-            |it: &Setback| ledger.decision(&it.entry).is_some_and(Decision::is_removal);
         setbacks.sort_by_key(|it| {
             (
                 !ledger.is_held(&it.entry),
-                it.reason.is_void() && !is_removal(it),
+                it.reason.is_void() && self.removal(it).is_none(),
             )
         });
         let log = Log::of(members);
@@ -91,7 +101,7 @@ impl StatusQueries<'_> {
                 entry,
             };
         };
-        let Some(removal) = ledger.decision(&setback.entry).filter(|it| it.is_removal()) else {
+        let Some(removal) = self.removal(setback) else {
             return Problem::DecisionVoid {
                 decision,
                 signer,
@@ -114,6 +124,16 @@ impl StatusQueries<'_> {
             cause,
             is_held,
         }
+    }
+
+    /// The decision of a setback, if it may take access away.
+    fn removal(self, setback: &Setback) -> Option<&'a Decision> {
+        let mut versions = self.node.access().policy().void.iter();
+        if let Some(version) = versions.find(|it| it.id.0 == setback.entry.0) {
+            denying_files(version).next()?;
+        }
+        let decision = self.node.members().ledger.decision(&setback.entry);
+        decision.filter(|it| it.is_removal())
     }
 
     /// The problem of a machine that has lost its name or its address.
@@ -144,37 +164,12 @@ impl StatusQueries<'_> {
 
     /// One problem for each cause for which machines wait for an approval.
     fn waiting_machines(self) -> Vec<Problem> {
-        let members = self.node.members();
-        let admissions = members.ledger.waiting().filter_map(|(setback, admission)| {
-            Some((
-                cause_of(setback.reason)?,
-                admission.keys.node,
-                &admission.name,
-            ))
-        });
-        let pending = members.provisional().filter_map(|chain| {
-            let cause = match members.objection(chain)? {
-                Objection::Surplus => VoidCause::InviteUsedUp,
-                Objection::Ended(InviteEnd::Cancelled) => VoidCause::InviteCancelled,
-                Objection::Ended(InviteEnd::Closed) => VoidCause::InviteClosed,
-                Objection::Left | Objection::SwitchedOff | Objection::Displaced => return None,
-            };
-            let claims = chain.claims();
-            let is_gone = chain.is_departure() || members.is_removed(&claims.node);
-            (!is_gone).then_some((cause, claims.node, &claims.name))
-        });
-
-        let callers = self.node.membership.callers().map(wire::Chain::claims);
-        let callers = callers.map(|it| (VoidCause::SignerNotAdmin, it.node, &it.name));
-        let by_node: BTreeMap<_, _> = pending
-            .chain(callers)
-            .chain(admissions)
-            .map(|(cause, node, name)| (node, (cause, name)))
-            .collect();
         let mut groups = BTreeMap::<VoidCause, Vec<String>>::new();
-        for (cause, name) in by_node.into_values() {
-            groups.entry(cause).or_default().push(name.to_string());
+        for waiting in self.node.membership.waiting().into_values() {
+            let name = waiting.admission.name.to_string();
+            groups.entry(waiting.cause).or_default().push(name);
         }
+
         let problem = |(cause, mut machines): (VoidCause, Vec<String>)| {
             machines.sort();
             let entry = (cause == VoidCause::SignerNotAdmin).then(|| self.latest_void_admission());
@@ -211,17 +206,5 @@ impl StatusQueries<'_> {
         resigned
             .map(|(node, _)| Problem::AdminLeft { admin: name(node) })
             .collect()
-    }
-}
-
-/// `None` if the decision is not void.
-fn cause_of(reason: Reason) -> Option<VoidCause> {
-    match reason {
-        Reason::SignerNotAdmin => Some(VoidCause::SignerNotAdmin),
-        Reason::MachineIsAdmin => Some(VoidCause::MachineIsAdmin),
-        Reason::RestsOnVoid => Some(VoidCause::RestsOnVoid),
-        Reason::InviteCancelled => Some(VoidCause::InviteCancelled),
-        Reason::InviteUsedUp => Some(VoidCause::InviteUsedUp),
-        Reason::Overruled | Reason::NameTaken | Reason::AddressTaken => None,
     }
 }

@@ -2,10 +2,11 @@
 
 use super::lab::Lab;
 use super::log::{lines, log};
-use super::policy::{heal, isolate, reaches};
+use super::policy::{self as rules, heal, isolate, reaches};
 use super::service::{name, publish, web};
 use crate::{CommandError, PublishError};
 use policy::dns::{Change, DnsError};
+use problem::Problem;
 use std::time::Duration;
 use wire::{Revision, Revisions};
 
@@ -295,4 +296,27 @@ fn the_log_shows_changes_of_dns_entries() {
     ] {
         assert!(text.contains(event), "{text}");
     }
+}
+
+#[test]
+fn a_void_dns_entry_holds_no_rules_back() {
+    let mut lab = Lab::with_two_admins();
+    rules::publish(&mut lab, 0, &rules::only(&["node:a"])).unwrap();
+    lab.run(SETTLE);
+    isolate(&mut lab, 0);
+    lab.command(0, |node, now| node.demote("b", now)).unwrap();
+    add(&mut lab, 1, "note", "x").unwrap();
+    heal(&mut lab);
+    assert!(!reaches(&mut lab, 1, 2));
+
+    rules::publish(&mut lab, 0, &rules::only(&["node:b"])).unwrap();
+    lab.run(SETTLE);
+
+    assert!(reaches(&mut lab, 1, 2));
+    assert_eq!(lab.view(2).problems, []);
+    let problems = lab.view(0).problems;
+    assert!(
+        matches!(problems[..], [Problem::DecisionVoid { .. }]),
+        "{problems:?}"
+    );
 }

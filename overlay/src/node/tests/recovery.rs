@@ -1,7 +1,7 @@
 //! The root key outlives the machine that held it.
 
 use super::lab::{Lab, any_member};
-use crate::limits::ROOT_KEY_LOAN;
+use crate::limits::ROOT_KEY_LOAN_FOR_CERTIFICATES;
 use crate::{CommandError, InviteRequest};
 use std::time::Duration;
 use wire::invite::InviteRole;
@@ -163,20 +163,23 @@ fn with_a_paper_key() -> (Lab, Vec<RecoveryKey>) {
 }
 
 fn lend(lab: &mut Lab, at: usize, key: &[RecoveryKey]) {
-    lab.command(at, |node, now| node.lend_root_key(key, now))
-        .unwrap();
+    lab.command(at, |node, _| node.lend_root_key(key)).unwrap();
 }
 
 #[test]
-fn a_lent_root_key_works_for_a_while_and_is_never_stored() {
+fn a_lent_root_key_serves_one_command_and_is_never_stored() {
     let (mut lab, key) = with_a_paper_key();
     let refused = lab.command(0, |node, now| node.promote("b", now));
     assert_eq!(refused, Err(CommandError::NotRoot));
 
     lend(&mut lab, 0, &key);
     lab.command(0, |node, now| node.promote("b", now)).unwrap();
-    lab.run(ROOT_KEY_LOAN + 5 * SECOND);
-    assert!(lab.view(1).own.roles.admin && !lab.machines[0].node.can_use_root_key());
+    lab.command(0, |node, now| node.use_lent_root_key(now));
+    lab.command(0, |node, _| node.return_root_key());
+    let refused = lab.command(0, |node, now| node.promote("c", now));
+    assert_eq!(refused, Err(CommandError::NotRoot));
+    lab.run(SECOND);
+    assert!(lab.view(1).own.roles.admin);
 
     lend(&mut lab, 0, &key);
     let root = RecoveryKey::recover(&key, &lab.view(0).own.network).unwrap();
@@ -193,7 +196,7 @@ fn a_member_with_the_paper_key_revokes_a_stolen_founder() {
     lend(&mut lab, 1, &key);
     lab.command(1, |node, now| node.promote("b", now)).unwrap();
     lab.command(1, |node, now| node.revoke("a", now)).unwrap();
-    lab.command(1, |node, now| node.return_root_key(now));
+    lab.command(1, |node, _| node.return_root_key());
     lab.run(20 * SECOND);
 
     assert!(!lab.machines[1].node.can_use_root_key());
@@ -217,8 +220,8 @@ fn a_returned_root_key_still_serves_an_invite_for_an_admin() {
     assert_eq!(refused, Err(CommandError::LoanTooLong));
 
     let invite = lab.invite(0, &request);
-    lab.command(0, |node, now| node.return_root_key(now));
-    lab.run(2 * ROOT_KEY_LOAN);
+    lab.command(0, |node, _| node.return_root_key());
+    lab.run(2 * ROOT_KEY_LOAN_FOR_CERTIFICATES);
     assert!(!lab.machines[0].node.can_use_root_key());
 
     let applicant = lab.apply(&invite, "d");
@@ -226,4 +229,22 @@ fn a_returned_root_key_still_serves_an_invite_for_an_admin() {
     let d = lab.move_in(applicant);
     lab.run(SECOND);
     assert!(lab.view(d).own.roles.admin);
+}
+
+#[test]
+fn a_restart_cancels_the_invites_that_a_lent_root_key_has_served() {
+    let (mut lab, key) = with_a_paper_key();
+    let request = InviteRequest {
+        role: InviteRole::Admin,
+        ..any_member()
+    };
+    lend(&mut lab, 0, &key);
+    let id = lab.invite(0, &request).id;
+
+    lab.restart(0);
+    lab.run(10 * SECOND);
+
+    let invites = lab.command(0, |node, now| node.invites(now));
+    let invite = invites.iter().find(|it| it.terms.id == id).unwrap();
+    assert_eq!(invite.state, crate::InviteState::Cancelled);
 }

@@ -410,33 +410,6 @@ fn a_revocation_that_misses_new_keys_is_reported() {
 }
 
 #[test]
-fn the_printed_root_key_restores_the_machines_that_a_thief_has_revoked() {
-    let mut lab = Lab::with(&["laptop", "nas"]);
-    let (laptop, nas) = (1, 2);
-    super::discovery::carriers(&mut lab, super::discovery::LAN);
-    let keys = lab
-        .command(FOUNDER, |node, now| node.recovery_keys(None, now))
-        .unwrap();
-    lab.command(FOUNDER, |node, now| node.erase_root_key(now))
-        .unwrap();
-    for victim in ["nas", "laptop"] {
-        lab.command(FOUNDER, |node, now| node.revoke(victim, now))
-            .unwrap();
-        lab.run(5 * SECOND);
-    }
-    lab.machines[FOUNDER].is_up = false;
-
-    lab.command(laptop, |node, now| node.recover(&keys, now))
-        .unwrap();
-    lab.command(laptop, |node, now| node.revoke("a", now))
-        .unwrap();
-    lab.command(laptop, |node, now| node.approve("nas", now))
-        .unwrap();
-    lab.run(120 * SECOND);
-    assert!(reaches(&mut lab, laptop, nas) && reaches(&mut lab, nas, laptop));
-}
-
-#[test]
 fn a_machine_whose_admission_never_arrived_can_be_approved() {
     let mut lab = Lab::with(&["laptop"]);
     let laptop = 1;
@@ -461,28 +434,6 @@ fn a_machine_whose_admission_never_arrived_can_be_approved() {
     lab.command(laptop, |node, now| node.approve("nas", now))
         .unwrap();
     lab.run(60 * SECOND);
-    assert!(reaches(&mut lab, laptop, nas) && reaches(&mut lab, nas, laptop));
-}
-
-#[test]
-fn the_printed_root_key_restores_a_machine_that_was_revoked_while_it_was_off() {
-    let mut lab = Lab::with(&["laptop", "nas"]);
-    let (laptop, nas) = (1, 2);
-    let keys = lab
-        .command(FOUNDER, |node, now| node.recovery_keys(None, now))
-        .unwrap();
-    lab.run(5 * SECOND);
-    isolate(&mut lab, laptop);
-    lab.command(FOUNDER, |node, now| node.revoke("laptop", now))
-        .unwrap();
-    lab.run(5 * SECOND);
-    lab.machines[FOUNDER].is_up = false;
-
-    lab.command(laptop, |node, now| node.recover(&keys, now))
-        .unwrap();
-    lab.command(laptop, |node, now| node.revoke("a", now))
-        .unwrap();
-    heal(&mut lab);
     assert!(reaches(&mut lab, laptop, nas) && reaches(&mut lab, nas, laptop));
 }
 

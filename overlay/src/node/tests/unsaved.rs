@@ -54,6 +54,27 @@ fn a_failed_write_takes_a_command_back() {
 }
 
 #[test]
+fn the_root_key_is_neither_erased_nor_restored_without_its_entry() {
+    let mut lab = Lab::with(&["b"]);
+    let keys = lab.command(0, |node, now| node.recovery_keys(None, now));
+    let keys = keys.unwrap();
+    lab.run(SECOND);
+
+    for machine in &mut lab.machines {
+        machine.disk = Some(false);
+    }
+    lab.command(0, Node::erase_root_key).unwrap();
+    lab.command(1, |node, now| node.recover(&keys, now))
+        .unwrap();
+    for machine in &mut lab.machines {
+        machine.disk = Some(true);
+    }
+    lab.run(10 * SECOND);
+
+    assert_eq!([0, 1].map(|at| lab.view(at).has_root_key), [true, false]);
+}
+
+#[test]
 fn a_policy_that_cannot_be_stored_gives_way_to_the_previous_one() {
     for previous in [None, Some(only(&["node:b"]))] {
         let mut lab = Lab::with(&["b"]);

@@ -122,6 +122,44 @@ fn decisions_of_an_old_admin_apply_on_upgraded_machines_and_outlast_the_upgrade(
 }
 
 #[test]
+fn an_admin_that_has_left_signs_no_further_credentials_of_version_0_2() {
+    let mut lab = Lab::with_one_old(&["b", "c", "old"], 3);
+    let [founder, member] = [0, 1].map(|at| lab.machines[at].network().chain.clone());
+    let key = lab.machines[0].identity().signing;
+    lab.command(0, |node, now| node.leave(true, now)).unwrap();
+    lab.run(3 * SECOND);
+    lab.machines[0].is_up = false;
+
+    let claims = Claims {
+        tags: vec!["prod".parse().unwrap()],
+        serial: member.claims().serial + 1,
+        ..member.claims().clone()
+    };
+    let chain = founder.extend(claims, member.binding(), &key).unwrap();
+    let member = lab.id(1);
+    let tags = |lab: &Lab| {
+        lab.machines[2]
+            .node
+            .members()
+            .credentials(&member)
+            .unwrap()
+            .tags
+            .clone()
+    };
+
+    spread(
+        &mut lab,
+        &Content::Reissue {
+            chain: chain.clone(),
+        },
+    );
+    assert_eq!(tags(&lab), [], "in a record");
+
+    lab.command(2, |node, now| node.learn_chain(chain, now));
+    assert_eq!(tags(&lab), [], "in a handshake");
+}
+
+#[test]
 fn an_invite_from_before_the_upgrade_works_once_and_without_its_issuer() {
     let mut lab = Lab::old(&["b"]);
     let invite = lab.invite(0, &any_member());

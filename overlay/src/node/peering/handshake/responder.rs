@@ -107,14 +107,7 @@ impl Responder {
         let secret = self.secret_of(initiation, context.secrets())?;
         let (mut handshake, payload, chain) = read_initiation(initiation, secret, context)?;
         let node = chain.claims().node;
-        if !context.transport.circuits.is_end_of(&node, remote) {
-            return Err(DropReason::NoCircuit);
-        }
-
-        if !context.membership.may_answer(&chain) {
-            // We are the revoked one. A refusal would tell the peer that it is.
-            return Err(DropReason::Revoked);
-        }
+        check_sender(&chain, remote, context)?;
 
         let keys = MacKeys::of_receiver(secret, &chain.claims().noise_key);
         let known = context.transport.peers.get(&node);
@@ -303,6 +296,20 @@ fn read_initiation(
         return Err(DropReason::Credential);
     }
     Ok((handshake, payload, chain))
+}
+
+/// Checks that an initiation with this credential deserves any answer.
+fn check_sender(chain: &Chain, remote: Remote, context: &Context<'_>) -> Result<(), DropReason> {
+    let circuits = &context.transport.circuits;
+    if !circuits.is_end_of(&chain.claims().node, remote) {
+        return Err(DropReason::NoCircuit);
+    }
+
+    // If we are the revoked one, a refusal would tell the peer that it is.
+    if !context.membership.may_answer(chain) {
+        return Err(DropReason::Revoked);
+    }
+    Ok(())
 }
 
 /// Whether we accept a session with this member. Unlisted members must never crowd out listed ones.

@@ -66,6 +66,12 @@ impl Lab {
         sign(ledger, decision, &self.machines[by].identity.signing, 1)
     }
 
+    /// Like [`Lab::forge`], with the founder's root key.
+    pub(crate) fn forge_as_root(&self, ledger: &mut Ledger, decision: Decision) -> Vec<Entry> {
+        let root = self.machines[0].network().root.as_ref().unwrap();
+        sign(ledger, decision, root, 1)
+    }
+
     /// Gives entries to a machine, as if machine `from` had pushed them.
     pub(crate) fn deliver(&mut self, from: usize, to: usize, entries: &[Entry]) {
         let from = self.id(from);

@@ -1,57 +1,62 @@
-//! The root key, and the replacement of a machine's own keys.
-//!
-//! ```text
-//! with the root key   signs the entries for its successor ─▶ restarts as the successor, which stores them
-//! without             an admin's invite names it ─▶ joins with new keys ─▶ the admin revokes the old ones
-//! ```
-//!
-//! The old keys alone are not enough to obtain new ones, because a thief has them too.
-//!
-//! The root key can be printed, restored from such a copy, and erased. A copy can also be *lent*: it
-//! is then in memory for one command, and never on disk.
+//! The root key: it can be printed, restored from such a copy, and erased. A copy can also be *lent*:
+//! it is then in memory for one command, and never on disk.
 
 use std::time::Instant;
 
 use ed25519_dalek::SigningKey;
-use ledger::{Admission, Decision, Keys, Note, Statement};
+use ledger::{Decision, Note};
 use registry::Registry;
 use wire::Revision;
 use wire::record::{Content, Key};
 use wire::recovery::SHARES;
-use wire::{InviteId, Kind, Name, NodeId, RecoveryKey};
+use wire::{Claims, InviteId, Kind, Name, NodeId, RecoveryKey};
 
-use super::roles::appointment;
 use super::{Context, Membership, MembershipOutput};
-use crate::identity::Identity;
-use crate::limits::{ROOT_KEY_LOAN, ROOT_KEY_LOAN_FOR_INVITE};
+use crate::limits::{ROOT_KEY_LOAN_FOR_CERTIFICATES, ROOT_KEY_LOAN_FOR_INVITE};
 use crate::node::{CommandError, Selected};
-use crate::state::{Network, StateFile};
+use crate::state::StateFile;
 
 /// The root key, while it is lent.
 #[derive(Default)]
 pub(super) struct Loans {
-    /// For any command, until this time.
-    general: Option<(SigningKey, Instant)>,
+    /// For the command that is running.
+    for_command: Option<SigningKey>,
+    /// Only for the intermediate certificates of admins, until this time.
+    for_certificates: Option<(SigningKey, Instant)>,
     /// Only for the machines that join with these invites.
     for_invites: Vec<(InviteId, SigningKey, Instant)>,
 }
 
 impl Loans {
     pub(super) fn forget(&mut self, now: Instant) {
-        self.general.take_if(|(_, until)| now >= *until);
+        self.for_certificates.take_if(|(_, until)| now >= *until);
         self.for_invites.retain(|(.., until)| now < *until);
     }
 
     /// Keeps the lent key, if there is one, for the machine that joins with an invite.
     pub(super) fn keep_for(&mut self, invite: InviteId, now: Instant) {
-        let key = self.general.as_ref().map(|(key, _)| key.clone());
+        let key = self.for_command.clone();
         let until = now + ROOT_KEY_LOAN_FOR_INVITE;
         self.for_invites.extend(key.map(|key| (invite, key, until)));
+    }
+
+    pub(super) fn has_key_for(&self, invite: &InviteId) -> bool {
+        self.for_invites.iter().any(|(id, ..)| id == invite)
     }
 
     pub(super) fn end_for(&mut self, invite: &InviteId) {
         self.for_invites.retain(|(id, ..)| id != invite);
     }
+}
+
+/// What a command does with the stored root key, once its entries are on disk.
+pub(super) enum RootKeyChange {
+    Copied,
+    Restored {
+        root: Box<SigningKey>,
+        adopts_credential: bool,
+    },
+    Erased,
 }
 
 impl Membership {
@@ -60,7 +65,7 @@ impl Membership {
         if self.is_revoked {
             return Err(CommandError::Revoked);
         }
-        let lent = self.loans.general.as_ref().map(|(key, _)| key);
+        let lent = self.loans.for_command.as_ref();
         self.members
             .network
             .root
@@ -69,18 +74,29 @@ impl Membership {
             .ok_or(CommandError::NotRoot)
     }
 
-    pub(crate) fn lend_root_key(
-        &mut self,
-        keys: &[RecoveryKey],
-        now: Instant,
-    ) -> Result<(), CommandError> {
-        let root = RecoveryKey::recover(keys, &self.members.id())?;
-        self.loans.general = Some((root, now + ROOT_KEY_LOAN));
+    /// Like [`Membership::root_key`], but also for a moment after the command that has lent it.
+    pub(crate) fn root_key_for_certificates(&self, now: Instant) -> Option<&SigningKey> {
+        let kept = self.loans.for_certificates.as_ref();
+        let kept = kept.filter(|(_, until)| now < *until && !self.is_revoked);
+        self.root_key().ok().or(kept.map(|(key, _)| key))
+    }
+
+    pub(crate) fn lend_root_key(&mut self, keys: &[RecoveryKey]) -> Result<(), CommandError> {
+        self.loans.for_command = Some(RecoveryKey::recover(keys, &self.members.id())?);
         Ok(())
     }
 
+    /// Keeps the lent key for the admins that ask for certificates. Returns whether one is lent.
+    pub(crate) fn keep_root_key_for_certificates(&mut self, now: Instant) -> bool {
+        let Some(key) = self.loans.for_command.clone() else {
+            return false;
+        };
+        self.loans.for_certificates = Some((key, now + ROOT_KEY_LOAN_FOR_CERTIFICATES));
+        true
+    }
+
     pub(crate) fn return_root_key(&mut self) {
-        self.loans.general = None;
+        self.loans.for_command = None;
     }
 
     /// Runs `work` with the root key that was lent for an invite, if any.
@@ -90,12 +106,13 @@ impl Membership {
         work: impl FnOnce(&mut Self) -> T,
     ) -> T {
         let loan = self.loans.for_invites.iter().find(|(id, ..)| id == invite);
-        let loan = loan.map(|(_, key, until)| (key.clone(), *until));
-        let before = self.loans.general.clone();
-        self.loans.general = loan.or(before.clone());
+        self.with_loan(loan.map(|(_, key, _)| key.clone()), work)
+    }
 
+    fn with_loan<T>(&mut self, key: Option<SigningKey>, work: impl FnOnce(&mut Self) -> T) -> T {
+        let before = std::mem::replace(&mut self.loans.for_command, key);
         let result = work(self);
-        self.loans.general = before;
+        self.loans.for_command = before;
         result
     }
 
@@ -120,62 +137,6 @@ impl Membership {
         )
     }
 
-    /// This machine's membership under new keys, with the entries that replace the old ones.
-    pub(crate) fn successor(
-        &mut self,
-        next: &Identity,
-        context: &mut Context<'_>,
-    ) -> Result<Network, CommandError> {
-        self.must_be_admin()?;
-        let root = self.root_key()?;
-        let own = self.members.own_id();
-        let machine = self
-            .members
-            .ledger
-            .machine_of(&own)
-            .ok_or(CommandError::LedgerMissing)?;
-
-        let successor = ledger::Machine {
-            keys: Keys {
-                node: next.node(),
-                noise_key: next.noise_key(),
-                binding: next.binding(&self.members.id()),
-            },
-            ..machine.clone()
-        };
-        let mut claims = self.claims_for(&successor, context);
-        claims.roles.admin = true;
-        let chain = self.sign_claims(claims, successor.keys.binding, context)?;
-        let admission = Admission {
-            successor_of: Some(machine.id),
-            ..Admission::of(chain.claims(), chain.binding())
-        };
-
-        let mut decisions = self.end_of(own);
-        decisions.push(Decision::Revoke {
-            machine: machine.id,
-            node: own,
-        });
-        decisions.extend(appointment(admission, &chain));
-
-        // They take effect only when the successor starts.
-        let mut ledger = self.members.ledger.clone();
-        for decision in decisions {
-            let statement = Statement {
-                decision,
-                cause: self.command(),
-                through: Some(own),
-            };
-            let written = ledger.write(&statement, root, context.system_s);
-            written.map_err(|_| CommandError::TooLong)?;
-        }
-        Ok(Network {
-            chain,
-            entries: ledger.handle_saved(ledger.len()),
-            ..self.members.network.clone()
-        })
-    }
-
     pub(crate) fn recovery_keys(
         &mut self,
         holders: Option<[Name; SHARES]>,
@@ -191,8 +152,7 @@ impl Membership {
         };
 
         self.decide_as_root(Decision::Note(Note::CopiedRootKey), self.command(), context)?;
-        self.members.network.has_root_copy = true;
-        self.push(MembershipOutput::Write(StateFile::Network));
+        self.root_key_changes.push(RootKeyChange::Copied);
         Ok(keys)
     }
 
@@ -224,31 +184,33 @@ impl Membership {
         if was_revoked {
             self.readmit_oneself(&root, context)?;
         }
-        self.members.network.root = Some(root);
-        self.members.network.has_root_copy = true;
-        self.push(MembershipOutput::Write(StateFile::Network));
+        self.with_loan(Some(root.clone()), |this| {
+            this.appoint_oneself(&own, context)
+        })?;
 
-        let mut decisions = vec![Decision::Note(Note::RecoveredRootKey)];
-        if own.roles.is_provisional {
-            decisions.push(Decision::Admit(Box::new(
-                self.admission_of(own.node, true)?,
-            )));
-        }
-        self.decide_all_as_root(decisions, context)?;
-        if !own.roles.admin {
-            self.promote(own.node, context)?;
-        }
-
-        // Peers may know of a revocation that we do not. This credential shows them that they lack
-        // an entry of the root key. But version 0.2 cannot read it.
+        // Peers may know of a revocation that we do not, even if we are an admin. The new credential
+        // shows them that they lack an entry of the root key. But version 0.2 cannot read it.
         let is_readable = self.members.ledger.verdict().is_upgraded
             || self.members.credential().revision() >= Revision::NINTH;
-        if (was_revoked || is_readable)
-            && let Some(granted) = self.members.ledger.granted_credential(own.node)
-        {
-            self.adopt(granted, context);
-        }
+        self.root_key_changes.push(RootKeyChange::Restored {
+            root: Box::new(root),
+            adopts_credential: was_revoked || is_readable,
+        });
         Ok(Selected::from(&own))
+    }
+
+    fn appoint_oneself(
+        &mut self,
+        own: &Claims,
+        context: &mut Context<'_>,
+    ) -> Result<(), CommandError> {
+        let mut decisions = vec![Decision::Note(Note::RecoveredRootKey)];
+        if own.roles.is_provisional {
+            let admission = self.admission_of(own.node, true)?;
+            decisions.push(Decision::Admit(Box::new(admission)));
+        }
+        self.decide_all_as_root(decisions, context)?;
+        self.promote(own.node, context)
     }
 
     /// Lifts this machine's revocation. A thief with an admin's keys may have revoked all machines.
@@ -268,11 +230,9 @@ impl Membership {
 
     /// Erases the root key from this machine.
     pub(crate) fn erase_root_key(&mut self, context: &Context<'_>) -> Result<(), CommandError> {
-        self.members
-            .network
-            .root
-            .as_ref()
-            .ok_or(CommandError::NotRoot)?;
+        if self.members.network.root.is_none() {
+            return Err(CommandError::NoRootKeyStored);
+        }
         if !self.members.network.has_root_copy {
             return Err(CommandError::NoRootCopy);
         }
@@ -280,8 +240,33 @@ impl Membership {
         let mut decisions = self.inheritance();
         decisions.push(Decision::Note(Note::ErasedRootKey));
         self.decide_all_as_root(decisions, context)?;
-        self.members.network.root = None;
-        self.push(MembershipOutput::Write(StateFile::Network));
+        self.root_key_changes.push(RootKeyChange::Erased);
         Ok(())
+    }
+
+    /// Carries out the changes whose entries have just been saved.
+    pub(super) fn change_root_key(&mut self, context: &Context<'_>) {
+        for change in std::mem::take(&mut self.root_key_changes) {
+            self.members.network.has_root_copy = true;
+            match change {
+                RootKeyChange::Copied => {}
+                RootKeyChange::Erased => self.members.network.root = None,
+                RootKeyChange::Restored {
+                    root,
+                    adopts_credential,
+                } => {
+                    self.members.network.root = Some(*root);
+                    let granted = self
+                        .members
+                        .ledger
+                        .granted_credential(self.members.own_id());
+                    if adopts_credential && let Some(granted) = granted {
+                        self.adopt(granted, context);
+                    }
+                }
+            }
+            self.push(MembershipOutput::Write(StateFile::Network));
+            self.push(MembershipOutput::RootKeyChanged);
+        }
     }
 }
