@@ -225,7 +225,7 @@ fn role_lines(reply: &api::RoleReply, role: &str) -> Vec<String> {
     )];
     if !reply.kept_members.is_empty() {
         lines.push(format!(
-            "the machines that it had admitted stay members: {}",
+            "the machines that it has admitted stay members: {}",
             reply.kept_members.join(", ")
         ));
     }

@@ -148,7 +148,8 @@ fn erased_lines() -> [&'static str; 2] {
     [
         "The root key is erased from this machine. Backups of its state still contain it, and so may \
          unused blocks of the disk.",
-        "Commands that need it ask for it, or read it with --root-key FILE.",
+        "Commands that need it ask for it, or read it with --root-key FILE. Unused invites for admins \
+         are cancelled.",
     ]
 }
 

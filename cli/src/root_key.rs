@@ -136,18 +136,18 @@ fn read(path: &Path) -> Result<KeyLines, Failure> {
 
 /// Finds the key or its shares in a text. A whole key may be wrapped, but each share needs one line.
 fn split(text: &str) -> Result<KeyLines, Failure> {
-    if parse(text).is_ok() {
-        return Ok(Zeroizing::new(vec![text.to_owned()]));
-    }
-
     let lines = text.lines().filter(|line| !line.trim().is_empty());
     let lines = Zeroizing::new(lines.map(str::to_owned).collect::<Vec<_>>());
     if lines.is_empty() {
         let message = "the file of --root-key is empty: it must contain the key, or two shares";
         return Err(Failure::Failed(message.to_owned()));
     }
-    lines.iter().try_for_each(|line| parse(line).map(drop))?;
-    Ok(lines)
+    if lines.iter().all(|line| parse(line).is_ok()) {
+        return Ok(lines);
+    }
+
+    parse(text)?;
+    Ok(Zeroizing::new(vec![text.to_owned()]))
 }
 
 fn parse(text: &str) -> Result<RecoveryKey, Failure> {

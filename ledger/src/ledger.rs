@@ -140,7 +140,8 @@ impl Ledger {
         ledger.load(stored.entries.iter().filter_map(parse));
         ledger.count_void_entries();
 
-        ledger.judge.applied.extend(&stored.voided);
+        let voided = stored.voided.iter().map(|id| (*id, 0));
+        ledger.judge.applied.extend(voided);
         ledger.review_holds();
         ledger
     }
@@ -162,7 +163,7 @@ impl Ledger {
         let is_void = |id: &EntryId| self.decided(id).is_some_and(|it| it.void.is_some());
         StoredLedger {
             entries: self.entries().map(Entry::encode).collect(),
-            voided: self.judge.applied.iter().copied().filter(is_void).collect(),
+            voided: self.judge.applied.keys().copied().filter(is_void).collect(),
         }
     }
 

@@ -105,8 +105,9 @@ pub(crate) struct Judge {
     setbacks: BTreeMap<Subject, Vec<Setback>>,
     dismissed: BTreeSet<Setback>,
     marked: BTreeSet<Subject>,
-    /// The removals that have been valid at some time.
-    pub(crate) applied: BTreeSet<EntryId>,
+    /// The removals that have been valid at some time, each with the number of entries when it first
+    /// was.
+    pub(crate) applied: BTreeMap<EntryId, u32>,
     pub(crate) changes: Changes,
     /// How many subjects have been judged.
     #[cfg(test)]
@@ -129,7 +130,7 @@ impl Judge {
             setbacks: BTreeMap::new(),
             dismissed: BTreeSet::new(),
             marked: BTreeSet::new(),
-            applied: BTreeSet::new(),
+            applied: BTreeMap::new(),
             changes: Changes::default(),
             #[cfg(test)]
             judged: 0,
@@ -174,13 +175,15 @@ impl Judge {
     /// Remembers the valid removals of a subject. They are held if they become void, whatever the
     /// reason.
     fn note_removals(&mut self, subject: Subject) {
-        for entry in self.index.removals_of(&subject) {
+        for entry in self.index.removal_candidates(&subject) {
             let is_removal = self
                 .graph
                 .decision(*entry)
                 .is_some_and(Decision::is_removal);
             if is_removal && self.void_reason(*entry).is_none() {
-                self.applied.insert(self.graph.id(*entry));
+                self.applied
+                    .entry(self.graph.id(*entry))
+                    .or_insert(self.graph.len());
             }
         }
     }

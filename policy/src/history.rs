@@ -55,6 +55,14 @@ impl History {
         files
     }
 
+    /// The files that a version has changed, with an empty text for those that it has removed. The
+    /// version itself may contain all files.
+    #[must_use]
+    pub fn changes(&self, version: &PolicyVersion) -> PolicyFiles {
+        let (before, _) = self.merged(&version.header.parents);
+        files::changes(&before, &self.files(version))
+    }
+
     /// The version with this id.
     #[must_use]
     pub fn version(&self, id: &ChunkId) -> Option<&PolicyVersion> {

@@ -55,9 +55,7 @@ fn for_command(error: &CommandError) -> Option<String> {
         CommandError::AmbiguousEntry(..) => "enter more characters from `hopmesh log --json`",
         CommandError::LedgerMissing => "try again when it is connected to another machine",
         CommandError::Unconfirmed(..) => "try again when `hopmesh machines` shows it as a member",
-        CommandError::Revoked => {
-            "ask an admin to approve it, or run `hopmesh leave` and join with a new invite"
-        }
+        CommandError::Revoked => "`hopmesh status` says how it can return",
         CommandError::NoSuchNode(..) => "`hopmesh machines` lists all of them",
         CommandError::UnknownGuest(..) => "`hopmesh guest list` lists them",
         CommandError::IsGuest(_, host) => &format!(
@@ -116,9 +114,7 @@ fn for_command(error: &CommandError) -> Option<String> {
 )]
 fn for_service(error: &PublishError) -> Option<String> {
     let remedy = match error {
-        PublishError::Revoked => {
-            "ask an admin to approve it, or run `hopmesh leave` and join with a new invite"
-        }
+        PublishError::Revoked => "`hopmesh status` says how it can return",
         PublishError::Taken { name, holder } => &format!(
             "choose another, publish it on {holder} again with `--allow-publisher NODE`, or \
              ask an admin to run `hopmesh delegate NODE {name}`"

@@ -40,10 +40,10 @@ pub fn require_membership(context: &Context<'_>, status: &api::StatusReply) -> R
     if !status.is_revoked {
         return Ok(());
     }
-    let leave = context.command_line("leave");
+    let [leave, up] = ["leave", "up"].map(|command| context.command_line(command));
     Err(Failure::Failed(format!(
-        "this machine was revoked: ask an admin to approve it, or run `{leave}` and join with a \
-         new invite"
+        "this machine was revoked: run `{leave}` and join with a new invite, or run `{up}` after an \
+         admin has approved it"
     )))
 }
 

@@ -131,6 +131,20 @@ fn a_wrapped_root_key_travels_with_the_request() {
 }
 
 #[test]
+fn both_shares_in_a_file_travel_with_the_request() {
+    let holders = ["anna", "ben", "cleo"].map(|name| name.parse().unwrap());
+    let shares = RecoveryKey::shares(&[7; 32].into(), holders, &[8; 32], <_>::default());
+    let lines = [0, 2].map(|at| shares[at].to_line().to_string());
+    let (daemon, keys) = borrower();
+    let file = key_file(&daemon, &lines.join("\n"));
+
+    let done = daemon.run(&["promote", "b", "--root-key", &file]);
+
+    assert_eq!(done.code, 0, "{done:?}");
+    assert_eq!(Vec::from_iter(keys.try_iter()), [lines]);
+}
+
+#[test]
 fn a_file_without_a_root_key_reaches_no_daemon() {
     let (daemon, calls) = borrower();
     for content in ["", "a secret of another kind"] {

@@ -137,7 +137,7 @@ fn changes_that_older_machines_ignore_print_a_warning() {
     }
     assert_eq!(
         daemon.run(&["demote", "b"]).out,
-        "b is now a member\nthe machines that it had admitted stay members: d, e\nWarning: \
+        "b is now a member\nthe machines that it has admitted stay members: d, e\nWarning: \
          upgrade c\n"
     );
     assert_eq!(

@@ -258,7 +258,7 @@ impl api::membership_server::Membership for ControlThread {
         &self,
         _: Request<api::RenewIntermediatesRequest>,
     ) -> Reply<api::RenewIntermediatesReply> {
-        // Every change renews them if its call carries the root key.
+        // A stored key renews them by itself, and a lent one after every change.
         self.change(|node, _| node.must_have_root_key()).await?;
         Ok(Response::new(api::RenewIntermediatesReply {}))
     }

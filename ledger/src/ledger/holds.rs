@@ -22,7 +22,7 @@ impl Ledger {
         let setbacks = self.setbacks().filter(|it| it.reason.is_void());
         let entries = setbacks.map(|setback| setback.entry);
         let held = entries
-            .filter(|it| self.judge.applied.contains(it))
+            .filter(|it| self.judge.applied.contains_key(it))
             .collect();
         self.replace_holds(held);
     }

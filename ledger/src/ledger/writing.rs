@@ -166,7 +166,13 @@ impl Ledger {
         earlier.load(saved.map(|position| graph.entry(position).clone()));
         earlier.count_void_entries();
 
-        earlier.judge.applied.append(&mut self.judge.applied);
+        // A removal that only an unsaved entry has made valid must not become a hold.
+        let first_unsaved = self.unsaved.first().map_or(u32::MAX, |it| it.0);
+        let applied = self.judge.applied.iter();
+        earlier
+            .judge
+            .applied
+            .extend(applied.filter(|(_, length)| **length < first_unsaved));
         earlier.review_holds();
 
         let verdicts = [self.verdict(), earlier.verdict()];

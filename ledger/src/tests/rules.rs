@@ -362,6 +362,20 @@ fn a_revocation_that_a_concurrent_promotion_voids_is_held_after_the_demotion() {
 }
 
 #[test]
+fn a_wider_cut_that_cannot_be_saved_starts_no_hold() {
+    let (view, revocation) = with_a_hold();
+    let mut entries = view.stored();
+    entries.voided.clear();
+    let mut ledger = Ledger::restore(scope(), &entries);
+
+    let end = ledger.end_including(&revocation).unwrap();
+    ledger.write(&statement(end), key(ROOT), NOW_S).unwrap();
+    ledger.discard_unsaved();
+
+    assert!(!ledger.is_held(&revocation));
+}
+
+#[test]
 fn a_hold_ends_by_dismissal_approval_or_release() {
     let (view, revocation) = with_a_hold();
     let (mut dismissed, mut approved, mut released) = (view.clone(), view.clone(), view);

@@ -66,8 +66,8 @@ impl Index {
         self.machines.get(machine).map_or(&[], Vec::as_slice)
     }
 
-    /// The entries of a subject among which its removals are.
-    pub(super) fn removals_of<'a>(&'a self, subject: &'a Subject) -> &'a [Position] {
+    /// The entries of a subject that may be removals.
+    pub(super) fn removal_candidates<'a>(&'a self, subject: &'a Subject) -> &'a [Position] {
         match subject {
             Subject::Machine(machine) => self.about_machine(machine),
             Subject::Invite(invite) => &self.invites[invite].ends,

@@ -47,9 +47,9 @@ pub const NEVER_S: u64 = 253_402_300_799;
 pub const UNASKED_ENTRY_RATE: wire::limiter::Rate = wire::limiter::Rate::per_second(1, 2048);
 /// The root key signs that it has seen new names and addresses at most this often.
 pub const WITNESS_PAUSE: Duration = Duration::from_secs(600);
-/// After its command, a lent root key signs the intermediate certificates of other admins for this
-/// time: enough for them to ask twice.
-pub const ROOT_KEY_LOAN_FOR_CERTIFICATES: Duration = Duration::from_secs(10);
+/// After its command, a lent root key gives other admins their intermediate certificates and address
+/// pools for this time: enough for them to ask twice.
+pub const ROOT_KEY_LOAN_FOR_DUTIES: Duration = Duration::from_secs(10);
 /// After its command, a lent root key waits for the joiner of an admin's invite for this time.
 pub const ROOT_KEY_LOAN_FOR_INVITE: Duration = Duration::from_secs(3600);
 /// Credentials that an admin signs on request in one second.

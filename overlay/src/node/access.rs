@@ -38,9 +38,10 @@ use policy::limits::FLOW_AGE_INTERVAL;
 use policy::{Document, Filter, History, RegoResults, Table};
 use problem::Problem;
 use rego::RegoCache;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
+use wire::ChunkId;
 use wire::EntryId;
 use wire::policy::PolicyFiles;
 use wire::policy::PolicyVersion;
@@ -65,6 +66,8 @@ pub struct PolicyView {
     pub history: Arc<History>,
     /// The versions that are void.
     pub void: Vec<PolicyVersion>,
+    /// Those of them that this node holds, each with the files in which it may deny something.
+    pub held: BTreeMap<ChunkId, BTreeSet<String>>,
     /// The files that apply. `None` if the node is waiting for them and denies everything.
     pub files: Option<Arc<PolicyFiles>>,
     /// The rules in them.
@@ -206,12 +209,21 @@ impl Access {
             return false;
         }
 
-        // A held DNS entry must not freeze the rules that it was made on.
+        // A hold covers only what its version has changed: a DNS entry must not freeze the rules.
+        let with_void = history.with(&self.policy.void);
         let void = self.policy.void.iter();
         let all_held = void.filter(|version| ledger.is_held(&EntryId(version.id.0)));
-        let changed = all_held.flat_map(denying_files).collect();
+        let denying = |version: &PolicyVersion| {
+            let names = with_void.changes(version).into_keys();
+            (
+                version.id,
+                names.filter(|name| files::can_deny(name)).collect(),
+            )
+        };
+        self.policy.held = all_held.map(denying).collect();
+        let changed = self.policy.held.values().flatten().cloned().collect();
+
         let held = ledger.held_versions();
-        let with_void = history.with(&self.policy.void);
         for version in &held {
             files = files::intersection(&files, &with_void.files(version), &changed);
         }
@@ -342,10 +354,4 @@ impl Access {
         }
         problems
     }
-}
-
-/// The names of the files that a version sets, and that can deny something.
-pub(super) fn denying_files(version: &PolicyVersion) -> impl Iterator<Item = String> + use<> {
-    let names = version.files.open().unwrap_or_default().into_keys();
-    names.filter(|name| files::can_deny(name))
 }

@@ -172,7 +172,8 @@ impl Node {
     /// admin are void, so its pool is free.
     pub(super) fn assign_pools(&mut self, now: Instant) {
         let members = self.members();
-        if !members.is_open() || !self.can_use_root_key() || self.access().policy().is_outdated {
+        let has_root_key = self.membership.root_key_for_duties(now).is_some();
+        if !members.is_open() || !has_root_key || self.access().policy().is_outdated {
             return;
         }
 

@@ -74,9 +74,9 @@ impl Node {
     }
 
     /// Does the work that has waited for the root key, if that is lent. The key then stays in memory
-    /// for [`crate::limits::ROOT_KEY_LOAN_FOR_CERTIFICATES`], only for the certificates of admins.
+    /// for [`crate::limits::ROOT_KEY_LOAN_FOR_DUTIES`], only for what other admins need.
     pub fn use_lent_root_key(&mut self, now: Instant) {
-        if self.membership.keep_root_key_for_certificates(now) {
+        if self.membership.keep_root_key_for_duties(now) {
             self.renew_intermediates(now);
             self.review_upgrade(now);
             self.assign_pools(now);

@@ -5,8 +5,8 @@
 //! directory. Without the second step, the file may be empty after a power failure. Without the
 //! last one, it may have its old content.
 //!
-//! Must never: write to a file that has a name already, or follow a link in its place. Root may write to another
-//! user's directory.
+//! Must never: write to a file that has a name already, or follow a link in its place. Root may
+//! write to another user's directory.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, Permissions};

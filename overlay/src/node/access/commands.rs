@@ -162,8 +162,9 @@ impl<'a> AccessQueries<'a> {
 
     /// The setbacks of the void versions whose changes these files make again.
     fn repeated_by(self, files: &PolicyFiles) -> Vec<Setback> {
+        let with_void = self.policy().history.with(&self.policy().void);
         let is_repeated = |version: &PolicyVersion| {
-            let changes = version.files.open().unwrap_or_default();
+            let changes = with_void.changes(version);
             changes
                 .iter()
                 .all(|(name, text)| files.get(name).map_or("", String::as_str) == text)

@@ -289,7 +289,11 @@ impl Membership {
 
         let outcome = match self.members.invite(&message.invite).cloned() {
             Some(invite) if self.is_admin() => {
-                let redeem = |this: &mut Self| this.redeem(&invite, &joiner, context);
+                let redeem = |this: &mut Self| {
+                    let chain = this.redeem(&invite, &joiner, context)?;
+                    this.keep_root_key_for_duties(context.now);
+                    Ok(chain)
+                };
                 let chain = self.with_loan_for(&message.invite, redeem);
                 chain.map(|chain| Outcome::Admit(Box::new(chain)))
             }

@@ -12,7 +12,7 @@ use wire::recovery::SHARES;
 use wire::{Claims, InviteId, Kind, Name, NodeId, RecoveryKey};
 
 use super::{Context, Membership, MembershipOutput};
-use crate::limits::{ROOT_KEY_LOAN_FOR_CERTIFICATES, ROOT_KEY_LOAN_FOR_INVITE};
+use crate::limits::{ROOT_KEY_LOAN_FOR_DUTIES, ROOT_KEY_LOAN_FOR_INVITE};
 use crate::node::{CommandError, Selected};
 use crate::state::StateFile;
 
@@ -21,15 +21,15 @@ use crate::state::StateFile;
 pub(super) struct Loans {
     /// For the command that is running.
     for_command: Option<SigningKey>,
-    /// Only for the intermediate certificates of admins, until this time.
-    for_certificates: Option<(SigningKey, Instant)>,
+    /// Only for the intermediate certificates and the address pools of admins, until this time.
+    for_duties: Option<(SigningKey, Instant)>,
     /// Only for the machines that join with these invites.
     for_invites: Vec<(InviteId, SigningKey, Instant)>,
 }
 
 impl Loans {
     pub(super) fn forget(&mut self, now: Instant) {
-        self.for_certificates.take_if(|(_, until)| now >= *until);
+        self.for_duties.take_if(|(_, until)| now >= *until);
         self.for_invites.retain(|(.., until)| now < *until);
     }
 
@@ -75,8 +75,8 @@ impl Membership {
     }
 
     /// Like [`Membership::root_key`], but also for a moment after the command that has lent it.
-    pub(crate) fn root_key_for_certificates(&self, now: Instant) -> Option<&SigningKey> {
-        let kept = self.loans.for_certificates.as_ref();
+    pub(crate) fn root_key_for_duties(&self, now: Instant) -> Option<&SigningKey> {
+        let kept = self.loans.for_duties.as_ref();
         let kept = kept.filter(|(_, until)| now < *until && !self.is_revoked);
         self.root_key().ok().or(kept.map(|(key, _)| key))
     }
@@ -86,12 +86,12 @@ impl Membership {
         Ok(())
     }
 
-    /// Keeps the lent key for the admins that ask for certificates. Returns whether one is lent.
-    pub(crate) fn keep_root_key_for_certificates(&mut self, now: Instant) -> bool {
+    /// Keeps the lent key for the certificates and pools of admins. Returns whether one is lent.
+    pub(crate) fn keep_root_key_for_duties(&mut self, now: Instant) -> bool {
         let Some(key) = self.loans.for_command.clone() else {
             return false;
         };
-        self.loans.for_certificates = Some((key, now + ROOT_KEY_LOAN_FOR_CERTIFICATES));
+        self.loans.for_duties = Some((key, now + ROOT_KEY_LOAN_FOR_DUTIES));
         true
     }
 

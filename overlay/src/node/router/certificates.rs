@@ -79,7 +79,7 @@ impl Node {
         read(&Context {
             members: self.members(),
             is_revoked: self.membership.is_revoked(),
-            root: self.membership.root_key_for_certificates(now),
+            root: self.membership.root_key_for_duties(now),
             naming: &self.naming,
             peers: &self.transport.peers,
             known: self.directory.known_shard(),

@@ -1,15 +1,15 @@
 //! The problems of the decisions that do not hold. Admins see all of them, and other members those
 //! that concern them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::{Cause, Decision, Office, Reason, Setback, Standing};
 use problem::{Problem, VoidCause};
+use wire::ChunkId;
 
 use super::StatusQueries;
 use crate::limits::SETBACKS_SHOWN_MAX;
 use crate::log::Log;
-use crate::node::access::denying_files;
 use crate::node::membership::cause_of;
 
 impl<'a> StatusQueries<'a> {
@@ -128,9 +128,14 @@ impl<'a> StatusQueries<'a> {
 
     /// The decision of a setback, if it may take access away.
     fn removal(self, setback: &Setback) -> Option<&'a Decision> {
-        let mut versions = self.node.access().policy().void.iter();
-        if let Some(version) = versions.find(|it| it.id.0 == setback.entry.0) {
-            denying_files(version).next()?;
+        let held = self
+            .node
+            .access()
+            .policy()
+            .held
+            .get(&ChunkId(setback.entry.0));
+        if held.is_some_and(BTreeSet::is_empty) {
+            return None;
         }
         let decision = self.node.members().ledger.decision(&setback.entry);
         decision.filter(|it| it.is_removal())

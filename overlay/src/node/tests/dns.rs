@@ -4,9 +4,9 @@ use super::lab::Lab;
 use super::log::{lines, log};
 use super::policy::{self as rules, heal, isolate, reaches};
 use super::service::{name, publish, web};
+use crate::limits::POLICY_SNAPSHOT_INTERVAL;
 use crate::{CommandError, PublishError};
 use policy::dns::{Change, DnsError};
-use problem::Problem;
 use std::time::Duration;
 use wire::{Revision, Revisions};
 
@@ -300,23 +300,26 @@ fn the_log_shows_changes_of_dns_entries() {
 
 #[test]
 fn a_void_dns_entry_holds_no_rules_back() {
-    let mut lab = Lab::with_two_admins();
-    rules::publish(&mut lab, 0, &rules::only(&["node:a"])).unwrap();
-    lab.run(SETTLE);
-    isolate(&mut lab, 0);
-    lab.command(0, |node, now| node.demote("b", now)).unwrap();
-    add(&mut lab, 1, "note", "x").unwrap();
-    heal(&mut lab);
-    assert!(!reaches(&mut lab, 1, 2));
+    // After some differences, a version contains all files again.
+    for earlier in [0, POLICY_SNAPSHOT_INTERVAL - 2] {
+        let mut lab = Lab::with_two_admins();
+        rules::publish(&mut lab, 0, &rules::only(&["node:a"])).unwrap();
+        for number in 0..earlier {
+            add(&mut lab, 0, &format!("earlier-{number}"), "x").unwrap();
+        }
+        lab.run(SETTLE);
 
-    rules::publish(&mut lab, 0, &rules::only(&["node:b"])).unwrap();
-    lab.run(SETTLE);
+        isolate(&mut lab, 0);
+        lab.command(0, |node, now| node.demote("b", now)).unwrap();
+        add(&mut lab, 1, "note", "x").unwrap();
+        heal(&mut lab);
+        let void = &lab.machines[2].node.access().policy().void;
+        assert_eq!(void[0].is_difference, earlier == 0);
+        assert!(!reaches(&mut lab, 1, 2));
 
-    assert!(reaches(&mut lab, 1, 2));
-    assert_eq!(lab.view(2).problems, []);
-    let problems = lab.view(0).problems;
-    assert!(
-        matches!(problems[..], [Problem::DecisionVoid { .. }]),
-        "{problems:?}"
-    );
+        rules::publish(&mut lab, 0, &rules::only(&["node:b"])).unwrap();
+        lab.run(SETTLE);
+        assert!(reaches(&mut lab, 1, 2));
+        assert_eq!(lab.view(2).problems, []);
+    }
 }

@@ -1,7 +1,7 @@
 //! The root key outlives the machine that held it.
 
 use super::lab::{Lab, any_member};
-use crate::limits::ROOT_KEY_LOAN_FOR_CERTIFICATES;
+use crate::limits::ROOT_KEY_LOAN_FOR_DUTIES;
 use crate::{CommandError, InviteRequest};
 use std::time::Duration;
 use wire::invite::InviteRole;
@@ -221,7 +221,7 @@ fn a_returned_root_key_still_serves_an_invite_for_an_admin() {
 
     let invite = lab.invite(0, &request);
     lab.command(0, |node, _| node.return_root_key());
-    lab.run(2 * ROOT_KEY_LOAN_FOR_CERTIFICATES);
+    lab.run(2 * ROOT_KEY_LOAN_FOR_DUTIES);
     assert!(!lab.machines[0].node.can_use_root_key());
 
     let applicant = lab.apply(&invite, "d");

@@ -3,11 +3,14 @@
 use super::{Flight, Lab, SECOND, garden};
 use crate::fastpath::{Inbound, inbound};
 use crate::limits::{LEASE_S_MAX, LEASE_S_MIN, LINK_WITH_WORK, SWEEP_INTERVAL, UNLISTED_PEERS_MAX};
+use crate::node::tests::lab::any_member;
 use crate::random::Random;
 use crate::state::{self, Contact, StateFile};
+use crate::{InviteRequest, Node};
 use nat::Remote;
 use wire::control::{Message, ShardReport};
 use wire::datagram::write_enrolment;
+use wire::invite::InviteRole;
 use wire::{Invite, NodeId, Shard, ShardKey};
 
 fn remote(ip: [u8; 4]) -> Remote {
@@ -155,4 +158,27 @@ fn one_sender_cannot_use_up_the_budget_for_replies() {
     }
     assert!(!passes(&11));
     assert!((12..32).filter(passes).count() > 10);
+}
+
+#[test]
+fn an_admin_that_joins_through_a_lent_root_key_gets_a_pool() {
+    let (mut lab, _) = garden();
+    let keys = lab.command(0, |node, now| node.recovery_keys(None, now));
+    lab.command(0, Node::erase_root_key).unwrap();
+    let request = InviteRequest {
+        role: InviteRole::Admin,
+        ..any_member()
+    };
+    lab.command(0, |node, _| node.lend_root_key(&keys.unwrap()))
+        .unwrap();
+    let invite = lab.invite(0, &request);
+    lab.command(0, |node, _| node.return_root_key());
+
+    let applicant = lab.apply(&invite, "second");
+    lab.run(SECOND);
+    let second = lab.move_in(applicant);
+    lab.run(10 * SECOND);
+
+    let settings = lab.machines[second].node.membership.settings();
+    assert!(settings.pools.contains(&lab.id(second)));
 }
