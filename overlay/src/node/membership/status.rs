@@ -50,11 +50,14 @@ impl Membership {
         self.is_revoked && !self.may_return()
     }
 
-    /// Whether an approval would make this node a member again.
+    /// Whether an admin may still know better than our ledger. Any decision of another machine can
+    /// be undone or become void, so only our own departure is final. A public member joins again.
     pub(super) fn may_return(&self) -> bool {
         let own = self.members.own_id();
         let machine = self.members.ledger.machine_of(&own);
-        machine.is_some_and(|it| it.keys.node == own && it.state != MachineState::Left)
+        let has_left =
+            machine.is_some_and(|it| it.keys.node == own && it.state == MachineState::Left);
+        !has_left && !self.members.own().roles.is_public()
     }
 
     /// Why a node with this credential gets no session. We may know a better credential of the node
