@@ -12,6 +12,7 @@ use cmdline::input::ask_line;
 use cmdline::{Context, Failure};
 use tonic::{Response, Status};
 use wire::RecoveryKey;
+use wire::recovery::RecoveryError;
 use zeroize::Zeroizing;
 
 use super::client::Daemon;
@@ -136,18 +137,26 @@ fn read(path: &Path) -> Result<KeyLines, Failure> {
 
 /// Finds the key or its shares in a text. A whole key may be wrapped, but each share needs one line.
 fn split(text: &str) -> Result<KeyLines, Failure> {
-    let lines = text.lines().filter(|line| !line.trim().is_empty());
-    let lines = Zeroizing::new(lines.map(str::to_owned).collect::<Vec<_>>());
-    if lines.is_empty() {
+    if text.trim().is_empty() {
         let message = "the file of --root-key is empty: it must contain the key, or two shares";
         return Err(Failure::Failed(message.to_owned()));
     }
-    if lines.iter().all(|line| parse(line).is_ok()) {
-        return Ok(lines);
+
+    let has_key = |line: &&str| {
+        !matches!(
+            line.parse::<RecoveryKey>(),
+            Err(RecoveryError::NotARecoveryKey)
+        )
+    };
+    let mut keys: Vec<&str> = text.lines().filter(has_key).collect();
+    if keys.len() < 2 {
+        keys = vec![text];
     }
 
-    parse(text)?;
-    Ok(Zeroizing::new(vec![text.to_owned()]))
+    keys.iter().try_for_each(|key| parse(key).map(drop))?;
+    Ok(Zeroizing::new(
+        keys.into_iter().map(str::to_owned).collect(),
+    ))
 }
 
 fn parse(text: &str) -> Result<RecoveryKey, Failure> {

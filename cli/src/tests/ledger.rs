@@ -136,7 +136,7 @@ fn both_shares_in_a_file_travel_with_the_request() {
     let shares = RecoveryKey::shares(&[7; 32].into(), holders, &[8; 32], <_>::default());
     let lines = [0, 2].map(|at| shares[at].to_line().to_string());
     let (daemon, keys) = borrower();
-    let file = key_file(&daemon, &lines.join("\n"));
+    let file = key_file(&daemon, &lines.join("\n\nShare of cleo, network home:\n\n"));
 
     let done = daemon.run(&["promote", "b", "--root-key", &file]);
 

@@ -66,8 +66,8 @@ pub struct PolicyView {
     pub history: Arc<History>,
     /// The versions that are void.
     pub void: Vec<PolicyVersion>,
-    /// Those of them that this node holds, each with the files in which it may deny something.
-    pub held: BTreeMap<ChunkId, BTreeSet<String>>,
+    /// For each of them, the files in which it may deny something.
+    pub denying: BTreeMap<ChunkId, BTreeSet<String>>,
     /// The files that apply. `None` if the node is waiting for them and denies everything.
     pub files: Option<Arc<PolicyFiles>>,
     /// The rules in them.
@@ -210,20 +210,13 @@ impl Access {
         }
 
         // A hold covers only what its version has changed: a DNS entry must not freeze the rules.
-        let with_void = history.with(&self.policy.void);
-        let void = self.policy.void.iter();
-        let all_held = void.filter(|version| ledger.is_held(&EntryId(version.id.0)));
-        let denying = |version: &PolicyVersion| {
-            let names = with_void.changes(version).into_keys();
-            (
-                version.id,
-                names.filter(|name| files::can_deny(name)).collect(),
-            )
-        };
-        self.policy.held = all_held.map(denying).collect();
-        let changed = self.policy.held.values().flatten().cloned().collect();
+        self.policy.denying = denying_files(&history, &self.policy.void);
+        let denying = self.policy.denying.iter();
+        let of_held = denying.filter(|(id, _)| ledger.is_held(&EntryId(id.0)));
+        let changed = of_held.flat_map(|(_, names)| names).cloned().collect();
 
         let held = ledger.held_versions();
+        let with_void = history.with(&self.policy.void);
         for version in &held {
             files = files::intersection(&files, &with_void.files(version), &changed);
         }
@@ -354,4 +347,13 @@ impl Access {
         }
         problems
     }
+}
+
+/// For each void version, the files that it has changed and that can deny something.
+fn denying_files(history: &History, void: &[PolicyVersion]) -> BTreeMap<ChunkId, BTreeSet<String>> {
+    let denying = |(id, changes): (ChunkId, PolicyFiles)| {
+        let names = changes.into_keys().filter(|name| files::can_deny(name));
+        (id, names.collect())
+    };
+    history.changes_of(void).map(denying).collect()
 }

@@ -7,12 +7,13 @@ use crate::node::CommandError;
 use crate::node::access::{PolicyView, RegoRequest, inventory};
 use ledger::{Decision, Item, Setback};
 use policy::{Inventory, RegoResults, Table, files};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 use wire::EntryId;
 use wire::credential::TAGS_MAX;
 use wire::policy::CompressedFiles;
-use wire::policy::{PolicyFiles, PolicyVersion};
+use wire::policy::PolicyFiles;
 use wire::{ChunkId, Name};
 
 impl AccessCommands<'_> {
@@ -162,18 +163,16 @@ impl<'a> AccessQueries<'a> {
 
     /// The setbacks of the void versions whose changes these files make again.
     fn repeated_by(self, files: &PolicyFiles) -> Vec<Setback> {
-        let with_void = self.policy().history.with(&self.policy().void);
-        let is_repeated = |version: &PolicyVersion| {
-            let changes = with_void.changes(version);
-            changes
-                .iter()
-                .all(|(name, text)| files.get(name).map_or("", String::as_str) == text)
-        };
-        let setbacks = self.node.members().ledger.setbacks().filter(|setback| {
-            let mut void = self.policy().void.iter();
-            void.any(|version| version.id.0 == setback.entry.0 && is_repeated(version))
-        });
-        setbacks.copied().collect()
+        let has_text = |name: &str, text: &str| files.get(name).map_or("", String::as_str) == text;
+        let mut repeated = BTreeSet::new();
+        for (id, changes) in self.policy().history.changes_of(&self.policy().void) {
+            if changes.iter().all(|(name, text)| has_text(name, text)) {
+                repeated.insert(EntryId(id.0));
+            }
+        }
+
+        let setbacks = self.node.members().ledger.setbacks().copied();
+        setbacks.filter(|it| repeated.contains(&it.entry)).collect()
     }
 
     /// The machines and subnets that rules can name; [`crate::add_service`] adds services.

@@ -128,13 +128,11 @@ impl<'a> StatusQueries<'a> {
 
     /// The decision of a setback, if it may take access away.
     fn removal(self, setback: &Setback) -> Option<&'a Decision> {
-        let held = self
-            .node
-            .access()
-            .policy()
-            .held
-            .get(&ChunkId(setback.entry.0));
-        if held.is_some_and(BTreeSet::is_empty) {
+        let denying = &self.node.access().policy().denying;
+        if denying
+            .get(&ChunkId(setback.entry.0))
+            .is_some_and(BTreeSet::is_empty)
+        {
             return None;
         }
         let decision = self.node.members().ledger.decision(&setback.entry);

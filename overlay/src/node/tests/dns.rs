@@ -7,6 +7,7 @@ use super::service::{name, publish, web};
 use crate::limits::POLICY_SNAPSHOT_INTERVAL;
 use crate::{CommandError, PublishError};
 use policy::dns::{Change, DnsError};
+use problem::Problem;
 use std::time::Duration;
 use wire::{Revision, Revisions};
 
@@ -321,5 +322,10 @@ fn a_void_dns_entry_holds_no_rules_back() {
         lab.run(SETTLE);
         assert!(reaches(&mut lab, 1, 2));
         assert_eq!(lab.view(2).problems, []);
+        let problems = lab.view(0).problems;
+        assert!(
+            matches!(problems[..], [Problem::DecisionVoid { .. }]),
+            "{problems:?}"
+        );
     }
 }
