@@ -72,7 +72,8 @@ impl History {
         })
     }
 
-    /// The files of a version's only parent, if they take no more versions than `budget` has left.
+    /// The files of a version's parent. Each version that is read costs one unit of `budget`. `None`
+    /// if that runs out, or if the parent is missing or not the only one.
     fn files_before(&self, version: &PolicyVersion, budget: &mut usize) -> Option<PolicyFiles> {
         let parent = match &version.header.parents[..] {
             [] => return Some(PolicyFiles::new()),

@@ -49,7 +49,7 @@ impl Loans {
     }
 }
 
-/// What a command does with the stored root key, once its entries are on disk.
+/// A change of the stored root key. It waits until the entries of its command are on disk.
 pub(super) enum RootKeyChange {
     Copied,
     Restored {
