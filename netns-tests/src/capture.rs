@@ -8,11 +8,13 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::frame::udp_payload;
-use crate::{Machine, Process, wait_until};
+use crate::{DEADLINE, Done, Machine, Process, wait_until};
 
 /// Content and port of a final datagram. When it is in the file, all earlier traffic is, too.
 const END: &[u8] = b"end of the capture";
 const END_PORT: u16 = 4;
+/// Size of the kernel's buffer, in KiB. It holds the packets while tcpdump waits for a processor.
+const BUFFER_KIB: &str = "65536";
 
 /// A running tcpdump.
 pub struct Capture<'a> {
@@ -31,17 +33,9 @@ impl Machine {
         let path = self.folder().join("capture.pcap");
         let filter = format!("({filter}) or udp port {END_PORT}");
         let text = path.to_str().expect("the path must be UTF-8");
+        // Without `--immediate-mode`, which reserves 64 KiB of the buffer for each packet.
         let words = [
-            "tcpdump",
-            "-i",
-            "eth0",
-            "-Z",
-            "root",
-            "-U",
-            "--immediate-mode",
-            "-w",
-            text,
-            &filter,
+            "tcpdump", "-i", "eth0", "-Z", "root", "-U", "-B", BUFFER_KIB, "-w", text, &filter,
         ];
         let process = self.start(&words);
         let listening = |said: &str| said.contains("listening on").then_some(());
@@ -60,10 +54,17 @@ impl Machine {
 }
 
 impl Capture<'_> {
+    /// Suspends tcpdump during `work`, as a busy machine may.
+    pub fn suspend_during(&mut self, work: impl FnOnce()) {
+        self.process.signal(Signal::STOP);
+        work();
+        self.process.signal(Signal::CONT);
+    }
+
     /// Stops the capture and returns the content of its file.
     ///
     /// # Panics
-    /// If tcpdump failed.
+    /// If tcpdump failed, or if it has missed a packet: that one might have been a leak.
     #[must_use]
     pub fn stop(mut self) -> Vec<u8> {
         let router: IpAddr = self.machine.router();
@@ -79,14 +80,21 @@ impl Capture<'_> {
             sent.is_ok(),
             "the end of the capture cannot be marked: {sent:?}"
         );
-        wait_until("the capture has ended", Duration::from_secs(10), || {
+
+        wait_until("the capture has ended", DEADLINE, || {
             let seen = fs::read(&self.path).ok()?;
             seen.windows(END.len())
                 .any(|window| window == END)
                 .then_some(())
         });
         self.process.signal(Signal::INT);
-        let _said = self.process.done(Duration::from_secs(20)).ok();
+        let Done { code, stderr, .. } = self.process.done(DEADLINE);
+
+        let is_complete = stderr.contains("\n0 packets dropped by kernel");
+        assert!(
+            code == Some(0) && is_complete,
+            "the capture is incomplete: {stderr}"
+        );
         fs::read(&self.path).expect("tcpdump must have written the file")
     }
 }

@@ -66,6 +66,26 @@ fn a_capture_sees_datagrams() {
 }
 
 #[test]
+fn a_capture_misses_nothing_while_tcpdump_does_not_run() {
+    const COUNT: usize = 5000;
+    let lab = Lab::new();
+    let [a, b] = ["a", "b"].map(|name| lab.machine(name));
+    let to = b.underlay4().unwrap();
+    let socket = a.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap());
+    // Until ARP has an answer, the kernel queues only a few datagrams.
+    a.must_ping(to.into());
+    let mut capture = a.capture("udp port 7");
+
+    capture.suspend_during(|| {
+        for _ in 0..COUNT {
+            socket.send_to(&[0; 1400], (to, 7)).unwrap();
+        }
+    });
+
+    assert_eq!(captured_udp(&capture.stop()).len(), COUNT);
+}
+
+#[test]
 fn a_lab_leaves_nothing_behind_even_after_a_panic() {
     let mut namespace = String::new();
     let mut folder = String::new();
