@@ -10,6 +10,7 @@ mod verb;
 use std::collections::BTreeSet;
 
 use ledger::{Cause, Decided};
+use policy::History;
 pub use wire::record::Action;
 use wire::{EntryId, NodeId};
 
@@ -62,11 +63,23 @@ pub enum Asker {
 
 impl Log {
     pub(crate) fn of(members: &Members) -> Self {
+        Self::of_entries(members, |_| true)
+    }
+
+    /// The events of some entries. The others cost little: their policies are not read.
+    pub(crate) fn of_entries(members: &Members, is_wanted: impl Fn(EntryId) -> bool) -> Self {
         let history = members.ledger.history();
-        let mut reader = Reader::new(members);
+        let versions = History::new(members.ledger.verdict().versions.clone());
+        let mut reader = Reader::new(members, &versions);
+
         let mut events = vec![];
         for (at, decided) in history.iter().enumerate() {
-            let actions = reader.actions(decided, history.get(at + 1));
+            let actions = if is_wanted(decided.entry.id()) {
+                reader.actions(decided, history.get(at + 1))
+            } else {
+                vec![]
+            };
+            reader.pass(decided);
             events.extend(actions.into_iter().map(|it| event(decided, it, &reader)));
         }
         Self { events }

@@ -5,7 +5,7 @@
 //! version replaces them all.
 
 use crate::files;
-use crate::limits::{HEADS_MAX, VOID_VERSIONS_READ_MAX};
+use crate::limits::HEADS_MAX;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,46 +46,8 @@ impl History {
         files
     }
 
-    /// For each of some void versions, the files that it has changed, with an empty text for those
-    /// that it has removed.
-    ///
-    /// A version that contains all files is compared with its parent. If that is a merge, or takes
-    /// more than [`VOID_VERSIONS_READ_MAX`] versions in all, it is compared with the present files.
-    pub fn changes_of<'a>(
-        &self,
-        void: &'a [PolicyVersion],
-    ) -> impl Iterator<Item = (ChunkId, PolicyFiles)> + use<'a> {
-        let (present, _) = self.merged(&self.heads());
-        let all = self.with(void);
-        let mut budget = VOID_VERSIONS_READ_MAX;
-
-        void.iter().map(move |version| {
-            let own = version.files.open().unwrap_or_default();
-            if version.is_difference {
-                return (version.id, own);
-            }
-            let before = all.files_before(version, &mut budget);
-            (
-                version.id,
-                files::changes(before.as_ref().unwrap_or(&present), &own),
-            )
-        })
-    }
-
-    /// The files of a version's parent. Each version that is read costs one unit of `budget`. `None`
-    /// if that runs out, or if the parent is missing or not the only one.
-    fn files_before(&self, version: &PolicyVersion, budget: &mut usize) -> Option<PolicyFiles> {
-        let parent = match &version.header.parents[..] {
-            [] => return Some(PolicyFiles::new()),
-            [parent] => self.version(parent)?,
-            _ => return None,
-        };
-        *budget = budget.checked_sub(self.differences(parent).count())?;
-        Some(self.files(parent))
-    }
-
     /// A version, and the earlier ones that are needed for all its files.
-    fn differences<'a>(
+    pub(crate) fn differences<'a>(
         &'a self,
         version: &'a PolicyVersion,
     ) -> impl Iterator<Item = &'a PolicyVersion> {
@@ -216,49 +178,5 @@ impl History {
             .collect();
         versions.sort_by_key(|version| Reverse((version.header.number, version.id)));
         versions
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use wire::NodeId;
-    use wire::policy::{CompressedFiles, VersionHeader};
-
-    fn id(number: usize) -> ChunkId {
-        let mut id = [0; 32];
-        id[..8].copy_from_slice(&(number as u64).to_be_bytes());
-        ChunkId(id)
-    }
-
-    /// A version with one file, which replaces the previous number.
-    fn version(number: usize, file: &str, is_difference: bool) -> PolicyVersion {
-        let files = files::with(&PolicyFiles::new(), file, "text");
-        PolicyVersion {
-            id: id(number),
-            header: VersionHeader {
-                number: number as u64,
-                signed_s: 0,
-                parents: Vec::from_iter(number.checked_sub(1).map(id)),
-            },
-            author: NodeId([1; 32]),
-            files: CompressedFiles::new(&files).unwrap(),
-            is_difference,
-        }
-    }
-
-    #[test]
-    fn a_whole_void_version_is_compared_with_its_parent_unless_that_takes_too_long() {
-        for (chain, changed) in [
-            (2, &["new", "old"][..]),
-            (VOID_VERSIONS_READ_MAX + 1, &["new"]),
-        ] {
-            let mut void = Vec::from_iter((0..chain).map(|it| version(it, "old", it > 0)));
-            void.push(version(chain, "new", false));
-
-            let (_, changes) = History::default().changes_of(&void).last().unwrap();
-
-            assert_eq!(Vec::from_iter(changes.into_keys()), changed);
-        }
     }
 }

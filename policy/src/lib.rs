@@ -10,6 +10,7 @@
 //! Packets, explanations and previews all use the same [`Table`], so they cannot disagree. Rules
 //! only allow, so their order does not matter.
 
+mod changes;
 mod check;
 pub mod dns;
 mod document;
@@ -27,6 +28,7 @@ mod resource;
 mod selector;
 mod table;
 
+pub use changes::Changes;
 pub use check::{AccessChange, Findings, compare};
 pub use document::{Document, DocumentError};
 pub use explain::{Explanation, Question};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ledger::{Admission, Decided, Decision, Inherited, Item, Ledger, Note};
-use policy::History;
+use ledger::{Admission, Cause, Decided, Decision, Inherited, Item, Ledger, Note, Statement};
+use policy::{Changes, History};
 use wire::invite::{InviteRole, Terms};
 use wire::{ChunkId, EntryId, Name, NodeId};
 
@@ -19,8 +19,7 @@ const FOUNDING_ENTRIES: usize = 4;
 /// Reads the decisions in order, and remembers what they have said so far.
 pub(super) struct Reader<'a> {
     members: &'a Members,
-    /// The versions of the policy, also the void ones.
-    policies: History,
+    policies: Changes<'a>,
     /// The name and the keys of each machine.
     machines: BTreeMap<NodeId, (Name, NodeId)>,
     former_admins: BTreeSet<NodeId>,
@@ -29,12 +28,12 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(members: &'a Members) -> Self {
-        let ledger = &members.ledger;
-        let void: Vec<_> = ledger.void_versions().collect();
+    /// `versions` are those of the policy that count.
+    pub(super) fn new(members: &'a Members, versions: &'a History) -> Self {
+        let void: Vec<_> = members.ledger.void_versions().collect();
         Self {
             members,
-            policies: History::new(ledger.verdict().versions.clone()).with(&void),
+            policies: Changes::new(versions, &void),
             machines: BTreeMap::new(),
             former_admins: BTreeSet::new(),
             founding: 0,
@@ -64,19 +63,26 @@ impl<'a> Reader<'a> {
         let decision = &statement.decision;
         let next = next.and_then(|it| it.statement).map(|it| &it.decision);
 
-        let is_complete = matches!(decision, Decision::Inherit(it) if **it == Inherited::Complete);
-        if is_complete && matches!(statement.cause, ledger::Cause::Command { .. }) {
+        if self.founding == 0 && !begins_network(statement) {
+            self.describe(decision, decided.entry.id(), next)
+        } else if let Decision::Admit(founder) = decision {
+            vec![Verb::Created.of_node(founder.keys.node, founder.name.as_str())]
+        } else {
+            vec![]
+        }
+    }
+
+    /// Goes on to the decision after this one.
+    pub(super) fn pass(&mut self, decided: &Decided<'_>) {
+        let Some(statement) = decided.statement else {
+            return;
+        };
+
+        if begins_network(statement) {
             self.founding = FOUNDING_ENTRIES;
         }
-        let actions = match (self.founding, decision) {
-            (0, _) => self.describe(decision, decided.entry.id(), next),
-            (_, Decision::Admit(it)) => vec![Verb::Created.of_node(it.keys.node, it.name.as_str())],
-            _ => vec![],
-        };
         self.founding = self.founding.saturating_sub(1);
-
-        self.remember(decision, decided.void.is_some());
-        actions
+        self.remember(&statement.decision, decided.void.is_some());
     }
 
     fn remember(&mut self, decision: &Decision, is_void: bool) {
@@ -104,7 +110,7 @@ impl<'a> Reader<'a> {
     }
 
     fn describe(
-        &self,
+        &mut self,
         decision: &Decision,
         entry: EntryId,
         next: Option<&Decision>,
@@ -113,7 +119,9 @@ impl<'a> Reader<'a> {
         let action = match decision {
             Decision::Add { machine, items } => return self.items(machine, items, true),
             Decision::Remove { machine, items } => return self.items(machine, items, false),
-            Decision::Policy { .. } => return policies::actions(ChunkId(entry.0), &self.policies),
+            Decision::Policy { .. } => {
+                return policies::actions(ChunkId(entry.0), &mut self.policies);
+            }
             // These only prepare the promotion or the revocation that follows.
             Decision::Admit(admission)
                 if self.is_known(admission) && matches!(next, Some(Decision::Grant { .. })) =>
@@ -267,6 +275,12 @@ impl<'a> Reader<'a> {
             .terms_in(entry)
             .map_or_else(|| entry.short(), short)
     }
+}
+
+/// Whether a statement is the first of those with which a network is created.
+fn begins_network(statement: &Statement) -> bool {
+    matches!(&statement.decision, Decision::Inherit(it) if **it == Inherited::Complete)
+        && matches!(statement.cause, Cause::Command { .. })
 }
 
 /// The action that makes an invite. Tags and services are left to the admission.

@@ -5,7 +5,7 @@ use super::verb::Verb;
 use crate::members::PROVISIONAL_OFF;
 use crate::node::{BROADCAST_FILE, BROADCAST_ON};
 use crate::open::{ADMISSION, LIMIT};
-use policy::History;
+use policy::Changes;
 use policy::dns;
 use policy::files::{self, RULES};
 use wire::ChunkId;
@@ -21,16 +21,9 @@ const FILE_EVENTS_MAX: usize = 8;
 const DNS_VALUES_LENGTH_MAX: usize = 200;
 
 /// One action for each file that a version changes.
-pub(super) fn actions(id: ChunkId, history: &History) -> Vec<Action> {
+pub(super) fn actions(id: ChunkId, changes: &mut Changes<'_>) -> Vec<Action> {
     let changed_policy = || Verb::ChangedPolicy.of_network().with("version", short(id));
-    let changes = match history.version(&id) {
-        Some(version) if version.is_difference => version.files.open().unwrap_or_default(),
-        Some(version) if !history.follows_gap(version) => {
-            let (before, _conflicts) = history.merged(&version.header.parents);
-            files::changes(&before, &history.files(version))
-        }
-        Some(_) | None => return vec![changed_policy()],
-    };
+    let changes = changes.of(&id).unwrap_or_default();
     if !(1..=FILE_EVENTS_MAX).contains(&changes.len()) {
         return vec![changed_policy()];
     }

@@ -35,7 +35,7 @@ use inbound::InboundState;
 use policy::dns::Entries;
 use policy::files::{self, RULES};
 use policy::limits::FLOW_AGE_INTERVAL;
-use policy::{Document, Filter, History, RegoResults, Table};
+use policy::{Changes, Document, Filter, History, RegoResults, Table};
 use problem::Problem;
 use rego::RegoCache;
 use std::collections::{BTreeMap, BTreeSet};
@@ -210,7 +210,7 @@ impl Access {
         }
 
         // A hold covers only what its version has changed: a DNS entry must not freeze the rules.
-        self.policy.denying = denying_files(&history, &self.policy.void);
+        self.policy.denying = denying_files(&history, &self.policy.void, &files);
         let denying = self.policy.denying.iter();
         let of_held = denying.filter(|(id, _)| ledger.is_held(&EntryId(id.0)));
         let changed = of_held.flat_map(|(_, names)| names).cloned().collect();
@@ -349,11 +349,18 @@ impl Access {
     }
 }
 
-/// For each void version, the files that it has changed and that can deny something.
-fn denying_files(history: &History, void: &[PolicyVersion]) -> BTreeMap<ChunkId, BTreeSet<String>> {
-    let denying = |(id, changes): (ChunkId, PolicyFiles)| {
-        let names = changes.into_keys().filter(|name| files::can_deny(name));
-        (id, names.collect())
+fn denying_files(
+    history: &History,
+    void: &[PolicyVersion],
+    present: &PolicyFiles,
+) -> BTreeMap<ChunkId, BTreeSet<String>> {
+    let mut changes = Changes::new(history, void);
+    let denying = |version: &PolicyVersion| {
+        let names = changes.or_against(version, present).into_keys();
+        (
+            version.id,
+            names.filter(|name| files::can_deny(name)).collect(),
+        )
     };
-    history.changes_of(void).map(denying).collect()
+    void.iter().map(denying).collect()
 }

@@ -6,7 +6,7 @@ use crate::node::AccessQueries;
 use crate::node::CommandError;
 use crate::node::access::{PolicyView, RegoRequest, inventory};
 use ledger::{Decision, Item, Setback};
-use policy::{Inventory, RegoResults, Table, files};
+use policy::{Changes, Inventory, RegoResults, Table, files};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
@@ -163,11 +163,16 @@ impl<'a> AccessQueries<'a> {
 
     /// The setbacks of the void versions whose changes these files make again.
     fn repeated_by(self, files: &PolicyFiles) -> Vec<Setback> {
+        let history = &self.policy().history;
+        let (present, _conflicts) = history.merged(&history.heads());
+        let mut changes = Changes::new(history, &self.policy().void);
+
         let has_text = |name: &str, text: &str| files.get(name).map_or("", String::as_str) == text;
         let mut repeated = BTreeSet::new();
-        for (id, changes) in self.policy().history.changes_of(&self.policy().void) {
-            if changes.iter().all(|(name, text)| has_text(name, text)) {
-                repeated.insert(EntryId(id.0));
+        for version in &self.policy().void {
+            let changed = changes.or_against(version, &present);
+            if changed.iter().all(|(name, text)| has_text(name, text)) {
+                repeated.insert(EntryId(version.id.0));
             }
         }
 

@@ -78,10 +78,12 @@ impl<'a> StatusQueries<'a> {
                 it.reason.is_void() && self.removal(it).is_none(),
             )
         });
-        let log = Log::of(members);
-        let named = setbacks.iter().take(SETBACKS_SHOWN_MAX);
-        let mut problems: Vec<Problem> = named.map(|it| self.problem_of(it, &log)).collect();
-        let count = setbacks.len() - problems.len();
+        let count = setbacks.len().saturating_sub(SETBACKS_SHOWN_MAX);
+        setbacks.truncate(SETBACKS_SHOWN_MAX);
+
+        let log = Log::of_entries(members, |entry| setbacks.iter().any(|it| it.entry == entry));
+        let named = setbacks.iter().map(|it| self.problem_of(it, &log));
+        let mut problems: Vec<Problem> = named.collect();
         problems.extend((count > 0).then_some(Problem::MoreDecisionsVoid { count }));
         problems
     }

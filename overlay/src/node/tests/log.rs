@@ -8,8 +8,10 @@ use crate::limits::{RENAME_PAUSE_S, REQUESTED_ENTRIES_MAX};
 use crate::log::{Asker, Log};
 use crate::{CommandError, GuestRequest, Node};
 use ledger::{Decision, Item};
+use policy::limits::VOID_VERSIONS_READ_MAX;
 use std::time::{Duration, Instant};
-use wire::{GuestKey, Name};
+use wire::policy::CompressedFiles;
+use wire::{ChunkId, GuestKey, Name};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -299,6 +301,41 @@ fn a_former_admin_keeps_its_history_and_its_later_entries_are_void() {
         assert_has(&log, "b tagged c with prod");
         assert_has(&log, "void: b tagged c with secret");
     }
+}
+
+#[test]
+fn the_log_does_not_read_a_long_chain_of_void_policies_for_each_later_one() {
+    let mut lab = Lab::with_two_admins();
+    let mut backup = lab.ledger(1);
+    act(&mut lab, 0, |node, now| node.demote("b", now));
+
+    // Each version adds one file. The last one contains all files, so its change is not obvious.
+    let last = VOID_VERSIONS_READ_MAX + 1;
+    let mut parents = vec![];
+    for number in 0..=last {
+        let first = if number == last { 0 } else { number };
+        let files = (first..=number).map(|it| (format!("file-{it}"), "text".to_owned()));
+        let version = Decision::Policy {
+            number: number as u64,
+            is_difference: 0 < number && number < last,
+            parents,
+            files: CompressedFiles::new(&files.collect()).unwrap(),
+        };
+        let entries = lab.forge(1, &mut backup, version);
+        parents = vec![ChunkId(entries.last().unwrap().id().0)];
+        lab.deliver(1, 0, &entries);
+    }
+
+    let mut lines = lines(&log(&lab, 0));
+    lines.retain(|line| line.starts_with("void:"));
+    let [.., difference, whole] = &lines[..] else {
+        panic!("{lines:?}");
+    };
+    assert!(difference.contains("file-"), "{difference}");
+    assert!(
+        whole.starts_with("void: b changed the access policy"),
+        "{whole}"
+    );
 }
 
 #[test]
