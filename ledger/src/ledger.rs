@@ -187,7 +187,9 @@ impl Ledger {
 
     fn settle(&mut self) {
         self.judge.settle();
-        self.review_holds();
+        if self.judge.changes.setbacks {
+            self.review_holds();
+        }
     }
 
     /// What has changed since the last call.
