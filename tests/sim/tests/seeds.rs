@@ -59,16 +59,6 @@ fn random_networks_reconnect_after_faults() {
 }
 
 #[test]
-fn seeds_that_have_found_rare_faults_pass() {
-    // 922: each poll counted as an attempt to connect. 2931: two clocks at 1970 erased a
-    // provisional member. 896: a node with a part of the ledger took its revocation for final.
-    for seed in [896, 922, 2931] {
-        scenario::run(seed, false)
-            .unwrap_or_else(|failure| panic!("seed {seed}: {}", failure.violation));
-    }
-}
-
-#[test]
 fn names_resolve_consistently_and_never_to_stale_values() {
     play_all("names", HISTORIES, names::run);
 }

@@ -241,6 +241,26 @@ fn a_flood_of_a_members_beacons_is_bounded() {
 }
 
 #[test]
+fn an_urgent_attempt_that_can_send_nothing_is_not_repeated_at_every_poll() {
+    let mut lab = Lab::with(&[]);
+    let stranger = Identity::generate([7; 32]);
+    let body = AddressRecordBody {
+        node: stranger.node(),
+        ..body(&lab, 0, &[], 1)
+    };
+    let without_addresses = signed(&lab, &body, &stranger);
+    take(&mut lab, 0, &without_addresses, AddressRecordSource::Dht);
+
+    for _ in 0..100 {
+        lab.run(SECOND / 1000);
+        lab.command(0, |_node, _now| ());
+    }
+
+    let peers = &lab.machines[0].node.transport.peers;
+    assert_eq!(peers.get(&stranger.node()).unwrap().unanswered(), Some(1));
+}
+
+#[test]
 fn a_stale_address_record_does_not_win() {
     let mut lab = scattered(&["b"]);
     told(

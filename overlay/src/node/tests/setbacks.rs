@@ -167,6 +167,29 @@ fn an_approval_lifts_a_revocation() {
 }
 
 #[test]
+fn an_approval_reaches_a_machine_that_knows_its_revocation_but_not_its_admission() {
+    let mut lab = Lab::with_two_admins();
+    let mut before_admission = lab.ledger(ADMIN);
+    let late = lab.enrol("late");
+    isolate(&mut lab, late);
+    let revoke = revocation(lab.id(late));
+    lab.forge(ADMIN, &mut before_admission, revoke);
+    let entries = Vec::from_iter(before_admission.entries().cloned());
+    for at in [late, FOUNDER] {
+        lab.deliver(ADMIN, at, &entries);
+    }
+    lab.run(30 * SECOND);
+    assert!(lab.view(late).is_revoked);
+    assert!(lab.ledger(late).machine_of(&lab.id(late)).is_none());
+
+    lab.command(FOUNDER, |node, now| node.approve("late", now))
+        .unwrap();
+    heal(&mut lab);
+
+    assert!(reaches(&mut lab, late, MEMBER) && reaches(&mut lab, MEMBER, late));
+}
+
+#[test]
 fn a_void_revocation_is_held_until_an_admin_dismisses_it() {
     let (mut lab, stolen) = with_a_void_revocation();
     lab.restart(MEMBER);
