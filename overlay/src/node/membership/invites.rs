@@ -33,23 +33,9 @@ impl Membership {
         self.must_be_admin()?;
         let (replaces, role) = self.replaced(request, context)?;
         let needs_loan = role == InviteRole::Admin && self.members.network.root.is_none();
-        if role == InviteRole::Admin {
-            self.check_admin_invite(request)?;
-        }
-        check_limits(request, role)?;
-
-        if let Some(name) = &request.name {
-            self.must_be_free(name, context)?;
-        }
-        self.check_delegation(&request.services, context.naming)?;
-        self.check_tags(request, context)?;
-        let requested = request
-            .address
-            .map(|address| self.requested_ipv4(address))
-            .transpose()?;
-        let address = requested
-            .map(|requested| self.free_address(Some(requested), None))
-            .transpose()?;
+        self.check_request(request, role, context)?;
+        let address = request.address.map(|it| self.promised_ipv4(it));
+        let address = address.transpose()?;
 
         let system_s = context.system_s;
         self.invites
@@ -97,6 +83,31 @@ impl Membership {
             addresses: self.invite_addresses(context),
             endpoints: vec![],
         })
+    }
+
+    /// Checks that we may promise the role, the name, the services and the tags of a request.
+    fn check_request(
+        &self,
+        request: &InviteRequest,
+        role: InviteRole,
+        context: &mut Context<'_>,
+    ) -> Result<(), CommandError> {
+        if role == InviteRole::Admin {
+            self.check_admin_invite(request)?;
+        }
+        check_limits(request, role)?;
+
+        if let Some(name) = &request.name {
+            self.must_be_free(name, context)?;
+        }
+        self.check_delegation(&request.services, context.naming)?;
+        self.check_tags(request, context)
+    }
+
+    /// The address that an invite asks for, if it is valid and free.
+    fn promised_ipv4(&self, address: IpAddr) -> Result<Ipv4Addr, CommandError> {
+        let requested = self.requested_ipv4(address)?;
+        Ok(self.free_address(Some(requested), None)?)
     }
 
     /// Checks that the root key will be at hand when the invite is used.
