@@ -1,4 +1,4 @@
-//! What a client tells the daemon beside the message of a request.
+//! The gRPC metadata that a client adds to its requests.
 
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
@@ -9,7 +9,8 @@ use tonic::{Request, Status};
 pub const SUDO_USER: &str = "hopmesh-sudo-user";
 
 /// The key in the metadata of a request with the printed root key, or with each of two shares. The
-/// daemon uses it for that request, and never stores it.
+/// daemon uses it for that request, and never writes it to disk. It keeps the key in memory for ten
+/// more seconds, only to sign the certificates and address pools of admins.
 pub const ROOT_KEY: &str = "hopmesh-root-key";
 
 /// Adds [`SUDO_USER`] and [`ROOT_KEY`] to each request, as far as they apply.
