@@ -9,7 +9,7 @@ use std::time::Duration;
 use hub_netns_tests::Hub;
 use netns_tests::{
     AddOn, DEADLINE, Echo, Guest, Internet, Lab, LinkConditions, Machine, NatKind, Plan, Process,
-    hopmesh, npm, wait_until,
+    await_output, hopmesh, npm, wait_until,
 };
 use nsm_netns_tests::Nsm;
 use serde_json::{Map, Value, json};
@@ -119,6 +119,44 @@ fn an_open_network_offers_only_the_actions_that_suit_it() {
     let [desk, visitor] = ["desk", "visitor"].map(|name| lab.machine(name));
     visitor.join(&desk.run_node(&["up", "--open"]).invite.unwrap());
     let _ = start_script("open", &[&desk, &visitor])
+        .done(SCRIPT_DEADLINE)
+        .ok();
+}
+
+#[test]
+fn an_admin_settles_the_decisions_that_do_not_hold() {
+    let lab = Lab::new();
+    let [desk, deputy] = ["desk", "deputy"].map(|name| lab.machine(name));
+    let members = ["nas", "printer", "camera"].map(|name| lab.machine(name));
+    let [a, b, ..] = desk.up().v4.octets();
+    deputy.join(&desk.invite(&["--role", "admin"]));
+    for member in &members {
+        member.join(&desk.invite(&[]));
+        await_output(&deputy, "machines", member.name());
+    }
+
+    // Two admins that do not see each other give away the same name and the same address.
+    let address = format!("{a}.{b}.0.50");
+    desk.unplug();
+    desk.json(&["rename", "nas", "web"]);
+    desk.json(&["assign", "web", &address]);
+    deputy.json(&["rename", "printer", "web"]);
+    deputy.json(&["assign", "camera", &address]);
+    desk.plug();
+    desk.await_problem("were given the name");
+    desk.await_problem("were given the address");
+
+    // One of them is demoted, and its concurrent revocation becomes void.
+    let stolen = lab.machine("stolen");
+    stolen.join(&desk.invite(&[]));
+    await_output(&deputy, "machines", "stolen");
+    desk.unplug();
+    desk.json(&["demote", "deputy"]);
+    deputy.json(&["revoke", "stolen"]);
+    desk.plug();
+    desk.await_problem("revoked stolen");
+
+    let _ = start_script("setbacks", &[&desk])
         .done(SCRIPT_DEADLINE)
         .ok();
 }
