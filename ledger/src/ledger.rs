@@ -187,6 +187,8 @@ impl Ledger {
 
     fn settle(&mut self) {
         self.judge.settle();
+
+        // A hold begins and ends only with a change of its setback.
         if self.judge.changes.setbacks {
             self.review_holds();
         }

@@ -33,7 +33,8 @@ impl Machine {
         let path = self.folder().join("capture.pcap");
         let filter = format!("({filter}) or udp port {END_PORT}");
         let text = path.to_str().expect("the path must be UTF-8");
-        // Without `--immediate-mode`, which reserves 64 KiB of the buffer for each packet.
+        // Without `--immediate-mode`, which reserves 64 KiB of the buffer for each packet. In
+        // return, packets reach the file up to a second late.
         let words = [
             "tcpdump", "-i", "eth0", "-Z", "root", "-U", "-B", BUFFER_KIB, "-w", text, &filter,
         ];
