@@ -66,7 +66,8 @@ impl Log {
         Self::of_entries(members, |_| true)
     }
 
-    /// The events of some entries. The others cost little: their policies are not read.
+    /// The events of some entries. The policies in the others are not read, so more of the budget
+    /// for void ones is left, and an event can be more precise than in the whole log.
     pub(crate) fn of_entries(members: &Members, is_wanted: impl Fn(EntryId) -> bool) -> Self {
         let history = members.ledger.history();
         let versions = History::new(members.ledger.verdict().versions.clone());
@@ -79,7 +80,7 @@ impl Log {
             } else {
                 vec![]
             };
-            reader.pass(decided);
+            reader.advance(decided);
             events.extend(actions.into_iter().map(|it| event(decided, it, &reader)));
         }
         Self { events }

@@ -10,8 +10,8 @@
 //! Packets, explanations and previews all use the same [`Table`], so they cannot disagree. Rules
 //! only allow, so their order does not matter.
 
-mod changes;
 mod check;
+mod comparer;
 pub mod dns;
 mod document;
 mod explain;
@@ -28,8 +28,8 @@ mod resource;
 mod selector;
 mod table;
 
-pub use changes::Changes;
 pub use check::{AccessChange, Findings, compare};
+pub use comparer::Comparer;
 pub use document::{Document, DocumentError};
 pub use explain::{Explanation, Question};
 pub use filter::{Filter, FlowTable, InboundFilter};

@@ -40,6 +40,5 @@ pub const DNS_VALUES_MAX: usize = 16;
 pub const DNS_SERVERS_MAX: usize = 3;
 /// Length of a TXT record, in bytes: enough for a DKIM key of 4096 bits.
 pub const DNS_TEXT_LENGTH_MAX: usize = 1024;
-/// Versions that are read to learn what the void ones have changed. A former admin can make their
-/// chains of differences as long as it likes.
-pub const VOID_VERSIONS_READ_MAX: usize = 512;
+/// Versions that one command decompresses to learn what the void ones have changed: at most 64 MiB.
+pub const VOID_VERSIONS_READ_MAX: usize = 256;

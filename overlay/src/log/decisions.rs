@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::{Admission, Cause, Decided, Decision, Inherited, Item, Ledger, Note, Statement};
-use policy::{Changes, History};
+use policy::{Comparer, History};
 use wire::invite::{InviteRole, Terms};
 use wire::{ChunkId, EntryId, Name, NodeId};
 
@@ -17,11 +17,16 @@ const SHORT_ID_LENGTH: usize = 8;
 const FOUNDING_ENTRIES: usize = 4;
 
 /// Reads the decisions in order, and remembers what they have said so far.
+///
+/// A former admin can put a void entry at any place, so none may hide a valid one or change
+/// its meaning.
 pub(super) struct Reader<'a> {
     members: &'a Members,
-    policies: Changes<'a>,
-    /// The name and the keys of each machine.
+    policies: Comparer<'a>,
+    /// The name and the keys of each machine, from the valid decisions.
     machines: BTreeMap<NodeId, (Name, NodeId)>,
+    /// The same from void admissions.
+    waiting: BTreeMap<NodeId, (Name, NodeId)>,
     former_admins: BTreeSet<NodeId>,
     /// How many of the next entries belong to the creation of the network.
     founding: usize,
@@ -33,8 +38,9 @@ impl<'a> Reader<'a> {
         let void: Vec<_> = members.ledger.void_versions().collect();
         Self {
             members,
-            policies: Changes::new(versions, &void),
+            policies: Comparer::new(versions, &void),
             machines: BTreeMap::new(),
+            waiting: BTreeMap::new(),
             former_admins: BTreeSet::new(),
             founding: 0,
         }
@@ -47,7 +53,7 @@ impl<'a> Reader<'a> {
     /// The latest name of a node's machine, or else the node's short id.
     pub(super) fn latest_name(&self, node: &NodeId) -> String {
         let name = self.ledger().machine_of(node).map(|machine| &machine.name);
-        let name = name.or_else(|| self.machines.get(node).map(|(name, _)| name));
+        let name = name.or_else(|| self.known(node).map(|(name, _)| name));
         name.map_or_else(|| node.short(), Name::to_string)
     }
 
@@ -61,10 +67,12 @@ impl<'a> Reader<'a> {
             return vec![Verb::Unknown.of_network()];
         };
         let decision = &statement.decision;
+        let next = next.filter(|it| it.void.is_none() || decided.void.is_some());
         let next = next.and_then(|it| it.statement).map(|it| &it.decision);
 
-        if self.founding == 0 && !begins_network(statement) {
-            self.describe(decision, decided.entry.id(), next)
+        let is_founding = self.founding > 0 || begins_network(statement);
+        if !is_founding || decided.void.is_some() {
+            self.describe(statement, decided.entry.id(), next)
         } else if let Decision::Admit(founder) = decision {
             vec![Verb::Created.of_node(founder.keys.node, founder.name.as_str())]
         } else {
@@ -72,25 +80,35 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Goes on to the decision after this one.
-    pub(super) fn pass(&mut self, decided: &Decided<'_>) {
+    /// Remembers a decision for the later ones. Call it for each, after [`Reader::actions`].
+    pub(super) fn advance(&mut self, decided: &Decided<'_>) {
         let Some(statement) = decided.statement else {
             return;
         };
+
+        if decided.void.is_some() {
+            return self.remember_void(&statement.decision);
+        }
 
         if begins_network(statement) {
             self.founding = FOUNDING_ENTRIES;
         }
         self.founding = self.founding.saturating_sub(1);
-        self.remember(&statement.decision, decided.void.is_some());
+        self.remember(&statement.decision);
     }
 
-    fn remember(&mut self, decision: &Decision, is_void: bool) {
+    /// Remembers only the name of a machine that has no valid admission so far.
+    fn remember_void(&mut self, decision: &Decision) {
+        if let Decision::Admit(it) = decision {
+            let machine = (it.name.clone(), it.keys.node);
+            self.waiting.entry(it.machine()).or_insert(machine);
+        }
+    }
+
+    fn remember(&mut self, decision: &Decision) {
         let mut admit = |it: &Admission| {
-            if !is_void || !self.machines.contains_key(&it.machine()) {
-                self.machines
-                    .insert(it.machine(), (it.name.clone(), it.keys.node));
-            }
+            self.machines
+                .insert(it.machine(), (it.name.clone(), it.keys.node));
         };
         if let Decision::Admit(admission) = decision {
             admit(admission);
@@ -99,7 +117,7 @@ impl<'a> Reader<'a> {
         {
             admit(&machine.admission);
         } else if let Decision::Rename { machine, name } = decision
-            && let Some((known, _)) = self.machines.get_mut(machine).filter(|_| !is_void)
+            && let Some((known, _)) = self.machines.get_mut(machine)
         {
             known.clone_from(name);
         } else if let Decision::End { node, .. } = decision {
@@ -111,12 +129,12 @@ impl<'a> Reader<'a> {
 
     fn describe(
         &mut self,
-        decision: &Decision,
+        statement: &Statement,
         entry: EntryId,
         next: Option<&Decision>,
     ) -> Vec<Action> {
         let next_machine = next.and_then(Decision::machine);
-        let action = match decision {
+        let action = match &statement.decision {
             Decision::Add { machine, items } => return self.items(machine, items, true),
             Decision::Remove { machine, items } => return self.items(machine, items, false),
             Decision::Policy { .. } => {
@@ -124,7 +142,7 @@ impl<'a> Reader<'a> {
             }
             // These only prepare the promotion or the revocation that follows.
             Decision::Admit(admission)
-                if self.is_known(admission) && matches!(next, Some(Decision::Grant { .. })) =>
+                if self.is_repeated(admission) && matches!(next, Some(Decision::Grant { .. })) =>
             {
                 return vec![];
             }
@@ -133,7 +151,7 @@ impl<'a> Reader<'a> {
                 return vec![];
             }
 
-            Decision::Admit(admission) => self.admission(admission),
+            Decision::Admit(admission) => self.admission(admission, &statement.cause),
             Decision::Grant { machine, .. } => self.about(Verb::Promoted, machine),
             Decision::End { node, .. } if self.former_admins.contains(node) => {
                 self.about(Verb::WidenedCut, &self.members.machine_id(node))
@@ -181,8 +199,19 @@ impl<'a> Reader<'a> {
         vec![action]
     }
 
+    /// The name and the keys of a machine, from a valid admission or else from a void one.
+    fn known(&self, machine: &NodeId) -> Option<&(Name, NodeId)> {
+        self.machines.get(machine).or(self.waiting.get(machine))
+    }
+
+    /// Whether these keys have had a valid admission before.
+    fn is_repeated(&self, admission: &Admission) -> bool {
+        let earlier = self.machines.get(&admission.machine());
+        earlier.is_some_and(|(_, node)| *node == admission.keys.node)
+    }
+
     fn is_known(&self, admission: &Admission) -> bool {
-        let known = self.machines.get(&admission.machine());
+        let known = self.known(&admission.machine());
         known.is_some_and(|(_, node)| *node == admission.keys.node)
     }
 
@@ -192,9 +221,10 @@ impl<'a> Reader<'a> {
             .is_some_and(|machine| machine.keys.node != *node)
     }
 
-    fn admission(&self, admission: &Admission) -> Action {
+    fn admission(&self, admission: &Admission, cause: &Cause) -> Action {
+        let is_approval = admission.is_approved && matches!(cause, Cause::Command { .. });
         let verb = match admission.successor_of {
-            _ if admission.is_approved && self.is_known(admission) => Verb::Approved,
+            _ if is_approval && self.is_known(admission) => Verb::Approved,
             Some(_) => Verb::AdmittedNewKeys,
             None => Verb::Admitted,
         };
@@ -257,15 +287,12 @@ impl<'a> Reader<'a> {
 
     /// An action about a machine, under the name and the keys that it had then.
     fn about(&self, verb: Verb, machine: &NodeId) -> Action {
-        let node = self
-            .machines
-            .get(machine)
-            .map_or(*machine, |(_, node)| *node);
+        let node = self.known(machine).map_or(*machine, |(_, node)| *node);
         verb.of_node(node, &self.name(machine))
     }
 
     fn name(&self, machine: &NodeId) -> String {
-        let known = self.machines.get(machine);
+        let known = self.known(machine);
         known.map_or_else(|| self.latest_name(machine), |(name, _)| name.to_string())
     }
 

@@ -5,7 +5,7 @@ use super::verb::Verb;
 use crate::members::PROVISIONAL_OFF;
 use crate::node::{BROADCAST_FILE, BROADCAST_ON};
 use crate::open::{ADMISSION, LIMIT};
-use policy::Changes;
+use policy::Comparer;
 use policy::dns;
 use policy::files::{self, RULES};
 use wire::ChunkId;
@@ -21,9 +21,9 @@ const FILE_EVENTS_MAX: usize = 8;
 const DNS_VALUES_LENGTH_MAX: usize = 200;
 
 /// One action for each file that a version changes.
-pub(super) fn actions(id: ChunkId, changes: &mut Changes<'_>) -> Vec<Action> {
+pub(super) fn actions(id: ChunkId, comparer: &mut Comparer<'_>) -> Vec<Action> {
     let changed_policy = || Verb::ChangedPolicy.of_network().with("version", short(id));
-    let changes = changes.of(&id).unwrap_or_default();
+    let changes = comparer.changed_files(&id).unwrap_or_default();
     if !(1..=FILE_EVENTS_MAX).contains(&changes.len()) {
         return vec![changed_policy()];
     }

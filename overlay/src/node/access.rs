@@ -32,16 +32,16 @@ use crate::members::Members;
 use crate::random::Random;
 use enforcement::Enforcement;
 use inbound::InboundState;
+use ledger::Ledger;
 use policy::dns::Entries;
 use policy::files::{self, RULES};
 use policy::limits::FLOW_AGE_INTERVAL;
-use policy::{Changes, Document, Filter, History, RegoResults, Table};
+use policy::{Comparer, Document, Filter, History, RegoResults, Table};
 use problem::Problem;
 use rego::RegoCache;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
-use wire::ChunkId;
 use wire::EntryId;
 use wire::policy::PolicyFiles;
 use wire::policy::PolicyVersion;
@@ -66,8 +66,6 @@ pub struct PolicyView {
     pub history: Arc<History>,
     /// The versions that are void.
     pub void: Vec<PolicyVersion>,
-    /// For each of them, the files in which it may deny something.
-    pub denying: BTreeMap<ChunkId, BTreeSet<String>>,
     /// The files that apply. `None` if the node is waiting for them and denies everything.
     pub files: Option<Arc<PolicyFiles>>,
     /// The rules in them.
@@ -210,11 +208,7 @@ impl Access {
         }
 
         // A hold covers only what its version has changed: a DNS entry must not freeze the rules.
-        self.policy.denying = denying_files(&history, &self.policy.void, &files);
-        let denying = self.policy.denying.iter();
-        let of_held = denying.filter(|(id, _)| ledger.is_held(&EntryId(id.0)));
-        let changed = of_held.flat_map(|(_, names)| names).cloned().collect();
-
+        let changed = held_files(&self.policy, ledger, &files);
         let held = ledger.held_versions();
         let with_void = history.with(&self.policy.void);
         for version in &held {
@@ -349,18 +343,27 @@ impl Access {
     }
 }
 
-fn denying_files(
-    history: &History,
-    void: &[PolicyVersion],
-    present: &PolicyFiles,
-) -> BTreeMap<ChunkId, BTreeSet<String>> {
-    let mut changes = Changes::new(history, void);
-    let denying = |version: &PolicyVersion| {
-        let names = changes.or_against(version, present).into_keys();
-        (
-            version.id,
-            names.filter(|name| files::can_deny(name)).collect(),
-        )
-    };
-    void.iter().map(denying).collect()
+/// The names of the files that the held versions have changed, and that can deny something. It reads
+/// no other void version, so a former admin cannot keep a node busy with them.
+fn held_files(policy: &PolicyView, ledger: &Ledger, present: &PolicyFiles) -> BTreeSet<String> {
+    let mut comparer = Comparer::new(&policy.history, &policy.void);
+    let is_held = |version: &&PolicyVersion| ledger.is_held(&EntryId(version.id.0));
+
+    let mut names = BTreeSet::new();
+    for version in policy.void.iter().filter(is_held) {
+        let changed = comparer.changed_files(&version.id);
+        let changed = changed.unwrap_or_else(|| possible_changes(version, present));
+        names.extend(changed.into_keys().filter(|name| files::can_deny(name)));
+    }
+    names
+}
+
+/// What a version may have changed, as far as that is known without its parents.
+fn possible_changes(version: &PolicyVersion, present: &PolicyFiles) -> PolicyFiles {
+    let own = version.files.open().unwrap_or_default();
+    if version.is_difference {
+        own
+    } else {
+        files::changes(present, &own)
+    }
 }

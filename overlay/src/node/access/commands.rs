@@ -6,8 +6,7 @@ use crate::node::AccessQueries;
 use crate::node::CommandError;
 use crate::node::access::{PolicyView, RegoRequest, inventory};
 use ledger::{Decision, Item, Setback};
-use policy::{Changes, Inventory, RegoResults, Table, files};
-use std::collections::BTreeSet;
+use policy::{Comparer, Inventory, RegoResults, Table, files};
 use std::sync::Arc;
 use std::time::Instant;
 use wire::EntryId;
@@ -163,21 +162,21 @@ impl<'a> AccessQueries<'a> {
 
     /// The setbacks of the void versions whose changes these files make again.
     fn repeated_by(self, files: &PolicyFiles) -> Vec<Setback> {
-        let history = &self.policy().history;
-        let (present, _conflicts) = history.merged(&history.heads());
-        let mut changes = Changes::new(history, &self.policy().void);
-
-        let has_text = |name: &str, text: &str| files.get(name).map_or("", String::as_str) == text;
-        let mut repeated = BTreeSet::new();
-        for version in &self.policy().void {
-            let changed = changes.or_against(version, &present);
-            if changed.iter().all(|(name, text)| has_text(name, text)) {
-                repeated.insert(EntryId(version.id.0));
-            }
-        }
+        let has_text =
+            |(name, text): (&String, &String)| files.get(name).map_or("", String::as_str) == text;
+        let mut comparer = self.comparer();
+        let is_repeated = |setback: &Setback| {
+            let changed = comparer.changed_files(&ChunkId(setback.entry.0));
+            changed.is_some_and(|changed| changed.iter().all(has_text))
+        };
 
         let setbacks = self.node.members().ledger.setbacks().copied();
-        setbacks.filter(|it| repeated.contains(&it.entry)).collect()
+        setbacks.filter(is_repeated).collect()
+    }
+
+    /// Tells what the valid and the void versions have changed.
+    pub(crate) fn comparer(self) -> Comparer<'a> {
+        Comparer::new(&self.policy().history, &self.policy().void)
     }
 
     /// The machines and subnets that rules can name; [`crate::add_service`] adds services.

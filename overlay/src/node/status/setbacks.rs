@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::{Cause, Decision, Office, Reason, Setback, Standing};
+use policy::files;
 use problem::{Problem, VoidCause};
-use wire::ChunkId;
+use wire::{ChunkId, EntryId};
 
 use super::StatusQueries;
 use crate::limits::SETBACKS_SHOWN_MAX;
 use crate::log::Log;
 use crate::node::membership::cause_of;
 
-impl<'a> StatusQueries<'a> {
+impl StatusQueries<'_> {
     /// The problem of this machine, if it lacks its admission or that is void.
     pub(super) fn own_admission(self) -> Option<Problem> {
         let members = self.node.members();
@@ -57,38 +58,40 @@ impl<'a> StatusQueries<'a> {
         let members = self.node.members();
         let ledger = &members.ledger;
         let own = members.machine_id(&members.own_id());
-        let is_ours = |it: &&Setback| {
-            let is_held = || ledger.is_held(&it.entry) && self.removal(it).is_some();
-            self.node.membership.is_admin() || it.machine == Some(own) || is_held()
-        };
-        let waits = |it: &&Setback| {
+        let is_ours = |it: &Setback| self.node.membership.is_admin() || it.machine == Some(own);
+        let waits = |it: &Setback| {
             it.reason.is_void() && matches!(ledger.decision(&it.entry), Some(Decision::Admit(_)))
         };
         let mut setbacks: Vec<&Setback> = ledger
             .setbacks()
-            .filter(|it| is_ours(it) && !waits(it))
+            .filter(|it| (is_ours(it) || ledger.is_held(&it.entry)) && !waits(it))
             .collect();
         if setbacks.is_empty() {
             return vec![];
         }
 
+        let removals = self.removals(&setbacks);
+        let is_removal = |it: &Setback| removals.contains(&it.entry);
+        setbacks.retain(|it| is_ours(it) || is_removal(it));
         setbacks.sort_by_key(|it| {
             (
                 !ledger.is_held(&it.entry),
-                it.reason.is_void() && self.removal(it).is_none(),
+                it.reason.is_void() && !is_removal(it),
             )
         });
         let count = setbacks.len().saturating_sub(SETBACKS_SHOWN_MAX);
         setbacks.truncate(SETBACKS_SHOWN_MAX);
 
         let log = Log::of_entries(members, |entry| setbacks.iter().any(|it| it.entry == entry));
-        let named = setbacks.iter().map(|it| self.problem_of(it, &log));
+        let named = setbacks
+            .iter()
+            .map(|it| self.problem_of(it, is_removal(it), &log));
         let mut problems: Vec<Problem> = named.collect();
         problems.extend((count > 0).then_some(Problem::MoreDecisionsVoid { count }));
         problems
     }
 
-    fn problem_of(self, setback: &Setback, log: &Log) -> Problem {
+    fn problem_of(self, setback: &Setback, is_removal: bool, log: &Log) -> Problem {
         if let Some(problem) = self.lost_place(setback) {
             return problem;
         }
@@ -103,16 +106,16 @@ impl<'a> StatusQueries<'a> {
                 entry,
             };
         };
-        let Some(removal) = self.removal(setback) else {
+        if !is_removal {
             return Problem::DecisionVoid {
                 decision,
                 signer,
                 entry,
                 cause,
             };
-        };
+        }
 
-        let machine = if let Decision::Revoke { node, .. } = removal {
+        let machine = if let Some(Decision::Revoke { node, .. }) = ledger.decision(&setback.entry) {
             Some(self.node.name_of(node).to_string())
         } else {
             None
@@ -128,17 +131,19 @@ impl<'a> StatusQueries<'a> {
         }
     }
 
-    /// The decision of a setback, if it may take access away.
-    fn removal(self, setback: &Setback) -> Option<&'a Decision> {
-        let denying = &self.node.access().policy().denying;
-        if denying
-            .get(&ChunkId(setback.entry.0))
-            .is_some_and(BTreeSet::is_empty)
-        {
-            return None;
-        }
-        let decision = self.node.members().ledger.decision(&setback.entry);
-        decision.filter(|it| it.is_removal())
+    /// The entries of those setbacks whose decision may take access away.
+    fn removals(self, setbacks: &[&Setback]) -> BTreeSet<EntryId> {
+        let ledger = &self.node.members().ledger;
+        let mut comparer = self.node.access().comparer();
+        let is_removal = |entry: &EntryId| match ledger.decision(entry) {
+            Some(Decision::Policy { .. }) => comparer
+                .changed_files(&ChunkId(entry.0))
+                .is_none_or(|changed| changed.keys().any(|name| files::can_deny(name))),
+            other => other.is_some_and(Decision::is_removal),
+        };
+
+        let entries = setbacks.iter().map(|setback| setback.entry);
+        entries.filter(is_removal).collect()
     }
 
     /// The problem of a machine that has lost its name or its address.

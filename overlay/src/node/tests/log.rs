@@ -1,17 +1,18 @@
 //! The ledger as a log.
 
-use super::lab::Lab;
+use super::authority::revocation;
+use super::lab::{Lab, admission};
 use super::open::garden;
 use super::policy::{heal, isolate, only, publish};
 use super::rotation::{replacing, rotate};
 use crate::limits::{RENAME_PAUSE_S, REQUESTED_ENTRIES_MAX};
 use crate::log::{Asker, Log};
 use crate::{CommandError, GuestRequest, Node};
-use ledger::{Decision, Item};
+use ledger::{Decision, Inherited, Item, Ledger};
 use policy::limits::VOID_VERSIONS_READ_MAX;
 use std::time::{Duration, Instant};
 use wire::policy::CompressedFiles;
-use wire::{ChunkId, GuestKey, Name};
+use wire::{Chain, ChunkId, GuestKey, Name};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -304,13 +305,55 @@ fn a_former_admin_keeps_its_history_and_its_later_entries_are_void() {
 }
 
 #[test]
+fn no_void_entry_hides_or_rewords_a_valid_one_wherever_it_is_placed() {
+    let forgeries: [fn(&Chain) -> Decision; 4] = [
+        |_| Decision::Inherit(Box::new(Inherited::Complete)),
+        |victim| revocation(victim.claims().node),
+        |victim| Decision::End {
+            node: victim.claims().node,
+            grants: vec![],
+            cut: vec![],
+        },
+        admission,
+    ];
+    for forgery in forgeries {
+        let mut lab = Lab::with_two_admins();
+        let victim = lab.enrol_admin("d");
+        let decision = forgery(&lab.machines[victim].network().chain);
+        act(&mut lab, 0, |node, now| node.demote("d", now));
+        act(&mut lab, 0, |node, now| node.demote("b", now));
+        let before = sentences(&log(&lab, 0));
+
+        forge_after_each_entry(&mut lab, 1, &decision);
+
+        let mut after = log(&lab, 0);
+        after.events.retain(|event| !event.is_void);
+        assert_eq!(sentences(&after), before, "{decision:?}");
+    }
+}
+
+/// Gives the founder a decision of a former admin once after each entry since its promotion.
+fn forge_after_each_entry(lab: &mut Lab, by: usize, decision: &Decision) {
+    let honest = lab.ledger(0);
+    let mut prefix = Ledger::new(honest.scope().clone());
+    for entry in honest.entries() {
+        prefix.insert(entry.clone()).unwrap();
+        if prefix.verdict().offices.contains_key(&lab.id(by)) {
+            let forged = lab.forge(by, &mut prefix.clone(), decision.clone());
+            lab.deliver(by, 0, &forged);
+            assert!(lab.ledger(0).contains(&forged[0].id()));
+        }
+    }
+}
+
+#[test]
 fn the_log_does_not_read_a_long_chain_of_void_policies_for_each_later_one() {
     let mut lab = Lab::with_two_admins();
     let mut backup = lab.ledger(1);
     act(&mut lab, 0, |node, now| node.demote("b", now));
 
     // Each version adds one file. The last one contains all files, so its change is not obvious.
-    let last = VOID_VERSIONS_READ_MAX + 1;
+    let last = VOID_VERSIONS_READ_MAX - 1;
     let mut parents = vec![];
     for number in 0..=last {
         let first = if number == last { 0 } else { number };

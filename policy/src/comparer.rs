@@ -1,6 +1,7 @@
 //! What each version of the policy has changed.
 //!
-//! A former admin can sign void versions with any parents. So the work for them has a budget.
+//! A former admin can sign many void versions, with large files and any parents. So the work for
+//! them has a budget.
 
 use wire::ChunkId;
 use wire::policy::{PolicyFiles, PolicyVersion};
@@ -10,15 +11,15 @@ use crate::{History, files};
 
 /// Compares versions with their parents.
 #[derive(Debug)]
-pub struct Changes<'a> {
+pub struct Comparer<'a> {
     valid: &'a History,
     /// The valid versions and the void ones.
     all: History,
-    /// How many more versions may be read for void ones.
+    /// How many more versions may be decompressed for the void ones.
     budget: usize,
 }
 
-impl<'a> Changes<'a> {
+impl<'a> Comparer<'a> {
     /// Prepares to compare the versions that count, and these void ones.
     #[must_use]
     pub fn new(valid: &'a History, void: &[PolicyVersion]) -> Self {
@@ -31,10 +32,17 @@ impl<'a> Changes<'a> {
 
     /// The files that a version has changed, with an empty text for those that it has removed.
     ///
-    /// `None` if the version or a parent is missing. Also for a void version that contains all files,
-    /// if it is a merge, or if such versions have used up [`VOID_VERSIONS_READ_MAX`].
-    pub fn of(&mut self, id: &ChunkId) -> Option<PolicyFiles> {
+    /// `None` if that is unknown:
+    /// * the version or one of its parents is missing;
+    /// * it is a void merge of several versions;
+    /// * it is void, and this comparer has used up [`VOID_VERSIONS_READ_MAX`].
+    pub fn changed_files(&mut self, id: &ChunkId) -> Option<PolicyFiles> {
         let version = self.all.version(id)?;
+        let is_void = self.valid.version(id).is_none();
+        if is_void {
+            self.budget = self.budget.checked_sub(1)?;
+        }
+
         let own = version.files.open().unwrap_or_default();
         if version.is_difference {
             return Some(own);
@@ -43,26 +51,19 @@ impl<'a> Changes<'a> {
             return None;
         }
 
-        let is_valid = self.valid.version(id).is_some();
         let before = match &version.header.parents[..] {
-            parents if is_valid => self.valid.merged(parents).0,
+            parents if !is_void => self.valid.merged(parents).0,
             [] => PolicyFiles::new(),
             [parent] => {
                 let parent = self.all.version(parent)?;
-                let cost = self.all.differences(parent).count();
-                self.budget = self.budget.checked_sub(cost)?;
-                self.all.files(parent)
+                let cost = self.all.differences(parent).take(self.budget + 1).count();
+                let left = self.budget.checked_sub(cost);
+                self.budget = left.unwrap_or(0);
+                left.map(|_| self.all.files(parent))?
             }
             _ => return None,
         };
         Some(files::changes(&before, &own))
-    }
-
-    /// Like [`Changes::of`], but compares a version with the `present` files if it cannot be compared
-    /// with its parents.
-    pub fn or_against(&mut self, version: &PolicyVersion, present: &PolicyFiles) -> PolicyFiles {
-        self.of(&version.id)
-            .unwrap_or_else(|| files::changes(present, &self.all.files(version)))
     }
 }
 
@@ -94,19 +95,36 @@ mod tests {
         }
     }
 
+    /// Void versions that each replace the one before. Only the first contains all files.
+    fn chain(length: usize) -> Vec<PolicyVersion> {
+        Vec::from_iter((0..length).map(|it| version(it, "old", it > 0)))
+    }
+
     #[test]
     fn a_whole_void_version_is_compared_with_its_parent_unless_that_takes_too_long() {
-        for (chain, changed) in [
-            (2, &["new", "old"][..]),
-            (VOID_VERSIONS_READ_MAX + 1, &["new"]),
+        for (length, expected) in [
+            (VOID_VERSIONS_READ_MAX - 1, Some("new,old")),
+            (VOID_VERSIONS_READ_MAX, None),
         ] {
-            let mut void = Vec::from_iter((0..chain).map(|it| version(it, "old", it > 0)));
-            void.push(version(chain, "new", false));
+            let mut void = chain(length);
+            void.push(version(length, "new", false));
 
-            let changes = Changes::new(&History::default(), &void)
-                .or_against(&void[chain], &PolicyFiles::new());
+            let changed = Comparer::new(&History::default(), &void).changed_files(&id(length));
 
-            assert_eq!(Vec::from_iter(changes.into_keys()), changed);
+            let names = changed.map(|it| Vec::from_iter(it.into_keys()).join(","));
+            assert_eq!(names.as_deref(), expected);
         }
+    }
+
+    #[test]
+    fn void_versions_use_up_the_budget_and_valid_ones_need_none() {
+        let mut void = chain(2 * VOID_VERSIONS_READ_MAX);
+        let valid = History::default().with(&[void.remove(0)]);
+        let mut comparer = Comparer::new(&valid, &void);
+
+        let read = void.iter().filter_map(|it| comparer.changed_files(&it.id));
+
+        assert_eq!(read.count(), VOID_VERSIONS_READ_MAX);
+        assert!(comparer.changed_files(&id(0)).is_some());
     }
 }
