@@ -107,6 +107,20 @@ fn a_statement_of_a_later_version_is_stored_and_ignored() {
 }
 
 #[test]
+fn a_statement_of_a_later_version_is_void_if_its_signer_is_no_admin() {
+    let mut view = View::founded();
+    view.demote("a");
+
+    for (signer, void) in [("a", Some(Reason::SignerNotAdmin)), ("b", None)] {
+        let heads = view.graph().heads().iter().copied().collect();
+        let entry = entry_of(signer, heads, cbor::encode(&((99, ()), (2, ()))));
+        view.ledger.insert(entry.clone()).unwrap();
+
+        assert_eq!(view.decided(&entry.id()).unwrap().void, void);
+    }
+}
+
+#[test]
 fn a_member_stores_only_a_few_entries_about_itself() {
     let mut view = View::founded();
     view.admit("a", "laptop");

@@ -136,9 +136,13 @@ impl Judge {
 
     /// Why an entry is void; `None` if it is valid.
     pub(crate) fn void_reason(&self, entry: Position) -> Option<Reason> {
+        if !self.counts(entry) {
+            return Some(Reason::SignerNotAdmin);
+        }
+
         let decision = self.graph.decision(entry)?;
         let is_of_root = self.is_of_root(entry);
-        if !self.counts(entry) || (decision.needs_root_key() && !is_of_root) {
+        if decision.needs_root_key() && !is_of_root {
             return Some(Reason::SignerNotAdmin);
         }
 
