@@ -3,10 +3,12 @@
 //! A former admin can sign many void versions, with large files and any parents. So the work for
 //! them has a budget.
 
+use std::cell::OnceCell;
+
 use wire::ChunkId;
 use wire::policy::{PolicyFiles, PolicyVersion};
 
-use crate::limits::VOID_VERSIONS_READ_MAX;
+use crate::limits::{VERSION_COST_MIN, VOID_BYTES_READ_MAX};
 use crate::{History, files};
 
 /// Compares versions with their parents.
@@ -15,8 +17,23 @@ pub struct Comparer<'a> {
     valid: &'a History,
     /// The valid versions and the void ones.
     all: History,
-    /// How many more versions may be decompressed for the void ones.
-    budget: usize,
+    /// The files that result from the valid versions.
+    present: OnceCell<PolicyFiles>,
+    budget: Budget,
+}
+
+/// How many more bytes may be decompressed for void versions.
+#[derive(Debug)]
+struct Budget(usize);
+
+impl Budget {
+    /// Pays for reading a version. `None` if the budget is used up.
+    fn pay_for(&mut self, version: &PolicyVersion) -> Option<()> {
+        (self.0 > 0).then(|| {
+            let cost = version.files.decompressed_length().max(VERSION_COST_MIN);
+            self.0 = self.0.saturating_sub(cost);
+        })
+    }
 }
 
 impl<'a> Comparer<'a> {
@@ -26,7 +43,8 @@ impl<'a> Comparer<'a> {
         Self {
             valid,
             all: valid.with(void),
-            budget: VOID_VERSIONS_READ_MAX,
+            present: OnceCell::new(),
+            budget: Budget(VOID_BYTES_READ_MAX),
         }
     }
 
@@ -35,35 +53,53 @@ impl<'a> Comparer<'a> {
     /// `None` if that is unknown:
     /// * the version or one of its parents is missing;
     /// * it is a void merge of several versions;
-    /// * it is void, and this comparer has used up [`VOID_VERSIONS_READ_MAX`].
+    /// * it is void, and this comparer has used up [`VOID_BYTES_READ_MAX`].
     pub fn changed_files(&mut self, id: &ChunkId) -> Option<PolicyFiles> {
-        let version = self.all.version(id)?;
-        let is_void = self.valid.version(id).is_none();
-        if is_void {
-            self.budget = self.budget.checked_sub(1)?;
-        }
-
-        let own = version.files.open().unwrap_or_default();
-        if version.is_difference {
+        let own = self.own_files(id)?;
+        if self.all.version(id)?.is_difference {
             return Some(own);
         }
+        Some(files::changes(&self.files_before(id)?, &own))
+    }
+
+    /// Like [`Comparer::changed_files`], but compares a version with the present files if those of
+    /// its parents are unknown.
+    pub fn possibly_changed_files(&mut self, id: &ChunkId) -> Option<PolicyFiles> {
+        self.changed_files(id).or_else(|| {
+            let own = self.own_files(id)?;
+            let merged = || self.valid.merged(&self.valid.heads()).0;
+            Some(files::changes(self.present.get_or_init(merged), &own))
+        })
+    }
+
+    /// The files that a version contains itself.
+    fn own_files(&mut self, id: &ChunkId) -> Option<PolicyFiles> {
+        let version = self.all.version(id)?;
+        if self.valid.version(id).is_none() {
+            self.budget.pay_for(version)?;
+        }
+        Some(version.files.open().unwrap_or_default())
+    }
+
+    /// All files of a version's parents.
+    fn files_before(&mut self, id: &ChunkId) -> Option<PolicyFiles> {
+        let version = self.all.version(id)?;
         if self.all.follows_gap(version) {
             return None;
         }
 
-        let before = match &version.header.parents[..] {
-            parents if !is_void => self.valid.merged(parents).0,
-            [] => PolicyFiles::new(),
+        match &version.header.parents[..] {
+            parents if self.valid.version(id).is_some() => Some(self.valid.merged(parents).0),
+            [] => Some(PolicyFiles::new()),
             [parent] => {
                 let parent = self.all.version(parent)?;
-                let cost = self.all.differences(parent).take(self.budget + 1).count();
-                let left = self.budget.checked_sub(cost);
-                self.budget = left.unwrap_or(0);
-                left.map(|_| self.all.files(parent))?
+                for needed in self.all.differences(parent) {
+                    self.budget.pay_for(needed)?;
+                }
+                Some(self.all.files(parent))
             }
-            _ => return None,
-        };
-        Some(files::changes(&before, &own))
+            _ => None,
+        }
     }
 }
 
@@ -100,31 +136,50 @@ mod tests {
         Vec::from_iter((0..length).map(|it| version(it, "old", it > 0)))
     }
 
+    fn names(changed: Option<PolicyFiles>) -> Option<String> {
+        changed.map(|it| Vec::from_iter(it.into_keys()).join(","))
+    }
+
     #[test]
     fn a_whole_void_version_is_compared_with_its_parent_unless_that_takes_too_long() {
-        for (length, expected) in [
-            (VOID_VERSIONS_READ_MAX - 1, Some("new,old")),
-            (VOID_VERSIONS_READ_MAX, None),
-        ] {
+        let affordable = VOID_BYTES_READ_MAX / VERSION_COST_MIN;
+        for (length, expected) in [(affordable - 1, Some("new,old")), (affordable, None)] {
             let mut void = chain(length);
             void.push(version(length, "new", false));
 
             let changed = Comparer::new(&History::default(), &void).changed_files(&id(length));
 
-            let names = changed.map(|it| Vec::from_iter(it.into_keys()).join(","));
-            assert_eq!(names.as_deref(), expected);
+            assert_eq!(names(changed).as_deref(), expected);
         }
     }
 
     #[test]
-    fn void_versions_use_up_the_budget_and_valid_ones_need_none() {
-        let mut void = chain(2 * VOID_VERSIONS_READ_MAX);
+    fn a_void_merge_is_compared_with_the_present_files() {
+        let valid = History::default().with(&chain(2));
+        let mut merge = version(2, "new", false);
+        merge.header.parents.push(id(0));
+        let mut comparer = Comparer::new(&valid, &[merge]);
+
+        assert_eq!(comparer.changed_files(&id(2)), None);
+        let possible = names(comparer.possibly_changed_files(&id(2)));
+        assert_eq!(possible.as_deref(), Some("new,old"));
+    }
+
+    #[test]
+    fn large_void_versions_use_up_the_budget_and_valid_ones_need_none() {
+        const LENGTH: usize = 128 << 10;
+        let large = files::with(&PolicyFiles::new(), "old", &"x".repeat(LENGTH));
+        let large = CompressedFiles::new(&large).unwrap();
+        let mut void = chain(100);
+        void.iter_mut().for_each(|it| it.files = large.clone());
         let valid = History::default().with(&[void.remove(0)]);
         let mut comparer = Comparer::new(&valid, &void);
 
-        let read = void.iter().filter_map(|it| comparer.changed_files(&it.id));
+        let read = void
+            .iter()
+            .filter_map(|it| comparer.possibly_changed_files(&it.id));
 
-        assert_eq!(read.count(), VOID_VERSIONS_READ_MAX);
+        assert_eq!(read.count(), VOID_BYTES_READ_MAX / LENGTH);
         assert!(comparer.changed_files(&id(0)).is_some());
     }
 }

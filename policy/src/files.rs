@@ -130,16 +130,17 @@ pub fn can_deny(name: &str) -> bool {
     name == RULES || is_rego(name) || guest_of(name).is_some()
 }
 
-/// A copy of `ours` whose files with these names allow only what `theirs` allow too.
+/// A copy of `ours` in which the files that `is_covered` selects by name allow only what `theirs`
+/// allow too.
 #[must_use]
 pub fn intersection(
     ours: &PolicyFiles,
     theirs: &PolicyFiles,
-    names: &BTreeSet<String>,
+    is_covered: impl Fn(&str) -> bool,
 ) -> PolicyFiles {
     let mut files = ours.clone();
     let differing = changes(ours, theirs).into_keys();
-    for name in differing.filter(|name| names.contains(name)) {
+    for name in differing.filter(|name| is_covered(name)) {
         let [our, their] = [ours, theirs].map(|files| text(files, &name));
         let common = if name == RULES {
             merge::intersect(our, their).unwrap_or_else(|| our.to_owned())

@@ -124,8 +124,18 @@ impl CompressedFiles {
     /// Decompresses the files. `None` if they are malformed or too long.
     #[must_use]
     pub fn open(&self) -> Option<PolicyFiles> {
-        let bytes = miniz_oxide::inflate::decompress_to_vec_with_limit(&self.0, FILES_LENGTH_MAX);
-        cbor::decode(&bytes.ok()?).ok()
+        cbor::decode(&self.decompress()?).ok()
+    }
+
+    /// The bytes that [`CompressedFiles::open`] has to decompress; [`FILES_LENGTH_MAX`] if that
+    /// fails. It takes a decompression to find out.
+    #[must_use]
+    pub fn decompressed_length(&self) -> usize {
+        self.decompress().map_or(FILES_LENGTH_MAX, |it| it.len())
+    }
+
+    fn decompress(&self) -> Option<Vec<u8>> {
+        miniz_oxide::inflate::decompress_to_vec_with_limit(&self.0, FILES_LENGTH_MAX).ok()
     }
 }
 

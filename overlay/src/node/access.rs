@@ -208,11 +208,12 @@ impl Access {
         }
 
         // A hold covers only what its version has changed: a DNS entry must not freeze the rules.
-        let changed = held_files(&self.policy, ledger, &files);
+        let changed = changed_by_held(&self.policy, ledger);
+        let is_covered = |name: &str| changed.as_ref().is_none_or(|it| it.contains(name));
         let held = ledger.held_versions();
         let with_void = history.with(&self.policy.void);
         for version in &held {
-            files = files::intersection(&files, &with_void.files(version), &changed);
+            files = files::intersection(&files, &with_void.files(version), is_covered);
         }
 
         let required = latest.or(self.required.map(|_| 0));
@@ -343,27 +344,15 @@ impl Access {
     }
 }
 
-/// The names of the files that the held versions have changed, and that can deny something. It reads
-/// no other void version, so a former admin cannot keep a node busy with them.
-fn held_files(policy: &PolicyView, ledger: &Ledger, present: &PolicyFiles) -> BTreeSet<String> {
+/// The names of the files that the held versions may have changed. `None` if these versions are too
+/// many or too large to find out.
+fn changed_by_held(policy: &PolicyView, ledger: &Ledger) -> Option<BTreeSet<String>> {
     let mut comparer = Comparer::new(&policy.history, &policy.void);
     let is_held = |version: &&PolicyVersion| ledger.is_held(&EntryId(version.id.0));
 
     let mut names = BTreeSet::new();
     for version in policy.void.iter().filter(is_held) {
-        let changed = comparer.changed_files(&version.id);
-        let changed = changed.unwrap_or_else(|| possible_changes(version, present));
-        names.extend(changed.into_keys().filter(|name| files::can_deny(name)));
+        names.extend(comparer.possibly_changed_files(&version.id)?.into_keys());
     }
-    names
-}
-
-/// What a version may have changed, as far as that is known without its parents.
-fn possible_changes(version: &PolicyVersion, present: &PolicyFiles) -> PolicyFiles {
-    let own = version.files.open().unwrap_or_default();
-    if version.is_difference {
-        own
-    } else {
-        files::changes(present, &own)
-    }
+    Some(names)
 }

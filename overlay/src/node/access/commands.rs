@@ -166,7 +166,7 @@ impl<'a> AccessQueries<'a> {
             |(name, text): (&String, &String)| files.get(name).map_or("", String::as_str) == text;
         let mut comparer = self.comparer();
         let is_repeated = |setback: &Setback| {
-            let changed = comparer.changed_files(&ChunkId(setback.entry.0));
+            let changed = comparer.possibly_changed_files(&ChunkId(setback.entry.0));
             changed.is_some_and(|changed| changed.iter().all(has_text))
         };
 

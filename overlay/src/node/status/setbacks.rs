@@ -137,7 +137,7 @@ impl StatusQueries<'_> {
         let mut comparer = self.node.access().comparer();
         let is_removal = |entry: &EntryId| match ledger.decision(entry) {
             Some(Decision::Policy { .. }) => comparer
-                .changed_files(&ChunkId(entry.0))
+                .possibly_changed_files(&ChunkId(entry.0))
                 .is_none_or(|changed| changed.keys().any(|name| files::can_deny(name))),
             other => other.is_some_and(Decision::is_removal),
         };
