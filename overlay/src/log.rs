@@ -7,9 +7,9 @@ mod decisions;
 mod policies;
 mod verb;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ledger::{Cause, Decided};
+use ledger::{Cause, Decided, Decision};
 use policy::History;
 pub use wire::record::Action;
 use wire::{EntryId, NodeId};
@@ -74,9 +74,9 @@ impl Log {
         let mut reader = Reader::new(members, &versions);
 
         let mut events = vec![];
-        for (at, decided) in history.iter().enumerate() {
+        for (decided, next) in history.iter().zip(successors(&history)) {
             let actions = if is_wanted(decided.entry.id()) {
-                reader.actions(decided, history.get(at + 1))
+                reader.actions(decided, next)
             } else {
                 vec![]
             };
@@ -118,6 +118,18 @@ impl Log {
                 || event.machines().any(|(node, _)| nodes.contains(&node))
         });
     }
+}
+
+/// For each decision, the next one of the same signer. Void ones follow only each other.
+fn successors<'a>(history: &[Decided<'a>]) -> Vec<Option<&'a Decision>> {
+    let mut later = BTreeMap::new();
+    let mut successors = vec![None; history.len()];
+    for (decided, successor) in history.iter().zip(&mut successors).rev() {
+        let series = (decided.entry.signer(), decided.void.is_some());
+        let decision = decided.statement.map(|it| &it.decision);
+        *successor = later.insert(series, decision).flatten();
+    }
+    successors
 }
 
 fn event(decided: &Decided<'_>, action: Action, reader: &Reader<'_>) -> LogEvent {

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ledger::{Admission, Cause, Decided, Decision, Inherited, Item, Ledger, Note, Statement};
+use ledger::{
+    Admission, Cause, Decided, Decision, Entry, Inherited, Item, Ledger, Note, Statement,
+};
 use policy::{Comparer, History};
 use wire::invite::{InviteRole, Terms};
 use wire::{ChunkId, EntryId, Name, NodeId};
@@ -18,17 +20,18 @@ const FOUNDING_ENTRIES: usize = 4;
 
 /// Reads the decisions in order, and remembers what they have said so far.
 ///
-/// A former admin can put a void entry at any place, so none may hide a valid one or change
-/// its meaning.
+/// A member or a former admin can put its entries at any place in that order. So the words for a
+/// decision never depend on its neighbours, only on the decisions of its own signer and on valid
+/// ones about its subject.
 pub(super) struct Reader<'a> {
     members: &'a Members,
     policies: Comparer<'a>,
     /// The name and the keys of each machine, from the valid decisions.
     machines: BTreeMap<NodeId, (Name, NodeId)>,
-    /// The same from void admissions.
-    waiting: BTreeMap<NodeId, (Name, NodeId)>,
+    /// The names in void admissions, which a former admin may have chosen.
+    void_names: BTreeMap<NodeId, Name>,
     former_admins: BTreeSet<NodeId>,
-    /// How many of the next entries belong to the creation of the network.
+    /// How many of the root key's next entries belong to the creation of the network.
     founding: usize,
 }
 
@@ -40,7 +43,7 @@ impl<'a> Reader<'a> {
             members,
             policies: Comparer::new(versions, &void),
             machines: BTreeMap::new(),
-            waiting: BTreeMap::new(),
+            void_names: BTreeMap::new(),
             former_admins: BTreeSet::new(),
             founding: 0,
         }
@@ -50,30 +53,31 @@ impl<'a> Reader<'a> {
         &self.members.ledger
     }
 
-    /// The latest name of a node's machine, or else the node's short id.
+    /// The latest name of a node's machine, or else the node's short id. A name that only a void
+    /// admission gives comes with that id, because it may be the name of another machine.
     pub(super) fn latest_name(&self, node: &NodeId) -> String {
         let name = self.ledger().machine_of(node).map(|machine| &machine.name);
-        let name = name.or_else(|| self.known(node).map(|(name, _)| name));
-        name.map_or_else(|| node.short(), Name::to_string)
+        let name = name.or_else(|| self.machines.get(node).map(|(name, _)| name));
+        match (name, self.void_names.get(node)) {
+            (Some(name), _) => name.to_string(),
+            (None, Some(claimed)) => format!("{claimed} ({})", node.short()),
+            (None, None) => node.short(),
+        }
     }
 
-    /// The actions of the next decision. `next` is the one after it.
+    /// The actions of the next decision. `next` is the one that its signer took after it.
     pub(super) fn actions(
         &mut self,
         decided: &Decided<'_>,
-        next: Option<&Decided<'_>>,
+        next: Option<&Decision>,
     ) -> Vec<Action> {
         let Some(statement) = decided.statement else {
             return vec![Verb::Unknown.of_network()];
         };
-        let decision = &statement.decision;
-        let next = next.filter(|it| it.void.is_none() || decided.void.is_some());
-        let next = next.and_then(|it| it.statement).map(|it| &it.decision);
 
-        let is_founding = self.founding > 0 || begins_network(statement);
-        if !is_founding || decided.void.is_some() {
-            self.describe(statement, decided.entry.id(), next)
-        } else if let Decision::Admit(founder) = decision {
+        if self.founding_left(decided) == 0 {
+            self.describe(statement, decided.entry, next)
+        } else if let Decision::Admit(founder) = &statement.decision {
             vec![Verb::Created.of_node(founder.keys.node, founder.name.as_str())]
         } else {
             vec![]
@@ -86,22 +90,24 @@ impl<'a> Reader<'a> {
             return;
         };
 
-        if decided.void.is_some() {
-            return self.remember_void(&statement.decision);
+        if let Some(left) = self.founding_left(decided).checked_sub(1) {
+            self.founding = left;
         }
-
-        if begins_network(statement) {
-            self.founding = FOUNDING_ENTRIES;
+        if decided.void.is_none() {
+            self.remember(&statement.decision);
+        } else if let Decision::Admit(it) = &statement.decision {
+            self.void_names.insert(it.machine(), it.name.clone());
         }
-        self.founding = self.founding.saturating_sub(1);
-        self.remember(&statement.decision);
     }
 
-    /// Remembers only the name of a machine that has no valid admission so far.
-    fn remember_void(&mut self, decision: &Decision) {
-        if let Decision::Admit(it) = decision {
-            let machine = (it.name.clone(), it.keys.node);
-            self.waiting.entry(it.machine()).or_insert(machine);
+    /// How many entries of the network's creation remain, including this one; 0 if it is none of them.
+    fn founding_left(&self, decided: &Decided<'_>) -> usize {
+        if decided.entry.signer() != self.ledger().scope().root_id() {
+            0
+        } else if decided.statement.is_some_and(begins_network) {
+            FOUNDING_ENTRIES
+        } else {
+            self.founding
         }
     }
 
@@ -130,7 +136,7 @@ impl<'a> Reader<'a> {
     fn describe(
         &mut self,
         statement: &Statement,
-        entry: EntryId,
+        entry: &Entry,
         next: Option<&Decision>,
     ) -> Vec<Action> {
         let next_machine = next.and_then(Decision::machine);
@@ -138,11 +144,11 @@ impl<'a> Reader<'a> {
             Decision::Add { machine, items } => return self.items(machine, items, true),
             Decision::Remove { machine, items } => return self.items(machine, items, false),
             Decision::Policy { .. } => {
-                return policies::actions(ChunkId(entry.0), &mut self.policies);
+                return policies::actions(ChunkId(entry.id().0), &mut self.policies);
             }
             // These only prepare the promotion or the revocation that follows.
             Decision::Admit(admission)
-                if self.is_repeated(admission) && matches!(next, Some(Decision::Grant { .. })) =>
+                if self.was_admitted(admission) && matches!(next, Some(Decision::Grant { .. })) =>
             {
                 return vec![];
             }
@@ -157,7 +163,10 @@ impl<'a> Reader<'a> {
                 self.about(Verb::WidenedCut, &self.members.machine_id(node))
             }
             Decision::End { node, .. } => self.about(Verb::Demoted, &self.members.machine_id(node)),
-            Decision::Leave { machine } => self.about(Verb::Left, machine),
+            // Only its signer leaves, whatever machine the entry names.
+            Decision::Leave { .. } => {
+                self.about(Verb::Left, &self.members.machine_id(&entry.signer()))
+            }
             Decision::Revoke { machine, node }
                 if next_machine == Some(*machine) && self.is_replaced(node) =>
             {
@@ -175,7 +184,7 @@ impl<'a> Reader<'a> {
             }
             Decision::Invite(_) => self
                 .ledger()
-                .terms_in(&entry)
+                .terms_in(&entry.id())
                 .map_or(Verb::Unknown.of_network(), invited),
             Decision::Cancel(invite) => Verb::CancelledInvite.of(&self.invite(invite)),
             Decision::Close(invite) => Verb::ClosedInvite.of(&self.invite(invite)),
@@ -199,20 +208,10 @@ impl<'a> Reader<'a> {
         vec![action]
     }
 
-    /// The name and the keys of a machine, from a valid admission or else from a void one.
-    fn known(&self, machine: &NodeId) -> Option<&(Name, NodeId)> {
-        self.machines.get(machine).or(self.waiting.get(machine))
-    }
-
     /// Whether these keys have had a valid admission before.
-    fn is_repeated(&self, admission: &Admission) -> bool {
+    fn was_admitted(&self, admission: &Admission) -> bool {
         let earlier = self.machines.get(&admission.machine());
         earlier.is_some_and(|(_, node)| *node == admission.keys.node)
-    }
-
-    fn is_known(&self, admission: &Admission) -> bool {
-        let known = self.known(&admission.machine());
-        known.is_some_and(|(_, node)| *node == admission.keys.node)
     }
 
     fn is_replaced(&self, node: &NodeId) -> bool {
@@ -222,9 +221,11 @@ impl<'a> Reader<'a> {
     }
 
     fn admission(&self, admission: &Admission, cause: &Cause) -> Action {
-        let is_approval = admission.is_approved && matches!(cause, Cause::Command { .. });
+        let is_command = matches!(cause, Cause::Command { .. } | Cause::Conflict { .. });
+        let has_waited =
+            self.was_admitted(admission) || self.void_names.contains_key(&admission.machine());
         let verb = match admission.successor_of {
-            _ if is_approval && self.is_known(admission) => Verb::Approved,
+            _ if admission.is_approved && is_command && has_waited => Verb::Approved,
             Some(_) => Verb::AdmittedNewKeys,
             None => Verb::Admitted,
         };
@@ -287,12 +288,15 @@ impl<'a> Reader<'a> {
 
     /// An action about a machine, under the name and the keys that it had then.
     fn about(&self, verb: Verb, machine: &NodeId) -> Action {
-        let node = self.known(machine).map_or(*machine, |(_, node)| *node);
+        let node = self
+            .machines
+            .get(machine)
+            .map_or(*machine, |(_, node)| *node);
         verb.of_node(node, &self.name(machine))
     }
 
     fn name(&self, machine: &NodeId) -> String {
-        let known = self.known(machine);
+        let known = self.machines.get(machine);
         known.map_or_else(|| self.latest_name(machine), |(name, _)| name.to_string())
     }
 

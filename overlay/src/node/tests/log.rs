@@ -7,12 +7,13 @@ use super::policy::{heal, isolate, only, publish};
 use super::rotation::{replacing, rotate};
 use crate::limits::{RENAME_PAUSE_S, REQUESTED_ENTRIES_MAX};
 use crate::log::{Asker, Log};
+use crate::members::Members;
 use crate::{CommandError, GuestRequest, Node};
-use ledger::{Decision, Inherited, Item, Ledger};
-use policy::limits::VOID_VERSIONS_READ_MAX;
+use ledger::{Decision, Entry, Inherited, Item, Ledger, Note};
+use policy::limits::VOID_BYTES_READ_MAX;
 use std::time::{Duration, Instant};
 use wire::policy::CompressedFiles;
-use wire::{Chain, ChunkId, GuestKey, Name};
+use wire::{GuestKey, Name};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -304,81 +305,106 @@ fn a_former_admin_keeps_its_history_and_its_later_entries_are_void() {
     }
 }
 
-#[test]
-fn no_void_entry_hides_or_rewords_a_valid_one_wherever_it_is_placed() {
-    let forgeries: [fn(&Chain) -> Decision; 4] = [
-        |_| Decision::Inherit(Box::new(Inherited::Complete)),
-        |victim| revocation(victim.claims().node),
-        |victim| Decision::End {
-            node: victim.claims().node,
-            grants: vec![],
-            cut: vec![],
-        },
-        admission,
-    ];
-    for forgery in forgeries {
-        let mut lab = Lab::with_two_admins();
-        let victim = lab.enrol_admin("d");
-        let decision = forgery(&lab.machines[victim].network().chain);
-        act(&mut lab, 0, |node, now| node.demote("d", now));
-        act(&mut lab, 0, |node, now| node.demote("b", now));
-        let before = sentences(&log(&lab, 0));
-
-        forge_after_each_entry(&mut lab, 1, &decision);
-
-        let mut after = log(&lab, 0);
-        after.events.retain(|event| !event.is_void);
-        assert_eq!(sentences(&after), before, "{decision:?}");
-    }
+/// A lab with the former admin `b`, whose log has the events that consist of several entries.
+fn with_compound_events() -> Lab {
+    let mut lab = Lab::with_two_admins();
+    lab.enrol("d");
+    lab.run(2 * SECOND);
+    let invite = lab.invite(0, &replacing("c"));
+    rotate(&mut lab, 2, &invite);
+    act(&mut lab, 0, |node, now| node.promote("d", now));
+    act(&mut lab, 0, |node, now| node.revoke("d", now));
+    act(&mut lab, 0, |node, now| node.demote("b", now));
+    lab
 }
 
-/// Gives the founder a decision of a former admin once after each entry since its promotion.
-fn forge_after_each_entry(lab: &mut Lab, by: usize, decision: &Decision) {
-    let honest = lab.ledger(0);
-    let mut prefix = Ledger::new(honest.scope().clone());
-    for entry in honest.entries() {
+/// For each entry of the founder, a ledger that ends with it.
+fn prefixes(lab: &Lab) -> Vec<Ledger> {
+    let whole = lab.ledger(0);
+    let mut prefix = Ledger::new(whole.scope().clone());
+    let extend = |entry: &Entry| {
         prefix.insert(entry.clone()).unwrap();
-        if prefix.verdict().offices.contains_key(&lab.id(by)) {
-            let forged = lab.forge(by, &mut prefix.clone(), decision.clone());
-            lab.deliver(by, 0, &forged);
-            assert!(lab.ledger(0).contains(&forged[0].id()));
+        prefix.clone()
+    };
+    whole.entries().map(extend).collect()
+}
+
+/// The log of the founder if it also had these entries.
+fn log_with(lab: &Lab, entries: Vec<Entry>) -> Log {
+    let mut ledger = lab.ledger(0);
+    for entry in entries {
+        ledger.insert(entry).unwrap();
+    }
+    let network = lab.machines[0].network().clone();
+    Log::of(&Members::new(network, &ledger.stored()))
+}
+
+#[test]
+fn no_void_entry_hides_or_rewords_a_valid_one_wherever_it_is_placed() {
+    let lab = with_compound_events();
+    let before = sentences(&log(&lab, 0));
+    let victim = &lab.machines[3].network().chain;
+    let node = victim.claims().node;
+    let end = Decision::End {
+        node,
+        grants: vec![],
+        cut: vec![],
+    };
+    let founding = Decision::Inherit(Box::new(Inherited::Complete));
+
+    let mut places = prefixes(&lab);
+    places.retain(|prefix| prefix.verdict().offices.contains_key(&lab.id(1)));
+    for decision in [founding, end, revocation(node), admission(victim)] {
+        for place in &places {
+            let forged = lab.forge(1, &mut place.clone(), decision.clone());
+
+            let mut after = log_with(&lab, forged);
+
+            after.events.retain(|event| !event.is_void);
+            assert_eq!(sentences(&after), before, "{decision:?}");
         }
     }
 }
 
 #[test]
-fn the_log_does_not_read_a_long_chain_of_void_policies_for_each_later_one() {
+fn an_entry_of_a_member_is_shown_and_changes_no_other_wherever_it_is_placed() {
+    let lab = with_compound_events();
+    let before = sentences(&log(&lab, 0));
+
+    for mut place in prefixes(&lab) {
+        let forged = lab.forge(2, &mut place, Decision::Note(Note::Upgraded));
+        let id = forged[0].id();
+
+        let mut after = log_with(&lab, forged);
+
+        assert_eq!(after.events.len(), before.len() + 1);
+        after.events.retain(|event| event.entry != id);
+        assert_eq!(sentences(&after), before);
+    }
+}
+
+#[test]
+fn the_log_reads_void_policies_only_within_a_budget() {
+    const LENGTH: usize = 128 << 10;
     let mut lab = Lab::with_two_admins();
     let mut backup = lab.ledger(1);
     act(&mut lab, 0, |node, now| node.demote("b", now));
+    let files = [("large".to_owned(), "x".repeat(LENGTH))].into();
+    let version = Decision::Policy {
+        number: 1,
+        parents: vec![],
+        is_difference: false,
+        files: CompressedFiles::new(&files).unwrap(),
+    };
 
-    // Each version adds one file. The last one contains all files, so its change is not obvious.
-    let last = VOID_VERSIONS_READ_MAX - 1;
-    let mut parents = vec![];
-    for number in 0..=last {
-        let first = if number == last { 0 } else { number };
-        let files = (first..=number).map(|it| (format!("file-{it}"), "text".to_owned()));
-        let version = Decision::Policy {
-            number: number as u64,
-            is_difference: 0 < number && number < last,
-            parents,
-            files: CompressedFiles::new(&files.collect()).unwrap(),
-        };
-        let entries = lab.forge(1, &mut backup, version);
-        parents = vec![ChunkId(entries.last().unwrap().id().0)];
-        lab.deliver(1, 0, &entries);
+    for _ in 0..100 {
+        lab.spread(1, &mut backup, version.clone());
     }
 
-    let mut lines = lines(&log(&lab, 0));
-    lines.retain(|line| line.starts_with("void:"));
-    let [.., difference, whole] = &lines[..] else {
-        panic!("{lines:?}");
-    };
-    assert!(difference.contains("file-"), "{difference}");
-    assert!(
-        whole.starts_with("void: b changed the access policy"),
-        "{whole}"
-    );
+    let lines = lines(&log(&lab, 0));
+    let count = |words: &str| lines.iter().filter(|it| it.contains(words)).count();
+    assert_eq!(count("void: b changed"), 100);
+    assert_eq!(count("large"), VOID_BYTES_READ_MAX / LENGTH);
 }
 
 #[test]
