@@ -8,7 +8,7 @@ use std::cell::OnceCell;
 use wire::ChunkId;
 use wire::policy::{PolicyFiles, PolicyVersion};
 
-use crate::limits::{VERSION_COST_MIN, VOID_BYTES_READ_MAX};
+use crate::limits::VOID_BYTES_READ_MAX;
 use crate::{History, files};
 
 /// Compares versions with their parents.
@@ -22,17 +22,25 @@ pub struct Comparer<'a> {
     budget: Budget,
 }
 
-/// How many more bytes may be decompressed for void versions.
+/// The work that is left for void versions, in bytes.
 #[derive(Debug)]
 struct Budget(usize);
 
 impl Budget {
-    /// Pays for reading a version. `None` if the budget is used up.
+    /// Pays for reading a version. `None` if that takes more than is left.
     fn pay_for(&mut self, version: &PolicyVersion) -> Option<()> {
-        (self.0 > 0).then(|| {
-            let cost = version.files.decompressed_length().max(VERSION_COST_MIN);
-            self.0 = self.0.saturating_sub(cost);
-        })
+        if self.0 == 0 {
+            return None;
+        }
+        let left = self.0.checked_sub(version.files.cost());
+        self.0 = left.unwrap_or(0);
+        left.map(drop)
+    }
+
+    /// Pays for a comparison, as far as the budget suffices.
+    fn pay_for_comparison_with(&mut self, files: &PolicyFiles) {
+        let lengths = files.iter().map(|(name, text)| name.len() + text.len());
+        self.0 = self.0.saturating_sub(lengths.sum());
     }
 }
 
@@ -63,13 +71,21 @@ impl<'a> Comparer<'a> {
     }
 
     /// Like [`Comparer::changed_files`], but compares a version with the present files if those of
-    /// its parents are unknown.
+    /// its parents are unknown. `None` if the version is missing, or the budget does not suffice for
+    /// its own files.
     pub fn possibly_changed_files(&mut self, id: &ChunkId) -> Option<PolicyFiles> {
-        self.changed_files(id).or_else(|| {
-            let own = self.own_files(id)?;
-            let merged = || self.valid.merged(&self.valid.heads()).0;
-            Some(files::changes(self.present.get_or_init(merged), &own))
-        })
+        let own = self.own_files(id)?;
+        if self.all.version(id)?.is_difference {
+            return Some(own);
+        }
+        if let Some(before) = self.files_before(id) {
+            return Some(files::changes(&before, &own));
+        }
+
+        let merged = || self.valid.merged(&self.valid.heads()).0;
+        let present = self.present.get_or_init(merged);
+        self.budget.pay_for_comparison_with(present);
+        Some(files::changes(present, &own))
     }
 
     /// The files that a version contains itself.
@@ -142,14 +158,25 @@ mod tests {
 
     #[test]
     fn a_whole_void_version_is_compared_with_its_parent_unless_that_takes_too_long() {
-        let affordable = VOID_BYTES_READ_MAX / VERSION_COST_MIN;
-        for (length, expected) in [(affordable - 1, Some("new,old")), (affordable, None)] {
+        let affordable = VOID_BYTES_READ_MAX / version(0, "old", false).files.cost();
+        for (length, exact, possible) in [
+            (affordable - 1, Some("new,old"), "new,old"),
+            (affordable, None, "new"),
+        ] {
             let mut void = chain(length);
             void.push(version(length, "new", false));
 
-            let changed = Comparer::new(&History::default(), &void).changed_files(&id(length));
+            let valid = History::default();
+            let comparer = || Comparer::new(&valid, &void);
 
-            assert_eq!(names(changed).as_deref(), expected);
+            assert_eq!(
+                names(comparer().changed_files(&id(length))).as_deref(),
+                exact
+            );
+            assert_eq!(
+                names(comparer().possibly_changed_files(&id(length))).unwrap(),
+                possible
+            );
         }
     }
 
@@ -179,7 +206,7 @@ mod tests {
             .iter()
             .filter_map(|it| comparer.possibly_changed_files(&it.id));
 
-        assert_eq!(read.count(), VOID_BYTES_READ_MAX / LENGTH);
+        assert_eq!(read.count(), VOID_BYTES_READ_MAX / large.cost());
         assert!(comparer.changed_files(&id(0)).is_some());
     }
 }

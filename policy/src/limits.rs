@@ -40,8 +40,7 @@ pub const DNS_VALUES_MAX: usize = 16;
 pub const DNS_SERVERS_MAX: usize = 3;
 /// Length of a TXT record, in bytes: enough for a DKIM key of 4096 bits.
 pub const DNS_TEXT_LENGTH_MAX: usize = 1024;
-/// Bytes that one [`crate::Comparer`] decompresses to learn what void versions have changed. A
-/// former admin can pack 256 KiB into each small entry.
-pub const VOID_BYTES_READ_MAX: usize = 4 << 20;
-/// A version counts as at least this many of those bytes.
-pub const VERSION_COST_MIN: usize = 1024;
+/// The work that one [`crate::Comparer`] spends on void versions, as
+/// [`wire::policy::CompressedFiles::cost`] counts it. That suffices for the largest policy, with the
+/// 32 differences that admins write between two whole versions.
+pub const VOID_BYTES_READ_MAX: usize = 10 << 20;

@@ -10,6 +10,11 @@ use crate::{Chain, ChunkId, NetworkId, cbor};
 use ed25519_dalek::{Signer, SigningKey};
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
+use miniz_oxide::inflate::TINFLStatus;
+use miniz_oxide::inflate::core::inflate_flags::{
+    TINFL_FLAG_STOP_ON_BLOCK_BOUNDARY, TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF,
+};
+use miniz_oxide::inflate::core::{DecompressorOxide, decompress};
 use std::collections::BTreeMap;
 
 /// Maximum number of bytes in a chunk, so that it fits into a record beside the longest credential
@@ -21,6 +26,8 @@ pub const CHUNKS_MAX: usize = 64;
 pub const COMPRESSED_LENGTH_MAX: usize = CHUNKS_MAX * CHUNK_LENGTH_MAX;
 /// Maximum length of a version's files before compression, in bytes.
 pub const FILES_LENGTH_MAX: usize = 256 * 1024;
+/// Even an empty block of DEFLATE takes about as long to decompress as this many bytes.
+pub const BLOCK_COST: usize = 2048;
 /// The best compression of DEFLATE. A version is compressed once and sent to every node.
 const COMPRESSION_LEVEL: u8 = 9;
 /// Domain separation: the signature of a version is never valid for anything else.
@@ -124,18 +131,28 @@ impl CompressedFiles {
     /// Decompresses the files. `None` if they are malformed or too long.
     #[must_use]
     pub fn open(&self) -> Option<PolicyFiles> {
-        cbor::decode(&self.decompress()?).ok()
+        let bytes = miniz_oxide::inflate::decompress_to_vec_with_limit(&self.0, FILES_LENGTH_MAX);
+        cbor::decode(&bytes.ok()?).ok()
     }
 
-    /// The bytes that [`CompressedFiles::open`] has to decompress; [`FILES_LENGTH_MAX`] if that
-    /// fails. It takes a decompression to find out.
+    /// The work of [`CompressedFiles::open`]: the bytes that it decompresses, and [`BLOCK_COST`] for
+    /// each block. It takes a decompression to find out.
     #[must_use]
-    pub fn decompressed_length(&self) -> usize {
-        self.decompress().map_or(FILES_LENGTH_MAX, |it| it.len())
-    }
-
-    fn decompress(&self) -> Option<Vec<u8>> {
-        miniz_oxide::inflate::decompress_to_vec_with_limit(&self.0, FILES_LENGTH_MAX).ok()
+    pub fn cost(&self) -> usize {
+        let flags = TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF | TINFL_FLAG_STOP_ON_BLOCK_BOUNDARY;
+        let mut state = Box::<DecompressorOxide>::default();
+        let mut output = vec![0; FILES_LENGTH_MAX];
+        let mut input = &self.0[..];
+        let (mut length, mut blocks) = (0, 0);
+        loop {
+            let (status, read, written) = decompress(&mut state, input, &mut output, length, flags);
+            input = input.get(read..).unwrap_or_default();
+            length += written;
+            blocks += 1;
+            if status != TINFLStatus::BlockBoundary {
+                return length + blocks * BLOCK_COST;
+            }
+        }
     }
 }
 
@@ -208,5 +225,23 @@ impl PolicyChunk {
 impl VersionBody {
     fn message(&self) -> Vec<u8> {
         [SIGNED_PREFIX, &cbor::encode(self)].concat()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_blocks_cost_work_although_they_yield_nothing() {
+        // Stored blocks of length 0, which are not the last (RFC 1951, section 3.2.4).
+        let padding = [0, 0, 0, 0xff, 0xff].repeat(1000);
+        let files = PolicyFiles::from([("name".to_owned(), "text".to_owned())]);
+        let plain = CompressedFiles::new(&files).unwrap();
+        let padded = CompressedFiles([&padding, &plain.0[..]].concat().into());
+
+        assert_eq!(plain.cost(), cbor::encode(&files).len() + BLOCK_COST);
+        assert_eq!(padded.cost(), plain.cost() + 1000 * BLOCK_COST);
+        assert_eq!(padded.open(), Some(files));
     }
 }

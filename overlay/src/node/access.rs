@@ -208,6 +208,7 @@ impl Access {
         }
 
         // A hold covers only what its version has changed: a DNS entry must not freeze the rules.
+        // Where that is unknown, it covers more.
         let changed = changed_by_held(&self.policy, ledger);
         let is_covered = |name: &str| changed.as_ref().is_none_or(|it| it.contains(name));
         let held = ledger.held_versions();
