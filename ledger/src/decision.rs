@@ -450,7 +450,8 @@ impl Decision {
     }
 
     /// Whether a member may take it, because it concerns only the signer.
-    pub(crate) fn is_personal(&self) -> bool {
+    #[must_use]
+    pub fn is_personal(&self) -> bool {
         matches!(self, Self::Leave { .. } | Self::Note(Note::Upgraded))
     }
 

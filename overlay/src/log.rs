@@ -120,13 +120,15 @@ impl Log {
     }
 }
 
-/// For each decision, the next one of the same signer. Void ones follow only each other.
+/// For each decision, the next one of the same signer. What the signer can add after
+/// its end, void and personal decisions, never follows what it has decided as an admin.
 fn successors<'a>(history: &[Decided<'a>]) -> Vec<Option<&'a Decision>> {
     let mut later = BTreeMap::new();
     let mut successors = vec![None; history.len()];
     for (decided, successor) in history.iter().zip(&mut successors).rev() {
-        let series = (decided.entry.signer(), decided.void.is_some());
         let decision = decided.statement.map(|it| &it.decision);
+        let is_of_admin = decided.void.is_none() && !decision.is_some_and(Decision::is_personal);
+        let series = (decided.entry.signer(), is_of_admin);
         *successor = later.insert(series, decision).flatten();
     }
     successors

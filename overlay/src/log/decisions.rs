@@ -20,9 +20,9 @@ const FOUNDING_ENTRIES: usize = 4;
 
 /// Reads the decisions in order, and remembers what they have said so far.
 ///
-/// A member or a former admin can put its entries at any place in that order. So the words for a
-/// decision never depend on its neighbours, only on the decisions of its own signer and on valid
-/// ones about its subject.
+/// A member or a former admin can put its entries at any place in that order. So the verb for a
+/// valid decision never depends on its neighbours, only on the valid decisions of its own signer and
+/// about its subject.
 pub(super) struct Reader<'a> {
     members: &'a Members,
     policies: Comparer<'a>,
@@ -76,7 +76,7 @@ impl<'a> Reader<'a> {
         };
 
         if self.founding_left(decided) == 0 {
-            self.describe(statement, decided.entry, next)
+            self.describe(&statement.decision, decided.entry, next)
         } else if let Decision::Admit(founder) = &statement.decision {
             vec![Verb::Created.of_node(founder.keys.node, founder.name.as_str())]
         } else {
@@ -135,12 +135,12 @@ impl<'a> Reader<'a> {
 
     fn describe(
         &mut self,
-        statement: &Statement,
+        decision: &Decision,
         entry: &Entry,
         next: Option<&Decision>,
     ) -> Vec<Action> {
         let next_machine = next.and_then(Decision::machine);
-        let action = match &statement.decision {
+        let action = match decision {
             Decision::Add { machine, items } => return self.items(machine, items, true),
             Decision::Remove { machine, items } => return self.items(machine, items, false),
             Decision::Policy { .. } => {
@@ -157,16 +157,16 @@ impl<'a> Reader<'a> {
                 return vec![];
             }
 
-            Decision::Admit(admission) => self.admission(admission, &statement.cause),
+            Decision::Admit(admission) => self.admission(admission),
             Decision::Grant { machine, .. } => self.about(Verb::Promoted, machine),
             Decision::End { node, .. } if self.former_admins.contains(node) => {
                 self.about(Verb::WidenedCut, &self.members.machine_id(node))
             }
             Decision::End { node, .. } => self.about(Verb::Demoted, &self.members.machine_id(node)),
-            // Only its signer leaves, whatever machine the entry names.
-            Decision::Leave { .. } => {
-                self.about(Verb::Left, &self.members.machine_id(&entry.signer()))
+            Decision::Leave { machine } if *machine == self.members.machine_id(&entry.signer()) => {
+                self.about(Verb::Left, machine)
             }
+            Decision::Leave { .. } => Verb::Unknown.of_network(),
             Decision::Revoke { machine, node }
                 if next_machine == Some(*machine) && self.is_replaced(node) =>
             {
@@ -220,12 +220,9 @@ impl<'a> Reader<'a> {
             .is_some_and(|machine| machine.keys.node != *node)
     }
 
-    fn admission(&self, admission: &Admission, cause: &Cause) -> Action {
-        let is_command = matches!(cause, Cause::Command { .. } | Cause::Conflict { .. });
-        let has_waited =
-            self.was_admitted(admission) || self.void_names.contains_key(&admission.machine());
+    fn admission(&self, admission: &Admission) -> Action {
         let verb = match admission.successor_of {
-            _ if admission.is_approved && is_command && has_waited => Verb::Approved,
+            _ if admission.is_approved && self.was_admitted(admission) => Verb::Approved,
             Some(_) => Verb::AdmittedNewKeys,
             None => Verb::Admitted,
         };

@@ -367,6 +367,17 @@ fn no_void_entry_hides_or_rewords_a_valid_one_wherever_it_is_placed() {
 }
 
 #[test]
+fn a_departure_in_the_name_of_another_machine_is_not_shown_as_one() {
+    let lab = Lab::with(&["b", "c"]);
+    let machine = lab.id(2);
+    let forged = lab.forge(1, &mut lab.ledger(1), Decision::Leave { machine });
+
+    let lines = lines(&log_with(&lab, forged));
+
+    assert!(lines.iter().all(|it| !it.contains("left")), "{lines:?}");
+}
+
+#[test]
 fn an_entry_of_a_member_is_shown_and_changes_no_other_wherever_it_is_placed() {
     let lab = with_compound_events();
     let before = sentences(&log(&lab, 0));
@@ -390,11 +401,13 @@ fn the_log_reads_void_policies_only_within_a_budget() {
     let mut backup = lab.ledger(1);
     act(&mut lab, 0, |node, now| node.demote("b", now));
     let files = [("large".to_owned(), "x".repeat(LENGTH))].into();
+    let files = CompressedFiles::new(&files).unwrap();
+    let affordable = VOID_BYTES_READ_MAX / files.cost();
     let version = Decision::Policy {
         number: 1,
         parents: vec![],
         is_difference: false,
-        files: CompressedFiles::new(&files).unwrap(),
+        files,
     };
 
     for _ in 0..100 {
@@ -404,7 +417,7 @@ fn the_log_reads_void_policies_only_within_a_budget() {
     let lines = lines(&log(&lab, 0));
     let count = |words: &str| lines.iter().filter(|it| it.contains(words)).count();
     assert_eq!(count("void: b changed"), 100);
-    assert_eq!(count("large"), VOID_BYTES_READ_MAX / LENGTH);
+    assert_eq!(count("large"), affordable);
 }
 
 #[test]
