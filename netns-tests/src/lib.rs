@@ -77,8 +77,8 @@ pub use lab::{Lab, Underlay};
 pub use machine::Machine;
 pub use mainline::{Implementation, Mainline};
 pub use meter::{
-    anonymous_kib, cpu_seconds, cpu_seconds_exact, median, peak_rss_kib, quantile, rss_kib,
-    stat_ticks,
+    anonymous_kib, cpu_seconds, cpu_seconds_exact, median, peak_anonymous_kib, peak_rss_kib,
+    quantile, rss_kib, stat_ticks,
 };
 pub use nat_kind::NatKind;
 pub use node::{DEADLINE, Up, drops, peer};

@@ -51,6 +51,9 @@ pub fn rss_kib(pid: u32) -> u64 {
 }
 
 /// The part of [`rss_kib`] that no file backs, in KiB; 0 if the process has ended.
+///
+/// Tests use this one. The rest is code, of which the kernel maps 20 MB more or less from one run of
+/// an unoptimised program to the next.
 #[must_use]
 pub fn anonymous_kib(pid: u32) -> u64 {
     status_kib(pid, "RssAnon:")
@@ -60,6 +63,12 @@ pub fn anonymous_kib(pid: u32) -> u64 {
 #[must_use]
 pub fn peak_rss_kib(pid: u32) -> u64 {
     status_kib(pid, "VmHWM:")
+}
+
+/// Like [`peak_rss_kib`], without the pages that files back now.
+#[must_use]
+pub fn peak_anonymous_kib(pid: u32) -> u64 {
+    peak_rss_kib(pid).saturating_sub(status_kib(pid, "RssFile:"))
 }
 
 fn status_kib(pid: u32, field: &str) -> u64 {

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Lab, Machine, OwnEtc, Process, RESOLVER, cpu_seconds_exact, peak_rss_kib, peer,
+    DEADLINE, Lab, Machine, OwnEtc, Process, RESOLVER, cpu_seconds_exact, peak_anonymous_kib, peer,
     wait_until, without_nftables,
 };
 
@@ -453,7 +453,7 @@ fn route_changes_of_other_programs_cost_almost_no_cpu_time() {
         .expect("writing to a String does not fail");
     }
     let pid = a.pid();
-    let memory_kib = peak_rss_kib(pid);
+    let memory_kib = peak_anonymous_kib(pid);
     a.ip(&routes);
     // A new address makes the node list the routes.
     a.ip("address add 192.0.2.200/24 dev eth0");
@@ -473,7 +473,7 @@ fn route_changes_of_other_programs_cost_almost_no_cpu_time() {
         share < 0.05,
         "foreign route changes must be cheap, but used {share} of a core"
     );
-    let grown_kib = peak_rss_kib(pid).saturating_sub(memory_kib);
+    let grown_kib = peak_anonymous_kib(pid).saturating_sub(memory_kib);
     assert!(
         grown_kib < 8000,
         "foreign routes must use little memory, but took {grown_kib} KiB"

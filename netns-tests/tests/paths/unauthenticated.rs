@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Lab, Machine, Up, captured_udp, drops, peer, ping, receives, rss_kib, stop_ping,
-    wait_until,
+    DEADLINE, Lab, Machine, Up, anonymous_kib, captured_udp, drops, peer, ping, receives,
+    stop_ping, wait_until,
 };
 use wire::SplitMix64;
 
@@ -145,7 +145,7 @@ fn garbage_of_every_length_is_dropped_and_counted() {
     let (a, founder, b, joiner) = lab.pair();
     let stranger = lab.machine("stranger");
     let pid = a.pid();
-    let memory = rss_kib(a.pid());
+    let memory = anonymous_kib(a.pid());
     let before = drops(&a.status());
     let steady = b.ping_on(founder.v4.into(), 100);
     let mut poured = 0;
@@ -186,7 +186,7 @@ fn assert_unharmed(node: &Machine, pid: u32, memory_kib: u64) {
         node.name()
     );
     assert!(node.status()["uptime_s"].is_u64());
-    let grown = rss_kib(pid).saturating_sub(memory_kib);
+    let grown = anonymous_kib(pid).saturating_sub(memory_kib);
     assert!(
         grown < GROWTH_KIB,
         "{} has grown by {grown} KiB",
@@ -243,7 +243,8 @@ fn replayed_datagrams_are_harmless() {
     );
 
     let nodes = [(&a, founder.port), (&b, joiner.port)];
-    let before = nodes.map(|(node, _)| (node.pid(), rss_kib(node.pid()), drops(&node.status())));
+    let before =
+        nodes.map(|(node, _)| (node.pid(), anonymous_kib(node.pid()), drops(&node.status())));
     let steady = b.ping_on(founder.v4.into(), 100);
     for (node, port) in nodes {
         for target in node.underlay() {

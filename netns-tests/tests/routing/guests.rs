@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Guest, Internet, Lab, Machine, NatKind, OwnEtc, Plan, RESOLVER, Router, captured_udp,
-    hashed_transfer, rss_kib, stop_ping, wait_until,
+    DEADLINE, Guest, Internet, Lab, Machine, NatKind, OwnEtc, Plan, RESOLVER, Router,
+    anonymous_kib, captured_udp, hashed_transfer, stop_ping, wait_until,
 };
 use serde_json::Value;
 
@@ -276,7 +276,7 @@ fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
     let second = add(&host, &["tablet"]);
     let (phone, initiation) = Guest::up_with_initiation(&device, &configuration, joined.v4.into());
     let pid = host.pid();
-    let memory = rss_kib(host.pid());
+    let memory = anonymous_kib(host.pid());
 
     let flood = stranger.flood(
         SocketAddr::new(host.underlay()[0], up.port),
@@ -315,7 +315,7 @@ fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
     drop(flood);
 
     assert!(host.runs() && host.pid() == pid);
-    let grown = rss_kib(pid).saturating_sub(memory);
+    let grown = anonymous_kib(pid).saturating_sub(memory);
     assert!(
         grown < GROWTH_KIB,
         "memory must stay bounded, but grew by {grown} KiB"

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 
-use netns_tests::{DEADLINE, Lab, Machine, Process, Up, rss_kib, wait_until};
+use netns_tests::{DEADLINE, Lab, Machine, Process, Up, anonymous_kib, wait_until};
 
 use super::outgoing::OTHER_USER;
 
@@ -17,9 +17,9 @@ http {
     server { listen [::1]:8081; return 200 'hello $http_hopmesh_caller'; }
 }";
 /// The number of connections that one peer can keep open, and the memory that the node may need for
-/// them.
+/// them, without its code.
 const CONNECTIONS: usize = 1000;
-const MEMORY_KIB_MAX: u64 = 100_000_000 / 1024;
+const MEMORY_KIB_MAX: u64 = 60_000_000 / 1024;
 
 /// The founder `a` with a TUN device, and `u` in userspace.
 fn pair(lab: &Lab) -> (Machine, Up, Machine, Up) {
@@ -294,6 +294,6 @@ fn one_peer_keeps_a_thousand_connections_to_a_userspace_node() {
         server.write_all(&message).unwrap();
         client.read_exact(&mut message).unwrap();
     }
-    let used_kib = rss_kib(u.pid());
+    let used_kib = anonymous_kib(u.pid());
     assert!(used_kib <= MEMORY_KIB_MAX, "the node uses {used_kib} KiB");
 }
