@@ -176,6 +176,13 @@ impl SessionTable {
 /// Returns that path, unless the session replaces another one on it, and whether the peer was not
 /// connected before.
 pub(super) fn establish(peer: &mut Peer, remote: Remote, now: Instant) -> (Option<Remote>, bool) {
+    // A session can first be used in the answer to a measurement. That socket answers no probes, so
+    // the peer could never follow us to another address.
+    let remote = match remote.address() {
+        Some(address) if is_for_tests(remote) => peer.paths.primary().unwrap_or(address.into()),
+        Some(_) | None => remote,
+    };
+
     let was_connected = peer.is_connected() && peer.last_handshake.is_some();
     let is_rekey = was_connected && peer.paths.primary() == Some(remote);
     peer.connect_state = ConnectState::Established;

@@ -4,6 +4,7 @@ use super::lab::{Flight, Lab, packet};
 use crate::fastpath::{Outbound, SegmentBatches, outbound};
 use crate::limits::{IDLE_REKEY_AFTER, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY};
 use crate::{DropReason, Event, Port};
+use nat::{Remote, SocketId};
 use std::time::Duration;
 use wire::datagram::Datagram;
 use wire::offload::Offload;
@@ -45,6 +46,29 @@ fn lost_in(lab: &mut Lab, duration: Duration) -> usize {
     }
     lab.run(SECOND);
     2 * usize::from(rounds) - lab.received(a).len() - lab.received(b).len()
+}
+
+#[test]
+fn a_session_that_is_first_used_at_the_test_port_gets_no_path_from_there() {
+    // The responder still has a path from the previous session, or has lost it.
+    for absence in [SECOND, REJECT_AFTER] {
+        let mut lab = Lab::with(&["b"]);
+        lab.run(SECOND);
+        lab.machines[1].is_up = false;
+        lab.run(absence);
+        lab.lose = Box::new(|it| matches!(Datagram::parse(&it.bytes), Some(Datagram::Control(_))));
+        lab.restart(1);
+        lab.run(SECOND / 4);
+        let mut first = sealed(&lab, 1, 0, b"first");
+        first.from = Remote::Udp {
+            socket: SocketId::TEST,
+            address: first.from.address().unwrap(),
+        };
+
+        lab.arrive(&first);
+
+        assert_eq!(sealed(&lab, 0, 1, b"answer").to, lab.machines[1].remote);
+    }
 }
 
 #[test]
