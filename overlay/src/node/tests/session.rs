@@ -251,7 +251,7 @@ fn a_silent_peer_is_lost_within_seconds_and_found_again() {
 #[test]
 fn a_peer_that_moves_to_another_address_is_followed_within_a_second() {
     let mut lab = Lab::with(&["b"]);
-    let moved = nat::Remote::udp("198.51.100.7:9".parse().unwrap());
+    let moved = Remote::udp("198.51.100.7:9".parse().unwrap());
     lab.machines[1].remote = moved;
     lab.send(1, 0, b"from elsewhere");
     lab.run(SECOND);
@@ -265,7 +265,7 @@ fn a_copied_datagram_from_another_address_does_not_change_the_path() {
     let mut lab = Lab::with(&["b"]);
     let truth = lab.machines[1].remote;
     let copied = Flight {
-        from: nat::Remote::udp("198.51.100.7:9".parse().unwrap()),
+        from: Remote::udp("198.51.100.7:9".parse().unwrap()),
         ..sealed(&lab, 1, 0, b"copied")
     };
     lab.arrive(&copied);
@@ -355,7 +355,7 @@ fn shaped_packets_have_a_destination_just_after_a_change_of_the_path() {
         let position = peer.position;
         peer.shaping.paths = vec![peer.paths.primary().unwrap()];
         peer.paths
-            .handle_handshake(nat::Remote::udp("198.51.100.9:7000".parse().unwrap()), now);
+            .handle_handshake(Remote::udp("198.51.100.9:7000".parse().unwrap()), now);
         let tables = node.snapshot();
         let row = tables.peer(position).unwrap();
         assert!(row.destination(row.shaped_paths[0]).is_some());
