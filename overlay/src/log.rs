@@ -120,8 +120,8 @@ impl Log {
     }
 }
 
-/// For each decision, the next one of the same signer. What the signer can add after
-/// its end, void and personal decisions, never follows what it has decided as an admin.
+/// For each decision, the next one of the same signer. A former admin can still sign void and
+/// personal decisions, so these form a series of their own.
 fn successors<'a>(history: &[Decided<'a>]) -> Vec<Option<&'a Decision>> {
     let mut later = BTreeMap::new();
     let mut successors = vec![None; history.len()];

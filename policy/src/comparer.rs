@@ -1,4 +1,4 @@
-//! What each version of the policy has changed.
+//! Finds the files that a version of the policy has changed.
 //!
 //! A former admin can sign many void versions, with large files and any parents. So the work for
 //! them has a budget.
