@@ -116,6 +116,7 @@ pub const KEYS: &[Key] = &[
         "rekey_after_s",
         "a number of seconds from 2 to 120",
     ),
+    key("session", "require_post_quantum", "true or false"),
     key(
         "log",
         "level",

@@ -145,7 +145,8 @@ fn an_unknown_key_is_named_with_its_line_and_the_nearest_known_one() {
     let sentence = refusal("[session]\nfrequency = 3\n");
     assert_eq!(
         sentence,
-        "line 2: unknown key `frequency` in [session]. Keys of [session]: `rekey_after_s`"
+        "line 2: unknown key `frequency` in [session]. Keys of [session]: `rekey_after_s`, \
+         `require_post_quantum`"
     );
     let sentence = refusal("[node]\nport = 3\n");
     assert_eq!(

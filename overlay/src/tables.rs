@@ -119,9 +119,9 @@ impl PeerShared {
 /// The session and path of one peer.
 #[derive(Debug, Clone)]
 pub struct PeerRow {
-    /// The session that encrypts, if there is one.
+    /// The session that encrypts packets, if there is one.
     pub session: Option<Arc<Session>>,
-    /// The primary path, if any.
+    /// The primary path, while there is a session of any kind.
     pub remote: Option<Remote>,
     /// The path for packets, and the others that either side may have chosen.
     pub(crate) way: Option<Way>,
@@ -403,14 +403,12 @@ impl Tables {
         self.peers
             .iter()
             .flatten()
-            .any(|row| row.session.is_some() && row.remote == Some(remote))
+            .any(|row| row.remote == Some(remote))
     }
 
     /// The remote of a peer that is reached without a hop.
     pub(crate) fn direct_remote(&self, position: usize) -> Option<Remote> {
-        let row = self.peer(position)?;
-        row.session.as_ref()?;
-        row.remote.filter(Remote::is_direct)
+        self.peer(position)?.remote.filter(Remote::is_direct)
     }
 
     pub(crate) fn session(&self, index: u32) -> Option<&Arc<Session>> {

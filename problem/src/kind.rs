@@ -125,6 +125,10 @@ pub enum Problem {
     // Connections.
     /// No peer answers.
     NoPeerAnswers,
+    /// The ML-KEM exchange with these machines fails, so they get no packets.
+    PostQuantumBlocked { machines: Vec<String> },
+    /// These machines are too old for ML-KEM, which this machine requires.
+    PostQuantumUnsupported { machines: Vec<String> },
     /// The DHT does not answer, and no peer is connected.
     DhtSilentWhileAlone,
     /// This machine is cut off, and cannot open a stream over TCP either.

@@ -221,6 +221,20 @@ impl Problem {
             } => no_common_revision(machines, *theirs, *ours),
 
             // Connections.
+            Self::PostQuantumBlocked { machines } => error(format!(
+                "No packets are sent to {}, because the post-quantum key exchange (ML-KEM) fails \
+                 although other messages arrive.",
+                listed(machines)
+            ))
+            .remedy(
+                "Something on the path drops UDP datagrams of 1,100 to 1,250 bytes, by mistake \
+                 or to weaken the encryption. Check the firewalls, or use another network.",
+            ),
+            Self::PostQuantumUnsupported { machines } => error(format!(
+                "No packets are sent to {}, whose version has no post-quantum key exchange.",
+                listed(machines)
+            ))
+            .remedy("Upgrade Hopmesh there, or set `session.require_post_quantum = false`."),
             Self::NoPeerAnswers => error("No peer answers.").remedy(
                 "Check that this machine's network allows outgoing UDP; `hopmesh netcheck` \
                  and `hopmesh why NODE` show details.",

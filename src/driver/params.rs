@@ -53,6 +53,8 @@ pub(super) fn make_node(
     node.broadcast_mut()
         .handle_broadcast_consent(allows_broadcast(settings, network));
 
+    node.peering_mut()
+        .require_post_quantum(settings.session.require_post_quantum);
     node.peering_mut().handle_invite_urls(loaded.invite_urls);
     node.naming_mut().handle_offers(loaded.offers, clock::now());
 
@@ -79,6 +81,8 @@ pub(super) fn apply(node: &mut Node, settings: &config::Settings) {
         exit_params(settings),
         clock::now(),
     );
+    node.peering_mut()
+        .require_post_quantum(settings.session.require_post_quantum);
     node.peering_mut()
         .handle_endpoints(own_endpoints(settings), clock::now());
 }

@@ -13,6 +13,11 @@ const ON_A_TERMINAL: [&str; 3] = [
     "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) >> 8)",
 ];
 
+/// Drops the control messages that are as long as a key or a ciphertext of ML-KEM. One of the two
+/// must arrive at each machine.
+const STRIP_POST_QUANTUM: &str = "table inet strip { chain input { \
+    type filter hook input priority 0; udp length 1100-1250 @th,64,8 0xa5 drop; }; }";
+
 /// Keeps the given number of idle connections to a socket open until it is stopped.
 const HOLD: &str = r#"
 for (1..$ARGV[1]) {
@@ -83,6 +88,32 @@ fn idle_connections_of_a_user_do_not_block_root() {
         .is_some();
     assert!(is_held, "{}", holder.stderr());
     assert_eq!(a.status()["node"]["id"], up.id);
+}
+
+#[test]
+fn a_firewall_that_drops_the_post_quantum_exchange_gets_no_packets() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    let _ = a.run(&["nft", STRIP_POST_QUANTUM]).ok();
+    b.configure("[session]\nrequire_post_quantum = true\n");
+    let founder = a.up();
+    b.join(&a.invite(&[]));
+
+    let pings = b.ping_on(founder.v4.into(), 200);
+    wait_until("both ends report the exchange", 2 * DEADLINE, || {
+        let reports = |machine: &Machine| {
+            let problems = machine.status()["problems"].to_string();
+            problems.contains("post-quantum key exchange (ML-KEM) fails")
+        };
+        (reports(&a) && reports(&b)).then_some(())
+    });
+    assert_eq!(peer(&b.status(), "a")["tx_bytes"], 0);
+    drop(pings);
+
+    let _ = a.run(&["nft", "delete table inet strip"]).ok();
+    b.await_ping(founder.v4.into(), DEADLINE);
+    assert_eq!(peer(&b.status(), "a")["post_quantum"], true);
 }
 
 #[test]

@@ -65,10 +65,7 @@ impl Peering {
     ) -> Tables {
         let own = membership.members().credential();
         let peers = transport.peer_rows(&self.vwires);
-        let connected = peers
-            .iter()
-            .flatten()
-            .filter(|row| row.session.is_some() && row.remote.is_some());
+        let connected = peers.iter().flatten().filter(|row| row.remote.is_some());
         self.mtu
             .handle_longest(connected.map(|row| row.mtu.length).max());
 

@@ -13,14 +13,48 @@
 //! Only one side starts exchanges, so there is never more than one. A handshake also works without
 //! the secret: the responder uses it only if it knows the one that the initiation names, and the
 //! initiator recognizes from the response which secret was used. So no session is lost through a
-//! restart, packet loss or simultaneous handshakes.
+//! restart, packet loss or simultaneous handshakes. But packets wait for a session with the secret:
+//! see [`may_carry_packets`].
 
 use super::{Context, Transport};
 use crate::drops::DropReason;
-use crate::peer::{ConnectState, Peer};
+use crate::limits::KEM_RESTART;
+use crate::peer::{ConnectState, Peer, TimedSession};
 use std::time::{Duration, Instant};
-use wire::NodeId;
 use wire::control::Message;
+use wire::{NodeId, Revision};
+
+/// Whether we may send packets in the current session with a peer. Unless a secret `is_required`,
+/// the first seconds need none, and neither does a peer that is too old for ML-KEM.
+pub(super) fn may_carry_packets(peer: &Peer, is_required: bool) -> bool {
+    let is_excused = !is_capable(peer) || peer.secrecy.grace_end().is_some();
+    peer.is_post_quantum()
+        .is_some_and(|has_secret| has_secret || (is_excused && !is_required))
+}
+
+/// Whether the revision of the current session has ML-KEM.
+fn is_capable(peer: &Peer) -> bool {
+    peer.revision() >= Some(Revision::THIRD)
+}
+
+/// Notes that a new session encrypts.
+pub(super) fn handle_session(peer: &mut Peer, now: Instant) {
+    peer.secrecy.renew();
+    if is_capable(peer) {
+        let is_post_quantum = peer.is_post_quantum() == Some(true);
+        peer.secrecy.note_session(is_post_quantum, now);
+    }
+}
+
+/// Notes that a packet waits for a secret. Only the peer may be able to start the exchange, and it
+/// does so in every new session.
+pub(super) fn handle_waiting_packet(peer: &mut Peer, now: Instant) {
+    peer.mark_used(now);
+    let is_old = |held: &TimedSession| now >= held.created_at + KEM_RESTART;
+    if is_capable(peer) && peer.sessions.current().is_some_and(is_old) {
+        peer.retry_now(now);
+    }
+}
 
 /// Sends our encapsulation key to a peer if it is due.
 pub(super) fn exchange_if_due(

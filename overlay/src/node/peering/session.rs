@@ -125,7 +125,7 @@ impl SessionTable {
             peer.start_handshake(now);
         }
 
-        if !expired.is_empty() {
+        if peer.secrecy.end_grace(now) || !expired.is_empty() {
             transport.push(PeeringOutput::TablesChanged);
         }
         for held in expired {
@@ -186,7 +186,7 @@ pub(super) fn establish(peer: &mut Peer, remote: Remote, now: Instant) -> (Optio
     let was_connected = peer.is_connected() && peer.last_handshake.is_some();
     let is_rekey = was_connected && peer.paths.primary() == Some(remote);
     peer.connect_state = ConnectState::Established;
-    peer.secrecy.renew();
+    secrecy::handle_session(peer, now);
     // One of the two ends has asked for the session, so keep it for a while.
     peer.keep_reason.note(UNUSED_SESSION_LIFE, now);
     peer.last_handshake = Some(now);

@@ -1,6 +1,6 @@
 //! Packets that wait for a session.
 
-use super::{PeeringOutput, Transport};
+use super::{PeeringOutput, Transport, secrecy};
 use crate::drops::DropReason;
 use crate::limits::STAGED_PACKETS_TOTAL_MAX;
 use crate::node::Output;
@@ -39,10 +39,15 @@ impl Staging {
             return transport.push(PeeringOutput::Retry { node, packet });
         }
 
+        let awaits_secret = transport.awaits_secret(peer);
         let Some(peer) = transport.peers.get_mut(&node) else {
             return;
         };
-        peer.need_session(now);
+        if awaits_secret {
+            secrecy::handle_waiting_packet(peer, now);
+        } else {
+            peer.need_session(now);
+        }
 
         let full = self.count >= STAGED_PACKETS_TOTAL_MAX;
         let refused = if full {
@@ -63,6 +68,11 @@ impl Staging {
     /// Releases the packets that waited for a session. The workers get the new tables first.
     pub(super) fn release(&mut self, node: NodeId, transport: &mut Transport) {
         transport.push(PeeringOutput::PublishTables);
+        let awaits_secret = |peer: &Peer| transport.awaits_secret(peer);
+        if transport.peers.get(&node).is_some_and(awaits_secret) {
+            return;
+        }
+
         let Some(peer) = transport.peers.get_mut(&node) else {
             return;
         };

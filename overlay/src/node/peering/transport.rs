@@ -3,8 +3,8 @@
 //! This is the only state that all components of peering share: sending needs the session and path
 //! of a peer, the first hop of a circuit, and the queue of outputs.
 
-use super::PeeringOutput;
 use super::circuit::table::CircuitTable;
+use super::{PeeringOutput, secrecy};
 use crate::drops::DropReason;
 use crate::fastpath::Destination;
 use crate::node::Output;
@@ -28,6 +28,8 @@ pub(crate) struct Transport {
     pub(in crate::node) peers: Peers,
     /// All circuits. Only the module `circuit` can add or remove them.
     pub(in crate::node) circuits: CircuitTable,
+    /// Whether packets always need a session with an ML-KEM secret.
+    pub(in crate::node) requires_post_quantum: bool,
     sent: TrafficStats,
     outputs: VecDeque<PeeringOutput>,
 }
@@ -146,9 +148,15 @@ impl Transport {
         Some((self.peers.direct_remote(&hop)?, forward))
     }
 
-    /// Whether there is a session with a peer, and a path whose first hop we reach.
+    /// Whether a peer is connected, but its packets wait for a session with an ML-KEM secret.
+    pub(crate) fn awaits_secret(&self, peer: &Peer) -> bool {
+        peer.is_connected() && !secrecy::may_carry_packets(peer, self.requires_post_quantum)
+    }
+
+    /// Whether there is a session for packets to a peer, and a path whose first hop we reach.
     pub(crate) fn can_send(&self, peer: &Peer) -> bool {
         peer.is_connected()
+            && !self.awaits_secret(peer)
             && peer
                 .primary_circuit()
                 .is_none_or(|label| self.first_hop(label).is_some())
@@ -179,9 +187,13 @@ impl Transport {
             let diverted = peer.paths.diversion().and(peer.paths.primary());
             // Just after a change of the path, packets are still shaped over the former one.
             let others = peer.shaping.alternatives.iter().chain(&peer.shaping.paths);
+            let session = peer.sessions.current();
+            let may_carry_packets = secrecy::may_carry_packets(peer, self.requires_post_quantum);
             Some(PeerRow {
-                session: peer.sessions.current().map(|held| held.session.clone()),
-                remote: peer.paths.primary(),
+                session: session
+                    .filter(|_| may_carry_packets)
+                    .map(|held| held.session.clone()),
+                remote: session.and(peer.paths.primary()),
                 way: peer
                     .paths
                     .data_path()

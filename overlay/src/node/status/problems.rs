@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::credential::CLOCK_SKEW_S;
 use wire::handshake::HandshakeRefusal;
-use wire::{NodeId, Revisions};
+use wire::{NodeId, Revision, Revisions};
 
 impl StatusQueries<'_> {
     /// All problems. `peers` must be from the same view.
@@ -29,6 +29,7 @@ impl StatusQueries<'_> {
         problems.extend(node.access.problems());
         problems.extend(node.naming.exit_problem(node.naming_context()));
         problems.extend(silence(peers));
+        problems.extend(self.missing_secrets(now));
         problems.extend(node.naming.fault_problems(node.naming_context()));
 
         // Decisions that do not hold.
@@ -66,6 +67,32 @@ impl StatusQueries<'_> {
             .any(|ahead_s| !is_apart(ahead_s));
         (early_s > CLOCK_SKEW_S && !is_confirmed)
             .then_some(Problem::ClockBeforeCredentials { early_s })
+    }
+
+    /// Connected peers that get no packets, because their sessions are not post-quantum.
+    fn missing_secrets(self, now: Instant) -> Vec<Problem> {
+        let mut blocked = vec![];
+        let mut too_old = vec![];
+        let transport = &self.node.transport;
+        for peer in transport.peers.connected() {
+            if !transport.awaits_secret(peer) {
+                continue;
+            }
+            if peer.revision() < Some(Revision::THIRD) {
+                too_old.push(self.name(peer));
+            } else if peer.secrecy.is_overdue(now) {
+                blocked.push(self.name(peer));
+            }
+        }
+
+        let mut problems = vec![];
+        if !blocked.is_empty() {
+            problems.push(Problem::PostQuantumBlocked { machines: blocked });
+        }
+        if !too_old.is_empty() {
+            problems.push(Problem::PostQuantumUnsupported { machines: too_old });
+        }
+        problems
     }
 
     /// Machines that run with the same keys at the same time.

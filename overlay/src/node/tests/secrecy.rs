@@ -4,7 +4,8 @@
 use super::lab::{Flight, Lab};
 use super::revision::range;
 use crate::DropReason;
-use crate::limits::{KEM_ATTEMPTS_MAX, REKEY_AFTER};
+use crate::limits::{KEM_ATTEMPTS_MAX, KEM_GRACE, REKEY_AFTER};
+use problem::Problem;
 use std::time::Duration;
 use wire::datagram::Datagram;
 
@@ -30,6 +31,35 @@ fn lost_in(lab: &mut Lab, time: Duration) -> usize {
     }
     lab.run(SECOND / 10);
     2 * rounds as usize - lab.received(0).len() - lab.received(1).len()
+}
+
+/// Whether a datagram is the answer to an encapsulation key. No other message has that length.
+fn is_ciphertext(flight: &Flight) -> bool {
+    (1120..1150).contains(&flight.bytes.len())
+}
+
+/// Two machines that have just started, with an attacker between them that drops the exchange.
+fn blocked() -> Lab {
+    let mut lab = Lab::with(&["b"]);
+    lab.lose = Box::new(is_ciphertext);
+    lab.restart(0);
+    lab.restart(1);
+    lab
+}
+
+/// The number of datagrams with packets that the machines have sent.
+fn data_on_the_wire(lab: &Lab) -> usize {
+    let is_data = |flight: &&Flight| {
+        matches!(
+            Datagram::parse(&flight.bytes),
+            Some(Datagram::Data(_) | Datagram::ChecksumOffloaded(_) | Datagram::Shaped(_))
+        )
+    };
+    lab.sent.iter().filter(is_data).count()
+}
+
+fn require(lab: &mut Lab, at: usize) {
+    lab.command(at, |node, _| node.peering_mut().require_post_quantum(true));
 }
 
 fn initiations(lab: &Lab) -> usize {
@@ -89,28 +119,94 @@ fn the_key_exchange_survives_message_loss() {
 }
 
 #[test]
-fn a_blocked_key_exchange_keeps_the_session_and_has_bounded_retries() {
+fn a_blocked_key_exchange_stops_packets_after_the_grace_and_is_reported() {
+    let mut lab = blocked();
+    lab.run(SECOND);
+    assert_eq!(lost_in(&mut lab, SECOND), 0, "the first packets must pass");
+    assert_eq!(lab.view(0).problems, []);
+
+    lab.run(KEM_GRACE);
+    lab.sent.clear();
+    lost_in(&mut lab, 20 * SECOND);
+    assert_eq!(data_on_the_wire(&lab), 0);
+    assert!(initiations(&lab) <= 22, "{} initiations", initiations(&lab));
+    for (at, peer) in [(0, "b"), (1, "a")] {
+        let machines = vec![peer.to_owned()];
+        let problem = Problem::PostQuantumBlocked { machines };
+        assert_eq!(lab.view(at).problems, [problem]);
+    }
+
+    lab.lose = Box::new(|_| false);
+    lost_in(&mut lab, 3 * SECOND);
+    assert_eq!(lost_in(&mut lab, SECOND), 0);
+    assert!(is_secret(&lab, 0, 1));
+    assert_eq!(lab.view(0).problems, []);
+}
+
+#[test]
+fn a_blocked_key_exchange_has_bounded_retries_and_a_packet_of_either_side_restarts_it() {
+    for (sender, receiver) in [(0, 1), (1, 0)] {
+        let mut lab = blocked();
+        lab.run(SECOND);
+        lab.sent.clear();
+        lab.run(5 * REKEY_AFTER);
+        let is_key = |flight: &&Flight| flight.bytes.len() == 1222;
+        let keys = lab.sent.iter().filter(is_key).count();
+        assert!(
+            (4..=KEM_ATTEMPTS_MAX as usize).contains(&keys),
+            "{keys} keys"
+        );
+
+        lab.lose = Box::new(|_| false);
+        lab.send(sender, receiver, b"x");
+        lab.run(SECOND);
+        assert_eq!(lab.received(receiver).len(), 1);
+        assert!(is_secret(&lab, 0, 1));
+    }
+}
+
+#[test]
+fn a_peer_that_has_lost_its_secret_gets_no_second_grace() {
     let mut lab = Lab::with(&["b"]);
-    // Ciphertexts are the only control messages of that length.
-    lab.lose = Box::new(|flight| (1120..1150).contains(&flight.bytes.len()));
+    assert_eq!(lost_in(&mut lab, SECOND), 0);
+    lab.lose = Box::new(is_ciphertext);
     lab.restart(1);
     lab.run(SECOND);
     lab.sent.clear();
-    assert_eq!(lost_in(&mut lab, 3 * REKEY_AFTER), 0);
-    assert!(lab.connected(0, 1) && !is_secret(&lab, 0, 1));
-    assert!(initiations(&lab) <= 4, "{} initiations", initiations(&lab));
-    let asks = lab
-        .sent
-        .iter()
-        .filter(|flight| flight.bytes.len() == 1222)
-        .count();
-    assert!(
-        (8..=4 * KEM_ATTEMPTS_MAX as usize).contains(&asks),
-        "{asks} keys"
-    );
+    lab.send(0, 1, b"x");
+    lab.run(SECOND);
+    assert!(lab.connected(0, 1));
+    assert_eq!(data_on_the_wire(&lab), 0);
+}
+
+#[test]
+fn with_the_setting_even_the_first_packet_waits_for_the_secret() {
+    let mut lab = blocked();
+    require(&mut lab, 0);
+    lab.sent.clear();
+    lab.send(0, 1, b"x");
+    lab.run(SECOND / 2);
+    assert!(lab.connected(0, 1));
+    assert_eq!(data_on_the_wire(&lab), 0);
+
     lab.lose = Box::new(|_| false);
-    assert_eq!(lost_in(&mut lab, REKEY_AFTER + 20 * SECOND), 0);
-    assert!(is_secret(&lab, 0, 1));
+    lab.run(2 * SECOND);
+    assert_eq!(lab.received(1).len(), 1);
+}
+
+#[test]
+fn with_the_setting_an_older_revision_gets_no_packets() {
+    let mut lab = Lab::with_one_old(&["b"], 1);
+    lab.machines[1].revisions = range(1, 2);
+    lab.restart(1);
+    lab.run(SECOND);
+    require(&mut lab, 0);
+    lab.send(0, 1, b"x");
+    lab.run(SECOND);
+    assert!(lab.received(1).is_empty());
+    let machines = vec!["b".to_owned()];
+    let problem = Problem::PostQuantumUnsupported { machines };
+    assert!(lab.view(0).problems.contains(&problem));
 }
 
 #[test]
