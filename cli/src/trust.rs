@@ -24,18 +24,29 @@ const PRIVATE_DOMAINS: [&str; 7] = [
     "corp",
 ];
 
+/// The price of the system's store. OpenSSL's issue 30346 has the reason.
+const SYSTEM_WARNING: &str = "Warning: the system's store has the CA. OpenSSL does not limit it to \
+    this network, so the network's admins can impersonate any site on the internet to curl, Python \
+    and Node.js.";
+
 /// Make browsers trust the network's HTTPS certificates
 #[derive(Debug, Args)]
 #[command(after_help = format!("Example:\n  \
     hopmesh trust\n  \
+    hopmesh trust --system\n  \
     hopmesh trust --remove\n  \
     hopmesh trust --export home.crt\n\n\
-    Run it {WITH_PRIVILEGES}. It installs the network's certificate authority (CA) in the \
-    system's store, and in those of Chromium and Firefox of the user who runs {}. If Firefox has \
-    a primary password, you are asked for it. The CA can certify only the names of this network.", if cfg!(windows) { "it" } else { "sudo" }))]
+    Run it {WITH_PRIVILEGES}. It installs the network's certificate authority (CA) in Chromium \
+    and Firefox, for the user who runs {}. They accept it only for the names of this network. \
+    If Firefox has a primary password, you are asked for it. On Windows and macOS, browsers need \
+    --system.", if cfg!(windows) { "it" } else { "sudo" }))]
 pub(super) struct Trust {
+    /// Also use the system's store. The network's admins can then impersonate any site on the
+    /// internet to curl, Python, Node.js and other users of OpenSSL
+    #[arg(long, conflicts_with = "export")]
+    system: bool,
     /// Remove the CA again; this also works after `hopmesh leave`
-    #[arg(long, conflicts_with_all = ["export", "public_zone"])]
+    #[arg(long, conflicts_with_all = ["export", "public_zone", "system"])]
     remove: bool,
     /// Write the CA to a file for a phone or another device, and change nothing else
     #[arg(long, value_name = "FILE")]
@@ -69,13 +80,30 @@ impl Trust {
             return export(&authority, file, context);
         }
 
-        let changes = trust::install(context.network(), &authority.certificate);
+        let network = context.network();
+        let changes = trust::install(network, &authority.certificate, self.system);
         let undo = context.command_line("trust --remove");
-        let summary = format!(
-            "Names below {zone} are now trusted. Restart your browsers. To undo this: `{undo}`"
-        );
-        report(&changes, "Added to", summary, context)
+        let mut summary = vec![format!(
+            "Browsers now trust the names below {zone}; restart them. To undo this: `{undo}`"
+        )];
+
+        if trust::is_in_system_store(network) {
+            summary.push(SYSTEM_WARNING.to_owned());
+        } else if changes.iter().all(|change| change.is_removal) {
+            summary = vec![
+                "This user has no browser.".to_owned(),
+                other_programs(context),
+            ];
+        } else {
+            summary.push(other_programs(context));
+        }
+        report(&changes, summary, context)
     }
+}
+
+fn other_programs(context: &Context<'_>) -> String {
+    let export = context.command_line("trust --export FILE");
+    format!("For other programs, run `{export}`, and pass the file as in `curl --cacert FILE`.")
 }
 
 fn is_private(zone: &str) -> bool {
@@ -110,8 +138,8 @@ fn export(
             authority.zone
         ),
         &format!("  {}", authority.fingerprint),
-        "Import it in a browser, or pass it to `curl --cacert`. On a phone, compare the \
-         fingerprint.",
+        "Import it in a browser, or pass it to `curl --cacert` for the names of this network only.",
+        "On a phone, compare the fingerprint.",
         "Android: in Settings, search for \"CA certificate\", and select the file.",
         "iOS: open the file, and install the profile in Settings. Then enable it under",
         "  General, About, Certificate Trust Settings.",
@@ -133,25 +161,25 @@ fn remove(context: &mut Context<'_>) -> Result<(), Failure> {
              removes it."
         );
     }
-    report(&changes, "Removed from", summary, context)
+    report(&changes, vec![summary], context)
 }
 
 /// Prints a line for each store. Fails if one of them could not be changed.
 fn report(
     changes: &[Change],
-    verb: &str,
-    summary: String,
+    summary: Vec<String>,
     context: &mut Context<'_>,
 ) -> Result<(), Failure> {
     let is_complete = changes.iter().all(|change| change.error.is_none());
 
-    let line = |Change { store, error }: &Change| match error {
-        None => format!("{verb} {store}"),
-        Some(error) => format!("Cannot change {store}: {error}"),
+    let line = |it: &Change| match &it.error {
+        None if it.is_removal => format!("Removed from {}", it.store),
+        None => format!("Added to {}", it.store),
+        Some(error) => format!("Cannot change {}: {error}", it.store),
     };
     let stores: Vec<_> = changes
         .iter()
-        .map(|it| json!({ "store": it.store, "error": it.error }))
+        .map(|it| json!({ "store": it.store, "is_removal": it.is_removal, "error": it.error }))
         .collect();
 
     let as_root = context.is_users_own().then(|| {
@@ -161,11 +189,14 @@ fn report(
             context.command_line("trust --export FILE")
         )
     });
-    let lines = changes
-        .iter()
-        .map(line)
-        .chain(if is_complete { Some(summary) } else { as_root });
-    context.print(&json!({ "ok": is_complete, "stores": stores }), lines)?;
+    let lines = changes.iter().map(line).chain(if is_complete {
+        summary
+    } else {
+        Vec::from_iter(as_root)
+    });
+    let warning = trust::is_in_system_store(context.network()).then_some(SYSTEM_WARNING);
+    let reply = json!({ "ok": is_complete, "stores": stores, "warning": warning });
+    context.print(&reply, lines)?;
 
     if is_complete {
         Ok(())

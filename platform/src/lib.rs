@@ -75,6 +75,7 @@ pub mod service;
 pub mod signal;
 pub mod stream;
 pub mod subprocess;
+pub mod trust;
 pub mod tun;
 pub mod udp;
 pub mod underlay;
@@ -127,8 +128,8 @@ pub use system::accounts;
 // Notifications for the service manager, and descriptors that other processes pass.
 pub use extras::{descriptor_store, descriptors, notify};
 
-// The certificate authorities that the machine trusts, and the diagnosis of the machine.
-pub use extras::{doctor, inspect, trust};
+// The diagnosis of the machine.
+pub use extras::{doctor, inspect};
 
 // The system's name servers, and the helper that changes its resolver.
 pub use system::resolver;

@@ -29,8 +29,29 @@ pub struct Trouble {
 pub struct Change {
     /// The file or folder, for people.
     pub store: String,
+    /// Whether the CA is taken from the store, instead of added to it.
+    pub is_removal: bool,
     /// Why the store is unchanged, with the solution.
     pub error: Option<String>,
+}
+
+impl Change {
+    /// The result of adding the CA to a store.
+    pub(crate) fn new(store: impl std::fmt::Display, outcome: Result<(), String>) -> Self {
+        Self {
+            store: store.to_string(),
+            is_removal: false,
+            error: outcome.err(),
+        }
+    }
+
+    /// The result of removing it.
+    pub(crate) fn removal(store: impl std::fmt::Display, outcome: Result<(), String>) -> Self {
+        Self {
+            is_removal: true,
+            ..Self::new(store, outcome)
+        }
+    }
 }
 
 impl Outcome {

@@ -264,8 +264,12 @@ pub enum Problem {
         days: u32,
         cause: CertificateError,
     },
-    /// This admin's intermediate certificate ends within a year.
+    /// More than half of this admin's intermediate certificate has passed.
     IntermediateExpiresSoon { days: u32 },
+    /// An earlier version has put the network's CA into the system's store, without a true warning.
+    CaInSystemStore,
+    /// This machine trusts a CA that the network no longer uses.
+    CaReplaced,
     /// The DNS server could not start.
     DnsServerFailed { reason: String },
     /// The DNS server cannot listen at one of its addresses.

@@ -192,7 +192,10 @@ impl Problem {
                 warning(format!(
                     "HTTPS certificates need the root key {when}, and no machine has it."
                 ))
-                .remedy("Run `hopmesh recovery renew` on an admin's machine, and enter the key.")
+                .remedy(
+                    "Run `hopmesh recovery renew` on an admin's machine, and enter the key. \
+                     `hopmesh ca extend DAYS` lets admins work without it for longer.",
+                )
             }
 
             // Clocks and versions.
@@ -514,6 +517,18 @@ impl Problem {
                  intermediate."
             ))
             .remedy("Start the machine with the root key, or run `hopmesh recovery renew`."),
+            Self::CaInSystemStore => warning(
+                "The system's store contains this network's CA, so the network's admins can \
+                 impersonate any site on the internet to curl, Python and Node.js.",
+            )
+            .remedy(
+                "Run `hopmesh trust`, which leaves the CA only in browsers. To keep it, run \
+                 `hopmesh trust --system`.",
+            ),
+            Self::CaReplaced => {
+                warning("This machine still trusts a CA that the network has replaced.")
+                    .remedy("Run `hopmesh trust` again.")
+            }
             Self::DnsServerFailed { reason } => {
                 error(format!("The DNS server is not running: {reason}."))
                     .remedy("Correct `[dns]` in the configuration, and run `hopmesh reload`.")

@@ -5,7 +5,7 @@ use super::{FirewallView, GuestState, Report, vwire_devices};
 use crate::dial::Dialer;
 use crate::net::Network;
 use overlay::View;
-use platform::clock;
+use platform::{clock, trust};
 use problem::Problem;
 use std::sync::Arc;
 
@@ -70,10 +70,23 @@ impl Driver {
         problems.extend(self.reach.uplink_problems());
         problems.extend(self.host.problems());
         problems.extend(self.node.certificates().certificate_problems(clock::now()));
+        problems.extend(self.trust_problem(view));
 
         // Only the first few are shown, and many services may fail at once.
         problems.extend(self.services.problems());
         problems
+    }
+
+    /// Checks the CA that `hopmesh trust` has installed on this machine.
+    fn trust_problem(&self, view: &View) -> Option<Problem> {
+        let network = view.network_name.as_str();
+        if trust::is_in_system_store(network) && !trust::has_consent(network) {
+            return Some(Problem::CaInSystemStore);
+        }
+
+        let installed = trust::installed_authority(network)?;
+        let current = self.node.certificates().authority(clock::now()).ok()?;
+        (installed != current).then_some(Problem::CaReplaced)
     }
 
     /// The first uplink that cannot be combined, if there is one.

@@ -212,7 +212,7 @@ fn the_ca_is_trusted_only_for_servers() {
     windows.json(ADMINISTRATOR, &["up"]);
     let roots = || windows.registry(r"HKLM\SOFTWARE\Microsoft\SystemCertificates\Root");
     for _ in 0..2 {
-        windows.json(ADMINISTRATOR, &["trust"]);
+        windows.json(ADMINISTRATOR, &["trust", "--system"]);
         assert_eq!(roots().matches(ONLY_SERVERS).count(), 1);
     }
     assert_eq!(

@@ -7,4 +7,4 @@ pub mod doctor;
 pub mod inspect;
 pub mod notify;
 pub(crate) mod service;
-pub mod trust;
+pub(crate) mod stores;

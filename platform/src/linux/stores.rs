@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-pub use crate::outcome::Change;
+use crate::outcome::Change;
 use crate::{durable, process, subprocess};
 
 /// Maximum running time of a tool. Rebuilding Debian's store takes several seconds on a small
@@ -63,52 +63,49 @@ const SYSTEM_STORES: [SystemStore; 4] = [
     },
 ];
 
-impl Change {
-    fn new(store: &Path, outcome: Result<(), String>) -> Self {
-        Self {
-            store: store.display().to_string(),
-            error: outcome.err(),
-        }
+/// Adds a CA to the browsers' stores. Adds it to the system's store if `in_system`, and otherwise
+/// removes it from there.
+pub(crate) fn install(network: &str, pem: &str, in_system: bool) -> Vec<Change> {
+    if !in_system {
+        let mut changes = remove_from_system(network);
+        changes.extend(nss::install(network, pem, false));
+        return changes;
     }
-}
 
-/// Trusts a network's CA for servers, in place of an earlier one. `network` must be a DNS label.
-///
-/// Under sudo, this changes the browsers of the user who ran sudo.
-#[must_use]
-pub fn install(network: &str, pem: &str) -> Vec<Change> {
     // Installers of other programs create the folders of other distributions.
     let exists =
         |store: &&SystemStore| Path::new(store.folder).is_dir() && is_installed(store.add[0]);
     let store = SYSTEM_STORES.iter().find(exists);
     let system = match store {
-        Some(store) => Change::new(&store.file(network), store.install(network, pem)),
-        None => Change {
-            store: "the system's store".to_owned(),
-            error: Some("none was found: install the package ca-certificates".to_owned()),
-        },
+        Some(store) => Change::new(store.file(network).display(), store.install(network, pem)),
+        None => {
+            let error = "none was found: install the package ca-certificates".to_owned();
+            Change::new("the system's store", Err(error))
+        }
     };
-    let browsers = nss::install(
-        network,
-        pem,
-        store.is_some_and(|store| store.serves_browsers),
-    );
+
+    let serves_browsers = store.is_some_and(|store| store.serves_browsers);
+    let browsers = nss::install(network, pem, serves_browsers);
     std::iter::once(system).chain(browsers).collect()
 }
 
 /// Undoes [`install`]. The result lists only the stores that had the CA.
-#[must_use]
-pub fn remove(network: &str) -> Vec<Change> {
-    let stores = SYSTEM_STORES
+pub(crate) fn remove(network: &str) -> Vec<Change> {
+    let mut changes = remove_from_system(network);
+    changes.extend(nss::remove(network));
+    changes
+}
+
+fn remove_from_system(network: &str) -> Vec<Change> {
+    SYSTEM_STORES
         .iter()
-        .filter(|store| store.file(network).exists());
-    let system = stores.map(|store| Change::new(&store.file(network), store.remove(network)));
-    system.chain(nss::remove(network)).collect()
+        .filter(|store| store.file(network).exists())
+        .map(|store| Change::removal(store.file(network).display(), store.remove(network)))
+        .collect()
 }
 
 /// The networks whose CAs are in the system's store.
-#[must_use]
-pub fn installed() -> Vec<String> {
+pub(crate) fn in_system_store() -> Vec<String> {
     let files = SYSTEM_STORES
         .iter()
         .flat_map(|store| fs::read_dir(store.folder))

@@ -67,7 +67,10 @@ pub(super) fn install(network: &str, pem: &str, browsers_read_system: bool) -> V
         .collect();
 
     for database in user.databases() {
-        changes.push(Change::new(&database, user.add(&database, network, pem)));
+        changes.push(Change::new(
+            database.display(),
+            user.add(&database, network, pem),
+        ));
     }
     changes
 }
@@ -86,9 +89,12 @@ pub(super) fn remove(network: &str) -> Vec<Change> {
         .filter(|database| mentions(database, network))
     {
         if !has_tool {
-            changes.push(Change::new(&database, Err(NO_TOOL.to_owned())));
+            changes.push(Change::removal(database.display(), Err(NO_TOOL.to_owned())));
         } else if user.contains(&database, network) {
-            changes.push(Change::new(&database, user.delete(&database, network)));
+            changes.push(Change::removal(
+                database.display(),
+                user.delete(&database, network),
+            ));
         }
     }
     user.remove_created();
@@ -97,10 +103,7 @@ pub(super) fn remove(network: &str) -> Vec<Change> {
 
 /// An error that concerns no particular database.
 fn failure(error: impl Into<String>) -> Change {
-    Change {
-        store: "the browsers' stores".to_owned(),
-        error: Some(error.into()),
-    }
+    Change::new("the browsers' stores", Err(error.into()))
 }
 
 /// The name of a network's CA in a database.

@@ -5,55 +5,49 @@
 //! other certificate.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use data_encoding::BASE64;
-
-use crate::family::folders;
-pub use crate::outcome::Change;
+use crate::outcome::Change;
 use crate::system::roots;
+pub(crate) use crate::trust::with_copies as in_system_store;
+use crate::trust::{copy_of, decode, folder};
 use crate::{durable, process};
 
-/// The copies are called `NETWORK.trusted.crt`.
-const SUFFIX: &str = ".trusted.crt";
-
-/// Trusts a network's CA for servers, in place of an earlier one. `network` must be a DNS label.
-#[must_use]
-pub fn install(network: &str, pem: &str) -> Vec<Change> {
-    vec![change(|| add(&copy_of(network), pem))]
+/// Adds a CA to the system's store if `in_system`, and otherwise removes it from there.
+pub(crate) fn install(network: &str, pem: &str, in_system: bool) -> Vec<Change> {
+    if !in_system {
+        let error = "browsers use the system's store here: add --system".to_owned();
+        let mut changes = remove(network);
+        changes.push(Change::new("the browsers' stores", Err(error)));
+        return changes;
+    }
+    vec![Change::new(
+        store(),
+        as_root(|| add(&copy_of(network), pem)),
+    )]
 }
 
 /// Undoes [`install`]. The result is empty if the store did not have the CA.
-#[must_use]
-pub fn remove(network: &str) -> Vec<Change> {
+pub(crate) fn remove(network: &str) -> Vec<Change> {
     let copy = copy_of(network);
-    copy.exists()
-        .then(|| change(|| delete(&copy)))
-        .into_iter()
-        .collect()
+    if !copy.exists() {
+        return vec![];
+    }
+    vec![Change::removal(store(), as_root(|| delete(&copy)))]
 }
 
-/// The networks whose CAs are in the system's store.
-#[must_use]
-pub fn installed() -> Vec<String> {
-    let files = fs::read_dir(folder()).into_iter().flatten().flatten();
-    files
-        .filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(SUFFIX)?.to_owned()))
-        .collect()
+fn store() -> String {
+    format!("the store {}", roots::STORE)
 }
 
-fn change(work: impl FnOnce() -> Result<(), String>) -> Change {
-    let error = match process::effective_uid() {
-        0 => secure_folder().and_then(|()| work()).err(),
-        _ if cfg!(windows) => Some("run this command as an administrator".to_owned()),
-        _ => Some(format!(
+fn as_root(work: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+    match process::effective_uid() {
+        0 => secure_folder().and_then(|()| work()),
+        _ if cfg!(windows) => Err("run this command as an administrator".to_owned()),
+        _ => Err(format!(
             "run this command {}",
             crate::advice::WITH_PRIVILEGES
         )),
-    };
-    Change {
-        store: format!("the store {}", roots::STORE),
-        error,
     }
 }
 
@@ -83,26 +77,9 @@ fn delete(copy: &Path) -> Result<(), String> {
     fs::remove_file(copy).map_err(|error| format!("cannot remove {shown}: {error}"))
 }
 
-fn decode(pem: &str) -> Option<Vec<u8>> {
-    let body: String = pem.lines().filter(|line| !line.starts_with('-')).collect();
-    BASE64.decode(body.as_bytes()).ok()
-}
-
-fn copy_of(network: &str) -> PathBuf {
-    folder().join(format!("{network}{SUFFIX}"))
-}
-
-/// It is the same for all users, so that each of them sees what the machine trusts.
-fn folder() -> PathBuf {
-    #[cfg(windows)]
-    return folders::machine_config_root();
-    #[cfg(unix)]
-    return folders::config_root();
-}
-
 /// On Windows, any user can create the folder first, and put the copy of another root into it.
 fn secure_folder() -> Result<(), String> {
     #[cfg(windows)]
-    folders::secure().map_err(|error| error.to_string())?;
+    crate::family::folders::secure().map_err(|error| error.to_string())?;
     Ok(())
 }

@@ -1,0 +1,125 @@
+//! Makes this machine trust the certificate authority (CA) of a network, and undoes that.
+//!
+//! Browsers enforce the CA's name constraints. OpenSSL does not for a common name such as
+//! `*.bank.example` (its issue 30346), and many programs pass it the system's store. So that store
+//! has the CA only with the owner's consent.
+//!
+//! Two files beside the machine's configuration record what root has done: a copy of the CA, and
+//! the consent. Every `network` must be a DNS label.
+
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+
+use data_encoding::BASE64;
+
+use crate::extras::stores;
+use crate::family::folders;
+pub use crate::outcome::Change;
+use crate::{durable, process};
+
+/// The copies are called `NETWORK.trusted.crt`.
+const COPY_SUFFIX: &str = ".trusted.crt";
+
+/// Trusts a network's CA for servers, in place of an earlier one. The system's store gets it if
+/// `in_system` is set now or was set before, and otherwise loses it.
+///
+/// Under sudo, this changes the browsers of the user who ran sudo.
+#[must_use]
+pub fn install(network: &str, pem: &str, in_system: bool) -> Vec<Change> {
+    let in_system = in_system || has_consent(network);
+    let mut changes = stores::install(network, pem, in_system);
+
+    let has_failed = changes.iter().any(|change| change.error.is_some());
+    if process::effective_uid() == 0 {
+        let has_consent = in_system && is_in_system_store(network);
+        let copy = (!has_failed).then_some(pem);
+        changes.extend(record(network, copy, has_consent).err().map(failure));
+    }
+    changes
+}
+
+/// Undoes [`install`]. The result lists only the stores that had the CA.
+#[must_use]
+pub fn remove(network: &str) -> Vec<Change> {
+    let mut changes = stores::remove(network);
+    let has_failed = changes.iter().any(|change| change.error.is_some());
+    if process::effective_uid() == 0 && !has_failed {
+        let files = [copy_of(network), consent_of(network)];
+        let mut existing = files.iter().filter(|file| file.exists());
+        changes.extend(existing.try_for_each(fs::remove_file).err().map(failure));
+    }
+    changes
+}
+
+/// The sorted names of the networks whose CAs root has installed.
+#[must_use]
+pub fn installed() -> Vec<String> {
+    let mut networks = [with_copies(), stores::in_system_store()].concat();
+    networks.sort();
+    networks.dedup();
+    networks
+}
+
+/// The CA that root has last installed for a network, in DER.
+#[must_use]
+pub fn installed_authority(network: &str) -> Option<Vec<u8>> {
+    decode(&fs::read_to_string(copy_of(network)).ok()?)
+}
+
+/// Whether the system's store has a CA of the network.
+#[must_use]
+pub fn is_in_system_store(network: &str) -> bool {
+    stores::in_system_store().iter().any(|it| it == network)
+}
+
+/// Whether the owner has asked for the CA in the system's store. Version 0.2 did not ask.
+#[must_use]
+pub fn has_consent(network: &str) -> bool {
+    consent_of(network).exists()
+}
+
+/// The networks whose CAs have a copy.
+pub(crate) fn with_copies() -> Vec<String> {
+    let files = fs::read_dir(folder()).into_iter().flatten().flatten();
+    let network = |name: &str| Some(name.strip_suffix(COPY_SUFFIX)?.to_owned());
+    files
+        .filter_map(|file| network(file.file_name().to_str()?))
+        .collect()
+}
+
+fn record(network: &str, pem: Option<&str>, has_consent: bool) -> io::Result<()> {
+    durable::create_directory(&folder(), 0o755)?;
+    if has_consent {
+        durable::write(&consent_of(network), b"", durable::PUBLIC)?;
+    }
+    match pem {
+        Some(pem) => durable::write(&copy_of(network), pem.as_bytes(), durable::PUBLIC),
+        None => Ok(()),
+    }
+}
+
+fn failure(error: io::Error) -> Change {
+    Change::new(folder().display(), Err(error.to_string()))
+}
+
+pub(crate) fn decode(pem: &str) -> Option<Vec<u8>> {
+    let body: String = pem.lines().filter(|line| !line.starts_with('-')).collect();
+    BASE64.decode(body.as_bytes()).ok()
+}
+
+pub(crate) fn copy_of(network: &str) -> PathBuf {
+    folder().join(format!("{network}{COPY_SUFFIX}"))
+}
+
+fn consent_of(network: &str) -> PathBuf {
+    folder().join(format!("{network}.trusted-by-system"))
+}
+
+/// It is the same for all users, so that each of them sees what the machine trusts.
+pub(crate) fn folder() -> PathBuf {
+    #[cfg(windows)]
+    return folders::machine_config_root();
+    #[cfg(unix)]
+    return folders::config_root();
+}
