@@ -45,9 +45,12 @@ pub(crate) const STORE_OVERHEAD: usize = 2;
 /// Bytes of the disk that queues leave free. A commit of scattered changes writes this much before
 /// it frees any page.
 pub(crate) const DISK_RESERVE: u64 = 4 << 20;
-/// A store is compacted when it takes this multiple of its content, and the reserve. It then has
-/// little to move.
+/// A store is compacted when that frees this multiple of its content, and the reserve. It then has
+/// little to move. On a nearly full disk, this fraction of the content and of the free space is
+/// enough.
 pub(crate) const COMPACTION_RATIO: u64 = 8;
+/// Bytes that a compaction must free. An ordinary commit leaves fewer unused, and must not cause one.
+pub(crate) const COMPACTION_MIN: u64 = 256 << 10;
 /// Time after which a hub that still waits for its node says so. A running node answers at once.
 pub(crate) const NODE_PATIENCE: Duration = Duration::from_secs(5);
 /// Interval at which absent hubs are compared with the members. A hub is forgotten when it is

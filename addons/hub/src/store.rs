@@ -15,7 +15,7 @@ use sdk::durable;
 use tokio::sync::oneshot;
 
 use crate::journal;
-use crate::limits::{COMPACTION_RATIO, DISK_RESERVE, STORE_CACHE, STORE_OVERHEAD};
+use crate::limits::{COMPACTION_MIN, COMPACTION_RATIO, DISK_RESERVE, STORE_CACHE, STORE_OVERHEAD};
 
 const TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("entries");
 /// The unit of `st_blocks`, in bytes.
@@ -36,8 +36,8 @@ struct Writer {
     path: PathBuf,
     /// The size of all keys and values, in bytes.
     content: u64,
-    /// The bytes that the file took after its last compaction. Another one would gain nothing.
-    compacted: u64,
+    /// The unused bytes that the last compaction has left. Another one would not gain them.
+    kept: u64,
 }
 
 impl Store {
@@ -59,7 +59,7 @@ impl Store {
             database,
             path: path.clone(),
             content,
-            compacted: 0,
+            kept: 0,
         };
         let store = Self { path, commits };
         let write = move || {
@@ -153,28 +153,40 @@ impl Writer {
         Ok(self.room())
     }
 
-    /// Gives the space of a drained queue back to the file system.
+    /// Gives the space of a drained queue back to the file system, if the file is mostly empty or
+    /// the disk lacks that space. Free pages in the file do not count as room, because they may be
+    /// too scattered for a large message.
     fn compact(&mut self) -> Result<(), redb::Error> {
-        let allocated = || std::fs::metadata(&self.path).map(|file| file.blocks() * BLOCK);
-        let before = allocated()?;
-        if before > DISK_RESERVE + COMPACTION_RATIO * self.content && before != self.compacted {
+        let unused = self.unused()?;
+        self.kept = self.kept.min(unused);
+        let gain = unused - self.kept;
+        let is_mostly_empty = gain > DISK_RESERVE + COMPACTION_RATIO * self.content;
+        let is_worthwhile = gain > COMPACTION_MIN.max(self.content / COMPACTION_RATIO);
+        if is_mostly_empty || (is_worthwhile && gain > self.free() / COMPACTION_RATIO) {
             self.database.compact(CompactionMode::Balanced)?;
-            self.compacted = allocated()?;
+            self.kept = self.unused()?;
         }
         Ok(())
     }
 
-    /// Queues stop growing before the disk is full, because the deletions that drain them need
-    /// space too.
+    /// The bytes of the file beyond those that its content may need.
+    fn unused(&self) -> std::io::Result<u64> {
+        let allocated = std::fs::metadata(&self.path)?.blocks() * BLOCK;
+        Ok(allocated.saturating_sub(self.content * STORE_OVERHEAD as u64))
+    }
+
     fn room(&self) -> usize {
+        usize::try_from(self.free()).unwrap_or(usize::MAX) / STORE_OVERHEAD
+    }
+
+    /// The bytes of the disk that queues may still fill. They stop before the disk is full, because
+    /// the deletions that drain them need space too.
+    fn free(&self) -> u64 {
         let Ok(disk) = rustix::fs::statvfs(&self.path) else {
-            return usize::MAX;
+            return u64::MAX;
         };
-        let free = disk
-            .f_bavail
-            .saturating_mul(disk.f_frsize)
-            .saturating_sub(DISK_RESERVE);
-        usize::try_from(free).unwrap_or(usize::MAX) / STORE_OVERHEAD
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        free.saturating_sub(DISK_RESERVE)
     }
 }
 

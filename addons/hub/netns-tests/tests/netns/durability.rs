@@ -178,7 +178,7 @@ fn drain(machine: &Machine, count: u64, rest: u64) {
 
 #[test]
 fn a_small_disk_limits_the_queues_and_lets_them_drain() {
-    // The first store is too small for a compaction, and the third keeps a second long queue.
+    // The third store keeps a second long queue.
     for (size, other) in [(6, 0), (10, 0), (12, 80)] {
         let lab = Lab::new();
         let a = lab.machine("a");
@@ -187,14 +187,16 @@ fn a_small_disk_limits_the_queues_and_lets_them_drain() {
             assert_eq!(publish(&a, "other", other), other);
         }
         let rest = statistic(&a, "queued_bytes");
-        for round in 0..2 {
+        let kept = [(); 3].map(|()| {
             let kept = publish(&a, "bulk", 400);
-            assert!(
-                (10..400).contains(&kept),
-                "{size} MiB, round {round}: {kept}"
-            );
             drain(&a, kept, rest);
-        }
+            kept
+        });
+        let enough = 20.max(kept[0] * 3 / 4)..400;
+        assert!(
+            kept.iter().all(|count| enough.contains(count)),
+            "{size} MiB: {kept:?}"
+        );
         assert!(hub.process.stderr().contains("free disk space"));
     }
 }
