@@ -36,10 +36,19 @@ pub fn receive(descriptors: &Descriptors, wanted: &str) -> Result<OwnedFd, Statu
 /// # Errors
 /// If the file's status cannot be read.
 pub fn url(file: impl AsFd) -> io::Result<String> {
-    // Read only cached attributes: the file may be on a hostile FUSE file system that never
-    // answers.
+    let (device, inode) = identify(file)?;
+    Ok(format!("inode://{device}/{inode}"))
+}
+
+/// The number of a file's file system.
+pub(crate) fn device(file: impl AsFd) -> io::Result<u64> {
+    Ok(identify(file)?.0)
+}
+
+/// Reads only cached attributes: the file may be on a hostile FUSE file system that never answers.
+fn identify(file: impl AsFd) -> io::Result<(u64, u64)> {
     let flags = rustix::fs::AtFlags::EMPTY_PATH | rustix::fs::AtFlags::STATX_DONT_SYNC;
     let status = rustix::fs::statx(file, "", flags, rustix::fs::StatxFlags::INO)?;
     let device = rustix::fs::makedev(status.stx_dev_major, status.stx_dev_minor);
-    Ok(format!("inode://{device}/{}", status.stx_ino))
+    Ok((device, status.stx_ino))
 }

@@ -25,6 +25,7 @@ mod limits;
 pub mod path;
 mod peer;
 pub mod permanent;
+mod relay;
 mod server;
 mod tls;
 mod token;

@@ -27,6 +27,14 @@ pub(crate) const CALL_MAX: usize = 8 << 10;
 pub(crate) const SEGMENTS_MAX: usize = 32;
 /// Connections of all users who are not operators, so that they cannot use up our descriptors.
 pub(crate) const UNPRIVILEGED_CONNECTIONS_MAX: usize = 1024;
+/// Relayed connections of one such user: all at one socket, and half as many at the others.
+pub(crate) const USER_RELAYS_MAX: usize = UNPRIVILEGED.connections * 3 / 2;
+/// The same for all of them. Each has two threads, and systemd allows a service 4,915 by default.
+pub(crate) const RELAYS_MAX: usize = UNPRIVILEGED_CONNECTIONS_MAX * 3 / 2;
+/// Bytes that a relay copies at once. Most calls are smaller.
+pub(crate) const RELAY_BUFFER: usize = 4 << 10;
+/// Bytes of a relay's stack, which holds little more than its buffer.
+pub(crate) const RELAY_STACK: usize = 128 << 10;
 
 /// The limits that depend on the user.
 pub(crate) struct UserLimits {

@@ -4,7 +4,7 @@
 //! alone is useless.
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-use crate::Authority;
 use crate::limits::{HANDSHAKE_TIMEOUT, OPERATOR, UNPRIVILEGED, UserLimits};
 use crate::tls::{Stream, leaf};
 use crate::token::{Claims, PUBLIC_KEY_LENGTH};
+use crate::{Authority, relay};
 
 /// A caller, or a server that we have dialled. It does not keep the connection open.
 #[derive(Clone)]
@@ -109,6 +109,15 @@ impl Peer {
         }
     }
 
+    /// Moves the connection to a [`relay`], unless the peer is an operator.
+    pub(crate) fn isolate(&self, stream: UnixStream) -> io::Result<UnixStream> {
+        if self.is_operator {
+            Ok(stream)
+        } else {
+            relay::start(stream, self.uid)
+        }
+    }
+
     pub(crate) fn pass_descriptors(&mut self, stream: UnixStream) -> DescriptorStream {
         let stream = DescriptorStream::new(stream, self.user_limits().descriptors);
         self.descriptors = stream.descriptors();
@@ -164,15 +173,14 @@ pub async fn dial(path: &Path) -> io::Result<Dialled> {
 /// If no server accepts the connection, or the server runs as another user than `owner`. Otherwise
 /// a user could make us call other servers with our privileges.
 pub async fn dial_descriptor(socket_file: impl AsFd, owner: &Peer) -> Result<Dialled> {
-    let stream =
-        UnixStream::connect(format!("/proc/self/fd/{}", socket_file.as_fd().as_raw_fd())).await?;
+    let stream = relay::connect(socket_file.as_fd().try_clone_to_owned()?, owner.uid).await?;
     let mut peer = Peer::identify(&stream, owner.tls_authority())?;
     ensure!(
         peer.uid == owner.uid,
         "the endpoint's socket belongs to another user"
     );
     peer.spiffe_id.clone_from(&owner.spiffe_id);
-    let stream = peer.pass_descriptors(stream);
+    let stream = peer.pass_descriptors(peer.isolate(stream)?);
     let Some(authority) = owner.tls_authority() else {
         return Ok(open_channel(Box::new(stream), peer).await?);
     };

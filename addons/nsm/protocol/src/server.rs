@@ -111,6 +111,7 @@ async fn serve_connection(
     authority: Option<Arc<Authority>>,
     services: Rc<Services>,
 ) -> anyhow::Result<()> {
+    let stream = peer.isolate(stream)?;
     let stream = timeout(HANDSHAKE_TIMEOUT, handshake(stream, &mut peer, authority)).await??;
     let answer = hyper::service::service_fn(|call| services.clone().answer(call, peer.clone()));
     let mut server = http2::Builder::new(sdk::LocalExecutor);
