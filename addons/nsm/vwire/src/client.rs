@@ -7,9 +7,9 @@ use nsm_protocol::networkservice::NetworkServiceRequest;
 use nsm_protocol::networkservice::network_service_client::NetworkServiceClient;
 use sdk::Options;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::limits::{ADDRESS_WAIT, CLOSE_TIMEOUT, REFRESH, RETRY};
+use crate::limits::{ADDRESS_WAIT, REFRESH, RETRY};
 use crate::manager::{self, Map};
 use crate::namespace::Namespace;
 
@@ -158,12 +158,13 @@ impl Client {
         }
     }
 
+    /// Waits as long as for any call: a wire that is not closed stays for its whole lease.
     pub(crate) async fn close(&self) {
         let close = async {
             let (manager, connection) = self.prepare().await?;
             manager::close(&manager, connection).await
         };
-        let _expires_otherwise = timeout(CLOSE_TIMEOUT, close).await;
+        let _expires_otherwise = close.await;
     }
 
     async fn prepare(&self) -> Result<(Dialled, Connection)> {

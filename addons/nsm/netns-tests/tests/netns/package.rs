@@ -115,10 +115,7 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
         });
     }
     ada.shell("apt-get purge --yes hopmesh-nsm");
-    // If the manager is too busy to close the wire in time, its lease ends it.
-    wait_until("the wire has ended", 2 * DEADLINE, || {
-        device(&ada).is_empty().then_some(())
-    });
+    assert_eq!(device(&ada), "");
     ada.shell("systemctl stop hopmesh@home");
     only_the_user_is_left(&ada, &before, "hopmesh-nsm");
 }

@@ -203,6 +203,46 @@ fn wires_are_listed_watched_and_closed_and_end_with_their_namespace() {
 }
 
 #[test]
+fn a_descriptor_that_never_closes_does_not_stop_the_manager() {
+    let a = Lab::new().machine("a");
+    a.up();
+    let nsm = Nsm::start(&a);
+    a.shell(&format!("chmod o+x {}", a.state_dir().display()));
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/fuse.py");
+    let socket = nsm.socket.to_string_lossy();
+    let user = a.start(&["unshare", "--mount", "python3", script, "/mnt", &socket]);
+    let held = user.wait_stdout(DEADLINE, |text| text.find("held"));
+    assert!(held.is_some(), "{}", user.stderr());
+    a.json(&["nsm", "status"]);
+}
+
+#[test]
+fn an_agent_waits_until_a_slow_manager_has_closed_its_wire() {
+    let a = Lab::new().machine("a");
+    a.up();
+    let mut nsm = Nsm::start(&a);
+    let client = a.container("client");
+    let line = format!(
+        "wire connect mesh --foreground --netns {}",
+        client.namespace()
+    );
+    let mut agent = a.launch(&[], &words(&line), None);
+    until("the wire is up", || agent.stdout().contains('}'));
+
+    nsm.manager.process.signal(Signal::STOP);
+    agent.signal(Signal::TERM);
+    // The delay is the fault that this test injects.
+    std::thread::sleep(std::time::Duration::from_secs(4));
+    assert!(
+        agent.runs(),
+        "a purge would now stop the manager, and leave the wire"
+    );
+    nsm.manager.process.signal(Signal::CONT);
+    let _ = agent.done(DEADLINE).ok();
+    until("the wire has ended", || links(&client) == 0);
+}
+
+#[test]
 fn errors_before_a_request_name_their_remedy() {
     let a = Lab::new().machine("a");
     a.up();
