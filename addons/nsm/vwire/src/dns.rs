@@ -7,7 +7,7 @@ use std::rc::Rc;
 use anyhow::{Result, ensure};
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::{RData, Record};
-use sdk::Quota;
+use sdk::{Permit, Quota};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::spawn_local;
@@ -40,16 +40,21 @@ pub(crate) fn is_label(text: &str) -> bool {
 
 impl Resolver {
     /// Serves UDP and TCP in the router, in the address family of `family`.
-    pub(crate) fn start(self, router: &Namespace, family: IpAddr) -> Result<()> {
+    pub(crate) fn start(
+        self,
+        router: &Namespace,
+        family: IpAddr,
+        pool: &Rc<RefCell<Pool>>,
+    ) -> Result<()> {
         let address = SocketAddr::new(unspecified(family), PORT);
         let (udp, tcp) =
             router.enter(|| Ok((std::net::UdpSocket::bind(address)?, sdk::bind(address)?)))?;
         udp.set_nonblocking(true)?;
         spawn_local(
             self.clone()
-                .serve_datagrams(Rc::new(UdpSocket::from_std(udp)?)),
+                .serve_datagrams(Rc::new(UdpSocket::from_std(udp)?), Queries::new(pool)),
         );
-        let quota = Rc::new(quota());
+        let quota = Rc::new(Queries::new(pool));
         spawn_local(sdk::accept(tcp, async move |stream: TcpStream| {
             if let Some(_permit) = stream
                 .peer_addr()
@@ -62,8 +67,7 @@ impl Resolver {
         Ok(())
     }
 
-    async fn serve_datagrams(self, socket: Rc<UdpSocket>) {
-        let quota = quota();
+    async fn serve_datagrams(self, socket: Rc<UdpSocket>, quota: Queries) {
         let mut buffer = [0; DNS_DATAGRAM_MAX];
         loop {
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else {
@@ -130,9 +134,32 @@ impl Resolver {
     }
 }
 
-/// A query counts for its client and in total, because one member can have many vwires.
-fn quota() -> Quota<IpAddr> {
-    Quota::with_total(QUERIES_MAX, ALL_QUERIES_MAX)
+/// The queries in progress. Each also counts for its machine, because that can have many vwires.
+struct Queries {
+    pool: Rc<RefCell<Pool>>,
+    by_client: Quota<IpAddr>,
+    by_machine: Quota<String>,
+}
+
+impl Queries {
+    fn new(pool: &Rc<RefCell<Pool>>) -> Self {
+        Self {
+            pool: pool.clone(),
+            by_client: Quota::new(QUERIES_MAX),
+            by_machine: Quota::new(ALL_QUERIES_MAX),
+        }
+    }
+
+    fn acquire(&self, client: IpAddr) -> Option<[Permit; 2]> {
+        let client = client.to_canonical();
+        let permit = self.by_client.acquire(client)?;
+        let machine = self.pool.borrow().machine_of(client).to_owned();
+        let free = ALL_QUERIES_MAX - self.by_machine.taken();
+        if self.by_machine.taken_by(&machine) >= free {
+            return None;
+        }
+        Some([permit, self.by_machine.acquire(machine)?])
+    }
 }
 
 fn is_private(name: &hickory_proto::rr::Name) -> bool {
@@ -196,15 +223,33 @@ fn unspecified(family: IpAddr) -> IpAddr {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::pool::Claim;
 
     #[test]
-    fn many_clients_together_cannot_use_up_the_sockets() {
-        let quota = quota();
-        let clients = (0..2 * ALL_QUERIES_MAX as u32).map(Ipv4Addr::from_bits);
-        let permits: Vec<_> = clients
-            .filter_map(|client| quota.acquire(client.into()))
-            .collect();
-        assert_eq!(permits.len(), ALL_QUERIES_MAX);
+    fn a_machine_with_many_wires_leaves_queries_for_others() {
+        let pool = Rc::new(RefCell::new(Pool::new(
+            vec!["10.0.0.0/24".parse().unwrap()],
+            vec![],
+        )));
+        let connect = |machine: &str, number: usize| {
+            let claim = Claim {
+                vwire: &format!("{machine}-{number}"),
+                client: &format!("{machine}/uid/{number}"),
+                ..Claim::default()
+            };
+            pool.borrow_mut()
+                .lease(&claim, Duration::ZERO)
+                .unwrap()
+                .addresses[0]
+        };
+        let queries = Queries::new(&pool);
+        let flood = |client| Vec::from_iter(std::iter::from_fn(|| queries.acquire(client)));
+        let hostile = (0..32).flat_map(|number| flood(connect("mallory", number)));
+        let hostile = Vec::from_iter(hostile);
+        assert_eq!(hostile.len(), ALL_QUERIES_MAX / 2);
+        assert_eq!(flood(connect("ana", 0)).len(), QUERIES_MAX);
     }
 }

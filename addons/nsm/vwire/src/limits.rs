@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Time for one call to the manager, which may try several endpoints. NSM's own programs wait as
 /// long.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time for the last call of an agent that ends. Without the call, the manager cleans up by itself.
+/// Time for the last call of an offer. Without the call, the manager cleans up when the agent ends.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause after a failed call: several attempts fit into the 3 s in which a wire must heal.
 pub(crate) const RETRY: Duration = Duration::from_millis(300);
@@ -55,8 +55,8 @@ pub(crate) const IDENTITY_MAX: usize = HOPS_MAX * 80;
 
 /// DNS queries and connections in progress for one client. A browser starts a few dozen at once.
 pub(crate) const QUERIES_MAX: usize = 64;
-/// DNS queries in progress for all clients, counted separately for UDP and TCP.
-/// Their sockets fit into the kernel's default of 4,096 descriptors.
+/// DNS queries in progress for all clients, counted separately for UDP and TCP. Their sockets fit
+/// into the kernel's default of 4,096 descriptors. A machine gets no more than it leaves free.
 pub(crate) const ALL_QUERIES_MAX: usize = 1024;
 /// Time for a reply from one upstream DNS server. Resolvers wait 5 s, so a second server has a
 /// chance.

@@ -262,7 +262,7 @@ impl Offer {
             (self.route.clone(), None)
         };
         if let Some(resolver) = resolver.clone() {
-            resolver.start(namespace, prefixes[0].addr())?;
+            resolver.start(namespace, prefixes[0].addr(), &pool)?;
         }
         Ok(Kind::Routed(Addressing {
             pool,

@@ -162,6 +162,15 @@ impl Pool {
         Some(&self.leases.iter().find(is_named)?.addresses)
     }
 
+    /// The machine of the client with this address, or an empty text.
+    pub(crate) fn machine_of(&self, address: IpAddr) -> &str {
+        let mut leases = self.leases.iter();
+        let lease = leases.find(|lease| lease.addresses.contains(&address));
+        lease
+            .and_then(|lease| lease.client.split('/').next())
+            .unwrap_or_default()
+    }
+
     pub(crate) fn leases(&self) -> &[Lease] {
         &self.leases
     }
