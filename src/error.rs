@@ -162,6 +162,7 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::PolicyTooLong
         | CommandError::TooManyTags
         | CommandError::Uses
+        | CommandError::AdminDays { .. }
         | CommandError::SingleUse
         | CommandError::Prefix(_) => CallErrorKind::InvalidArgument,
         CommandError::NotRoot | CommandError::RootKeyElsewhere(_) => CallErrorKind::NeedsRootKey,

@@ -26,7 +26,10 @@ const OTHERS: [Group; 10] = [
             "rename", "assign", "tag", "promote", "demote", "revoke", "log",
         ],
     ),
-    ("Names and HTTPS", &["dns", "cert", "trust", "delegate"]),
+    (
+        "Names and HTTPS",
+        &["dns", "cert", "trust", "ca", "delegate"],
+    ),
     (
         "Phones, subnets, internet",
         &["guest", "route", "exit", "broadcast"],

@@ -9,6 +9,7 @@ mod access;
 mod add_ons;
 mod broadcast;
 mod bug_report;
+mod ca;
 mod cert;
 mod client;
 mod completions;
@@ -132,6 +133,8 @@ enum Command {
     Tunnel(tunnel::Command),
     Cert(cert::Cert),
     Trust(trust::Trust),
+    #[command(subcommand)]
+    Ca(ca::Ca),
     Services(service::Services),
     #[command(flatten)]
     Former(service::Former),
@@ -275,6 +278,7 @@ fn dispatch(
         Command::Tunnel(command) => command.run(context, err),
         Command::Cert(command) => command.run(context),
         Command::Trust(command) => command.run(context),
+        Command::Ca(command) => command.run(context, err),
         Command::Services(command) => command.run(context),
         Command::Former(command) => command.run(context),
         Command::Record(command) => command.run(context),

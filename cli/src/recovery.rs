@@ -41,8 +41,7 @@ pub(super) enum Recovery {
         #[arg(long, short = 'y')]
         yes: bool,
     },
-    /// Renew the intermediate HTTPS certificates of this machine and the connected admins; needs
-    /// the root key
+    /// Renew the HTTPS certificates of this machine and the connected ones; needs the root key
     Renew,
     /// Restore the root key on this machine, from a copy or two shares, and make it an admin
     Use,
@@ -156,7 +155,7 @@ fn erased_lines() -> [&'static str; 2] {
 fn renew(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
     let machines = machines::list(None, context)?.machines;
     if machines.iter().any(|it| it.is_self && it.has_root_key) {
-        let line = "This machine holds the root key, so it renews the intermediates by itself.";
+        let line = "This machine holds the root key, so it renews certificates by itself.";
         return context.print(&json!({ "ok": true }), [line]);
     }
 
@@ -171,8 +170,7 @@ fn renew(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> 
     let missed = Vec::from_iter(missed);
 
     let mut lines = vec![
-        "Renewing the intermediate certificates that are due, here and on the connected admins."
-            .to_owned(),
+        "Renewing the certificates that are due, here and on the connected machines.".to_owned(),
     ];
     if !missed.is_empty() {
         let names = missed.join(", ");

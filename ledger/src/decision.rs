@@ -193,6 +193,21 @@ pub enum Decision {
     /// Tells people of an event.
     #[n(17)]
     Note(#[n(0)] Note),
+    /// Replaces the certificate authority for HTTPS, or lets admins certify for longer.
+    #[n(18)]
+    Authority(#[n(0)] AuthorityTerms),
+}
+
+/// The terms of the certificate authority (CA) for HTTPS. Of all that the root key has signed, the
+/// greatest apply: a certificate that was signed cannot be shortened, except by a new CA.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct AuthorityTerms {
+    /// How often the CA was replaced.
+    #[n(0)]
+    pub generation: u16,
+    /// For how many days an admin can certify names after it has last met the root key.
+    #[n(1)]
+    pub admin_days: u16,
 }
 
 /// The keys of a node.
@@ -436,7 +451,7 @@ impl Decision {
     pub(crate) fn needs_root_key(&self) -> bool {
         matches!(
             self,
-            Self::Grant { .. } | Self::End { .. } | Self::Inherit(_)
+            Self::Grant { .. } | Self::End { .. } | Self::Inherit(_) | Self::Authority(_)
         )
     }
 

@@ -75,6 +75,8 @@ pub struct Changes {
     pub guests: bool,
     /// The versions of the policy.
     pub versions: bool,
+    /// The terms of the CA.
+    pub authority: bool,
     /// See [`Ledger::network_key`].
     pub network_key: bool,
     /// See [`Ledger::setbacks`].
@@ -267,6 +269,13 @@ impl Ledger {
             .flat_map(|invite| self.judge.admissions_of(invite))
             .filter(|(entry, _)| self.judge.void_reason(*entry).is_none())
             .map(|(_, admission)| admission)
+    }
+
+    /// Whether version 0.2 has created the network.
+    #[must_use]
+    pub fn is_from_version_0_2(&self) -> bool {
+        let signed = &self.judge.index.inherited.signed;
+        !self.verdict().is_upgraded || !signed.machines.is_empty()
     }
 
     /// The latest network key; `None` if no entry has one.

@@ -11,8 +11,8 @@ mod standing;
 mod verdict;
 
 pub use decision::{
-    Admission, Cause, Decision, Inherited, InheritedMachine, InheritedRole, Item, Keys, Note,
-    Statement,
+    Admission, AuthorityTerms, Cause, Decision, Inherited, InheritedMachine, InheritedRole, Item,
+    Keys, Note, Statement,
 };
 pub use entry::{Entry, EntryError};
 pub use exchange::Exchange;

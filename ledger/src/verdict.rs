@@ -39,7 +39,7 @@ use self::offices::Term;
 use self::places::{Claim, Place};
 pub use self::setback::{Reason, Setback};
 use crate::graph::{Graph, Position};
-use crate::{Changes, Decision, Scope};
+use crate::{AuthorityTerms, Changes, Decision, Scope};
 
 /// Everything that the entries decide.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -58,6 +58,8 @@ pub struct Verdict {
     pub removed_guests: BTreeMap<(Ipv6Addr, GuestKey), RemovedGuest>,
     /// The versions of the policy.
     pub versions: BTreeMap<ChunkId, Arc<PolicyVersion>>,
+    /// The terms of the CA, once the root key has changed them.
+    pub authority: Option<AuthorityTerms>,
     /// Whether the records of version 0.2 no longer count.
     pub is_upgraded: bool,
 }

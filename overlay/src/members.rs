@@ -155,6 +155,7 @@ impl Members {
             invites,
             guests,
             versions,
+            authority,
             network_key,
             setbacks,
         } = self.ledger.take_changes();
@@ -180,6 +181,7 @@ impl Members {
         changes.invites |= invites;
         changes.guests |= guests;
         changes.versions |= versions;
+        changes.authority |= authority;
         changes.network_key |= network_key;
         changes.setbacks |= setbacks;
     }

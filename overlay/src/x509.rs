@@ -1,5 +1,5 @@
-//! The X.509 certificates of a zone: its CA, an intermediate for each admin, and a certificate for
-//! each name.
+//! The X.509 certificates of a zone: its CA, an intermediate for the root key and for each admin,
+//! and a certificate for each name.
 //!
 //! Each has a fixed form, so a [`Signed`] is enough to build it again. A node verifies a
 //! certificate by building it, and never parses one. Signatures are deterministic (RFC 6979), and
@@ -37,8 +37,14 @@ pub struct Key(SigningKey);
 impl Key {
     /// The key of the CA, from the network's root key.
     #[must_use]
-    pub fn of_authority(root: &ed25519_dalek::SigningKey, zone: &str) -> Self {
-        Self::derive(root, &format!("authority {zone}"))
+    pub fn of_authority(root: &ed25519_dalek::SigningKey, zone: &str, generation: u16) -> Self {
+        Self::derive(root, &format!("authority {}", scope(zone, generation)))
+    }
+
+    /// The key of the root key's own intermediate. No admin has it, so it may last long.
+    #[must_use]
+    pub fn of_issuer(root: &ed25519_dalek::SigningKey, zone: &str, generation: u16) -> Self {
+        Self::derive(root, &format!("issuer {}", scope(zone, generation)))
     }
 
     /// The key of an admin's intermediate, from the admin's own key.
@@ -86,6 +92,15 @@ impl Key {
     }
 }
 
+/// The part of a key's label that differs between CAs.
+fn scope(zone: &str, generation: u16) -> String {
+    if generation == 0 {
+        zone.to_owned()
+    } else {
+        format!("{zone} {generation}")
+    }
+}
+
 /// The place of a certificate in a chain, with the certificate of its issuer.
 #[derive(Clone, Copy)]
 pub(crate) enum Level<'a> {
@@ -114,21 +129,25 @@ impl Level<'_> {
 }
 
 /// Derives the CA of a zone. The result depends only on the arguments.
-pub(crate) fn derive_authority(root: &ed25519_dalek::SigningKey, zone: &str) -> Option<Authority> {
-    let key = Key::of_authority(root, zone);
-    let certificate = sign(
-        zone,
-        Level::Authority,
-        key.public(),
-        AUTHORITY_FIRST_DAY,
-        &key,
-    )?;
+pub(crate) fn derive_authority(
+    root: &ed25519_dalek::SigningKey,
+    zone: &str,
+    generation: u16,
+) -> Option<Authority> {
+    let key = Key::of_authority(root, zone, generation);
+    let first_day = AUTHORITY_FIRST_DAY.checked_sub(generation)?;
+    let certificate = sign(zone, Level::Authority, key.public(), first_day, &key)?;
     let der = verify(zone, Level::Authority, &certificate)?;
     let signature = root.sign(&[ROOT_SIGNATURE_LABEL, &der].concat());
     Some(Authority {
         certificate,
         root_signature: signature.to_bytes().into(),
     })
+}
+
+/// How many CAs came before this one.
+pub(crate) fn generation_of(authority: &Authority) -> u16 {
+    AUTHORITY_FIRST_DAY.saturating_sub(authority.certificate.first_day)
 }
 
 /// The CA's certificate in DER; `None` unless the root key has signed it for this zone.
@@ -216,12 +235,12 @@ mod tests {
     /// If this fails, restore the old encoding. Installed CAs and older nodes depend on it.
     #[test]
     fn the_forms_of_certificates_never_change() {
-        let authority = derive_authority(&secret(1), ZONE).unwrap();
+        let authority = derive_authority(&secret(1), ZONE, 0).unwrap();
         let admin = Key::of_admin(&secret(2), ZONE);
         let upper = Level::Intermediate {
             authority: &authority.certificate,
         };
-        let by = Key::of_authority(&secret(1), ZONE);
+        let by = Key::of_authority(&secret(1), ZONE, 0);
         let intermediate = sign(ZONE, upper, admin.public(), 20_000, &by).unwrap();
         let name = "web".parse().unwrap();
         let lower = Level::Leaf {
@@ -245,17 +264,17 @@ mod tests {
     #[test]
     fn only_the_root_key_makes_a_ca_and_only_for_one_zone() {
         let root = secret(1).verifying_key().to_bytes();
-        let genuine = derive_authority(&secret(1), ZONE).unwrap();
+        let genuine = derive_authority(&secret(1), ZONE, 0).unwrap();
         assert!(verify_authority(&root, ZONE, &genuine).is_some());
         assert!(verify_authority(&root, "com", &genuine).is_none());
-        let forged = derive_authority(&secret(2), ZONE).unwrap();
+        let forged = derive_authority(&secret(2), ZONE, 0).unwrap();
         assert!(verify_authority(&root, ZONE, &forged).is_none());
         let mixed = Authority {
             certificate: forged.certificate,
             ..genuine
         };
         assert!(verify_authority(&root, ZONE, &mixed).is_none());
-        let for_others = derive_authority(&secret(1), "example.com").unwrap();
+        let for_others = derive_authority(&secret(1), "example.com", 0).unwrap();
         assert!(
             verify_authority(&root, ZONE, &for_others).is_none(),
             "not even the root key may widen the CA"

@@ -28,8 +28,8 @@ pub enum Warning {
     RevocationUnknown,
     /// The public members that a former admin has admitted get other names and addresses.
     PublicMembersMove { admin: String },
-    /// Browsers still accept the certificates that a former admin signs.
-    CertificatesOutliveAdmin { admin: String },
+    /// For up to this many days, browsers still accept the certificates that a former admin signs.
+    CertificatesOutliveAdmin { admin: String, days: u16 },
     /// A new guest may reach this machine only from its local network.
     GuestEndpointUnconfirmed { port: u16 },
 
@@ -124,11 +124,10 @@ impl fmt::Display for Warning {
                 "other machines say that this one was revoked: if `hopmesh status` still says so \
                  in a minute, run this command again",
             ),
-            Self::CertificatesOutliveAdmin { admin } => write!(
+            Self::CertificatesOutliveAdmin { admin, days } => write!(
                 f,
                 "browsers that trust this network's CA accept certificates from {admin} for up to \
-                 two more years: if {admin} is in the wrong hands, run `hopmesh trust --remove` \
-                 on their machines"
+                 {days} more days: if {admin} is in the wrong hands, run `hopmesh ca replace`"
             ),
             Self::GuestEndpointUnconfirmed { port } => write!(
                 f,

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use wire::Name;
 
 use super::Reply;
-use super::convert::invalid;
+use super::convert::{invalid, notices, texts};
 use crate::control_thread::ControlThread;
 
 /// How long a call waits for an admin that is online. Admins attest a new name first, which takes
@@ -66,9 +66,11 @@ impl api::certificates_server::Certificates for ControlThread {
                 .node
                 .certificates_mut()
                 .request_authority(clock::now());
-            Ok(driver.node.certificates().certificate_zone().to_owned())
+            let certificates = driver.node.certificates();
+            let zone = certificates.certificate_zone().to_owned();
+            Ok((zone, certificates.authority_terms()))
         });
-        let zone = requested.await?;
+        let (zone, terms) = requested.await?;
         let der = self
             .await_certificate(|node, now| node.certificates().authority(now))
             .await?
@@ -78,6 +80,37 @@ impl api::certificates_server::Certificates for ControlThread {
             zone,
             certificate: pem("CERTIFICATE", &der),
             fingerprint,
+            admin_days: terms.admin_days.into(),
+        }))
+    }
+
+    async fn change_authority(
+        &self,
+        call: Request<api::ChangeAuthorityRequest>,
+    ) -> Reply<api::ChangeAuthorityReply> {
+        let request = call.into_inner();
+        let days = request
+            .admin_days
+            .map(|days| days.try_into().unwrap_or(u16::MAX));
+
+        // A replacement that we have missed would otherwise count as this one.
+        self.catch_up().await?;
+        let decided = self.decide(move |node, now| {
+            let mut certificates = node.certificates_mut();
+            if request.replace {
+                certificates.replace_authority(days, now)?;
+            } else {
+                certificates.extend_admin_days(days.unwrap_or_default(), now)?;
+            }
+            Ok(node.certificates().authority_terms())
+        });
+        let (terms, warnings) = decided.await?;
+
+        tracing::info!(terms.generation, terms.admin_days, "changed the CA");
+        Ok(Response::new(api::ChangeAuthorityReply {
+            admin_days: terms.admin_days.into(),
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
         }))
     }
 }

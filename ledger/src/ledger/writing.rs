@@ -185,6 +185,7 @@ impl Ledger {
             invites: true,
             guests: true,
             versions: true,
+            authority: true,
             network_key: true,
             setbacks: true,
         };

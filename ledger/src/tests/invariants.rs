@@ -110,6 +110,7 @@ fn holds(view: &View, entry: EntryId, decision: &Decision) -> bool {
             invite.is_none_or(|it| it.end == Some(InviteEnd::Cancelled))
         }
         Decision::RemoveGuest(it) => verdict.removed_guests.contains_key(&(it.host, it.key)),
+        Decision::Authority(terms) => verdict.authority >= Some(*terms),
         Decision::Policy { .. } => view.has_version(&entry),
         Decision::Close(_)
         | Decision::NetworkKey { .. }

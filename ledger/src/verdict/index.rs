@@ -196,6 +196,10 @@ impl Judge {
             Decision::Policy { .. } => index.versions.push(entry),
             Decision::NetworkKey { .. } => index.network_keys.push(entry),
             Decision::Dismiss(_) => index.dismissals.push(entry),
+            Decision::Authority(terms) => {
+                self.verdict.authority = self.verdict.authority.max(Some(*terms));
+                self.changes.authority = true;
+            }
             Decision::Inherit(fact) => {
                 index.inherited.signed.add(fact);
                 self.verdict.is_upgraded |= **fact == Inherited::Complete;
@@ -256,6 +260,7 @@ impl Judge {
             | Decision::Add { .. }
             | Decision::Remove { .. }
             | Decision::NetworkKey { .. }
+            | Decision::Authority(_)
             | Decision::Inherit(_)
             | Decision::Note(_) => None,
         };

@@ -388,8 +388,8 @@ pub fn certificate_keys(identity: &[u8], network: &[u8], zone: &str) -> [Vec<u8>
     let network = Network::decode(network, &identity).expect("the file must be its membership");
     let root = network.root.expect("the machine must have the root key");
     [
-        Key::of_authority(&root, zone),
-        Key::of_admin(&identity.signing, zone),
+        Key::of_authority(&root, zone, 0),
+        Key::of_issuer(&root, zone, 0),
     ]
     .map(|key| key.to_pkcs8().to_vec())
 }

@@ -5,17 +5,23 @@ use std::time::Duration;
 use wire::limiter::Rate;
 
 /// The first day of the CA's certificate, in days since 1970: 1 January 2020. It is fixed, so that
-/// every derivation gives the same certificate.
+/// every derivation gives the same certificate. Each generation begins a day earlier than the last.
 pub const AUTHORITY_FIRST_DAY: u16 = 18_262;
 /// Lifetime of the CA's certificate in days: a century, because people install it by hand.
 pub const AUTHORITY_LIFE_DAYS: u32 = 36_525;
-/// Lifetime of an intermediate in days. An admin can issue certificates for a full year until the
-/// root key has been offline for eleven months. More would prolong the trust in a revoked admin.
+/// Lifetime of an intermediate in days. One that must end sooner begins in the past.
 pub const INTERMEDIATE_LIFE_DAYS: u32 = 730;
+/// For how many days an admin can certify names without the root key, unless the network chooses
+/// otherwise. A former admin keeps that power for as long.
+pub const ADMIN_DAYS_DEFAULT: u16 = 30;
+/// The least that a network can choose: a week covers clocks that are a day apart, and a weekend.
+pub const ADMIN_DAYS_MIN: u16 = 7;
+/// The most that it can choose, and the choice of version 0.2.
+pub const ADMIN_DAYS_MAX: u16 = INTERMEDIATE_LIFE_DAYS as u16;
 /// Lifetime of a name's certificate in days. Browsers permit 398.
 pub const CERTIFICATE_LIFE_DAYS: u32 = 365;
-/// Certificates and intermediates are renewed at this age in days, so that they outlast eleven
-/// months without their issuer.
+/// Certificates are renewed at this age in days, so that they outlast eleven months without their
+/// issuer. So are intermediates, or after a tenth of their time if that is less.
 pub const CERTIFICATE_RENEWAL_DAYS: u32 = 30;
 /// `status` warns this many days before a certificate expires: enough to find and start an admin's
 /// machine.

@@ -199,6 +199,10 @@ impl<'a> Reader<'a> {
             Decision::NetworkKey { epoch, .. } => {
                 Verb::RotatedNetworkKey.of_network().with(EPOCH, epoch)
             }
+            Decision::Authority(terms) => Verb::ChangedAuthority
+                .of_network()
+                .with("generation", terms.generation)
+                .with("days", terms.admin_days),
             Decision::Dismiss(setbacks) => {
                 Verb::Dismissed.of_network().with("count", setbacks.len())
             }

@@ -51,6 +51,7 @@ verbs! {
     RemovedGuest          "removed-guest"          "removed the guest {}",
     Left                  "left"                   "left the network",
     RotatedNetworkKey     "rotated-network-key"    "rotated the network key",
+    ChangedAuthority      "changed-authority"      "set the CA to generation {generation}, in which admins certify for {days} days",
     CopiedRootKey         "copied-root-key"        "printed a copy of the root key",
     RecoveredRootKey      "recovered-root-key"     "restored the root key from a copy",
     ErasedRootKey         "erased-root-key"        "erased the root key",

@@ -1,8 +1,12 @@
 //! Certificates for HTTPS: requests and renews those of this node, and issues those of others.
 //!
 //! ```text
-//! root key ──derives──▶ CA ──signs──▶ an intermediate for each admin ──signs──▶ a certificate for each name
+//! root key ──derives──▶ CA ─┬─▶ the root key's intermediate    ──▶ certificates for a year
+//!                           └─▶ a short one for each admin     ──▶ certificates that end with it
 //! ```
+//!
+//! Browsers know no revocation, so a key can certify until its intermediate ends. That is why only
+//! the root key makes long certificates. An admin's certificate serves until the root key's arrives.
 //!
 //! `requesting` asks for what is missing or old, `issuing` answers, `store` verifies and keeps the
 //! answers, and `status` explains what is missing. Only public keys are ever sent.
@@ -18,11 +22,12 @@ pub use store::{Certificate, SavedCertificates};
 
 use super::Node;
 use super::naming::Naming;
-use crate::limits::{CERTIFICATE_LIFE_DAYS, CERTIFICATE_MESSAGE_RATE, CERTIFICATE_RETRY};
+use crate::limits::{ADMIN_DAYS_MAX, CERTIFICATE_MESSAGE_RATE, CERTIFICATE_RETRY};
 use crate::members::Members;
 use crate::peer::Peer;
 use crate::peers::Peers;
 use ed25519_dalek::SigningKey;
+use ledger::AuthorityTerms;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 use store::{Leaf, Store};
@@ -53,6 +58,8 @@ pub(super) struct Context<'a> {
     pub(super) known: Shard,
     /// Whether a name in another shard has been looked up.
     pub(super) was_asked: &'a dyn Fn(&Name) -> bool,
+    /// Which CA applies, and how long admins may certify.
+    pub(super) terms: AuthorityTerms,
     /// This machine's own clock, in days since 1970.
     pub(super) today: u32,
 }
@@ -89,8 +96,8 @@ pub(super) struct Certificates {
     /// The budgets of the peers that have sent messages recently.
     budgets: BTreeMap<NodeId, TokenBucket>,
     signatures: TokenBucket,
-    /// Whether the last certificate that this admin signed ends early, with its intermediate.
-    has_cut_short: bool,
+    /// Whether this admin has signed a certificate under its own intermediate.
+    has_signed: bool,
     pub(super) outputs: VecDeque<CertificatesOutput>,
 }
 
@@ -111,7 +118,7 @@ impl Certificates {
             refusals: BTreeMap::new(),
             budgets: BTreeMap::new(),
             signatures: TokenBucket::default(),
-            has_cut_short: false,
+            has_signed: false,
             outputs: VecDeque::new(),
         }
     }
@@ -197,15 +204,16 @@ impl Certificates {
                 // An admin that has the root key for a moment sends the CA unasked.
                 if is_from_admin
                     && intermediate.is_none()
-                    && context.is_admin()
-                    && self.store.needs_intermediate(context.today)
+                    && self.store.saved.authority == Some(authority)
                 {
                     self.restart(now);
                 }
 
                 // Any node may pass on the CA, because the root key has signed it. Only admins
                 // issue the other certificates.
-                let mut is_changed = self.store.accept_authority(authority);
+                let mut is_changed = self
+                    .store
+                    .accept_authority(authority, context.terms.generation);
                 is_changed |= match (intermediate, leaf) {
                     _ if !is_from_admin => false,
                     (None, _) => false,
@@ -250,9 +258,7 @@ impl Certificates {
             self.outputs
                 .push_back(CertificatesOutput::Certified(name.clone()));
         }
-        let is_cut_short =
-            leaf.days(&name).end < u32::from(leaf.certificate.first_day) + CERTIFICATE_LIFE_DAYS;
-        if is_cut_short && self.store.saved.names.contains_key(&name) {
+        if leaf.is_cut_short(&name) && self.store.saved.names.contains_key(&name) {
             self.refusals.insert(Some(name), Refusal::NoIntermediate);
         }
         is_accepted
@@ -266,6 +272,11 @@ impl Context<'_> {
 
     fn is_admin(&self) -> bool {
         self.members.is_admin(&self.own().node)
+    }
+
+    /// For how many days an admin's intermediate is valid after it was signed.
+    fn admin_days(&self) -> u32 {
+        self.terms.admin_days.min(ADMIN_DAYS_MAX).into()
     }
 
     /// Whether this node uses a name. Admins decide whether it also owns it.

@@ -211,6 +211,17 @@ pub enum CommandError {
     /// Erasing the root key would lose it.
     #[error("no copy of the root key was printed on this machine")]
     NoRootCopy,
+    /// The days for which admins may certify are out of range.
+    #[error(
+        "choose from {least} to {most} days; only a new CA can shorten the time, because admins \
+         keep what they have"
+    )]
+    AdminDays {
+        /// The lowest number that is possible.
+        least: u16,
+        /// The highest one.
+        most: u16,
+    },
     /// There is no root key to erase.
     #[error("this machine does not store the root key")]
     NoRootKeyStored,

@@ -124,7 +124,8 @@ impl Node {
                 admin: admin.clone(),
             });
         }
-        warnings.push(Warning::CertificatesOutliveAdmin { admin });
+        let days = self.certificates().authority_terms().admin_days;
+        warnings.push(Warning::CertificatesOutliveAdmin { admin, days });
 
         RoleChange {
             kept_members: self.admitted_by(selected.node),

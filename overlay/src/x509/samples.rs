@@ -87,11 +87,11 @@ impl Chain {
         let name: Name = name.parse().unwrap();
         let [root, admin, node] =
             [1, 2, 3].map(|byte| ed25519_dalek::SigningKey::from_bytes(&[byte; 32]));
-        let authority_key = Key::of_authority(&root, zone);
+        let authority_key = Key::of_authority(&root, zone, 0);
         let admin_key = Key::of_admin(&admin, zone);
         let name_key = Key::of_name(&node, zone, &name, leaf_day.into());
 
-        let authority = derive_authority(&root, zone).unwrap().certificate;
+        let authority = derive_authority(&root, zone, 0).unwrap().certificate;
         let upper = Level::Intermediate {
             authority: &authority,
         };

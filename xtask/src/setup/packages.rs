@@ -63,6 +63,8 @@ pub(crate) const LAB: Packages = Packages {
         "dnsmasq-base",
         // Contains the library that gives a daemon a separate clock.
         "faketime",
+        // Must refuse the certificates that a hostile admin signs for other names.
+        "firefox-esr",
         "gcc",
         "git",
         "iperf3",

@@ -1,9 +1,11 @@
 //! The public functions for HTTPS certificates.
 
+use crate::limits::{ADMIN_DAYS_DEFAULT, ADMIN_DAYS_MAX, ADMIN_DAYS_MIN};
 use crate::node::CertificatesCommands;
 use crate::node::CertificatesQueries;
+use crate::node::CommandError;
 use crate::node::certificates::{Certificate, CertificateError, Certificates, SavedCertificates};
-use ledger::{Decision, Note};
+use ledger::{AuthorityTerms, Decision, Note};
 use problem::Problem;
 use std::time::Instant;
 use wire::Name;
@@ -57,9 +59,76 @@ impl CertificatesCommands<'_> {
         self.node
             .with_certificates(|certificates, _| certificates.request_authority(now), now);
     }
+
+    /// Replaces the CA, which makes all certificates worthless to the clients that trust only the
+    /// new one. Without `admin_days`, the network's earlier choice applies, or else the default.
+    ///
+    /// # Errors
+    /// [`CommandError`] without the root key, or if the days are out of range.
+    pub fn replace_authority(
+        &mut self,
+        admin_days: Option<u16>,
+        now: Instant,
+    ) -> Result<(), CommandError> {
+        let chosen = self.node.members().ledger.verdict().authority;
+        let earlier_days = chosen.map_or(ADMIN_DAYS_DEFAULT, |terms| terms.admin_days);
+        let terms = AuthorityTerms {
+            generation: chosen.map_or(0, |terms| terms.generation).saturating_add(1),
+            admin_days: admin_days.unwrap_or(earlier_days),
+        };
+        self.decide(terms, ADMIN_DAYS_MIN, now)
+    }
+
+    /// Lets admins certify for longer under the present CA.
+    ///
+    /// # Errors
+    /// [`CommandError`] without the root key, or if the days are out of range or fewer than before.
+    pub fn extend_admin_days(&mut self, admin_days: u16, now: Instant) -> Result<(), CommandError> {
+        let present = self.node.certificates().authority_terms();
+        let terms = AuthorityTerms {
+            admin_days,
+            ..present
+        };
+        self.decide(terms, present.admin_days, now)
+    }
+
+    fn decide(
+        &mut self,
+        terms: AuthorityTerms,
+        least: u16,
+        now: Instant,
+    ) -> Result<(), CommandError> {
+        let most = ADMIN_DAYS_MAX;
+        if !(least..=most).contains(&terms.admin_days) {
+            return Err(CommandError::AdminDays { least, most });
+        }
+        self.node.must_have_root_key()?;
+
+        self.node.command(
+            |membership, context| membership.set_authority(terms, context),
+            now,
+        )?;
+        self.node.renew_intermediates(now);
+        Ok(())
+    }
 }
 
 impl<'a> CertificatesQueries<'a> {
+    /// The generation of the CA, and how long admins may certify.
+    #[must_use]
+    pub fn authority_terms(self) -> AuthorityTerms {
+        let ledger = &self.node.members().ledger;
+        let admin_days = if ledger.is_from_version_0_2() {
+            ADMIN_DAYS_MAX
+        } else {
+            ADMIN_DAYS_DEFAULT
+        };
+        ledger.verdict().authority.unwrap_or(AuthorityTerms {
+            generation: 0,
+            admin_days,
+        })
+    }
+
     /// The zone of the certificates, such as `home.internal`; empty before
     /// [`crate::CertificatesCommands::start_certificates`].
     #[must_use]
@@ -138,7 +207,9 @@ impl<'a> CertificatesQueries<'a> {
             .node
             .read_context(|context| certificates.problems(context), now);
 
-        let days = certificates.days_until_root_key(self.node.today(now));
+        let days = self
+            .node
+            .read_context(|context| certificates.days_until_root_key(context), now);
         let days = days.filter(|_| self.node.membership.is_admin() && self.needs_paper_key());
         problems.extend(days.map(|days| Problem::RootKeyNeeded { days }));
         problems

@@ -1,9 +1,9 @@
 //! Answers requests for certificates: any node passes on the CA, a holder of the root key signs
-//! intermediates, and an admin signs the certificates of names.
+//! intermediates, and an admin signs the certificates of names: with the root key if it has it.
 
 use super::store::intermediate_days;
 use super::{Certificates, CertificatesOutput, Context};
-use crate::limits::{CERTIFICATE_LIFE_DAYS, CERTIFICATE_SIGNATURE_RATE};
+use crate::limits::{CERTIFICATE_SIGNATURE_RATE, INTERMEDIATE_LIFE_DAYS};
 use crate::x509::{self, Key, Level};
 use std::time::Instant;
 use wire::certificate::{CertificateMessage, PublicKey, Refusal, Signed, Subject};
@@ -48,22 +48,22 @@ impl Certificates {
                 if !requester.roles.admin || !self.may_sign(node, context, now) {
                     return None;
                 }
-                (Some(self.sign_intermediate(*key, context)?), None)
+                let intermediate = self.sign_intermediate(*key, context.admin_days(), context)?;
+                (Some(intermediate), None)
             }
             Subject::Name(name, key) => {
                 if !context.is_admin() || !context.may_certify(requester, name) {
                     return refuse(Refusal::NotOwner);
                 }
-                let is_valid = |it: &Signed| intermediate_days(it).contains(&context.today);
-                let Some(intermediate) = self.store.saved.intermediate.filter(is_valid) else {
+                if context.root.is_none() && self.own_intermediate(context).is_none() {
                     return refuse(Refusal::NoIntermediate);
-                };
+                }
                 // The budget is checked last, so that refused requests do not use it up. The
                 // requester retries in its next round.
                 if !self.may_sign(node, context, now) {
                     return None;
                 }
-                let leaf = self.sign_leaf(name, *key, &intermediate, context)?;
+                let (intermediate, leaf) = self.sign_leaf(name, *key, context)?;
                 self.outputs
                     .push_back(CertificatesOutput::Signed(node, name.clone()));
                 (Some(intermediate), Some((name.clone(), leaf)))
@@ -83,29 +83,32 @@ impl Certificates {
             return;
         };
         if self.store.saved.authority.is_none() {
-            self.store.saved.authority = x509::derive_authority(root, &self.store.zone);
+            self.store.saved.authority =
+                x509::derive_authority(root, &self.store.zone, context.terms.generation);
         }
-        if self.store.needs_intermediate(context.today) {
+        let days = context.admin_days();
+        if self.store.needs_intermediate(days, context.today) {
             let key = Key::of_admin(&self.store.own, &self.store.zone);
-            self.store.saved.intermediate = self.sign_intermediate(key.public(), context);
+            self.store.saved.intermediate = self.sign_intermediate(key.public(), days, context);
         }
     }
 
-    /// Renews this node's own intermediate, and prompts the connected admins to ask for theirs.
+    /// Renews this node's own intermediate, and prompts the connected members to ask for what is
+    /// due.
     pub(crate) fn offer_intermediates(&mut self, context: &Context<'_>) {
         self.sign_own_issuers(context);
         self.outputs.push_back(CertificatesOutput::Write);
         let Some(authority) = self.store.saved.authority else {
             return;
         };
-        for admin in context.capable_admins() {
+        for peer in context.capable_peers() {
             let prompt = CertificateMessage::Issued {
                 authority,
                 intermediate: None,
                 leaf: None,
             };
             self.outputs
-                .push_back(CertificatesOutput::Send(admin, Box::new(prompt)));
+                .push_back(CertificatesOutput::Send(peer, Box::new(prompt)));
         }
     }
 
@@ -114,34 +117,57 @@ impl Certificates {
         node == context.own().node || self.signatures.take(CERTIFICATE_SIGNATURE_RATE, 1, now)
     }
 
-    fn sign_intermediate(&self, key: PublicKey, context: &Context<'_>) -> Option<Signed> {
+    /// Signs an intermediate that ends after this many days.
+    fn sign_intermediate(
+        &self,
+        key: PublicKey,
+        days: u32,
+        context: &Context<'_>,
+    ) -> Option<Signed> {
         let zone = &self.store.zone;
-        let by = Key::of_authority(context.root?, zone);
+        let authority = self.store.saved.authority.as_ref()?;
+        let by = Key::of_authority(context.root?, zone, x509::generation_of(authority));
         let level = Level::Intermediate {
-            authority: &self.store.saved.authority.as_ref()?.certificate,
+            authority: &authority.certificate,
         };
-        x509::sign(zone, level, key, context.yesterday()?, &by)
+
+        // The form fixes its length, so a shorter one begins in the past.
+        let end = u32::from(context.yesterday()?) + days;
+        let first_day = end.checked_sub(INTERMEDIATE_LIFE_DAYS)?.try_into().ok()?;
+        x509::sign(zone, level, key, first_day, &by)
     }
 
+    /// This admin's intermediate, if it is valid.
+    fn own_intermediate(&self, context: &Context<'_>) -> Option<Signed> {
+        let is_valid = |it: &Signed| intermediate_days(it).contains(&context.today);
+        self.store.saved.intermediate.filter(is_valid)
+    }
+
+    /// Returns an intermediate, and a name's certificate under it.
     fn sign_leaf(
         &mut self,
         name: &Name,
         key: PublicKey,
-        intermediate: &Signed,
         context: &Context<'_>,
-    ) -> Option<Signed> {
+    ) -> Option<(Signed, Signed)> {
         let zone = &self.store.zone;
-        let level = Level::Leaf { name, intermediate };
-        let first_day = context.yesterday()?;
-        self.has_cut_short =
-            level.end_day(first_day) < u32::from(first_day) + CERTIFICATE_LIFE_DAYS;
-        x509::sign(
-            zone,
-            level,
-            key,
-            first_day,
-            &Key::of_admin(&self.store.own, zone),
-        )
+        let (by, intermediate) = if let Some(root) = context.root {
+            let generation = x509::generation_of(self.store.saved.authority.as_ref()?);
+            let by = Key::of_issuer(root, zone, generation);
+            let signed = self.sign_intermediate(by.public(), INTERMEDIATE_LIFE_DAYS, context)?;
+            (by, signed)
+        } else {
+            self.has_signed = true;
+            let by = Key::of_admin(&self.store.own, zone);
+            (by, self.own_intermediate(context)?)
+        };
+
+        let level = Level::Leaf {
+            name,
+            intermediate: &intermediate,
+        };
+        let leaf = x509::sign(zone, level, key, context.yesterday()?, &by)?;
+        Some((intermediate, leaf))
     }
 }
 

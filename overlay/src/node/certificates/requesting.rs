@@ -32,9 +32,13 @@ impl Certificates {
                 .is_none_or(|name| self.store.saved.names.contains_key(name))
         });
 
-        // An admin can sign for itself, and asks peers only for what is still missing then.
+        // An admin can sign for itself. After that has helped, a round follows soon, which asks the
+        // peers for what is still missing or short.
         if context.is_admin() {
             self.ask_self(context, now);
+            if self.next_round <= now + CERTIFICATE_RETRY {
+                return;
+            }
         }
         let subjects = self.due_requests(context);
         if subjects.is_empty() {
@@ -85,7 +89,11 @@ impl Certificates {
         {
             subjects.push(Subject::Authority);
         }
-        if context.is_admin() && self.store.needs_intermediate(context.today) {
+        if context.is_admin()
+            && self
+                .store
+                .needs_intermediate(context.admin_days(), context.today)
+        {
             subjects.push(Subject::Admin(Key::of_admin(own, zone).public()));
         }
 

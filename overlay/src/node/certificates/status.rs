@@ -1,9 +1,8 @@
 //! Finds missing and expiring certificates, and the reasons.
 
-use super::store::intermediate_days;
 use super::{Certificates, Context};
+use crate::limits::CERTIFICATE_WARNING_DAYS;
 use crate::limits::ROOT_KEY_WARNING_DAYS;
-use crate::limits::{CERTIFICATE_LIFE_DAYS, CERTIFICATE_WARNING_DAYS};
 use problem::{CertificateError, Problem};
 use wire::Name;
 use wire::certificate::Refusal;
@@ -40,27 +39,18 @@ impl Certificates {
             .filter_map(|name| self.problem_of(&name, context))
             .collect();
 
-        if self.has_cut_short
-            && context.is_admin()
-            && let Some(intermediate) = &self.store.saved.intermediate
-        {
-            let days = intermediate_days(intermediate)
-                .end
-                .saturating_sub(context.today);
-            if days < CERTIFICATE_LIFE_DAYS {
-                problems.push(Problem::IntermediateExpiresSoon { days });
-            }
+        let days = self.store.intermediate_end().saturating_sub(context.today);
+        if self.has_signed && context.is_admin() && days < context.admin_days() / 2 {
+            problems.push(Problem::IntermediateExpiresSoon { days });
         }
         problems
     }
 
-    /// The days until this admin needs the root key to issue certificates of the full length, if
-    /// that is soon.
-    pub(crate) fn days_until_root_key(&self, today: u32) -> Option<u32> {
-        let intermediate = self.store.saved.intermediate.as_ref();
-        let end = intermediate.map_or(0, |it| intermediate_days(it).end);
-        let days = end.saturating_sub(today + CERTIFICATE_LIFE_DAYS);
-        (days <= ROOT_KEY_WARNING_DAYS).then_some(days)
+    /// The days until half of this admin's intermediate has passed, if that is soon.
+    pub(crate) fn days_until_root_key(&self, context: &Context<'_>) -> Option<u32> {
+        let end = self.store.intermediate_end();
+        let days = end.saturating_sub(context.today + context.admin_days() / 2);
+        (days <= ROOT_KEY_WARNING_DAYS.min(context.admin_days() / 4)).then_some(days)
     }
 
     fn problem_of(&self, own_name: &Name, context: &Context<'_>) -> Option<Problem> {
@@ -75,12 +65,14 @@ impl Certificates {
             return Some(Problem::CertificateInvalid { name, cause });
         }
 
+        // An admin's certificate is short from the start.
+        let warning_days = if leaf.is_cut_short(own_name) {
+            CERTIFICATE_WARNING_DAYS.min(context.admin_days() / 2)
+        } else {
+            CERTIFICATE_WARNING_DAYS
+        };
         let days = validity.end - context.today;
-        (days <= CERTIFICATE_WARNING_DAYS).then_some(Problem::CertificateExpiresSoon {
-            name,
-            days,
-            cause,
-        })
+        (days <= warning_days).then_some(Problem::CertificateExpiresSoon { name, days, cause })
     }
 }
 

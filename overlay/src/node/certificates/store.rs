@@ -60,6 +60,11 @@ impl Leaf {
         };
         first_day.max(self.intermediate.first_day).into()..level.end_day(first_day)
     }
+
+    /// Whether it ends early, with its intermediate.
+    pub(super) fn is_cut_short(&self, name: &Name) -> bool {
+        self.days(name).end < u32::from(self.certificate.first_day) + CERTIFICATE_LIFE_DAYS
+    }
 }
 
 /// The days on which an intermediate is valid.
@@ -94,7 +99,7 @@ impl Store {
             own,
         };
         if let Some(authority) = saved.authority {
-            store.accept_authority(authority);
+            store.accept_authority(authority, 0);
         }
         store.saved.intermediate = saved
             .intermediate
@@ -106,9 +111,22 @@ impl Store {
         store
     }
 
-    /// Keeps the CA if it is the first, and the root key has signed it. Returns whether it did.
-    pub(super) fn accept_authority(&mut self, authority: Authority) -> bool {
+    /// Discards all certificates if their CA is older than this generation. Returns whether it did.
+    pub(crate) fn discard_before(&mut self, generation: u16) -> bool {
+        let is_replaced = |it: &mut Authority| x509::generation_of(it) < generation;
+        if self.saved.authority.take_if(is_replaced).is_none() {
+            return false;
+        }
+        self.saved.intermediate = None;
+        self.saved.names.values_mut().for_each(|leaf| *leaf = None);
+        true
+    }
+
+    /// Keeps the CA if it is the first since this generation, and the root key has signed it.
+    /// Returns whether it did.
+    pub(super) fn accept_authority(&mut self, authority: Authority, generation: u16) -> bool {
         let is_new = self.saved.authority.is_none()
+            && x509::generation_of(&authority) >= generation
             && x509::verify_authority(&self.root, &self.zone, &authority).is_some();
         if is_new {
             self.saved.authority = Some(authority);
@@ -152,12 +170,16 @@ impl Store {
         });
     }
 
-    pub(super) fn needs_intermediate(&self, today: u32) -> bool {
-        is_due(
-            self.saved.intermediate.as_ref().map(intermediate_days),
-            INTERMEDIATE_LIFE_DAYS,
-            today,
-        )
+    /// Whether this admin's intermediate is due, if a new one would last for `admin_days`.
+    pub(super) fn needs_intermediate(&self, admin_days: u32, today: u32) -> bool {
+        let days = self.saved.intermediate.as_ref().map(intermediate_days);
+        is_due(days, admin_days, today)
+    }
+
+    /// The day on which this admin's intermediate ends; 0 without one.
+    pub(crate) fn intermediate_end(&self) -> u32 {
+        let intermediate = self.saved.intermediate.as_ref();
+        intermediate.map_or(0, |it| intermediate_days(it).end)
     }
 
     pub(super) fn needs_leaf(&self, name: &Name, today: u32) -> bool {
@@ -227,7 +249,7 @@ fn is_better(days: &Range<u32>, present: Option<Range<u32>>, today: u32) -> bool
 /// Whether a certificate is missing, invalid, or should be renewed. One that was cut short is due
 /// early.
 fn is_due(days: Option<Range<u32>>, life_days: u32, today: u32) -> bool {
-    days.is_none_or(|days| {
-        !days.contains(&today) || days.end - today <= life_days - CERTIFICATE_RENEWAL_DAYS
-    })
+    // Each begins a day early, so a new one is already a day old.
+    let age = (life_days / 10).clamp(2, CERTIFICATE_RENEWAL_DAYS);
+    days.is_none_or(|days| !days.contains(&today) || days.end - today + age <= life_days)
 }

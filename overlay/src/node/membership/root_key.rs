@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use ed25519_dalek::SigningKey;
-use ledger::{Decision, Note};
+use ledger::{AuthorityTerms, Decision, Note};
 use registry::Registry;
 use wire::Revision;
 use wire::record::{Content, Key};
@@ -21,7 +21,7 @@ use crate::state::StateFile;
 pub(super) struct Loans {
     /// For the command that is running.
     for_command: Option<SigningKey>,
-    /// Only for the intermediate certificates and the address pools of admins, until this time.
+    /// Only for certificates and the address pools of admins, until this time.
     for_duties: Option<(SigningKey, Instant)>,
     /// Only for the machines that join with these invites.
     for_invites: Vec<(InviteId, SigningKey, Instant)>,
@@ -226,6 +226,15 @@ impl Membership {
         }
         self.review_own_claims();
         Ok(())
+    }
+
+    /// Decides the terms of the CA for HTTPS.
+    pub(crate) fn set_authority(
+        &mut self,
+        terms: AuthorityTerms,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
+        self.decide_all_as_root(vec![Decision::Authority(terms)], context)
     }
 
     /// Erases the root key from this machine.

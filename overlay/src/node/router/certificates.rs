@@ -20,8 +20,8 @@ impl Node {
         }
     }
 
-    /// Renews our intermediate while we have the root key, and lets the connected admins ask for
-    /// theirs.
+    /// Renews our intermediate while we have the root key, and lets the connected members ask for
+    /// their certificates.
     pub(in crate::node) fn renew_intermediates(&mut self, now: Instant) {
         self.with_certificates(Certificates::offer_intermediates, now);
         self.review_certificates(now);
@@ -62,6 +62,11 @@ impl Node {
         now: Instant,
     ) -> Option<T> {
         let mut certificates = self.certificates.take()?;
+        let generation = self.certificates().authority_terms().generation;
+        if certificates.store.discard_before(generation) {
+            self.files.write_by(StateFile::Certificates, now);
+        }
+
         let result = self.read_context(|context| input(&mut certificates, context), now);
         let outputs = std::mem::take(&mut certificates.outputs);
         self.certificates = Some(certificates);
@@ -84,6 +89,7 @@ impl Node {
             peers: &self.transport.peers,
             known: self.directory.known_shard(),
             was_asked: &|name| self.directory.was_asked(name, now),
+            terms: self.certificates().authority_terms(),
             today: self.today(now),
         })
     }

@@ -29,6 +29,9 @@ impl Node {
         if changes.invites {
             self.tables.outdate();
         }
+        if changes.authority {
+            self.review_certificates(now);
+        }
         if changes.guests {
             self.with_naming(
                 |naming, context| naming.handle_guest_removals(context, now),

@@ -5,7 +5,7 @@ use super::log::{agreed, sentences};
 use super::service::{publish, web};
 use crate::state::StateFile;
 use crate::x509::{self, DAY_S, Key};
-use crate::{CertificateError, DropReason, Event, PublishedService, Sharing};
+use crate::{CertificateError, CommandError, DropReason, Event, Node, PublishedService, Sharing};
 use std::time::Duration;
 use wire::certificate::{CertificateMessage, Subject};
 use wire::control::Message;
@@ -57,6 +57,12 @@ fn days_left(lab: &Lab, at: usize, label: &str) -> Result<u64, CertificateError>
     let node = &lab.machines[at].node;
     let certificate = node.certificates().certificate(&name(label), lab.now)?;
     Ok(certificate.expires_s / DAY_S - node.network_s(lab.now) / DAY_S)
+}
+
+fn intermediate_days_left(lab: &Lab, at: usize) -> u32 {
+    let node = &lab.machines[at].node;
+    let store = &node.certificates.as_ref().unwrap().store;
+    store.intermediate_end() - node.today(lab.now)
 }
 
 fn problems(lab: &Lab, at: usize) -> String {
@@ -184,18 +190,72 @@ fn a_founder_without_peers_certifies_its_own_names() {
 }
 
 #[test]
-fn an_admin_issues_and_renews_while_the_root_key_is_offline() {
+fn an_admin_certifies_for_weeks_and_the_root_key_for_a_year() {
     let mut lab = started(Lab::with_two_admins());
     lab.machines[0].is_up = false;
     restart(&mut lab, 1);
     serve(&mut lab, 2, web());
+    assert_eq!(days_left(&lab, 2, "web"), Ok(29));
+    assert_eq!(problems(&lab, 1) + &problems(&lab, 2), "");
+
+    advance_to(&mut lab, 20);
+    for at in [1, 2] {
+        let text = problems(&lab, at);
+        assert!(
+            text.contains("in 9 days") && text.contains("root key"),
+            "{text}"
+        );
+    }
+    advance_to(&mut lab, 30);
+    assert_eq!(
+        days_left(&lab, 2, "web"),
+        Err(CertificateError::NoIntermediate)
+    );
+
+    restart(&mut lab, 0);
+    assert_eq!(days_left(&lab, 2, "web"), Ok(364));
+    assert_eq!(problems(&lab, 1) + &problems(&lab, 2), "");
+}
+
+#[test]
+fn no_intermediate_of_a_former_admin_lasts_beyond_weeks() {
+    let mut lab = started(Lab::with_two_admins());
+    serve(&mut lab, 1, web());
+    assert_eq!(days_left(&lab, 1, "web"), Ok(364));
+    advance_to(&mut lab, 100);
+    lab.command(0, |node, now| node.demote("b", now)).unwrap();
+    lab.run(SECOND);
+
+    // The founder's own keys must not last longer either: it may erase the root key.
+    for at in [0, 1] {
+        assert_eq!(intermediate_days_left(&lab, at), 29);
+    }
+    let key = Key::of_admin(&lab.machines[1].identity.signing, ZONE).public();
+    assert!(!is_granted(&mut lab, 1, Subject::Admin(key)));
+    let certificates = lab.machines[1].node.certificates();
+    let [_, intermediate] = certificates.latest_certificate(&name("web")).unwrap().chain;
+    assert!(!intermediate.windows(key.len()).any(|it| it == &key[..]));
+}
+
+#[test]
+fn a_network_can_let_admins_certify_for_years_without_the_root_key() {
+    let mut lab = started(Lab::with_two_admins());
+    let extend = |lab: &mut Lab, at, days| {
+        lab.command(at, |node, now| {
+            node.certificates_mut().extend_admin_days(days, now)
+        })
+    };
+    assert!(extend(&mut lab, 1, 730).is_err(), "it needs the root key");
+    extend(&mut lab, 0, 730).unwrap();
+    let shortened = extend(&mut lab, 0, 30);
+    assert!(matches!(shortened, Err(CommandError::AdminDays { .. })));
+    lab.run(5 * SECOND);
+
+    lab.machines[0].is_up = false;
+    serve(&mut lab, 2, web());
     let key = |lab: &Lab| {
-        lab.machines[2]
-            .node
-            .certificates()
-            .latest_certificate(&name("web"))
-            .unwrap()
-            .key
+        let certificates = lab.machines[2].node.certificates();
+        certificates.latest_certificate(&name("web")).unwrap().key
     };
     let first = key(&lab);
     advance_to(&mut lab, 20);
@@ -206,21 +266,84 @@ fn an_admin_issues_and_renews_while_the_root_key_is_offline() {
     assert_eq!(problems(&lab, 1) + &problems(&lab, 2), "");
 
     advance_to(&mut lab, 700);
-    assert_eq!(
-        days_left(&lab, 2, "web"),
-        Ok(29),
-        "a certificate must end with its intermediate"
-    );
-    for at in [1, 2] {
-        let text = problems(&lab, at);
-        assert!(
-            text.contains("in 29 days") && text.contains("root key"),
-            "{text}"
-        );
-    }
-    restart(&mut lab, 0);
-    assert_eq!(days_left(&lab, 2, "web"), Ok(364));
-    assert_eq!(problems(&lab, 1) + &problems(&lab, 2), "");
+    assert_eq!(days_left(&lab, 2, "web"), Ok(29));
+    assert!(problems(&lab, 2).contains("in 29 days"));
+}
+
+#[test]
+fn a_replaced_ca_reaches_every_machine_and_never_returns() {
+    let mut lab = started(Lab::with_two_admins());
+    serve(&mut lab, 2, web());
+    let authority = |lab: &Lab, at: usize| lab.machines[at].node.certificates().authority(lab.now);
+    let chain = |lab: &Lab| {
+        let certificates = lab.machines[2].node.certificates();
+        certificates.latest_certificate(&name("web")).unwrap().chain
+    };
+    let (old, old_chain) = (authority(&lab, 0), chain(&lab));
+    let root = lab.machines[0].network().root.clone().unwrap();
+
+    lab.machines[2].is_up = false;
+    lab.command(0, |node, now| {
+        node.certificates_mut().replace_authority(None, now)
+    })
+    .unwrap();
+    lab.run(5 * SECOND);
+    let new = authority(&lab, 0);
+    assert!(new.is_ok() && new != old);
+
+    // A server that was off gets its certificate from an admin.
+    lab.machines[0].is_up = false;
+    restart(&mut lab, 2);
+    assert_eq!(authority(&lab, 2), new);
+    assert_ne!(chain(&lab), old_chain);
+    assert_eq!(days_left(&lab, 2, "web"), Ok(29));
+
+    lab.machines[2].files.remove(&StateFile::Certificates);
+    lab.restart(2);
+    start(&mut lab, 2);
+    let replayed = CertificateMessage::Issued {
+        authority: x509::derive_authority(&root, ZONE, 0).unwrap(),
+        intermediate: None,
+        leaf: None,
+    };
+    let admin = lab.id(1);
+    lab.command(2, |node, now| {
+        node.consume_certificate(admin, replayed, now)
+    });
+    lab.run(5 * SECOND);
+    assert_eq!(authority(&lab, 2), new);
+}
+
+#[test]
+fn a_network_of_version_0_2_keeps_its_long_intermediates_until_it_replaces_the_ca() {
+    let mut lab = started(Lab::with_one_old(&["b"], 1));
+    assert_eq!(intermediate_days_left(&lab, 0), 729);
+    lab.command(0, |node, now| {
+        node.certificates_mut().replace_authority(None, now)
+    })
+    .unwrap();
+    lab.run(SECOND);
+    assert_eq!(intermediate_days_left(&lab, 0), 29);
+}
+
+#[test]
+fn a_lent_root_key_gives_the_connected_servers_certificates_for_a_year() {
+    let mut lab = started(Lab::with(&["b"]));
+    let copies = lab.command(0, |node, now| node.recovery_keys(None, now));
+    lab.command(0, Node::erase_root_key).unwrap();
+    serve(&mut lab, 1, web());
+    advance_to(&mut lab, 10);
+    assert_eq!(days_left(&lab, 1, "web"), Ok(19));
+    assert!(problems(&lab, 0).contains("hopmesh ca extend"));
+
+    lab.command(0, |node, now| {
+        node.lend_root_key(&copies.unwrap()).unwrap();
+        node.use_lent_root_key(now);
+        node.return_root_key();
+    });
+    lab.run(5 * SECOND);
+    assert_eq!(days_left(&lab, 1, "web"), Ok(364));
+    assert_eq!(problems(&lab, 0), "");
 }
 
 #[test]
@@ -251,7 +374,7 @@ fn a_certificate_arrives_when_an_admin_returns_and_survives_a_restart() {
 #[test]
 fn the_ca_spreads_without_an_admin_and_only_the_root_key_can_make_it() {
     let mut lab = Lab::with_two_admins();
-    let forged = x509::derive_authority(&lab.machines[1].identity.signing, ZONE).unwrap();
+    let forged = x509::derive_authority(&lab.machines[1].identity.signing, ZONE, 0).unwrap();
     start(&mut lab, 2);
     send(
         &mut lab,

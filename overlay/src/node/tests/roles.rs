@@ -333,7 +333,10 @@ fn an_invite_of_a_demoted_admin_admits_no_machine() {
 #[test]
 fn ending_an_admin_warns_of_browsers_and_of_a_missing_peer() {
     let admin = || "b".to_owned();
-    let browsers = Warning::CertificatesOutliveAdmin { admin: admin() };
+    let browsers = Warning::CertificatesOutliveAdmin {
+        admin: admin(),
+        days: 30,
+    };
     let revoke = |lab: &mut Lab, name| {
         let change = lab.command(FOUNDER, |node, now| node.revoke(name, now));
         change.unwrap().warnings
