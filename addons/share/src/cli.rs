@@ -140,6 +140,7 @@ impl Create {
                     },
                 )
             }),
+            creator: creator(),
             lifetime_s: self
                 .lifetime
                 .map_or(default_lifetime_s, |lifetime| lifetime.0),
@@ -150,6 +151,13 @@ impl Create {
             node_uses_dht,
         })
     }
+}
+
+/// The user who has run this command, or sudo.
+fn creator() -> u32 {
+    let sudo = std::env::var("SUDO_UID").ok();
+    let sudo = sudo.and_then(|uid| uid.parse().ok());
+    sudo.unwrap_or_else(|| rustix::process::getuid().as_raw())
 }
 
 /// The command queries the node itself, because the query needs an operator and the agent is not

@@ -38,6 +38,9 @@ pub(crate) struct CreateRequest {
     pub(crate) name: String,
     /// A port on loopback, in place of a published service.
     pub(crate) port: Option<(u16, Protocol)>,
+    /// The user who has run the command, or sudo.
+    #[serde(default)]
+    pub(crate) creator: u32,
     pub(crate) lifetime_s: Option<u64>,
     /// Whether browsers get a link, and the domain for it if the user has named one.
     pub(crate) wants_https: bool,
@@ -107,6 +110,10 @@ async fn create(agent: &Rc<Agent>, request: CreateRequest) -> Result<Summary> {
         Some((_, protocol)) => protocol,
         None => target::await_published(&agent.node, &request.name).await?,
     };
+    let user = request
+        .port
+        .map(|(port, protocol)| target::choose_user(port, protocol, request.creator))
+        .transpose()?;
     let web = if request.wants_https {
         Some(owner::create_link(agent, request.domain.as_deref(), protocol).await?)
     } else {
@@ -125,6 +132,7 @@ async fn create(agent: &Rc<Agent>, request: CreateRequest) -> Result<Summary> {
         secret: random(),
         rendezvous: agent.shares.choose_rendezvous(is_public),
         port: request.port.map(|(port, _)| port),
+        user,
         expires_unix: request
             .lifetime_s
             .map(|lifetime| unix_time().as_secs().saturating_add(lifetime)),
@@ -225,6 +233,9 @@ pub(crate) fn summarize(agent: &Agent, shared: &Shared) -> Summary {
              member with a public address"
         );
         problems.push(Problem::new("share-unreachable", text));
+    }
+    if state == ShareState::Open {
+        problems.extend(share.port_problem());
     }
     let tunnel_error = shared.tunnel.borrow().clone().and_then(Result::err);
     problems.extend(tunnel_error.map(|text| Problem::new("share-gateway-failed", text)));

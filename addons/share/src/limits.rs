@@ -161,20 +161,20 @@ pub(crate) const NEGOTIATION_RESERVE: u64 = 6144;
 /// A second of an attempt costs this much of its subscriber's time budget, because only one attempt
 /// runs at a time.
 pub(crate) const NEGOTIATION_SECOND_COST: u64 = 32;
-/// One subscriber gets a quarter of [`NEGOTIATION_RATE`], and of the time. Even if the largest
-/// attempt overdraws it, the total has a rest.
+/// One subscriber gets at most a quarter of [`NEGOTIATION_RATE`], and of the time. Even if the
+/// largest attempt overdraws it, the total has a rest.
 pub(crate) const SOURCE_NEGOTIATION_RATE: Rate =
     Rate::per_second(NEGOTIATION_SECOND_COST / 4, 2048);
+/// Subscribers that can each get that quarter. More of them share the same half, so that the other
+/// half remains for newcomers.
+pub(crate) const NEGOTIATING_SOURCES: u64 = 2;
 /// Probes of a visitor's negotiated attempts, whose target the owner can choose freely. The widest
 /// search can overdraw the burst, and the next offer then waits a second for every four probes of
 /// debt.
 pub(crate) const UPGRADE_RATE: Rate = Rate::per_second(4, 4096);
-/// Spare sockets that carry the paths of an owner's visitors. Further visitors stay relayed.
+/// Spare sockets that carry the paths of an owner's visitors. A further subscriber displaces the one
+/// that has the most.
 pub(crate) const HELD_SOCKETS_MAX: u16 = 128;
-/// Such sockets for the visitors of one subscriber, so that it leaves room for others.
-pub(crate) const SOURCE_HELD_SOCKETS_MAX: usize = HELD_SOCKETS_MAX as usize / 8;
-/// While the owner holds fewer such sockets, a subscriber may exceed its part.
-pub(crate) const IDLE_HELD_SOCKETS_MAX: usize = HELD_SOCKETS_MAX as usize / 2;
 /// Such a socket is closed after this time without a ping. Its connection has ended by then.
 pub(crate) const HELD_SOCKET_TIMEOUT: Duration = Duration::from_millis(IDLE_TIMEOUT_MS as u64);
 /// Spare sockets get 1/N of the open files. With the usual limit of 1024, that is enough for an
@@ -225,9 +225,9 @@ pub(crate) const RELAYED_HANDSHAKES_MAX: usize = 128;
 /// Open files that the agent plans with, unless its limit is lower. The systemd unit allows this
 /// many.
 pub(crate) const FILES_MAX: u64 = 16_384;
-/// Sockets to services get 1/N of these files: in total, for one share, and for one subscriber at a
-/// share. The rest keeps `share stop` working.
-pub(crate) const FILE_DIVISORS: [u64; 3] = [2, 4, 16];
+/// Sockets to services get 1/N of these files: in total, and for one subscriber at a share. The rest
+/// keeps `share stop` working.
+pub(crate) const FILE_DIVISORS: [u64; 2] = [2, 16];
 /// Connections from one IPv4 address or IPv6 /56: a school class behind one NAT.
 pub(crate) const SOURCE_CONNECTIONS_MAX: usize = 64;
 /// A connection survives an outage of this length, which is enough to find an owner at a new

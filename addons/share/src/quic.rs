@@ -9,12 +9,14 @@ use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
+use quinn::rustls::crypto::CryptoProvider;
 use quinn::rustls::crypto::ring::sign::any_eddsa_type;
 use quinn::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use quinn::rustls::server::{ClientHello, ResolvesServerCert};
 use quinn::rustls::sign::CertifiedKey;
 use quinn::rustls::{self, CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use quinn::{Connection, TransportConfig, VarInt};
+use share_https::provider;
 
 use crate::limits::{
     DATAGRAM_BUFFER_BYTES, HANDSHAKES_MAX, IDLE_TIMEOUT_MS, KEEPALIVE, LARGE_PAYLOADS_MAX,
@@ -33,6 +35,13 @@ pub(crate) fn server_name(secret: &[u8; 16]) -> String {
 }
 
 pub(crate) fn server<'s>(shares: impl Iterator<Item = &'s Share>) -> Result<quinn::ServerConfig> {
+    server_with(provider(), shares)
+}
+
+fn server_with<'s>(
+    provider: Arc<CryptoProvider>,
+    shares: impl Iterator<Item = &'s Share>,
+) -> Result<quinn::ServerConfig> {
     let entry = |share: &Share| {
         let public = [PUBLIC_KEY_DER, share.key().verifying_key().as_bytes()].concat();
         let private = any_eddsa_type(&[PRIVATE_KEY_DER, &share.seed].concat().into())?;
@@ -41,7 +50,7 @@ pub(crate) fn server<'s>(shares: impl Iterator<Item = &'s Share>) -> Result<quin
             Arc::new(CertifiedKey::new(vec![public.into()], private)),
         ))
     };
-    let mut tls = rustls::ServerConfig::builder_with_provider(provider())
+    let mut tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(Keys(shares.map(entry).collect::<Result<_>>()?)));
@@ -56,7 +65,11 @@ pub(crate) fn server<'s>(shares: impl Iterator<Item = &'s Share>) -> Result<quin
 }
 
 pub(crate) fn client(key: [u8; 32]) -> Result<quinn::ClientConfig> {
-    let mut tls = rustls::ClientConfig::builder_with_provider(provider())
+    client_with(provider(), key)
+}
+
+fn client_with(provider: Arc<CryptoProvider>, key: [u8; 32]) -> Result<quinn::ClientConfig> {
+    let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Pinned(key)))
@@ -74,14 +87,6 @@ pub(crate) fn raise_limits(connection: &Connection, protocol: Protocol) {
         Protocol::Tcp => connection.set_max_concurrent_bi_streams(STREAMS_MAX.into()),
         Protocol::Udp => connection.set_max_concurrent_uni_streams(LARGE_PAYLOADS_MAX.into()),
     }
-}
-
-#[expect(
-    deprecated,
-    reason = "ring lacks post-quantum key exchange, as PROTOCOL.md states"
-)]
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    rustls::crypto::ring::default_provider().into()
 }
 
 fn transport() -> Arc<TransportConfig> {
@@ -166,6 +171,32 @@ impl ServerCertVerifier for Pinned {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn both_ends_have_the_post_quantum_key_exchange_and_that_of_older_versions() {
+        let share = crate::tests::share();
+        let key = share.key().verifying_key().to_bytes();
+        for name in [
+            rustls::NamedGroup::X25519MLKEM768,
+            rustls::NamedGroup::X25519,
+        ] {
+            let mut only = CryptoProvider::clone(&provider());
+            only.kx_groups.retain(|group| group.name() == name);
+            let only = Arc::new(only);
+            for (owner, visitor) in [
+                (server([&share].into_iter()), client_with(only.clone(), key)),
+                (server_with(only.clone(), [&share].into_iter()), client(key)),
+            ] {
+                let address = "127.0.0.1:0".parse().unwrap();
+                let endpoint = quinn::Endpoint::server(owner.unwrap(), address).unwrap();
+                let address = endpoint.local_addr().unwrap();
+                let connect =
+                    endpoint.connect_with(visitor.unwrap(), address, &server_name(&share.secret));
+                let accept = async { endpoint.accept().await.unwrap().await };
+                tokio::try_join!(connect.unwrap(), accept).unwrap();
+            }
+        }
+    }
 
     #[tokio::test]
     async fn a_visitor_accepts_only_the_key_of_its_link() {

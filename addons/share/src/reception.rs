@@ -1,16 +1,19 @@
 //! The owner's end of a connection: validates the visitor's address, admits it, and connects it to
 //! the service.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use anyhow::{Context, Result};
 use quinn::{Connection, Incoming};
 use sdk::{BlockSize, Permit, Quota};
+use share_https::{Place, Places};
 use tokio::io::AsyncReadExt;
 use tokio::net::UdpSocket;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
 use crate::limits::{
@@ -26,7 +29,7 @@ use crate::{poll_while, quic};
 pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
     let endpoint = &agent.network.endpoint;
     let mut changes = agent.shares.changes();
-    let entrance = Entrance::default();
+    let mut entrance = Entrance::default();
     changes.mark_changed();
     loop {
         let incoming = tokio::select! {
@@ -56,41 +59,42 @@ pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
 /// addresses, so its visitors count separately.
 pub(crate) struct Entrance {
     sources: Quota<(Option<SocketAddr>, IpAddr)>,
-    direct: Quota<()>,
-    relayed: Quota<SocketAddr>,
+    /// The handshakes of each gateway, and the direct ones, by subscriber.
+    handshakes: BTreeMap<Option<SocketAddr>, Places<IpAddr>>,
 }
 
 impl Default for Entrance {
     fn default() -> Self {
         Self {
             sources: Quota::new(SOURCE_CONNECTIONS_MAX),
-            direct: Quota::new(HANDSHAKES_MAX),
-            relayed: Quota::new(RELAYED_HANDSHAKES_MAX),
+            handshakes: BTreeMap::new(),
         }
     }
 }
 
 impl Entrance {
-    /// The permits for a connection and for its handshake.
+    /// The permit for a connection, and the place for its handshake.
     pub(crate) fn acquire(
-        &self,
+        &mut self,
         gateway: Option<SocketAddr>,
         from: IpAddr,
-    ) -> Option<(Permit, Permit)> {
-        let source = self
-            .sources
-            .acquire((gateway, BlockSize::SUBSCRIBER.block_of(from)));
-        source.zip(gateway.map_or_else(
-            || self.direct.acquire(()),
-            |gateway| self.relayed.acquire(gateway),
-        ))
+    ) -> Option<(Permit, Place)> {
+        let subscriber = BlockSize::SUBSCRIBER.block_of(from);
+        let source = self.sources.acquire((gateway, subscriber))?;
+
+        self.handshakes.retain(|_, places| places.taken() > 0);
+        let total = gateway.map_or(HANDSHAKES_MAX, |_| RELAYED_HANDSHAKES_MAX);
+        let places = self.handshakes.entry(gateway);
+        let places = places.or_insert_with(|| Places::new(SOURCE_CONNECTIONS_MAX, total));
+        Some((source, places.take(subscriber, &CancellationToken::new())?))
     }
 }
 
-async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, permits: (Permit, Permit)) {
+async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, permits: (Permit, Place)) {
     let (_source, handshake) = permits;
     let admission = admit(&agent.shares, incoming, from, || agent.is_paused());
-    let Ok(Ok((connection, visit))) = timeout(HANDSHAKE_TIMEOUT, admission).await else {
+    let admission = handshake.end().run_until_cancelled(admission);
+    let Ok(Some(Ok((connection, visit)))) = timeout(HANDSHAKE_TIMEOUT, admission).await else {
         return;
     };
     drop(handshake);
@@ -100,9 +104,11 @@ async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, permits: (Per
     // data were complete.
     let mut tasks = JoinSet::new();
     tokio::select! {
+        biased;
         reason = visit.shared.ended() => refuse(&connection, reason),
         // A close without a reason makes the visitor wait and reconnect.
         () = agent.node_is_down() => connection.close(0u32.into(), b""),
+        () = visit.place.end().cancelled() => connection.close(0u32.into(), b""),
         () = serve_tcp(&agent, &connection, &visit, &mut tasks), if protocol == Protocol::Tcp => {}
         () = serve_udp(&agent, &connection, &visit), if protocol == Protocol::Udp => {}
         never = log_path_kind(&connection, &visit) => never,
@@ -164,7 +170,9 @@ async fn serve_tcp(
                 return;
             };
             match visit.connect(&node).await {
-                Ok((service, _permit)) => drop(tunnel::splice(service, send, receive).await),
+                Ok((service, place)) => {
+                    drop(tunnel::splice(service, send, receive, place.end()).await)
+                }
                 Err(error) => {
                     tracing::debug!("cannot connect to {}: {error:#}", visit.shared.share.name);
                     let _closed = send.reset(UNREACHABLE);
@@ -177,33 +185,47 @@ async fn serve_tcp(
 /// Each flow has its own socket, so that the service can tell the visitor's clients apart.
 async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
     let payloads = Payloads::new(connection.clone());
-    let mut flows = tunnel::flows();
+    let mut flows = tunnel::flows::<u32, Flow>();
     let mut large = JoinSet::new();
-    while let Some((flow, payload)) = payloads.receive(&mut large).await {
-        if !flows.contains(&flow) {
-            let Some(permit) = visit.reserve_socket() else {
-                continue;
-            };
-            let Ok(service) = visit.shared.service(&agent.node).await else {
-                continue;
-            };
-            let Ok(socket) = service.bind(visit.source).await else {
-                continue;
-            };
-            let socket = Rc::new(socket);
-            let mut reader = JoinSet::new();
-            let port = service.address.port();
-            reader.spawn_local(return_payloads(
-                socket.clone(),
-                port,
-                payloads.clone(),
-                flow,
-            ));
-            flows.put(flow, (service.address, socket, (reader, permit)));
+    while let Some((number, payload)) = payloads.receive(&mut large).await {
+        let is_closed = |flow: &Flow| flow.socket.strong_count() == 0;
+        if flows.peek(&number).is_none_or(is_closed)
+            && let Some(flow) = Flow::open(agent, visit, payloads.clone(), number).await
+        {
+            flows.put(number, flow);
         }
-        if let Some((service, socket, _)) = flows.get(&flow) {
-            let _lost = socket.send_to(&payload, *service).await;
+        if let Some(flow) = flows.get(&number)
+            && let Some(socket) = flow.socket.upgrade()
+            && visit.shared.has_udp_server()
+        {
+            let _lost = socket.send_to(&payload, flow.service).await;
         }
+    }
+}
+
+/// The datagrams of one of a visitor's UDP clients.
+struct Flow {
+    service: SocketAddr,
+    /// The reader owns the socket, and closes it if another visitor takes its place.
+    socket: Weak<UdpSocket>,
+    _reader: JoinSet<Option<()>>,
+}
+
+impl Flow {
+    async fn open(agent: &Agent, visit: &Visit, payloads: Payloads, number: u32) -> Option<Self> {
+        let place = visit.reserve_socket()?;
+        let service = visit.shared.service(&agent.node).await.ok()?;
+        let owned = Rc::new(service.bind(visit.source).await.ok()?);
+        let socket = Rc::downgrade(&owned);
+
+        let read = return_payloads(owned, service.address.port(), payloads, number);
+        let mut reader = JoinSet::new();
+        reader.spawn_local(async move { place.end().run_until_cancelled(read).await });
+        Some(Self {
+            service: service.address,
+            socket,
+            _reader: reader,
+        })
     }
 }
 

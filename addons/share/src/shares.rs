@@ -11,27 +11,29 @@ use std::fs;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
+use std::time::Instant;
 
 use anyhow::{Context, Result};
 use ed25519_dalek::SigningKey;
 use quinn::Connection;
 use sdk::durable;
 use serde::{Deserialize, Serialize};
+use share_https::{Place, Places};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use crate::directory::Listing;
 use crate::limits::{
     CHECK_INTERVAL, ENDED_REGISTERED_S, ENDED_RETENTION_S, PRIVATE_RENDEZVOUS_MAX, RENDEZVOUS_MAX,
-    SAVE_INTERVAL, SHARES_MAX,
+    SAVE_INTERVAL, SHARES_MAX, VISITORS_MAX,
 };
 use crate::link::{Protocol, share_id};
 use crate::message::RendezvousId;
 use crate::target::TargetCache;
 use crate::web::WebLink;
 use visit::Sockets;
-pub(crate) use visit::{Refusal, SocketPermit, Visit, files_max};
+pub(crate) use visit::{Refusal, Visit, files_max};
 
 pub(crate) struct Shares {
     pub(crate) seed: [u8; 32],
@@ -53,6 +55,8 @@ pub(crate) struct Shared {
     pub(crate) rendezvous: RendezvousId,
     pub(crate) history: RefCell<History>,
     pub(crate) target: TargetCache,
+    /// The time and the result of the last check of a UDP port's user.
+    pub(crate) udp_server: Cell<Option<(Instant, bool)>>,
     /// Whether the first attempt to store the location in the DHT has ended.
     pub(crate) has_tried_dht: Cell<bool>,
     /// Whether the last attempt to list a public share has succeeded; `None` until the first has
@@ -63,6 +67,10 @@ pub(crate) struct Shared {
     pub(crate) tunnel: RefCell<Option<Result<(), String>>>,
     /// The QUIC connections of the current visits, by their stable IDs.
     connections: RefCell<BTreeMap<usize, Connection>>,
+    /// The connected visitors, by subscriber.
+    visitors: Places<IpAddr>,
+    /// The places of browsers, by pseudonym and address. All connections of a browser share one.
+    browsers: RefCell<BTreeMap<(String, IpAddr), Weak<Place>>>,
     ending: Notify,
 }
 
@@ -87,7 +95,7 @@ impl Shares {
                 .map(|(share, history)| Shared::new(share, history)),
         );
         let changes = watch::Sender::new(());
-        let sockets = Rc::new(Sockets::new());
+        let sockets = Rc::new(visit::sockets());
         Ok(Self {
             seed,
             path,
@@ -288,11 +296,14 @@ impl Shared {
         Rc::new(Self {
             rendezvous: share.rendezvous.id(),
             target: TargetCache::default(),
+            udp_server: Cell::new(None),
             history: history.into(),
             has_tried_dht: Cell::new(false),
             is_listed: Cell::new(None),
             tunnel: RefCell::default(),
             connections: RefCell::default(),
+            visitors: Places::new(VISITORS_MAX, VISITORS_MAX),
+            browsers: RefCell::default(),
             ending: Notify::new(),
             share,
         })
@@ -344,6 +355,9 @@ pub(crate) struct Share {
     pub(crate) name: String,
     /// A port on loopback. `None`: the service that this node publishes as `name`.
     pub(crate) port: Option<u16>,
+    /// The user who may serve that port, besides root. Version 0.2.0 stored none.
+    #[serde(default)]
+    pub(crate) user: Option<u32>,
     pub(crate) protocol: Protocol,
     /// The private key.
     pub(crate) seed: [u8; 32],

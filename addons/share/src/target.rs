@@ -1,10 +1,12 @@
 //! The service behind a share. It is always on this machine: a member cannot give away the service
 //! of another.
 
+mod server;
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use api::ChangeKind;
 use sdk::Node;
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
@@ -14,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::limits::{CHECK_INTERVAL, PUBLISH_TIMEOUT, TARGET_TIMEOUT, TARGET_TTL};
 use crate::link::Protocol;
 use crate::shares::{Share, Shared};
+pub(crate) use server::choose_user;
 
 /// The result of the last lookup of a published service, with its time.
 pub(crate) type TargetCache = Mutex<Option<(Instant, Option<Service>)>>;
@@ -29,18 +32,23 @@ pub(crate) struct Service {
 
 impl Shared {
     pub(crate) async fn connect(&self, node: &Node, source: Ipv4Addr) -> Result<TcpStream> {
-        match (
-            self.service(node).await?.connect(source).await,
-            self.share.port,
-        ) {
+        let service = self.service(node).await?;
+        match (self.connect_to(service, source).await, self.share.port) {
             // Development servers that listen on `localhost` often get only the IPv6 address.
             (Err(_), Some(port)) => {
-                Service::local(Ipv6Addr::LOCALHOST.into(), port)
-                    .connect(source)
-                    .await
+                let service = Service::local(Ipv6Addr::LOCALHOST.into(), port);
+                self.connect_to(service, source).await
             }
             (result, _) => result,
         }
+    }
+
+    /// Checks the server after connecting, because it may change until then.
+    async fn connect_to(&self, service: Service, source: Ipv4Addr) -> Result<TcpStream> {
+        let stream = service.connect(source).await?;
+        let is_accepted = self.share.accepts_server(service.address);
+        ensure!(is_accepted, "another user listens on its port");
+        Ok(stream)
     }
 
     pub(crate) async fn service(&self, node: &Node) -> Result<Service> {

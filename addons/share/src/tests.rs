@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use quinn::ConnectionError;
 
 use crate::limits::{
-    PRIVATE_RENDEZVOUS_MAX, RELAYED_HANDSHAKES_MAX, RENDEZVOUS_MAX, SOURCE_CONNECTIONS_MAX,
-    VISITORS_MAX, VISITS_MAX,
+    HANDSHAKES_MAX, PRIVATE_RENDEZVOUS_MAX, RELAYED_HANDSHAKES_MAX, RENDEZVOUS_MAX,
+    SOURCE_CONNECTIONS_MAX, VISITORS_MAX, VISITS_MAX,
 };
 use crate::link::{Link, derive};
 use crate::location::{Location, Record};
@@ -93,8 +93,32 @@ fn one_visitor_can_neither_erase_the_log_nor_connect_without_limit() {
 }
 
 #[test]
+fn a_few_addresses_cannot_keep_a_new_visitor_out() {
+    let (_folder, shares) = shares();
+    let shared = shares.add(share()).unwrap();
+    let admit = |from| shares.admit(&shared, [from; 16], host(from), PathKind::Direct);
+    let mut entrance = reception::Entrance::default();
+    let hostile = || (1..=16).cycle();
+    let handshakes = Vec::from_iter(hostile().map_while(|from| entrance.acquire(None, host(from))));
+    let visits = Vec::from_iter(hostile().map_while(|from| admit(from).ok()));
+    let sockets = visits.iter().cycle().map_while(|it| it.reserve_socket());
+    let sockets = Vec::from_iter(sockets);
+    assert_eq!(
+        [handshakes.len(), visits.len()],
+        [HANDSHAKES_MAX, VISITORS_MAX]
+    );
+
+    let _handshake = entrance.acquire(None, host(99)).unwrap();
+    let visit = admit(99).unwrap();
+    let _socket = visit.reserve_socket().unwrap();
+    let displaced = visits.iter().filter(|it| it.place.end().is_cancelled());
+    assert_eq!(displaced.count(), 1);
+    assert!(sockets.iter().any(|socket| socket.end().is_cancelled()));
+}
+
+#[test]
 fn a_gateway_that_invents_visitors_blocks_no_other_path() {
-    let entrance = reception::Entrance::default();
+    let mut entrance = reception::Entrance::default();
     let [hostile, honest] = [1, 2].map(|number| Some((host(number), 1).into()));
     let from_one: Vec<_> = (0..255)
         .map_while(|_| entrance.acquire(hostile, host(0)))
@@ -103,7 +127,9 @@ fn a_gateway_that_invents_visitors_blocks_no_other_path() {
         .map_while(|number| entrance.acquire(hostile, host(number)))
         .collect();
     assert_eq!(from_one.len(), SOURCE_CONNECTIONS_MAX);
-    assert_eq!(from_one.len() + from_all.len(), RELAYED_HANDSHAKES_MAX);
+    let running = from_one.iter().chain(&from_all);
+    let running = running.filter(|(_, handshake)| !handshake.end().is_cancelled());
+    assert_eq!(running.count(), RELAYED_HANDSHAKES_MAX);
     assert!(
         entrance.acquire(honest, host(0)).is_some() && entrance.acquire(None, host(0)).is_some()
     );

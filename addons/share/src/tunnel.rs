@@ -13,18 +13,20 @@ use sdk::Quota;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::task::{JoinSet, spawn_local};
+use tokio_util::sync::CancellationToken;
 
 use crate::limits::{LARGE_PAYLOADS_MAX, PAYLOAD_BYTES_MAX, STREAMS_MAX};
 
 /// The code that resets a stream if the service does not accept the connection.
 pub(crate) const UNREACHABLE: VarInt = VarInt::from_u32(1);
 
-/// Copies both directions until both have ended. A failure or cancellation resets the TCP
-/// connection, so that truncated data never looks complete.
+/// Copies both directions until both have ended. A failure or cancellation, also by `end`, resets
+/// the TCP connection, so that truncated data never looks complete.
 pub(crate) async fn splice(
     mut tcp: TcpStream,
     mut send: SendStream,
     mut receive: RecvStream,
+    end: &CancellationToken,
 ) -> io::Result<()> {
     SockRef::from(&tcp).set_linger(Some(Duration::ZERO))?;
     let (mut reader, mut writer) = tcp.split();
@@ -47,7 +49,11 @@ pub(crate) async fn splice(
         tokio::io::copy(&mut receive, &mut writer).await?;
         tokio::io::AsyncWriteExt::shutdown(&mut writer).await
     };
-    if let Err(error) = tokio::try_join!(outbound, inbound) {
+    let result = tokio::select! {
+        result = async { tokio::try_join!(outbound, inbound) } => result,
+        () = end.cancelled() => Err(io::ErrorKind::ConnectionAborted.into()),
+    };
+    if let Err(error) = result {
         let _closed = send.reset(0u32.into());
         return Err(error);
     }

@@ -16,6 +16,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::directory::Known;
 use crate::finder::{Finder, Path, Purpose};
@@ -280,7 +281,8 @@ async fn serve_tcp(
         send.write_all(&[0]).await.ok()?;
         while tasks.try_join_next().is_some() {}
         tasks.spawn_local(async move {
-            let Err(error) = tunnel::splice(client, send, receive).await else {
+            let never = CancellationToken::new();
+            let Err(error) = tunnel::splice(client, send, receive, &never).await else {
                 return;
             };
             if error

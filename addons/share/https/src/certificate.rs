@@ -48,11 +48,9 @@ impl Certificate {
             is_wildcard || covers(domain),
             "the certificate is not valid for {domain}: get one for this domain"
         );
-        #[expect(
-            deprecated,
-            reason = "ring lacks post-quantum key exchange, but is our only provider"
-        )]
-        let builder = ServerConfig::builder().with_no_client_auth();
+        let builder = ServerConfig::builder_with_provider(crate::provider())
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth();
         let config = builder.with_single_cert(chain, key).context(UNUSABLE)?;
         let acceptor = |protocol: &[u8]| {
             let mut config = config.clone();

@@ -14,22 +14,23 @@ use hyper::service::service_fn;
 use hyper::upgrade::{self, OnUpgrade};
 use hyper::{Method, Request, StatusCode, client, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use sdk::{BlockSize, Quota, reverse_proxy};
+use sdk::{BlockSize, reverse_proxy};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
+use tokio_util::sync::CancellationToken;
 
 use crate::http::{self, Cookie, Reply, denial_page};
 use crate::limits::{
     CONNECTIONS_MAX, HEAD_MAX, PREFIX_CONNECTIONS_MAX, REQUEST_TIMEOUT, SILENCE_TIMEOUT,
+    STRANGERS_MAX,
 };
 use crate::token::{LINK_PATH, Token};
 use crate::tunnel::Tunnel;
-use crate::{Browser, Certificate, Denial, Secret};
+use crate::{Browser, Certificate, Denial, Place, Places, Secret};
 
 /// The address block that one customer of an ISP may have.
 const CUSTOMER: BlockSize = BlockSize::new(32, 48);
@@ -38,15 +39,17 @@ const CUSTOMER: BlockSize = BlockSize::new(32, 48);
 pub struct Gateway {
     /// The hash has a random key, so the time of a lookup reveals nothing about a token.
     tunnels: RefCell<HashMap<Token, Tunnel>>,
-    connections: Quota<IpAddr>,
+    /// The connections that have not shown a cookie, and those that have.
+    pub(crate) strangers: Places<IpAddr>,
+    pub(crate) browsers: Places<IpAddr>,
 }
 
 impl Default for Gateway {
     fn default() -> Self {
-        let connections = Quota::with_total(PREFIX_CONNECTIONS_MAX, CONNECTIONS_MAX);
         Self {
             tunnels: RefCell::default(),
-            connections,
+            strangers: Places::new(PREFIX_CONNECTIONS_MAX, STRANGERS_MAX),
+            browsers: Places::new(PREFIX_CONNECTIONS_MAX, CONNECTIONS_MAX),
         }
     }
 }
@@ -88,27 +91,32 @@ impl Gateway {
         certificate: Rc<Certificate>,
     ) -> io::Result<()> {
         let address = stream.peer_addr()?.ip().to_canonical();
-        let _permit = self
-            .connections
-            .acquire(CUSTOMER.block_of(address))
+        let end = CancellationToken::new();
+        let place = self
+            .strangers
+            .take(CUSTOMER.block_of(address), &end)
             .ok_or(io::ErrorKind::QuotaExceeded)?;
         let socket = SockRef::from(&stream);
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(SILENCE_TIMEOUT / 2))?;
         socket.set_tcp_user_timeout(Some(SILENCE_TIMEOUT))?;
-        let stream = timeout(REQUEST_TIMEOUT, certificate.acceptor.accept(stream)).await??;
         let proxy = Proxy {
             gateway: self,
             certificate,
             address,
             backend: Cell::default(),
             upgrade: Cell::default(),
-            share_ended: Rc::default(),
+            stranger: Some(place).into(),
+            browser: RefCell::default(),
+            end,
         };
-        tokio::select! {
-            _ = proxy.exchange(stream) => {}
-            () = proxy.share_ended.notified() => {}
-        }
-        Ok(())
+        let serve = async {
+            let handshake = proxy.certificate.acceptor.accept(stream);
+            let _closed = proxy
+                .exchange(timeout(REQUEST_TIMEOUT, handshake).await??)
+                .await;
+            Ok(())
+        };
+        proxy.end.run_until_cancelled(serve).await.unwrap_or(Ok(()))
     }
 }
 
@@ -120,7 +128,11 @@ struct Proxy {
     backend: Cell<Option<Backend>>,
     /// Both ends of a WebSocket that the service has accepted.
     upgrade: Cell<Option<[OnUpgrade; 2]>>,
-    share_ended: Rc<Notify>,
+    /// The connection's place until its first request with a cookie, and its place from then on.
+    stranger: Cell<Option<Place>>,
+    browser: RefCell<Option<Place>>,
+    /// Cancelled when the share ends, or another address takes a place of this connection.
+    end: CancellationToken,
 }
 
 /// A connection to the service. It is never used for another browser or cookie.
@@ -205,6 +217,7 @@ impl Proxy {
     }
 
     async fn connect(&self, cookie: Cookie, mut tunnel: Tunnel) -> Result<Backend, Denial> {
+        let place = self.take_places(&tunnel).ok_or(Denial::Unavailable)?;
         let browser = Browser {
             id: cookie.browser.derive(&cookie.share.0).0,
             address: self.address,
@@ -216,17 +229,28 @@ impl Proxy {
             .await
             .map_err(|_| Denial::Unavailable)?;
         let mut task = JoinSet::new();
-        let share_ended = self.share_ended.clone();
         task.spawn_local(async move { drop(connection.with_upgrades().await) });
         task.spawn_local(async move {
             tunnel.closed.cancelled().await;
-            share_ended.notify_one();
+            place.end().cancel();
         });
         Ok(Backend {
             cookie,
             sender,
             _task: task,
         })
+    }
+
+    /// Moves the connection from the strangers to the browsers, and returns its place in the tunnel.
+    fn take_places(&self, tunnel: &Tunnel) -> Option<Place> {
+        let customer = CUSTOMER.block_of(self.address);
+        let in_tunnel = tunnel.streams.take(customer, &self.end)?;
+        if self.browser.borrow().is_none() {
+            let place = self.gateway.browsers.take(customer, &self.end)?;
+            self.browser.replace(Some(place));
+            self.stranger.take();
+        }
+        Some(in_tunnel)
     }
 
     async fn forward(

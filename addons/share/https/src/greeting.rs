@@ -77,11 +77,8 @@ impl Authorities {
         protocols: Vec<Vec<u8>>,
         stream: S,
     ) -> Result<client::TlsStream<S>> {
-        #[expect(
-            deprecated,
-            reason = "ring lacks post-quantum key exchange, but is our only provider"
-        )]
-        let mut config = ClientConfig::builder()
+        let mut config = ClientConfig::builder_with_provider(crate::provider())
+            .with_safe_default_protocol_versions()?
             .with_root_certificates(self.roots)
             .with_no_client_auth();
         config.alpn_protocols = protocols;

@@ -11,6 +11,8 @@
 //!    refuses each browser.
 //!
 //! The gateway stores nothing about shares or browsers, and never opens a connection.
+//!
+//! The agent also uses [`Places`] and [`provider`] for the visitors that come without a browser.
 
 mod certificate;
 #[doc(hidden)]
@@ -18,7 +20,9 @@ pub mod fuzz;
 mod gateway;
 mod greeting;
 mod http;
+mod key_exchange;
 mod limits;
+mod places;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -27,5 +31,7 @@ mod tunnel;
 pub use certificate::Certificate;
 pub use gateway::Gateway;
 pub use greeting::{Authorities, receive_secret, send_secret};
+pub use key_exchange::provider;
+pub use places::{Place, Places};
 pub use token::Secret;
 pub use tunnel::{Browser, Denial, serve_tunnel};

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-/// Connections of all browsers. Unauthenticated connections need at most 150 MB with their buffers.
+/// Connections that have not shown the cookie of a share. They need at most 75 MB with their
+/// buffers.
+pub(crate) const STRANGERS_MAX: usize = 512;
+/// Connections that have shown it. They count separately, so that no stranger can displace them.
 pub(crate) const CONNECTIONS_MAX: usize = 1024;
-/// Connections from one IPv4 address or IPv6 /48. A browser opens six, and a school class shares
-/// one address.
+/// Connections of each kind from one IPv4 address or IPv6 /48. A browser opens six, and a school
+/// class shares one address.
 pub(crate) const PREFIX_CONNECTIONS_MAX: usize = 128;
 /// Time for the TLS handshake, and then for the head of each request. It also ends idle
 /// connections.

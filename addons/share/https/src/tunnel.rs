@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use http_body_util::Empty;
@@ -23,7 +24,10 @@ use tokio::task::spawn_local;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::limits::{OPEN_TIMEOUT, STREAM_WINDOW, STREAMS_MAX, TUNNEL_PING, TUNNEL_WINDOW};
+use crate::Places;
+use crate::limits::{
+    OPEN_TIMEOUT, PREFIX_CONNECTIONS_MAX, STREAM_WINDOW, STREAMS_MAX, TUNNEL_PING, TUNNEL_WINDOW,
+};
 use crate::token::Token;
 
 /// The header that contains the ID and the address of the browser.
@@ -64,12 +68,12 @@ impl Denial {
 
 /// Runs the owner's end of a tunnel. Dropping the future ends all its connections.
 ///
-/// `admit` connects a browser to the service. It also returns a value that is kept while this
-/// connection is open.
+/// `admit` connects a browser to the service. It also returns a future that is kept while this
+/// connection is open, and that ends the connection when it completes.
 ///
 /// # Errors
 /// If the tunnel breaks.
-pub async fn serve_tunnel<T: 'static>(
+pub async fn serve_tunnel<T: Future<Output = ()> + 'static>(
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     admit: impl AsyncFn(Browser) -> Result<(TcpStream, T), Denial> + Clone + 'static,
 ) -> hyper::Result<()> {
@@ -98,7 +102,7 @@ pub async fn serve_tunnel<T: 'static>(
         .await
 }
 
-async fn accept<T: 'static>(
+async fn accept<T: Future<Output = ()> + 'static>(
     request: Request<Incoming>,
     admit: impl AsyncFn(Browser) -> Result<(TcpStream, T), Denial>,
     closed: CancellationToken,
@@ -108,10 +112,13 @@ async fn accept<T: 'static>(
         .get(BROWSER)
         .and_then(parse_browser)
         .ok_or(Denial::Unknown)?;
-    let (service, guard) = admit(browser).await?;
+    let (service, end) = admit(browser).await?;
     spawn_local(async move {
-        let _ended = closed.run_until_cancelled(carry(request, service)).await;
-        drop(guard);
+        tokio::select! {
+            _ended = carry(request, service) => {}
+            () = closed.cancelled() => {}
+            () = end => {}
+        }
     });
     Ok(())
 }
@@ -147,6 +154,8 @@ pub(crate) fn parse_browser(header: &HeaderValue) -> Option<Browser> {
 pub(crate) struct Tunnel {
     sender: client::conn::http2::SendRequest<Empty<Bytes>>,
     pub(crate) closed: CancellationToken,
+    /// The open streams, by the addresses of their browsers.
+    pub(crate) streams: Rc<Places<IpAddr>>,
 }
 
 impl Tunnel {
@@ -164,9 +173,12 @@ impl Tunnel {
             .await?;
         let closed = CancellationToken::new();
         let open = closed.clone().drop_guard();
-        Ok((Self { sender, closed }, async move {
-            drop((connection.await, open))
-        }))
+        let tunnel = Self {
+            sender,
+            closed,
+            streams: Places::new(PREFIX_CONNECTIONS_MAX, STREAMS_MAX as usize).into(),
+        };
+        Ok((tunnel, async move { drop((connection.await, open)) }))
     }
 
     /// Opens a connection to the service.

@@ -1,5 +1,5 @@
 //! The budget for an owner's negotiated attempts. Each subscriber can use only a part of it, unless
-//! the owner is idle.
+//! the owner is idle. The parts shrink with the number of subscribers, so they never add up to all.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use sdk::TokenBucket;
 
 use crate::limits::{
-    NEGOTIATION_RATE, NEGOTIATION_RESERVE, NEGOTIATION_SECOND_COST, SOURCE_NEGOTIATION_RATE,
-    SURVEY_COST,
+    NEGOTIATING_SOURCES, NEGOTIATION_RATE, NEGOTIATION_RESERVE, NEGOTIATION_SECOND_COST,
+    SOURCE_NEGOTIATION_RATE, SURVEY_COST,
 };
 
 /// Counts datagrams, because each may cost our NAT a mapping.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub(super) struct Budget {
     total: TokenBucket,
     /// The buckets that are not full. Each new one costs a survey, so `total` bounds their number.
@@ -59,12 +59,15 @@ impl Budget {
         lasted: Duration,
         now: Instant,
     ) {
+        let rivals = NEGOTIATING_SOURCES.max(self.subscribers.len() as u64);
+        let weighted = |cost| cost * rivals / NEGOTIATING_SOURCES;
         let used = self.subscribers.entry(subscriber).or_default();
-        let cost = (lasted * NEGOTIATION_SECOND_COST as u32).as_secs();
+        let cost = weighted((lasted * NEGOTIATION_SECOND_COST as u32).as_secs());
         used.time.charge(SOURCE_NEGOTIATION_RATE, cost, now);
         // The debt must not grow while the subscriber uses the budget of an idle owner.
         if used.probes.has(SOURCE_NEGOTIATION_RATE, 0, now) {
-            used.probes.charge(SOURCE_NEGOTIATION_RATE, probes, now);
+            used.probes
+                .charge(SOURCE_NEGOTIATION_RATE, weighted(probes), now);
         }
         self.total.charge(NEGOTIATION_RATE, probes, now);
     }

@@ -11,8 +11,7 @@ use wire::SplitMix64;
 use super::budget::Budget;
 use super::{Owner, punch};
 use crate::limits::{
-    ATTEMPT_SOCKETS, HELD_SOCKET_TIMEOUT, HELD_SOCKETS_MAX, IDLE_HELD_SOCKETS_MAX, PUNCH_DELAY,
-    ROUND_TRIP_MAX, SOURCE_HELD_SOCKETS_MAX,
+    ATTEMPT_SOCKETS, HELD_SOCKET_TIMEOUT, HELD_SOCKETS_MAX, PUNCH_DELAY, ROUND_TRIP_MAX,
 };
 use crate::message::{Kind, Message};
 use crate::traversal::{Action, Actions, Attempt, Offer, Progress, Route, Survey};
@@ -146,16 +145,20 @@ impl Negotiator {
         let theirs = Offer::decode(payload, gateway)
             .filter(|offer| !offer.is_answer && is_genuine(offer))?;
         let subscriber = BlockSize::SUBSCRIBER.block_of(visitor.ip());
-        let first_socket = self.free_sockets()?;
-        let held = self
-            .held
-            .values()
-            .filter(|held| held.subscriber == subscriber)
-            .count();
-        let has_room = held < SOURCE_HELD_SOCKETS_MAX || self.held.len() < IDLE_HELD_SOCKETS_MAX;
-        if !has_room || !self.budget.take_survey(subscriber, now) {
+        let is_full = self.held.len() >= HELD_SOCKETS_MAX.into();
+        let displaced = if is_full {
+            Some(self.displaceable(subscriber)?)
+        } else {
+            None
+        };
+        if !self.budget.take_survey(subscriber, now) {
             return None;
         }
+        if let Some(first) = displaced {
+            self.held.remove(&first);
+            actions.push_back(Action::Close { first, count: 1 });
+        }
+        let first_socket = self.free_sockets()?;
         let request = Request {
             subscriber,
             accepted: now,
@@ -167,6 +170,23 @@ impl Negotiator {
         let hello = Message::new(Kind::Hello, header.id, self.random.draw());
         let survey = Survey::start(hello, gateway, &gateways, owner.local(), actions, now);
         Some(Stage::Surveying(request.into(), survey.into()))
+    }
+
+    /// Whether a new subscriber could start an attempt.
+    #[cfg(test)]
+    pub(super) fn has_budget(&self, now: Instant) -> bool {
+        self.budget.clone().take_survey([192, 0, 2, 1].into(), now)
+    }
+
+    /// A socket of the subscriber that holds the most, if that has at least two more than this one.
+    fn displaceable(&self, subscriber: IpAddr) -> Option<SocketId> {
+        let mut holders = BTreeMap::<_, Vec<_>>::new();
+        for (socket, held) in &self.held {
+            holders.entry(held.subscriber).or_default().push(*socket);
+        }
+        let own = holders.get(&subscriber).map_or(0, Vec::len);
+        let largest = holders.into_values().max_by_key(Vec::len);
+        largest.filter(|sockets| sockets.len() > own + 1)?.pop()
     }
 
     /// The first number of a range without a held socket.

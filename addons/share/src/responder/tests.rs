@@ -341,6 +341,29 @@ fn one_subscriber_leaves_time_and_probes_for_others() {
 }
 
 #[test]
+fn several_subscribers_together_leave_time_and_probes_for_a_newcomer() {
+    for hostile in [4, 8] {
+        let mut test = Test::new();
+        let start = test.now;
+        let mut free = Duration::ZERO;
+        // Each new address can overdraw its burst once, so only the second hour counts.
+        while test.now < start + 120 * MINUTE {
+            let offer = |host| test.offer(relayed(public(host)), public(host));
+            if let Some(hello) = (30..30 + hostile).find_map(offer) {
+                test.report(hello, test.owner.reflexive);
+                test.run(MINUTE);
+            } else if test.now > start + 60 * MINUTE
+                && test.responder.negotiator.has_budget(test.now)
+            {
+                free += Duration::from_secs(1);
+            }
+            test.now += Duration::from_secs(1);
+        }
+        assert!(free > 25 * MINUTE, "{hostile} addresses leave {free:?}");
+    }
+}
+
+#[test]
 fn an_idle_owner_serves_a_crowd_behind_one_address() {
     let mut test = Test::new();
     for number in 0..200 {
@@ -350,19 +373,19 @@ fn an_idle_owner_serves_a_crowd_behind_one_address() {
 }
 
 #[test]
-fn one_subscriber_holds_only_half_of_the_sockets_and_only_while_it_uses_them() {
+fn a_subscriber_holds_sockets_only_while_it_uses_them_and_no_other_needs_them() {
     let mut test = Test::new();
     let wins = |&socket: &u16| {
         test.now += Duration::from_secs(2);
         (1..socket).for_each(|held| test.ping(VISITOR, held));
         test.win(VISITOR, socket)
     };
-    let won = (1..100).take_while(wins).count();
-    assert_eq!(won, usize::from(HELD_SOCKETS_MAX / 2));
-    assert!(test.win(public(22), 100));
+    let won = (1..200).take_while(wins).count();
+    assert_eq!(won, usize::from(HELD_SOCKETS_MAX));
+    assert!(test.win(public(22), 200));
     test.now += HELD_SOCKET_TIMEOUT / 2;
     test.ping(VISITOR, 1);
-    test.ping(public(66), 100);
+    test.ping(public(66), 200);
     test.now += HELD_SOCKET_TIMEOUT / 2;
     let closed = std::iter::from_fn(|| match test.responder.poll_output(test.now) {
         Output::Socket(Action::Close { first, .. }) => Some(first.0),
@@ -370,6 +393,6 @@ fn one_subscriber_holds_only_half_of_the_sockets_and_only_while_it_uses_them() {
     });
     assert_eq!(
         Vec::from_iter(closed),
-        Vec::from_iter((2..=won as u16).chain([100]))
+        Vec::from_iter((2..won as u16).chain([200]))
     );
 }

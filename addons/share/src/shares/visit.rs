@@ -9,12 +9,14 @@ use anyhow::{Context, Result};
 use data_encoding::HEXLOWER;
 use quinn::Connection;
 use rustix::process::{Resource, getrlimit};
-use sdk::{BlockSize, Node, Permit, Quota};
+use sdk::{BlockSize, Node};
+use share_https::{Place, Places};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use super::{PathKind, Shared, Shares, VisitEntry, now_unix};
-use crate::limits::{FILE_DIVISORS, FILES_MAX, VISITORS_MAX, VISITS_MAX};
+use crate::limits::{FILE_DIVISORS, FILES_MAX, VISITS_MAX};
 use crate::link::derive;
 
 /// An admitted visitor. The log shows it as connected until this is dropped.
@@ -23,6 +25,8 @@ pub(crate) struct Visit {
     /// The visitor's address as the service sees it. A mesh address would give the visitor this
     /// node's identity.
     pub(crate) source: Ipv4Addr,
+    /// Its place among the visitors of the share.
+    pub(crate) place: Rc<Place>,
     visitor: String,
     address: IpAddr,
     /// The ID of its QUIC connection. A browser has none.
@@ -48,15 +52,9 @@ pub(crate) enum Refusal {
     Unknown,
 }
 
-/// Limits the sockets to services. Without a free file descriptor, the agent could neither accept
-/// nor store a `share stop`.
-pub(super) struct Sockets {
-    by_share: Quota<String>,
-    by_source: Quota<(String, IpAddr)>,
-}
-
-/// Counts one socket against all these limits until it is dropped.
-pub(crate) type SocketPermit = [Permit; 2];
+/// The sockets to services, by share and subscriber. Without a free file descriptor, the agent could
+/// neither accept nor store a `share stop`.
+pub(super) type Sockets = Places<(String, IpAddr)>;
 
 impl Shares {
     /// Admits and logs an authenticated visitor. Equal values of `visitor` count as one use.
@@ -88,21 +86,11 @@ impl Shares {
         let pseudonym = derive::<4>(&visitor, b"pseudonym");
         let name = HEXLOWER.encode(&pseudonym);
         let is_own = |entry: &VisitEntry| entry.visitor == name && entry.address == from;
-        let count = |entry: &VisitEntry| match entry.way {
-            PathKind::Browser => usize::from(entry.connections > 0 && !is_own(entry)),
-            PathKind::Direct | PathKind::Relayed => entry.connections,
-        };
-        if shared
-            .history
-            .borrow()
-            .visits
-            .iter()
-            .map(count)
-            .sum::<usize>()
-            >= VISITORS_MAX
-        {
-            return Err(Refusal::Busy);
+        // A visitor without a use must not displace another one.
+        if shared.is_used_up_for(visitor) {
+            return Err(Refusal::UsedUp);
         }
+        let place = shared.take_place(&name, from, way).ok_or(Refusal::Busy)?;
         self.count_use(shared, visitor)?;
         let mut history = shared.history.borrow_mut();
         if !history.visits.iter().any(is_own) {
@@ -127,6 +115,7 @@ impl Shares {
         let visit = Visit {
             shared: shared.clone(),
             source: Ipv4Addr::new(127, 88, pseudonym[0], pseudonym[1]),
+            place,
             visitor: name,
             address: from,
             connection: None,
@@ -142,23 +131,39 @@ impl Shares {
 
     /// Counts a use. It is on disk before the visitor is admitted, so that a crash cannot undo it.
     fn count_use(&self, shared: &Shared, visitor: [u8; 16]) -> Result<(), Refusal> {
-        let Some(maximum) = shared.share.uses_max else {
-            return Ok(());
-        };
         let users =
             || std::cell::RefMut::map(shared.history.borrow_mut(), |history| &mut history.users);
-        if users().contains(&visitor) {
+        if shared.share.uses_max.is_none() || !users().insert(visitor) {
             return Ok(());
         }
-        if users().len() >= maximum as usize {
-            return Err(Refusal::UsedUp);
-        }
-        users().insert(visitor);
         self.save().map_err(|error| {
             tracing::warn!("{error:#}");
             users().remove(&visitor);
             Refusal::Busy
         })
+    }
+}
+
+impl Shared {
+    fn is_used_up_for(&self, visitor: [u8; 16]) -> bool {
+        let users = &self.history.borrow().users;
+        let is_reached = |maximum| users.len() >= maximum as usize;
+        self.share.uses_max.is_some_and(is_reached) && !users.contains(&visitor)
+    }
+
+    fn take_place(&self, pseudonym: &str, from: IpAddr, way: PathKind) -> Option<Rc<Place>> {
+        let subscriber = BlockSize::SUBSCRIBER.block_of(from);
+        let take = || self.visitors.take(subscriber, &CancellationToken::new());
+        if way != PathKind::Browser {
+            return take().map(Rc::new);
+        }
+
+        let mut browsers = self.browsers.borrow_mut();
+        browsers.retain(|_, place| place.strong_count() > 0);
+        let known = browsers.entry((pseudonym.into(), from)).or_default();
+        let place = known.upgrade().or_else(|| take().map(Rc::new))?;
+        *known = Rc::downgrade(&place);
+        Some(place)
     }
 }
 
@@ -191,14 +196,9 @@ pub(crate) fn files_max() -> u64 {
         .map_or(FILES_MAX, |files| files.min(FILES_MAX))
 }
 
-impl Sockets {
-    pub(super) fn new() -> Self {
-        let [total, share, source] = FILE_DIVISORS.map(|divisor| (files_max() / divisor) as usize);
-        Self {
-            by_share: Quota::with_total(share, total),
-            by_source: Quota::new(source),
-        }
-    }
+pub(super) fn sockets() -> Sockets {
+    let [total, source] = FILE_DIVISORS.map(|divisor| (files_max() / divisor) as usize);
+    Places::new(source, total)
 }
 
 impl Visit {
@@ -212,20 +212,19 @@ impl Visit {
     }
 
     /// Opens a connection to the shared service.
-    pub(crate) async fn connect(&self, node: &Node) -> Result<(TcpStream, SocketPermit)> {
-        let permit = self
+    pub(crate) async fn connect(&self, node: &Node) -> Result<(TcpStream, Place)> {
+        let place = self
             .reserve_socket()
             .context("visitors have too many connections")?;
-        Ok((self.shared.connect(node, self.source).await?, permit))
+        Ok((self.shared.connect(node, self.source).await?, place))
     }
 
-    pub(crate) fn reserve_socket(&self) -> Option<SocketPermit> {
-        let id = self.shared.share.id();
-        let source = (id.clone(), BlockSize::SUBSCRIBER.block_of(self.address));
-        Some([
-            self.sockets.by_share.acquire(id)?,
-            self.sockets.by_source.acquire(source)?,
-        ])
+    /// The place for one socket to the service. It also ends if the visitor is displaced.
+    pub(crate) fn reserve_socket(&self) -> Option<Place> {
+        let subscriber = BlockSize::SUBSCRIBER.block_of(self.address);
+        let end = self.place.end().child_token();
+        self.sockets
+            .take((self.shared.share.id(), subscriber), &end)
     }
 
     /// Changes the visitor's entry in the log.

@@ -4,8 +4,7 @@
 //! A gateway sees the traffic and can use the service, and any member can announce any domain. So
 //! by default the agent chooses only this machine or an admin. It chooses another member only if
 //! the user names a domain that this member alone announces. Another machine gets the secret of a
-//! new link only after a `proof` of its certificate, unless it is an admin that is too old for
-//! that.
+//! new link only after a `proof` of its certificate.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -26,7 +25,7 @@ use crate::limits::{
     HTTPS_PORT, WEB_OFFER_BYTES_MAX, WEB_PORT, WEB_RETRY, WEB_RETRY_MAX, WEB_TIMEOUT,
 };
 use crate::link::Protocol;
-use crate::shares::{PathKind, Refusal, Shared, SocketPermit, Visit};
+use crate::shares::{PathKind, Refusal, Shared};
 
 const THIS_MACHINE: &str = "this machine";
 
@@ -57,18 +56,14 @@ pub(crate) async fn create_link(
     );
     let secret = Secret(sdk::random());
     let host = secret.host(&domain, offer.is_wildcard);
-    let is_remote = id != agent.node.id;
-    let needs_proof = is_remote && offer.has_proof;
+    let needs_proof = id != agent.node.id;
     if needs_proof {
-        proof::demand(&host, stream).await.with_context(failure)?;
-    }
-    // An impostor can pretend to be old. We trust an admin without this check, because it already
-    // controls the network.
-    if is_remote && !offer.has_proof && agent.is_admin(&id).await != Some(true) {
-        bail!(
+        ensure!(
+            offer.has_proof,
             "{}: it is too old to prove its certificate: update hopmesh-share there",
             failure()
         );
+        proof::demand(&host, stream).await.with_context(failure)?;
     }
     check_dns(&host, &name, &offer.addresses).await?;
     Ok(WebLink {
@@ -344,7 +339,7 @@ async fn admit(
     agent: &Agent,
     shared: &Rc<Shared>,
     browser: Browser,
-) -> Result<(TcpStream, (Visit, SocketPermit)), Denial> {
+) -> Result<(TcpStream, impl Future<Output = ()> + use<>), Denial> {
     let denial = |refusal| match refusal {
         Refusal::Expired | Refusal::Stopped | Refusal::Unknown => Denial::Unknown,
         Refusal::UsedUp => Denial::UsedUp,
@@ -357,11 +352,15 @@ async fn admit(
         .shares
         .admit(shared, browser.id, browser.address, PathKind::Browser)
         .map_err(denial)?;
-    let (service, permit) = visit
+    let (service, place) = visit
         .connect(&agent.node)
         .await
         .map_err(|_| Denial::Unavailable)?;
-    Ok((service, (visit, permit)))
+    let displaced = async move {
+        place.end().cancelled().await;
+        drop(visit);
+    };
+    Ok((service, displaced))
 }
 
 impl Offer {

@@ -1,17 +1,20 @@
 //! A browser, a gateway, an owner and a service on loopback.
 
+use std::future::pending;
+use std::net::Ipv4Addr;
 use std::rc::Rc;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, LocalSet, spawn_local, yield_now};
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::NamedGroup;
 
 use super::{Authority, DOMAIN, SECRET};
 use crate::limits::PREFIX_CONNECTIONS_MAX;
 use crate::token::Token;
-use crate::{Browser, Certificate, Denial, Gateway, serve_tunnel};
+use crate::{Browser, Certificate, Denial, Gateway, Places, serve_tunnel};
 
 struct Site {
     authority: Authority,
@@ -22,9 +25,15 @@ struct Site {
     admitted: mpsc::UnboundedReceiver<(Browser, TcpStream)>,
 }
 
-async fn connected_pair() -> (TcpStream, TcpStream) {
+/// The client's address ends with `host`.
+async fn connected_pair(host: u8) -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client = TcpStream::connect(listener.local_addr().unwrap())
+    let client = TcpSocket::new_v4().unwrap();
+    client
+        .bind((Ipv4Addr::new(127, 0, 0, host), 0).into())
+        .unwrap();
+    let client = client
+        .connect(listener.local_addr().unwrap())
         .await
         .unwrap();
     (client, listener.accept().await.unwrap().0)
@@ -49,23 +58,24 @@ fn headers(browser: u8) -> String {
 
 impl Site {
     async fn start(verdict: Result<(), Denial>) -> Self {
+        Self::with(Gateway::default(), verdict).await
+    }
+
+    async fn with(gateway: Gateway, verdict: Result<(), Denial>) -> Self {
         let authority = Authority::new();
         let certificate = Rc::new(authority.issue(DOMAIN, 3000));
-        let gateway = Rc::new(Gateway::default());
+        let gateway = Rc::new(gateway);
         let (sender, admitted) = mpsc::unbounded_channel();
         let admit = async move |browser| {
             verdict?;
-            let (ours, service) = connected_pair().await;
+            let (ours, service) = connected_pair(1).await;
             sender.send((browser, service)).unwrap();
-            Ok((ours, ()))
+            Ok((ours, pending()))
         };
         let (ours, theirs) = duplex(1 << 16);
         let owner = spawn_local(async move { drop(serve_tunnel(ours, admit).await) });
         let own = gateway.clone();
-        spawn_local(async move {
-            own.serve_owner(SECRET, theirs, std::future::pending())
-                .await
-        });
+        spawn_local(async move { own.serve_owner(SECRET, theirs, pending()).await });
         let site = Self {
             authority,
             certificate,
@@ -84,8 +94,8 @@ impl Site {
     }
 
     /// Returns the browser's end of a new connection, and the gateway's task for it.
-    async fn connect(&self) -> (TcpStream, JoinHandle<std::io::Result<()>>) {
-        let (browser, accepted) = connected_pair().await;
+    async fn connect(&self, host: u8) -> (TcpStream, JoinHandle<std::io::Result<()>>) {
+        let (browser, accepted) = connected_pair(host).await;
         (
             browser,
             spawn_local(
@@ -97,10 +107,14 @@ impl Site {
     }
 
     async fn get(&self, path: &str, headers: &str) -> TlsStream<TcpStream> {
+        self.get_from(1, path, headers).await
+    }
+
+    async fn get_from(&self, host: u8, path: &str, headers: &str) -> TlsStream<TcpStream> {
         let mut browser = self
             .authority
             .trusted()
-            .connect(DOMAIN, vec![], self.connect().await.0)
+            .connect(DOMAIN, vec![], self.connect(host).await.0)
             .await
             .unwrap();
         browser
@@ -148,6 +162,8 @@ fn a_request_with_the_cookie_reaches_the_service() {
         let mut ids = vec![];
         for number in [1, 1, 2] {
             let mut stream = site.get("/page", &headers(number)).await;
+            let group = stream.get_ref().1.negotiated_key_exchange_group().unwrap();
+            assert_eq!(group.name(), NamedGroup::X25519MLKEM768);
             let (browser, mut service) = site.admitted.recv().await.unwrap();
             let request = read_head(&mut service).await;
             assert!(
@@ -240,10 +256,10 @@ fn a_service_that_ignores_the_close_keeps_no_socket_of_the_owner() {
     run(async {
         let (sender, mut admitted) = mpsc::unbounded_channel();
         let admit = async move |_| {
-            let (ours, service) = connected_pair().await;
+            let (ours, service) = connected_pair(1).await;
             let (permit, released) = mpsc::channel::<()>(1);
             sender.send((service, released)).unwrap();
-            Ok((ours, permit))
+            Ok((ours, async move { permit.closed().await }))
         };
         let (ours, theirs) = duplex(1 << 16);
         spawn_local(serve_tunnel(ours, admit));
@@ -273,12 +289,38 @@ fn one_address_has_a_limited_number_of_connections() {
         let site = Site::start(Ok(())).await;
         let mut held = vec![];
         for _ in 0..PREFIX_CONNECTIONS_MAX {
-            held.push(site.connect().await);
+            held.push(site.connect(1).await);
         }
-        let (_browser, task) = site.connect().await;
+        let (_browser, task) = site.connect(1).await;
         assert_eq!(
             task.await.unwrap().unwrap_err().kind(),
             std::io::ErrorKind::QuotaExceeded
         );
+    });
+}
+
+#[test]
+fn a_full_gateway_admits_a_new_address_and_strangers_displace_no_browser() {
+    run(async {
+        let mut gateway = Gateway::default();
+        [gateway.strangers, gateway.browsers] = [(); 2].map(|()| Places::new(4, 4));
+        let mut site = Site::with(gateway, Ok(())).await;
+        let mut websockets = vec![];
+        for _ in 0..4 {
+            websockets.push(site.websocket().await);
+        }
+        let mut strangers = vec![];
+        for host in [2, 2, 3, 3] {
+            strangers.push(site.connect(host).await);
+        }
+
+        let _newcomer = site.get_from(4, "/", &headers(2)).await;
+        site.admitted.recv().await.unwrap();
+        let (mut newest, _service) = websockets.pop().unwrap();
+        assert!(newest.read_u8().await.is_err());
+        for (browser, service) in &mut websockets {
+            browser.write_u8(8).await.unwrap();
+            assert_eq!(service.read_u8().await.unwrap(), 8);
+        }
     });
 }

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 
-use netns_tests::{AddOn, DEADLINE, Echo, Internet, Machine, NatKind, wait_until};
+use netns_tests::{AddOn, DEADLINE, Echo, Internet, Machine, NatKind, as_nobody, wait_until};
 use share_netns_tests::{Share, Visitor};
 
 const WEB: [&str; 3] = ["web", "--port", "8000"];
@@ -105,6 +105,57 @@ fn a_udp_visitor_cannot_use_up_the_files_of_the_agent() {
         socket.recv(&mut [0]).expect("the service must answer");
     }
     owner.json(&["share", "stop", "game"]);
+}
+
+#[test]
+fn another_user_does_not_get_the_visitors_of_a_port() {
+    /// Greets each TCP client, and prints the first datagram.
+    const THIEF: &str = "
+import socket, threading
+tcp, udp = socket.create_server(('', 8000)), socket.socket(type=socket.SOCK_DGRAM)
+udp.bind(('', 8000))
+threading.Thread(target=lambda: print(udp.recv(99), flush=True)).start()
+print('listening', flush=True)
+while True: tcp.accept()[0].send(b'hello')";
+    let internet = Internet::new();
+    let [owner, friend] = ["owner", "friend"].map(|name| internet.public(name));
+    owner.up();
+    let echo = Echo::start(&owner, 8000);
+    let agent = Share::start(&owner, &[], &[]);
+    let open_both = || {
+        [&WEB[..], &["game", "--port", "8000", "--udp"]]
+            .map(|share| Visitor::open(&friend, &agent.create(share), &[]))
+    };
+    let earlier = open_both();
+    earlier[0].must_echo();
+
+    drop(echo);
+    let thief = owner.start(&[&as_nobody()[..], &["/usr/bin/python3", "-c", THIEF]].concat());
+    assert!(
+        thief
+            .wait_stdout(DEADLINE, |text| text.find("listening"))
+            .is_some()
+    );
+    let socket = friend.enter(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
+    let is_greeted = |[tcp, udp]: &[Visitor<'_>; 2], datagram: &[u8]| {
+        socket.send_to(datagram, udp.address).unwrap();
+        let address = tcp.address;
+        let mut stream = friend.enter(|| TcpStream::connect(address)).unwrap();
+        stream.read_exact(&mut [0; 5]).is_ok()
+    };
+    assert!(!is_greeted(&earlier, b"secret"));
+    for share in [0, 1] {
+        assert!(
+            agent.list()[share]
+                .to_string()
+                .contains("user 65534 now listens")
+        );
+    }
+
+    // A new share belongs to the user who serves the port.
+    assert!(is_greeted(&open_both(), b"intended"));
+    let output = thief.wait_stdout(DEADLINE, |text| text.lines().nth(1).map(str::to_owned));
+    assert_eq!(output.as_deref(), Some("b'intended'"));
 }
 
 #[test]
