@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -10,7 +9,9 @@ use anyhow::{Context, Result, bail, ensure};
 use ipnet::IpNet;
 use nsm_protocol::connection::Connection;
 use nsm_protocol::permanent::Permanent;
+use ring::digest::{SHA256, digest};
 use sdk::Options;
+use serde_json::{Value, json};
 
 use crate::agent::{self, Agent, Entry, Lifetime};
 use crate::client::Client;
@@ -143,19 +144,18 @@ impl Connect {
     /// With `--interface`, the ID does not depend on the service and the labels. A command that
     /// changes them then replaces the killed agent's wire, whose interface still has that name.
     fn derive_id(&self, options: &Options, namespace: &Namespace, number: usize) -> String {
-        let mut hasher = DefaultHasher::new();
-        (
-            &options.network,
-            rustix::process::geteuid().as_raw(),
+        let uid = rustix::process::geteuid().as_raw();
+        let wire = match &self.interface {
+            Some(interface) => json!(interface),
+            None => json!([self.service, self.label]),
+        };
+        hash(&json!([
+            options.network,
+            uid,
             namespace.inode,
             number,
-        )
-            .hash(&mut hasher);
-        match &self.interface {
-            Some(interface) => interface.hash(&mut hasher),
-            None => (&self.service, &self.label).hash(&mut hasher),
-        }
-        format!("{:08x}", hasher.finish() as u32)
+            wire
+        ]))
     }
 
     fn agent(&self, id: String) -> Agent {
@@ -227,5 +227,24 @@ impl Connect {
             return Ok(());
         }
         fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+    }
+}
+
+/// Eight hexadecimal digits that are the same in every build, because agents of different builds
+/// continue each other's wires.
+fn hash(value: &Value) -> String {
+    let hash = digest(&SHA256, value.to_string().as_bytes());
+    let start = hash.as_ref().as_chunks().0[0];
+    format!("{:08x}", u32::from_be_bytes(start))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_does_not_depend_on_the_compiler() {
+        // printf '["home",0,1,0,"db"]' | sha256sum
+        assert_eq!(hash(&json!(["home", 0, 1, 0, "db"])), "c0256363");
     }
 }
