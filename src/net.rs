@@ -4,12 +4,14 @@
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Mutex;
+use std::task::{Context, Poll, Waker};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::socket::connect_udp;
 use crate::stack::{self, Route, Stack};
+use crate::sync::lock;
 
 /// How programs on this machine reach the mesh. It is cheap to clone.
 #[derive(Debug, Clone)]
@@ -35,9 +37,10 @@ impl Network {
     pub async fn connect(&self, remote: SocketAddr) -> io::Result<Connection> {
         match self.stack_for(remote.ip())? {
             Some(stack) => stack.connect(remote).await.map(Connection::Stack),
-            None => tokio::net::TcpStream::connect(remote)
-                .await
-                .map(Connection::System),
+            None => {
+                let stream = tokio::net::TcpStream::connect(remote).await?;
+                Ok(Connection::System(stream, self.diversion(remote.ip())))
+            }
         }
     }
 
@@ -49,21 +52,20 @@ impl Network {
         let canonical = SocketAddr::new(remote.ip().to_canonical(), remote.port());
         match self.stack_for(remote.ip())? {
             Some(stack) => Ok(Datagrams::Stack(stack.bind(0)?, canonical)),
-            None => connect_udp(remote).await.map(Datagrams::System),
+            None => {
+                let socket = connect_udp(remote).await?;
+                Ok(Datagrams::System(socket, self.diversion(remote.ip())))
+            }
         }
     }
 
-    /// Waits until a socket of the kernel may no longer send to `remote`, for example because an
-    /// exit was chosen. Its owner must then close it. Never returns for `None`, or if the kernel
-    /// applies the node's routes itself.
-    pub fn diverted(&self, remote: Option<SocketAddr>) -> impl Future<Output = ()> + use<> {
-        let network = self.clone();
-        async move {
-            match (network, remote) {
-                (Self::Stack(stack), Some(remote)) => stack.diverted(remote.ip()).await,
-                (Self::Stack(_), None) | (Self::System, _) => std::future::pending().await,
-            }
-        }
+    /// With a TUN device, the kernel applies the node's routes itself.
+    fn diversion(&self, destination: IpAddr) -> Diversion {
+        let Self::Stack(stack) = self.clone() else {
+            return Diversion::default();
+        };
+        let diverted = async move { stack.diverted(destination).await };
+        Diversion(Mutex::new(Watch::Waiting(Box::pin(diverted))))
     }
 
     /// The stack, if traffic to `destination` must take it.
@@ -84,32 +86,67 @@ impl Network {
     }
 }
 
+/// Fails a socket of the kernel once its destination may no longer be reached that way, for example
+/// because an exit was chosen. The default never does.
+#[derive(Default)]
+pub struct Diversion(Mutex<Watch>);
+
+#[derive(Default)]
+enum Watch {
+    #[default]
+    Never,
+    Waiting(Pin<Box<dyn Future<Output = ()> + Send>>),
+    Diverted,
+}
+
+impl Diversion {
+    /// Fails after the diversion. Otherwise the diversion wakes the task of `context`.
+    fn check(&self, context: &mut Context<'_>) -> io::Result<()> {
+        let mut watch = lock(&self.0);
+        if let Watch::Waiting(diverted) = &mut *watch
+            && diverted.as_mut().poll(context).is_ready()
+        {
+            *watch = Watch::Diverted;
+        }
+
+        if matches!(*watch, Watch::Diverted) {
+            let message = "the destination may now be reached only through the mesh";
+            return Err(io::Error::new(ErrorKind::NetworkUnreachable, message));
+        }
+        Ok(())
+    }
+}
+
+impl std::fmt::Debug for Diversion {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Diversion").finish_non_exhaustive()
+    }
+}
+
 /// A TCP connection.
 #[derive(Debug)]
 pub enum Connection {
     /// One of the kernel.
-    System(tokio::net::TcpStream),
+    System(tokio::net::TcpStream, Diversion),
     /// One of the userspace stack.
     Stack(stack::TcpStream),
 }
 
-impl Connection {
-    /// The remote address, if this socket is one of the kernel. See [`Network::diverted`].
-    #[must_use]
-    pub fn system_peer(&self) -> Option<SocketAddr> {
-        match self {
-            Self::System(socket) => socket.peer_addr().ok(),
-            Self::Stack(_) => None,
-        }
+impl From<tokio::net::TcpStream> for Connection {
+    /// For a connection that the node's routes do not concern.
+    fn from(stream: tokio::net::TcpStream) -> Self {
+        Self::System(stream, Diversion::default())
     }
+}
 
+impl Connection {
     /// The address of the other end.
     ///
     /// # Errors
     /// If the kernel has forgotten it, because the connection was reset.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
-            Self::System(stream) => stream.peer_addr(),
+            Self::System(stream, _) => stream.peer_addr(),
             Self::Stack(stream) => Ok(stream.peer_addr()),
         }
     }
@@ -120,7 +157,7 @@ impl Connection {
     /// Any system error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
-            Self::System(stream) => stream.local_addr(),
+            Self::System(stream, _) => stream.local_addr(),
             Self::Stack(stream) => Ok(stream.local_addr()),
         }
     }
@@ -128,15 +165,21 @@ impl Connection {
     /// Makes the connection end with a reset, at the latest when it is dropped.
     pub fn reset_when_closed(&self) {
         match self {
-            Self::System(stream) => platform::proxy::reset_when_closed(stream),
+            Self::System(stream, _) => platform::proxy::reset_when_closed(stream),
             Self::Stack(stream) => stream.reset(),
         }
     }
 
-    fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
+    fn writer(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> io::Result<Pin<&mut (dyn AsyncWrite + Unpin)>> {
         match self {
-            Self::System(stream) => Pin::new(stream),
-            Self::Stack(stream) => Pin::new(stream),
+            Self::System(stream, diversion) => {
+                diversion.check(context)?;
+                Ok(Pin::new(stream))
+            }
+            Self::Stack(stream) => Ok(Pin::new(stream)),
         }
     }
 }
@@ -148,7 +191,10 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::System(stream) => Pin::new(stream).poll_read(context, buffer),
+            Self::System(stream, diversion) => {
+                diversion.check(context)?;
+                Pin::new(stream).poll_read(context, buffer)
+            }
             Self::Stack(stream) => Pin::new(stream).poll_read(context, buffer),
         }
     }
@@ -160,15 +206,15 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().writer().poll_write(context, data)
+        self.get_mut().writer(context)?.poll_write(context, data)
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().writer().poll_flush(context)
+        self.get_mut().writer(context)?.poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().writer().poll_shutdown(context)
+        self.get_mut().writer(context)?.poll_shutdown(context)
     }
 }
 
@@ -176,28 +222,22 @@ impl AsyncWrite for Connection {
 #[derive(Debug)]
 pub enum Datagrams {
     /// One of the kernel.
-    System(tokio::net::UdpSocket),
+    System(tokio::net::UdpSocket, Diversion),
     /// One of the userspace stack, and the remote address.
     Stack(stack::UdpSocket, SocketAddr),
 }
 
 impl Datagrams {
-    /// The remote address, if this socket is one of the kernel. See [`Network::diverted`].
-    #[must_use]
-    pub fn system_peer(&self) -> Option<SocketAddr> {
-        match self {
-            Self::System(socket) => socket.peer_addr().ok(),
-            Self::Stack(..) => None,
-        }
-    }
-
     /// Sends a datagram, and returns its length in bytes.
     ///
     /// # Errors
-    /// If it is too long. The kernel also reports here that an earlier datagram was refused.
+    /// If it is too long, and `NetworkUnreachable` if it needs a new socket. The kernel also reports here that an earlier datagram was refused.
     pub async fn send(&self, payload: &[u8]) -> io::Result<usize> {
         match self {
-            Self::System(socket) => socket.send(payload).await,
+            Self::System(socket, diversion) => {
+                diversion.check(&mut Context::from_waker(Waker::noop()))?;
+                socket.send(payload).await
+            }
             Self::Stack(socket, remote) => socket.send_to(payload, *remote).await,
         }
     }
@@ -208,7 +248,7 @@ impl Datagrams {
     /// If the node has stopped. The kernel also reports here that an earlier datagram was refused.
     pub async fn recv(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
-            Self::System(socket) => socket.recv(buffer).await,
+            Self::System(socket, _) => socket.recv(buffer).await,
             Self::Stack(socket, remote) => loop {
                 let (length, from) = socket.recv_from(buffer).await?;
                 if from == *remote {

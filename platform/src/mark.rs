@@ -10,6 +10,10 @@ pub use crate::network::mark::mark;
 /// of them carries another's datagrams.
 pub const MARK: u32 = 0x484d;
 
+/// The mark of a reply to a host that has connected from outside the mesh. It ignores the routes of
+/// every mesh, like [`MARK`], but it does not pass a kill switch. The two differ in one bit.
+pub const REPLY_MARK: u32 = MARK | 0x2;
+
 /// The local addresses from which this machine sends marked datagrams to the internet, at most one
 /// per family. Sends nothing.
 #[must_use]

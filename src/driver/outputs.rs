@@ -105,7 +105,7 @@ impl Driver {
 
     fn dial(&self, to: overlay::StreamAddress) {
         let needs_mesh = |name: &str| {
-            self.host.resolves_through_mesh(name, &self.node)
+            self.host.resolves_locally(name, &self.node)
                 && !discovery::is_mesh_name(name, &self.settings, &self.node)
         };
         self.reach.dial(to, &self.node, needs_mesh);

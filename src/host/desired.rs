@@ -1,8 +1,7 @@
 //! Computes the desired state of the host. Changes nothing on the machine.
 
 use overlay::HostAddresses;
-use platform::host::{HostState, Interface, Routing};
-use wire::address::is_lan_range;
+use platform::host::{HostState, Interface};
 
 use super::exit::Exit;
 use super::name_service::NameService;
@@ -58,20 +57,10 @@ impl Desired {
                 mtu: configured_mtu.unwrap_or(*path_mtu).into(),
                 addresses: (self.stage != Stage::Claiming).then(|| addresses.own.clone()),
             }),
-            routing: (self.stage == Stage::Running).then(|| self.routing()),
+            routing: (self.stage == Stage::Running)
+                .then(|| self.routes.desired(self.names.for_containers())),
             dns: self.names.desired(name, *index),
         }
-    }
-
-    fn routing(&self) -> Routing {
-        let mut routing = self.routes.desired(self.names.for_containers());
-        // Direct replies pass the kill switch.
-        if self.exit.is_closed() {
-            routing
-                .nearby
-                .retain(|subnet| self.exit.allows_lan() && is_lan_range(subnet));
-        }
-        routing
     }
 }
 

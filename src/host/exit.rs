@@ -140,10 +140,13 @@ impl Exit {
     /// The desired kill switch. Local networks may pass only once there is an `interface`.
     pub(super) fn kill_switch(&self, interface: Option<&str>) -> Option<KillSwitch> {
         let lan = (self.allows_lan() && interface.is_some()).then(|| self.lan.clone());
+        let is_allowed = |gateway: &IpNet| lan.iter().flatten().any(|it| it.contains(gateway));
+        let gateways = self.gateways.iter().filter(|gateway| !is_allowed(gateway));
         self.is_closed().then(|| KillSwitch {
+            gateways: gateways.map(IpNet::addr).collect(),
             name: self.name.clone(),
             interface: interface.map(str::to_owned),
-            lan,
+            lan: lan.clone(),
             bridges: self.bridges.clone(),
         })
     }

@@ -232,17 +232,26 @@ impl HostManager {
         self.has_new_dns_entries = true;
     }
 
-    /// Whether this machine's lookups of a name would go to an exit that is lost, or follow an
-    /// admin's DNS entry.
-    pub(crate) fn resolves_through_mesh(&self, name: &str, node: &Node) -> bool {
+    /// Whether to ask the local network for a name, because this machine's lookups would follow an
+    /// admin's DNS entry, or go to an exit that is lost. Only the names that the owner has chosen
+    /// pass the kill switch: those in the configuration, and those of the exit.
+    pub(crate) fn resolves_locally(&self, name: &str, node: &Node) -> bool {
         if self.desired.names.is_userspace() {
             return false;
         }
         if self.desired.exit.is_closed() {
-            return node
-                .naming()
-                .exit()
-                .is_none_or(|exit| exit.state != overlay::ExitState::Reached);
+            let exit = node.naming().exit();
+            let is_reached = exit
+                .as_ref()
+                .is_some_and(|it| it.state == overlay::ExitState::Reached);
+            let is_configured = self
+                .desired
+                .names
+                .underlay_hosts
+                .iter()
+                .any(|it| it == name);
+            let is_of_exit = exit.is_some_and(|it| node.peering().advertises_host(it.node, name));
+            return !is_reached && (is_configured || is_of_exit);
         }
         self.desired.names.forwarding.has_entry_for(name)
     }

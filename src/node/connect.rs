@@ -25,7 +25,7 @@ impl Node {
         match self.dialer.connect_first(&addresses).await {
             Ok(Connection::Stack(stream)) => Ok(TcpStream(stream)),
             // This dialer makes none.
-            Ok(Connection::System(_)) => {
+            Ok(Connection::System(..)) => {
                 Err(io::Error::from(io::ErrorKind::NetworkUnreachable).into())
             }
             Err(_) if self.control.has_stopped() => Err(self.control.stop_error()),

@@ -128,7 +128,7 @@ impl Upstream {
             Destination::Internet(internet) => internet.associate(client.destination).await?,
         };
         // A server in the mesh asks its own node.
-        let Datagrams::System(socket) = &datagrams else {
+        let Datagrams::System(socket, _) = &datagrams else {
             return Ok((datagrams, None));
         };
         let entry = self.common.callers.reserve();

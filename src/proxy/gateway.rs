@@ -2,6 +2,9 @@
 //! UDP flows that members send to served addresses, and the proxy continues them with sockets of
 //! the system.
 //!
+//! An exit that this machine uses does not concern them, as with a TUN device: the traffic of a
+//! router's subnets is that of other machines.
+//!
 //! **Must never** reach this machine itself: only its published ports are open, and its servers
 //! would take the caller for a local one. Nor may an exit reach an address outside the internet,
 //! although the packet path checks that too.
@@ -20,7 +23,7 @@ use wire::record::AdvertisedRoute;
 
 use super::DialError;
 use super::limits::ROUTED_CONNECT_TIMEOUT;
-use crate::net::{Connection, Datagrams};
+use crate::net::{Connection, Datagrams, Diversion};
 use crate::socket::connect_udp;
 
 /// Contains the well-known and the local-use prefix of NAT64 (RFC 6052, RFC 8215).
@@ -54,11 +57,12 @@ impl ServedRoutes {
         let connected = timeout(ROUTED_CONNECT_TIMEOUT, connecting)
             .await
             .map_err(io::Error::from)?;
-        Ok(Connection::System(connected?))
+        Ok(connected?.into())
     }
 
     pub(super) async fn associate(&self, dialled: SocketAddr) -> Result<Datagrams, DialError> {
-        Ok(Datagrams::System(connect_udp(self.permit(dialled)?).await?))
+        let socket = connect_udp(self.permit(dialled)?).await?;
+        Ok(Datagrams::System(socket, Diversion::default()))
     }
 
     /// The real address of the host that a member has dialled, if members may reach it.

@@ -52,10 +52,7 @@ impl TcpListener {
                     source,
                     destination: stream.local_addr()?,
                 };
-                Ok((
-                    flow,
-                    Incoming::System(ResetOnDrop::new(Connection::System(stream))),
-                ))
+                Ok((flow, Incoming::System(ResetOnDrop::new(stream.into()))))
             }
             Self::Stack(listener) => {
                 let incoming = listener.next().await?;
@@ -93,7 +90,7 @@ pub(crate) struct ResetOnDrop(Option<Connection>);
 impl ResetOnDrop {
     /// Also makes the connection send without delay, and end if the other side has vanished.
     pub(crate) fn new(connection: Connection) -> Self {
-        if let Connection::System(stream) = &connection {
+        if let Connection::System(stream, _) = &connection {
             // These options are only optimizations.
             let _refused = platform::proxy::prepare(stream);
             platform::proxy::reset_when_closed(stream);
@@ -113,7 +110,7 @@ impl ResetOnDrop {
             .0
             .take()
             .expect("only `into_inner` takes the connection");
-        if let Connection::System(stream) = &connection {
+        if let Connection::System(stream, _) = &connection {
             platform::proxy::finish_when_closed(stream);
         }
         connection

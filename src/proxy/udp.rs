@@ -136,16 +136,15 @@ impl Client {
             return false;
         }
 
+        let Err(error) = target.send(&datagram).await else {
+            return true;
+        };
         // The error reports that an earlier datagram was rejected (ICMP port unreachable), and this
         // one was not sent. Send it again; on other errors it is lost.
-        if target
-            .send(&datagram)
-            .await
-            .is_err_and(|error| is_rejection(&error))
-        {
+        if is_rejection(&error) {
             let _lost = target.send(&datagram).await;
         }
-        true
+        error.kind() != io::ErrorKind::NetworkUnreachable
     }
 
     /// Sends a response to the client. Returns `false` if the target's socket failed.
@@ -172,7 +171,7 @@ fn is_rejection(error: &io::Error) -> bool {
 
 /// Receives a datagram. With a socket of the system, no buffer is held while it waits. Cancel-safe.
 async fn receive(target: &Datagrams) -> io::Result<Vec<u8>> {
-    let Datagrams::System(socket) = target else {
+    let Datagrams::System(socket, _) = target else {
         let mut datagram = vec![0; DATAGRAM_LENGTH_MAX];
         let length = target.recv(&mut datagram).await?;
         datagram.truncate(length);

@@ -454,6 +454,7 @@ async fn the_longest_prefix_decides_and_a_kill_switch_blocks_the_rest() {
         name: String::new(),
         interface: None,
         lan: None,
+        gateways: vec![],
         bridges: vec![],
     };
     stack.host().close_kill_switch(&closed).await.unwrap();

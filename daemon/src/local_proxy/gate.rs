@@ -241,12 +241,6 @@ impl Client {
             .is_ok_and(|addresses| !addresses.contains(&address))
     }
 
-    /// Waits until a socket of the kernel that sends to `peer` must be closed, because it bypasses
-    /// an exit that was chosen later.
-    pub(super) fn diverted(&self, peer: Option<SocketAddr>) -> impl Future<Output = ()> + use<> {
-        self.gate.dialer.network().diverted(peer)
-    }
-
     async fn resolve(&self, host: &str, port: OwnPort) -> io::Result<Vec<IpAddr>> {
         self.check()?;
         let mut addresses = self.gate.dialer.resolve(host).await?;

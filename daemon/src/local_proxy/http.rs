@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use hopmesh::engine::Connection;
+use hopmesh::engine::relay;
 use http_body_util::{Either, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{HOST, UPGRADE};
@@ -23,7 +24,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
 use super::gate::Client;
-use super::tcp::{self, REQUEST_TIMEOUT};
+use super::tcp::REQUEST_TIMEOUT;
 
 /// Maximum size of the head of a message, in bytes. Servers accept no more.
 const HEAD_LENGTH_MAX: usize = 64 << 10;
@@ -74,7 +75,7 @@ pub(super) async fn serve(stream: TcpStream, client: Client) -> anyhow::Result<(
     // hyper may have read bytes that the client sent after its request.
     target.write_all(&read_buf).await?;
     drop(read_buf);
-    Ok(tcp::relay(&exchange.client, io.into_inner(), target).await?)
+    Ok(relay(io.into_inner().into(), target).await?)
 }
 
 impl Exchange {
@@ -132,7 +133,6 @@ impl Exchange {
             .client
             .connect(host, port.unwrap_or(DEFAULT_PORT))
             .await?;
-        let diverted = self.client.diverted(target.system_peer());
 
         let (mut sender, connection) = client::conn::http1::Builder::new()
             .max_buf_size(HEAD_LENGTH_MAX)
@@ -143,10 +143,7 @@ impl Exchange {
 
         let mut task = JoinSet::new();
         task.spawn(async move {
-            tokio::select! {
-                _seen_in_the_response = connection => {}
-                () = diverted => {}
-            }
+            let _seen_in_the_response = connection.await;
         });
         *self.server.lock().await = task;
 

@@ -5,12 +5,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use fast_socks5::server::Socks5ServerProtocol;
 use fast_socks5::{ReplyError, Socks5Command};
+use hopmesh::engine::relay;
 use tokio::io::{copy, sink};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 use super::gate::{Client, Gate};
-use super::tcp::{self, REQUEST_TIMEOUT};
+use super::tcp::REQUEST_TIMEOUT;
 use super::udp::{self, Target};
 
 /// Answers one request, and carries its traffic.
@@ -31,7 +32,7 @@ pub(super) async fn serve(stream: TcpStream, client: Client, gate: Gate) -> anyh
                 let stream = request
                     .reply_success(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)))
                     .await?;
-                tcp::relay(&client, stream, target).await?;
+                relay(stream.into(), target).await?;
             }
             Err(error) => request.reply_error(&reply_to(&error)).await?,
         },

@@ -1,9 +1,7 @@
-//! Accepts the connections of local programs, and copies their data.
+//! Accepts the connections of local programs.
 
-use std::io;
 use std::time::Duration;
 
-use hopmesh::engine::Connection;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use wire::service::Protocol;
@@ -52,19 +50,5 @@ pub(super) async fn accept(listener: &TcpListener, gate: &Gate) -> (TcpStream, S
             }
             Err(_) => tokio::time::sleep(ERROR_PAUSE).await,
         }
-    }
-}
-
-/// Runs [`hopmesh::engine::relay`] for the `stream` of a client, while its target may be reached
-/// that way.
-pub(super) async fn relay(
-    client: &Client,
-    stream: TcpStream,
-    target: Connection,
-) -> io::Result<()> {
-    let diverted = client.diverted(target.system_peer());
-    tokio::select! {
-        ended = hopmesh::engine::relay(Connection::System(stream), target) => ended,
-        () = diverted => Err(io::ErrorKind::NetworkUnreachable.into()),
     }
 }

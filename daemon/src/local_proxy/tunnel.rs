@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use hopmesh::engine::relay;
 use problem::Warning;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::Handle;
@@ -108,15 +109,14 @@ impl Tunnels {
                 ))
             };
 
-            let (client, target, listener) = match open.await {
+            let (_counted, target, listener) = match open.await {
                 Ok(opened) => opened,
                 Err(error) => return drop(reply.send(Err(error))),
             };
 
             let _gone = reply.send(listener.local_addr().map_err(Into::into));
             if let Ok(stream) = timeout(REQUEST_TIMEOUT, accept_caller(listener, &gate)).await {
-                let _noticed_by_the_caller: io::Result<()> =
-                    tcp::relay(&client, stream, target).await;
+                let _noticed_by_the_caller: io::Result<()> = relay(stream.into(), target).await;
             }
         });
 
@@ -131,7 +131,7 @@ async fn forward_client(
     problems: mpsc::Sender<Warning>,
 ) -> anyhow::Result<()> {
     match client.connect(&to.host, to.port).await {
-        Ok(target) => tcp::relay(&client, stream, target).await?,
+        Ok(target) => relay(stream.into(), target).await?,
         Err(error) => {
             platform::proxy::reset_when_closed(&stream);
             let _full = problems.try_send(Warning::TargetUnreachable {

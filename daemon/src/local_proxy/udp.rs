@@ -152,7 +152,6 @@ async fn carry(
     let mut inbound = vec![0; header.len() + DATAGRAM_LENGTH_MAX];
     inbound[..header.len()].copy_from_slice(&header);
 
-    let mut diverted = pin!(client.diverted(target.system_peer()));
     let is_unanswered = AtomicBool::new(false);
     let mut moved = pin!(async {
         loop {
@@ -165,11 +164,13 @@ async fn carry(
 
     loop {
         tokio::select! {
-            () = &mut diverted => return Ok(()),
             () = &mut moved, if matches!(target, Datagrams::Stack(..)) => return Ok(()),
             datagram = outbound.recv() => match datagram {
                 Some(datagram) => {
-                    let _lost = target.send(&datagram).await;
+                    let sent = target.send(&datagram).await;
+                    if sent.is_err_and(|error| error.kind() == io::ErrorKind::NetworkUnreachable) {
+                        return Ok(());
+                    }
                     is_unanswered.store(true, Relaxed);
                 }
                 None => return Ok(()),

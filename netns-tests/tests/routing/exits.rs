@@ -306,9 +306,7 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     let site = Site::new(&ground.site);
     let direct = site.sees(user);
     assert_eq!(direct[0], Some(ground.home.wan4().into()));
-    // Only nftables stops the node's own requests to the router, so one may leave while the rules
-    // are thrown away.
-    user.configure_resolver("[port_mapping]\nenabled = false\n");
+    user.configure_resolver("");
     let joined = user.launch(
         &ground.etc.wrap(),
         &["join", &first.invite(&[]), "--node-name", "u"],

@@ -3,7 +3,9 @@
 use std::fs;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 
-use netns_tests::{DEADLINE, Guest, Internet, Lab, Machine, Underlay, Up, wait_until};
+use netns_tests::{
+    DEADLINE, Guest, Internet, Lab, Machine, OwnEtc, RESOLVER, Underlay, Up, wait_until,
+};
 use rustix::process::Signal;
 
 /// Whether the kernel sends a datagram. It reports an error if there is no route, or if a firewall
@@ -82,6 +84,9 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     user.stop();
     user.shell("nft flush ruleset");
     assert_eq!(leaks(), 0, "nothing may leak after a stop and a flush");
+    let gateway: IpAddr = router.trim().parse().unwrap();
+    assert!(!sends(&user, (gateway, 5351)), "not even to the router");
+    user.shell(&arp);
     // A DHCP client must still be able to set a route.
     user.ip("route add 198.18.0.0/24 via 192.168.5.1\nroute del 198.18.0.0/24");
 
@@ -123,6 +128,76 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     user.json(&["exit", "use", "none"]);
     assert_eq!((leaks(), file.exists()), (2, false));
     assert_eq!(user.shell("ip rule; ip -6 rule; nft list ruleset"), rules);
+}
+
+#[test]
+fn the_direct_replies_of_a_second_network_do_not_pass_the_kill_switch() {
+    let lab = Lab::new();
+    let [exit, user, router, neighbour] = ["e", "u", "r", "n"].map(|name| lab.machine(name));
+    let own = user.underlay4().unwrap();
+    // A host of the office, which is also behind a router of the second network.
+    user.ip("address add 192.168.5.2/24 dev eth0\nroute add 192.168.6.0/24 via 192.168.5.9");
+    neighbour.ip("address add 192.168.5.9/24 dev eth0\naddress add 192.168.6.9/32 dev eth0");
+    exit.up();
+    exit.json(&["exit", "offer"]);
+    user.join(&exit.invite(&[]));
+
+    let (_, _founder) = router.run_node_in("office", &["up", "--node-name", "r"]);
+    let in_office = |words: &[&str]| router.launch_in("office", words).done(DEADLINE).ok();
+    let invite: serde_json::Value = serde_json::from_str(&in_office(&["invite"])).unwrap();
+    let join = [
+        "join",
+        invite["invite"].as_str().unwrap(),
+        "--node-name",
+        "u",
+    ];
+    let _second = user.run_node_in("office", &join);
+    in_office(&["route", "advertise", "192.168.4.0/22"]);
+    in_office(&["route", "approve", "r", "192.168.4.0/22"]);
+    wait_until("replies bypass the second network", DEADLINE, || {
+        user.shell("nft list ruleset").find("chain returning")
+    });
+
+    let ping = format!("ping -c 1 -W 1 -I 192.168.6.9 {own}");
+    let is_answered = || neighbour.run(&["sh", "-c", &ping]).code == Some(0);
+    wait_until("the host is answered", DEADLINE, || {
+        is_answered().then_some(())
+    });
+    use_exit(&user, &["e"]);
+    assert!(!is_answered());
+}
+
+#[test]
+fn only_the_names_of_the_exit_and_of_the_owner_pass_the_kill_switch() {
+    let lab = Lab::new();
+    let [exit, user, member, resolver] = ["e", "u", "m", "dns"].map(|name| lab.machine(name));
+    let asked = resolver.start(&["python3", "-u", "-c", RESOLVER]);
+    exit.configure("[addresses]\nadvertise = ['exit.example.org:41820']\n");
+    member.configure("[addresses]\nadvertise = ['member.example.org:41820']\n");
+    exit.up();
+    exit.json(&["exit", "offer"]);
+    let address = member.join(&exit.invite(&[])).v4;
+
+    let etc = OwnEtc::new(
+        &user,
+        &format!("nameserver {}\n", resolver.underlay4().unwrap()),
+    );
+    let join = ["join", &exit.invite(&[]), "--node-name", "u"];
+    user.adopt(user.launch(&etc.wrap(), &join, None));
+    user.await_ping(address.into(), DEADLINE);
+    use_exit(&user, &["e"]);
+    for machine in [&user, &exit, &member] {
+        machine.stop();
+    }
+
+    // An isolated node looks up all names in the same round.
+    let before = asked.stdout().len();
+    user.adopt(user.launch(&etc.wrap(), &["up"], None));
+    let lookups = |name| asked.stdout()[before..].matches(name).count();
+    wait_until("the exit's name is looked up again", 3 * DEADLINE, || {
+        (lookups("exit.example.org") > 2).then_some(())
+    });
+    assert_eq!(lookups("member.example.org"), 0);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The proxy, `forward` and `nc`: who may use them, and where their traffic goes.
 
-use std::io::Write;
+use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, UdpSocket};
 use std::time::Duration;
 
@@ -396,16 +396,31 @@ fn nothing_bypasses_an_exit_neither_earlier_connections_nor_those_to_the_gateway
     let listener = gateway.enter(|| TcpListener::bind("0.0.0.0:8")).unwrap();
     a.up();
     a.json(&["exit", "offer"]);
-    b.join_userspace(&a.invite(&[]));
+    let own = b.join_userspace(&a.invite(&[])).v4;
     expect(&b, as_nobody(), ("socks-udp", &target), Some(of_b));
     let earlier = b.launch(&[], &["nc", &target, "8"], Some(b""));
     let _accepted = listener.accept().unwrap();
+    b.json(&[
+        "publish",
+        "far",
+        "--port",
+        "80",
+        "--to",
+        &format!("{target}:8"),
+        "--health",
+        "none",
+    ]);
+    a.await_ping(own.into(), DEADLINE);
+    let mut proxied = super::incoming::connect(&a, (own, 80)).unwrap();
+    let _accepted_too = listener.accept().unwrap();
     wait_until("the exit is known", DEADLINE, || {
         b.hopmesh(&["exit", "use", "a"])
             .code
             .filter(|code| *code == 0)
     });
     refused(earlier.done(DEADLINE), &["lost"]);
+    let ended = proxied.read(&mut [0]).map_err(|error| error.kind());
+    assert_eq!(ended, Err(ErrorKind::ConnectionReset));
     for way in ["socks", "socks-udp"] {
         expect(&b, as_nobody(), (way, &target), None);
     }

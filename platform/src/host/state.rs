@@ -33,6 +33,9 @@ pub struct KillSwitch {
     pub interface: Option<String>,
     /// Prefixes of local networks, if they may be reached directly.
     pub lan: Option<Vec<IpNet>>,
+    /// The default gateways, unless they are in `lan`. They keep their routes, but must not be
+    /// reached.
+    pub gateways: Vec<IpAddr>,
     /// The machine's bridges. Packets may cross them, and reach their containers.
     pub bridges: Vec<Bridge>,
 }

@@ -40,8 +40,14 @@ pub(super) async fn hold_rules(plan: &KillSwitch, baseline: &mut Baseline) -> Re
 
 /// Sets the routes, which reject everything except what bypasses the table of the `mesh`. Returns
 /// whether any was missing.
-pub(super) async fn hold_routes(name: &str, mesh: &Table, netlink: &Netlink) -> io::Result<bool> {
-    netlink.block(routing_table(name), MARK, mesh).await
+pub(super) async fn hold_routes(
+    plan: &KillSwitch,
+    mesh: &Table,
+    netlink: &Netlink,
+) -> io::Result<bool> {
+    netlink
+        .block(routing_table(&plan.name), MARK, mesh, &plan.gateways)
+        .await
 }
 
 /// Restores both layers after a reboot, even if one of them fails. Keeps the exceptions of a kill
@@ -55,7 +61,7 @@ pub(super) async fn close_again(plan: &KillSwitch) -> Result<()> {
     }
     let rules = set_rules(plan).await;
     hold_routes(
-        &plan.name,
+        plan,
         &Table::default(),
         &Netlink::open().map_err(routes_error)?,
     )
@@ -170,6 +176,7 @@ mod tests {
             name: TABLE.to_owned(),
             interface: Some("hm-home".to_owned()),
             lan: lan.map(|lan| lan.iter().map(|prefix| prefix.parse().unwrap()).collect()),
+            gateways: vec![],
             bridges: vec![],
         }
     }

@@ -281,7 +281,7 @@ impl Reconciler {
         let Some(link) = &self.link else {
             return Ok(false);
         };
-        Ok(kill_switch::hold_routes(&plan.name, &routing.table, &link.netlink).await?)
+        Ok(kill_switch::hold_routes(plan, &routing.table, &link.netlink).await?)
     }
 
     /// Restores a part if necessary, the kill switch first. Returns whether it was necessary.

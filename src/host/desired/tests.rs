@@ -232,6 +232,7 @@ fn an_unreadable_choice_blocks_everything() {
         name: "hopmesh-home-exit".to_owned(),
         interface: Some("hm-home".to_owned()),
         lan: None,
+        gateways: vec![],
         bridges: vec![],
     };
     assert_eq!(desired.state().kill_switch, Some(expected));

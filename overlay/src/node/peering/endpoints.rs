@@ -118,6 +118,17 @@ impl<'a> PeeringQueries<'a> {
         all
     }
 
+    /// Whether a member advertises this DNS name, alone or in a URL.
+    #[must_use]
+    pub fn advertises_host(self, node: NodeId, host: &str) -> bool {
+        self.endpoints_of(node)
+            .iter()
+            .any(|endpoint| match endpoint {
+                Endpoint::Name(name) => name.host == host,
+                Endpoint::Url(url) => url.server().host == host,
+            })
+    }
+
     /// The problem if this node has a URL that it may not publish.
     pub(crate) fn url_problem(self) -> Option<Problem> {
         let has_url = self

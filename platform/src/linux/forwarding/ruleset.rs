@@ -20,6 +20,7 @@ use super::{ForwardingPlan, container_dns};
 use crate::host::{PortRedirect, ResolverPlan, ServiceRedirect};
 use crate::linux::mark::MARK;
 use crate::linux::nftables::{self, accept_bridged, chain, container_interfaces};
+use crate::mark::REPLY_MARK;
 
 /// The local ports that have just sent a query to our DNS server. If the set is full, musl's copies
 /// pass.
@@ -113,7 +114,7 @@ fn confine(plan: &ForwardingPlan) -> String {
     let mesh = &plan.interface;
     let mut rules = vec![
         format!("oifname {{ \"lo\", \"{mesh}\" }} accept"),
-        format!("meta mark {MARK:#x} accept"),
+        format!("meta mark {{ {MARK:#x}, {REPLY_MARK:#x} }} accept"),
     ];
     for (prefixes, verdict) in [(&plan.beside, "accept"), (&plan.confined, "drop")] {
         // The elements of a set must not overlap.
@@ -161,13 +162,15 @@ fn reply_directly(plan: &ForwardingPlan) -> String {
     let remember = |subnet: &IpNet| {
         format!(
             "iifname != {{ \"lo\", \"{}\" }} {} saddr {subnet} fib daddr type local ct mark set \
-             {MARK:#x}",
+             {REPLY_MARK:#x}",
             plan.interface,
             family(subnet.addr())
         )
     };
 
-    let restore = format!("ct mark {MARK:#x} meta mark set {MARK:#x}");
+    // A peer may be nearby too. Its datagrams keep the mark that passes a kill switch.
+    let restore =
+        format!("ct mark {REPLY_MARK:#x} meta mark != {MARK:#x} meta mark set {REPLY_MARK:#x}");
     let arriving = plan
         .nearby
         .iter()

@@ -23,7 +23,7 @@ use rtnetlink::packet_route::route::{
 };
 use rustix::io::Errno;
 
-use super::rules::blocking_rules;
+use super::rules::{blocking_rules, gateway_rules};
 use super::{Netlink, any_change, destination, errno, failure, is_ipv6_off, output_of, table_of};
 use crate::host::{Table, everything};
 
@@ -88,9 +88,15 @@ impl Table {
 
 impl Netlink {
     /// Rejects packets without `mark` that the mesh does not take, except to the `beside` and
-    /// `containers` of `mesh`. Uses `table`, and needs no interface. Returns whether a route or a
-    /// rule was missing.
-    pub async fn block(&self, table: u32, mark: u32, mesh: &Table) -> io::Result<bool> {
+    /// `containers` of `mesh`. Rejects those to `gateways` in any case. Uses `table`, and needs no
+    /// interface. Returns whether a route or a rule was missing.
+    pub async fn block(
+        &self,
+        table: u32,
+        mark: u32,
+        mesh: &Table,
+        gateways: &[IpAddr],
+    ) -> io::Result<bool> {
         // Use a route instead of a rejecting rule, because the kernel skips a route when it checks
         // the gateway of a new one.
         let content = Table {
@@ -99,7 +105,14 @@ impl Netlink {
             through: vec![],
             ..mesh.clone()
         };
-        let selected = self.set_rules(table, |all| blocking_rules(all, mark)).await;
+        let rules = |family, all: &[_]| {
+            [
+                blocking_rules(all, mark),
+                gateway_rules(family, gateways, mark),
+            ]
+            .concat()
+        };
+        let selected = self.set_rules(table, rules).await;
         // A kernel without rules would put the routes into the main table.
         if selected.is_err() && !self.is_selected(table).await {
             return selected;
@@ -127,7 +140,7 @@ impl Netlink {
 
     /// Removes all rules for `table`, and its routes. Does nothing if there are none.
     pub async fn undivert(&self, table: u32) -> io::Result<()> {
-        self.set_rules(table, |_| vec![]).await?;
+        self.set_rules(table, |_, _| vec![]).await?;
         let routes = self.dump_routes()?;
         let (own, others): (Vec<_>, Vec<_>) = routes
             .into_iter()

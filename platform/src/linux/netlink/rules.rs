@@ -9,16 +9,19 @@
 //! ```
 
 use std::io;
+use std::net::IpAddr;
 
 use futures_util::TryStreamExt;
 use rtnetlink::IpVersion;
-use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::rule::{
     RuleAction, RuleAttribute, RuleFlags, RuleMessage, RulePortRange,
 };
+use rtnetlink::packet_route::{AddressFamily, IpProtocol};
 use rustix::io::Errno;
+use wire::packet::protocol::ICMPV6;
 
 use super::{Netlink, any_change, errno, failure, is_family_off};
+use crate::mark::{MARK, REPLY_MARK};
 
 /// Priority of the rule for the mesh, unless a rule of another VPN comes earlier.
 const MESH: u32 = 30_000;
@@ -37,22 +40,26 @@ const DHCP_SERVER: u16 = 67;
 
 impl Netlink {
     /// Makes packets without `mark` look for a route in `table` first, also before the tables of
-    /// other VPNs. Returns whether a rule was missing.
+    /// other VPNs. The bit that distinguishes [`REPLY_MARK`] does not count. Returns whether a rule
+    /// was missing.
     pub async fn divert(&self, table: u32, mark: u32) -> io::Result<bool> {
-        self.set_rules(table, |all| {
-            vec![unmarked(before_rivals(all, mark).unwrap_or(MESH), mark)]
+        self.set_rules(table, |_, all| {
+            let mut rule = unmarked(before_rivals(all, mark).unwrap_or(MESH), mark);
+            rule.attributes
+                .push(RuleAttribute::FwMask(!(MARK ^ REPLY_MARK)));
+            vec![rule]
         })
         .await
     }
 
-    /// Replaces the rules for `table` with the result of `wanted`, which gets all rules of one
-    /// address family. Returns whether they were missing. A rule that only changes its priority
+    /// Replaces the rules for `table` with the result of `wanted`, which gets an address family
+    /// and all its rules. Returns whether they were missing. A rule that only changes its priority
     /// does not count as missing, or the node would pause its repairs when another VPN reconnects
     /// often.
     pub(super) async fn set_rules(
         &self,
         table: u32,
-        wanted: impl Fn(&[RuleMessage]) -> Vec<RuleMessage>,
+        wanted: impl Fn(AddressFamily, &[RuleMessage]) -> Vec<RuleMessage>,
     ) -> io::Result<bool> {
         let v4 = self.set_rules_of(AddressFamily::Inet, table, &wanted).await;
         let v6 = self
@@ -71,10 +78,10 @@ impl Netlink {
         &self,
         family: AddressFamily,
         table: u32,
-        wanted: &impl Fn(&[RuleMessage]) -> Vec<RuleMessage>,
+        wanted: &impl Fn(AddressFamily, &[RuleMessage]) -> Vec<RuleMessage>,
     ) -> io::Result<bool> {
         let all = self.dump_rules(family).await?;
-        let wanted = wanted(&all);
+        let wanted = wanted(family, &all);
         let were_missing = all.iter().all(|rule| table_of(rule) != Some(table));
 
         // Add before removing, so that a rule that moves is never absent. A refused rule does not
@@ -89,7 +96,7 @@ impl Netlink {
             table_of(rule) == Some(table)
                 && wanted
                     .iter()
-                    .all(|new| priority_of(new) != priority_of(rule))
+                    .all(|new| variable_part(new) != variable_part(rule))
         };
         for rule in all.into_iter().filter(is_stale) {
             match self.handle.rule().del(rule).execute().await {
@@ -185,6 +192,39 @@ pub(super) fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage>
     rules
 }
 
+/// Rules that reject packets to the gateways of one address family. Their routes must stay: with
+/// `rp_filter`, Linux answers ARP requests only from addresses that it can route to. That lookup has
+/// no protocol, so it passes these rules.
+pub(super) fn gateway_rules(
+    family: AddressFamily,
+    gateways: &[IpAddr],
+    mark: u32,
+) -> Vec<RuleMessage> {
+    let (icmp, prefix_length) = if family == AddressFamily::Inet {
+        (IpProtocol::Icmp, 32)
+    } else {
+        (IpProtocol::Other(ICMPV6.into()), 128)
+    };
+    let of_family = |ip: &&IpAddr| ip.is_ipv4() == (family == AddressFamily::Inet);
+
+    let mut rules = vec![];
+    for gateway in gateways.iter().filter(of_family) {
+        // Any user can send these. Other protocols need a raw socket.
+        for protocol in [IpProtocol::Tcp, IpProtocol::Udp, IpProtocol::Sctp, icmp] {
+            let selectors = [
+                RuleAttribute::Destination(*gateway),
+                RuleAttribute::IpProtocol(protocol),
+                RuleAttribute::FwMark(0),
+                RuleAttribute::FwMask(mark),
+            ];
+            let mut rule = rule(KILL_SWITCH, RuleAction::Unreachable, &selectors);
+            rule.header.dst_len = prefix_length;
+            rules.push(rule);
+        }
+    }
+    rules
+}
+
 /// A rule that selects a table for all packets without `mark`.
 fn unmarked(priority: u32, mark: u32) -> RuleMessage {
     let mut rule = rule(
@@ -235,6 +275,17 @@ fn is_rival(rule: &RuleMessage, mark: u32) -> bool {
         && rule.header.action == RuleAction::ToTable
         && priority_of(rule) < MAIN
         && !rule.attributes.contains(&RuleAttribute::FwMark(mark))
+}
+
+/// The part in which one of our rules can differ from an earlier one: its priority, its destination
+/// and its mask.
+fn variable_part(rule: &RuleMessage) -> (u32, Option<&IpAddr>, u32) {
+    let mask = attribute!(rule, RuleAttribute::FwMask).map_or(u32::MAX, |mask| *mask);
+    (
+        priority_of(rule),
+        attribute!(rule, RuleAttribute::Destination),
+        mask,
+    )
 }
 
 /// The kernel omits the priority 0.
