@@ -18,7 +18,8 @@ pub use journal::{Journal, JournalError, OpenJournal};
 #[cfg(test)]
 pub(crate) use plain_journal::PlainJournal;
 pub use state::{
-    HostState, Interface, KillSwitch, Routing, ServiceRedirect, Table, everything, table_number,
+    HostState, Interface, KillSwitch, Routing, ServerPort, ServiceRedirect, Table, everything,
+    table_number,
 };
 
 use anyhow::Result;

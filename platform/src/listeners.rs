@@ -2,8 +2,19 @@
 
 use std::net::SocketAddr;
 
-pub use crate::network::listeners::incoming;
+use crate::accounts::Accounts;
+pub use crate::network::listeners::{destinations, incoming, reset_connections};
 pub use crate::system::listeners::{list, owner};
+
+/// The name of the user who has a socket, or else the user ID, for people.
+#[must_use]
+pub fn user_name(uid: u32) -> String {
+    let accounts = Accounts::read();
+    let names = accounts.names_of(uid);
+    names
+        .first()
+        .map_or_else(|| uid.to_string(), ToString::to_string)
+}
 
 /// A socket that waits for clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -266,6 +266,14 @@ pub enum Problem {
     },
     /// More than half of this admin's intermediate certificate has passed.
     IntermediateExpiresSoon { days: u32 },
+    /// Another user than that of the first server listens at a service's port, and gets no clients.
+    ServicePortTaken {
+        service: String,
+        port: u16,
+        user: String,
+    },
+    /// Another user has the usual port of the proxy, and receives the programs that are set to it.
+    ProxyPortTaken { port: u16, user: String },
     /// An earlier version has put the network's CA into the system's store, without a true warning.
     CaInSystemStore,
     /// This machine trusts a CA that the network no longer uses.

@@ -517,6 +517,23 @@ impl Problem {
                  intermediate."
             ))
             .remedy("Start the machine with the root key, or run `hopmesh recovery renew`."),
+            Self::ServicePortTaken {
+                service,
+                port,
+                user,
+            } => error(format!(
+                "The user {user} listens on port {port}, which belongs to the server of {service}, \
+                 so the service gets no clients."
+            ))
+            .remedy(format!(
+                "Stop that program. If it is the new server, run `hopmesh unpublish {service}`, \
+                 and publish the service again."
+            )),
+            Self::ProxyPortTaken { port, user } => warning(format!(
+                "The user {user} has port {port}, and receives the traffic of programs that expect \
+                 this node's proxy there."
+            ))
+            .remedy("Set `proxy.listen` to another port, and use that one in your programs."),
             Self::CaInSystemStore => warning(
                 "The system's store contains this network's CA, so the network's admins can \
                  impersonate any site on the internet to curl, Python and Node.js.",

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::{self, GuestEndpoint};
 use crate::error::CallError;
+use crate::proxy::SavedOwners;
 use crate::store::{StateDirectory, StoreError};
 
 /// The state directory while the node runs.
@@ -19,17 +20,21 @@ pub(super) struct StateFiles {
     behind: Option<String>,
     /// The guests' last known addresses, as last saved.
     guest_places: Vec<GuestEndpoint>,
+    /// The saved users of the published ports.
+    port_owners: SavedOwners,
 }
 
 impl StateFiles {
     pub(super) fn new(directory: StateDirectory) -> Self {
         let guest_places = state::load_places(&directory);
+        let port_owners = state::load_port_owners(&directory);
         let mut files = Self {
             directory,
             failure: None,
             unwritten: BTreeMap::new(),
             behind: None,
             guest_places,
+            port_owners,
         };
         files.catch_up();
         files
@@ -131,6 +136,16 @@ impl StateFiles {
             self.guest_places = places;
             if let Err(error) = state::save_places(&self.directory, &self.guest_places) {
                 tracing::warn!("cannot save the guests' addresses: {error}");
+            }
+        }
+    }
+
+    /// Saves the users of the published ports, if they have changed.
+    pub(super) fn save_port_owners(&mut self, owners: SavedOwners) {
+        if owners != self.port_owners {
+            self.port_owners = owners;
+            if let Err(error) = state::save_port_owners(&self.directory, &self.port_owners) {
+                tracing::warn!("cannot save the users of the published ports: {error}");
             }
         }
     }

@@ -189,7 +189,12 @@ impl Driver {
             host: HostManager::new(host, node.claims(), params),
             firewall: Firewall::default(),
             shared: Arc::new(shared),
-            services: Services::new(device.name(), network.clone(), snapshots.zone()),
+            services: Services::new(
+                device.name(),
+                network.clone(),
+                snapshots.zone(),
+                &state::load_port_owners(&directory),
+            ),
             lookups: Lookups::default(),
             pings: Pings::default(),
             heartbeat: guest_leases::Heartbeat::default(),
@@ -418,6 +423,8 @@ impl Driver {
             self.drain_outputs();
             self.host
                 .handle_service_redirects(self.services.proxy().redirects());
+            self.host.handle_servers(self.services.server_ports());
+            self.files.save_port_owners(self.services.owners());
             match self
                 .host
                 .apply(&mut self.node, self.files.directory())

@@ -14,6 +14,8 @@ use overlay::{
     HealthCheck, HostedGuest, HostedGuests, Node, PublishError, PublishedService, Sharing, Zone,
 };
 use platform::clock;
+use platform::host::ServerPort;
+use platform::listeners::user_name;
 use problem::Problem;
 use wire::Name;
 use wire::record::AdvertisedRoute;
@@ -24,7 +26,7 @@ use self::error::cannot_proxy;
 use crate::error::{CallError, CallErrorKind};
 use crate::health::{Checker, Listener, Listeners, Verdict};
 use crate::net::Network;
-use crate::proxy::{Identity, ServiceProxy, UpstreamDialer, identity};
+use crate::proxy::{Identity, Owners, SavedOwners, ServiceProxy, UpstreamDialer, identity};
 
 /// The result of withdrawing a service.
 #[derive(Debug, Clone, Copy)]
@@ -49,6 +51,8 @@ pub struct Services {
     health: Checker,
     /// Where the servers of our published services listen.
     listeners: Listeners,
+    /// The users of their ports.
+    owners: Owners,
     /// Proxies for services on other hosts, and for servers on loopback addresses.
     proxy: ServiceProxy,
     /// Published services that the configuration declares.
@@ -64,12 +68,19 @@ pub struct Services {
 }
 
 impl Services {
-    pub(super) fn new(interface: &str, network: Network, zone: Arc<ArcSwap<Zone>>) -> Self {
+    pub(super) fn new(
+        interface: &str,
+        network: Network,
+        zone: Arc<ArcSwap<Zone>>,
+        owners: &SavedOwners,
+    ) -> Self {
         let is_on_stack = network.is_userspace();
         let dialer = UpstreamDialer::new(network, zone);
+        dialer.owners.restore(owners);
         Self {
             health: Checker::new(dialer.clone()),
-            listeners: Listeners::new(is_on_stack),
+            listeners: Listeners::new(is_on_stack, dialer.owners.clone()),
+            owners: dialer.owners.clone(),
             proxy: ServiceProxy::new(interface, dialer),
             configured: BTreeSet::new(),
             failed: vec![],
@@ -176,6 +187,16 @@ impl Services {
     #[must_use]
     pub fn proxy(&self) -> &ServiceProxy {
         &self.proxy
+    }
+
+    /// The ports that the host must keep for their users.
+    pub(super) fn server_ports(&self) -> Vec<ServerPort> {
+        self.listeners.server_ports()
+    }
+
+    /// The users of these ports, for the next start.
+    pub(super) fn owners(&self) -> SavedOwners {
+        self.owners.to_saved()
     }
 
     /// Publishes the declared services, in addition to those that were published before the
@@ -328,7 +349,15 @@ impl Services {
     /// One problem for each configured service that could not be published, and for each service
     /// that cannot be proxied or fails its health check. The Node reports names that belong to
     /// other members.
-    pub(super) fn problems(&self) -> Vec<Problem> {
+    pub(super) fn problems(&self, node: &Node) -> Vec<Problem> {
+        let taken = node.naming().published_services().filter_map(|ours| {
+            let (port, uid) = self.listeners.taken_from(ours)?;
+            Some(Problem::ServicePortTaken {
+                service: ours.name.to_string(),
+                port,
+                user: user_name(uid),
+            })
+        });
         let failed = self.failed.iter().map(|(_, problem)| problem.clone());
         let unproxied = self.proxy.views().filter_map(|service| {
             let reason = service.problem?;
@@ -339,6 +368,7 @@ impl Services {
             })
         });
         failed
+            .chain(taken)
             .chain(unproxied)
             .chain(self.proxy.route_problems())
             .chain(self.health.problems())
@@ -438,6 +468,10 @@ impl Services {
             ))
         }));
         self.listeners.keep(node.naming().published_services());
+        // Before `start`, the declared services are still missing.
+        if !self.addresses.is_empty() {
+            self.listeners.release_ports();
+        }
         self.listeners.scan(&self.addresses, &self.proxy);
         self.apply_listeners(node);
     }
@@ -486,7 +520,8 @@ impl Services {
     }
 
     fn is_reachable(&self, adapted: &PublishedService) -> bool {
-        adapted.target.is_none() || self.proxy.serves(adapted)
+        let is_served = adapted.target.is_none() || self.proxy.serves(adapted);
+        is_served && self.listeners.taken_from(adapted).is_none()
     }
 
     fn refresh_health_checks(&mut self, node: &Node) {

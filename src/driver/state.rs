@@ -14,6 +14,7 @@ use wire::{Candidate, GuestKey, Invite, Record, StreamUrl};
 use zeroize::Zeroizing;
 
 use crate::error::CallError;
+use crate::proxy::SavedOwners;
 use crate::store::{StateDirectory, StateFile, StoreError};
 use platform::clock;
 
@@ -38,6 +39,9 @@ const DHT_CONTACTS_MAX: usize = 8;
 
 /// The guests' last known addresses.
 const PLACES: StateFile = StateFile::rebuildable("places");
+
+/// The user to whom each port of a published server belongs.
+const PORT_OWNERS: StateFile = StateFile::rebuildable("port-owners");
 
 /// New keys that this machine does not use yet.
 const ROTATION: StateFile = StateFile::precious("rotation");
@@ -456,6 +460,22 @@ pub(super) fn save_places(
     places: &Vec<GuestEndpoint>,
 ) -> Result<(), StoreError> {
     directory.write_or_defer(PLACES, &wire::cbor::encode(places))
+}
+
+/// The users of the published ports. Empty if the file is missing or damaged.
+pub(super) fn load_port_owners(directory: &StateDirectory) -> SavedOwners {
+    let bytes = directory.read(PORT_OWNERS).ok().flatten();
+    bytes
+        .and_then(|bytes| wire::cbor::decode(&bytes).ok())
+        .unwrap_or_default()
+}
+
+/// Saves the users of the published ports.
+pub(super) fn save_port_owners(
+    directory: &StateDirectory,
+    owners: &SavedOwners,
+) -> Result<(), StoreError> {
+    directory.write_or_defer(PORT_OWNERS, &wire::cbor::encode(owners))
 }
 
 /// The DHT contacts before the restart. Empty if the file is missing or damaged.

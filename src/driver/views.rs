@@ -73,7 +73,7 @@ impl Driver {
         problems.extend(self.trust_problem(view));
 
         // Only the first few are shown, and many services may fail at once.
-        problems.extend(self.services.problems());
+        problems.extend(self.services.problems(&self.node));
         problems
     }
 

@@ -7,13 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use overlay::{HealthCheck, PublishedService};
+use overlay::{HealthCheck, Host, PublishedService};
+use platform::host::ServerPort;
 use platform::listeners::{self, ServerSocket};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use wire::service::Protocol;
 
 use super::limits::SCAN_INTERVAL;
-use crate::proxy::ServiceProxy;
+use crate::proxy::{Owners, Port, ServiceProxy};
 
 /// Where a server of this machine listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,9 +38,12 @@ pub(crate) enum Listener {
 /// The listeners at the ports of the services that follow their server.
 #[derive(Debug)]
 pub(crate) struct Listeners {
-    found: BTreeMap<(Protocol, u16), Listener>,
-    /// The user of the first server at each port.
-    owners: BTreeMap<(Protocol, u16), u32>,
+    found: BTreeMap<Port, Listener>,
+    /// The ports of all servers on this machine, and whether each believes a PROXY header.
+    servers: BTreeMap<Port, bool>,
+    owners: Owners,
+    /// The ports at which only another user than their owner listens, with that user.
+    taken: BTreeMap<Port, u32>,
     ticks: Interval,
     /// Whether the node is on its own stack, so that members reach no server without the proxy.
     is_on_stack: bool,
@@ -49,12 +53,14 @@ pub(crate) struct Listeners {
 
 impl Listeners {
     /// Must run on a tokio runtime.
-    pub(crate) fn new(is_on_stack: bool) -> Self {
+    pub(crate) fn new(is_on_stack: bool, owners: Owners) -> Self {
         let mut ticks = interval(SCAN_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             found: BTreeMap::new(),
-            owners: BTreeMap::new(),
+            servers: BTreeMap::new(),
+            owners,
+            taken: BTreeMap::new(),
             ticks,
             is_on_stack,
             can_list: true,
@@ -63,75 +69,139 @@ impl Listeners {
 
     /// Selects the ports to follow. Call [`Listeners::scan`] next.
     pub(crate) fn keep<'a>(&mut self, services: impl Iterator<Item = &'a PublishedService>) {
-        let followed = services.filter(|ours| follows_server(ours));
+        let services: Vec<_> = services.collect();
+        let followed = services.iter().filter(|ours| follows_server(ours));
         self.found = followed
             .map(|ours| ((ours.protocol, ours.port), self.at_port_of(ours)))
             .collect();
-        self.owners.retain(|port, _| self.found.contains_key(port));
+
+        self.servers.clear();
+        for ours in services {
+            if let Some(port) = self.server_port(ours) {
+                *self.servers.entry(port).or_default() |= ours.sends_proxy_header;
+                self.owners.add(port);
+            }
+        }
+    }
+
+    /// Forgets the owners of the ports that are no longer published.
+    pub(crate) fn release_ports(&self) {
+        self.owners.keep(&self.servers.keys().copied().collect());
     }
 
     /// Waits until the next scan is due. Cancel-safe.
     pub(crate) async fn due(&mut self) {
-        if self.found.is_empty() {
+        if self.servers.is_empty() && self.found.is_empty() {
             std::future::pending::<()>().await;
         }
         self.ticks.tick().await;
     }
 
     /// Reads the sockets of this machine, whose mesh addresses are `own`. Returns whether a
-    /// listener has changed.
+    /// listener, or the user at a port, has changed.
     pub(crate) fn scan(&mut self, own: &[IpAddr], proxy: &ServiceProxy) -> bool {
-        let before = self.found.clone();
-        let protocols: BTreeSet<_> = before.keys().map(|(protocol, _)| *protocol).collect();
+        let before = (self.found.clone(), self.server_ports());
+        let ports: BTreeSet<Port> = self
+            .servers
+            .keys()
+            .chain(self.found.keys())
+            .copied()
+            .collect();
+        let protocols: BTreeSet<_> = ports.iter().map(|(protocol, _)| *protocol).collect();
+
+        self.taken.clear();
         for protocol in protocols {
             let mut sockets = self.list(protocol);
             sockets.retain(|socket| !proxy.occupies(protocol, socket.address));
-
-            for ((_, port), listener) in self.found.range_mut((protocol, 0)..=(protocol, u16::MAX))
-            {
-                let at_port: Vec<ServerSocket> = sockets
-                    .iter()
-                    .filter(|it| it.address.port() == *port)
-                    .copied()
-                    .collect();
-
-                let first = at_port
-                    .iter()
-                    .min_by_key(|socket| !socket.address.ip().is_loopback());
-                let owner =
-                    first.map(|socket| *self.owners.entry((protocol, *port)).or_insert(socket.uid));
-                let bound = match owner {
-                    Some(owner) if self.is_on_stack => trusted_addresses(&at_port, owner),
-                    Some(owner) => bound_addresses(&at_port, owner),
-                    None => vec![],
-                };
-
-                let is_taken = bound.len() < at_port.len();
-                let found = match (*listener, classify(&bound, own)) {
-                    (Listener::Left(_), Listener::Absent)
-                        if is_taken || !proxy.has_clients(protocol, *port) =>
-                    {
-                        Listener::Released
-                    }
-                    (Listener::Ipv4Only | Listener::Mesh, Listener::Absent) if self.is_on_stack => {
-                        Listener::Left(Ipv4Addr::LOCALHOST.into())
-                    }
-                    (Listener::Loopback(ip) | Listener::Left(ip), Listener::Absent) => {
-                        Listener::Left(ip)
-                    }
-                    // The server has left 127.0.0.1 to another user.
-                    (_, Listener::Mesh) if self.is_on_stack && is_taken => {
-                        Listener::Loopback(Ipv6Addr::LOCALHOST.into())
-                    }
-                    (_, found) => found,
-                };
-
-                if std::mem::replace(listener, found) != found {
-                    tracing::debug!(port, ?found, "the listener of a published port has changed");
-                }
+            for port in ports.range((protocol, 0)..=(protocol, u16::MAX)) {
+                let mut at_port = sockets.clone();
+                at_port.retain(|socket| socket.address.port() == port.1);
+                self.review(*port, &at_port, own, proxy);
             }
         }
-        self.found != before
+        (self.found.clone(), self.server_ports()) != before
+    }
+
+    /// Updates one port from the sockets at it.
+    fn review(
+        &mut self,
+        port: Port,
+        at_port: &[ServerSocket],
+        own: &[IpAddr],
+        proxy: &ServiceProxy,
+    ) {
+        let trusted = self.owners.trusted(port, at_port);
+        if let ([], [other, ..]) = (&trusted[..], at_port) {
+            self.taken.insert(port, other.uid);
+        }
+        let Some(listener) = self.found.get_mut(&port) else {
+            return;
+        };
+
+        let is_shared = trusted.len() < at_port.len();
+        let bound: Vec<IpAddr> = trusted.iter().map(|socket| socket.address.ip()).collect();
+        let found = match (*listener, classify(&bound, own)) {
+            (Listener::Left(_), Listener::Absent)
+                if is_shared || !proxy.has_clients(port.0, port.1) =>
+            {
+                Listener::Released
+            }
+            (Listener::Ipv4Only | Listener::Mesh, Listener::Absent) if self.is_on_stack => {
+                Listener::Left(Ipv4Addr::LOCALHOST.into())
+            }
+            (Listener::Loopback(ip) | Listener::Left(ip), Listener::Absent) => Listener::Left(ip),
+            // The server has left 127.0.0.1 to another user.
+            (_, Listener::Mesh) if self.is_on_stack && is_shared => {
+                Listener::Loopback(Ipv6Addr::LOCALHOST.into())
+            }
+            (_, found) => found,
+        };
+
+        if std::mem::replace(listener, found) != found {
+            tracing::debug!(
+                ?port,
+                ?found,
+                "the listener of a published port has changed"
+            );
+        }
+    }
+
+    /// The ports that the host must keep for their users.
+    pub(crate) fn server_ports(&self) -> Vec<ServerPort> {
+        let mut ports = vec![];
+        for (port, believes_header) in &self.servers {
+            // Until the next scan, the first server may be any user's.
+            if self.owners.owner(*port).is_some() {
+                ports.push(ServerPort {
+                    protocol: port.0,
+                    port: port.1,
+                    users: self.owners.users(*port).into_iter().collect(),
+                    is_taken: self.taken.contains_key(port),
+                    believes_header: *believes_header,
+                });
+            }
+        }
+        ports
+    }
+
+    /// The port of a service's server and the user who has taken it, if that has happened.
+    pub(crate) fn taken_from(&self, service: &PublishedService) -> Option<(u16, u32)> {
+        let port = self.server_port(service)?;
+        Some((port.1, *self.taken.get(&port)?))
+    }
+
+    /// The port of a service's server, if that is another program on this machine.
+    fn server_port(&self, service: &PublishedService) -> Option<Port> {
+        let Some(target) = &service.target else {
+            let is_embedded = self.is_on_stack && !service.proxies_loopback;
+            let runs_here = service.guest().is_none() && !is_embedded;
+            return runs_here.then_some((service.protocol, service.port));
+        };
+        let is_local = match target.host() {
+            Host::Address(address) => address.is_loopback(),
+            Host::Name(name) => name == "localhost",
+        };
+        is_local.then_some((service.protocol, target.port()))
     }
 
     /// Where the server of a service listens. `None` if the service does not follow its server.
@@ -252,30 +322,6 @@ fn follows_server(service: &PublishedService) -> bool {
     runs_here && (service.proxies_loopback || service.health == HealthCheck::Listening)
 }
 
-/// The addresses of the sockets at one port. A server leaves its port free at other addresses, so
-/// only the user `owner` and root count while the owner listens. Otherwise any local user could
-/// take over its clients.
-fn bound_addresses(sockets: &[ServerSocket], owner: u32) -> Vec<IpAddr> {
-    let is_listening = sockets.iter().any(|socket| socket.uid == owner);
-    let counts = |socket: &&ServerSocket| !is_listening || [owner, 0].contains(&socket.uid);
-    sockets
-        .iter()
-        .filter(counts)
-        .map(|socket| socket.address.ip())
-        .collect()
-}
-
-/// Like [`bound_addresses`], for a node in userspace, whose machine is often shared: other users
-/// never count.
-fn trusted_addresses(sockets: &[ServerSocket], owner: u32) -> Vec<IpAddr> {
-    let trusted = [owner, 0, platform::process::effective_uid()];
-    sockets
-        .iter()
-        .filter(|socket| trusted.contains(&socket.uid))
-        .map(|socket| socket.address.ip())
-        .collect()
-}
-
 /// The listener of a port that has sockets at the addresses `bound`.
 fn classify(bound: &[IpAddr], mesh: &[IpAddr]) -> Listener {
     let reachable = || {
@@ -304,30 +350,11 @@ mod tests {
     use super::*;
     use crate::health::tests::published;
 
-    #[test]
-    fn only_its_own_user_and_root_can_take_over_from_a_server_on_loopback() {
-        let socket = |address: &str, uid| ServerSocket {
-            address: address.parse().unwrap(),
-            uid,
-        };
-        for address in ["0.0.0.0:3000", "127.0.0.1:3000"] {
-            for (uid, expected) in [(1000, 2), (0, 2), (1001, 1)] {
-                let sockets = [socket(address, uid), socket("[::1]:3000", 1000)];
-                assert_eq!(
-                    bound_addresses(&sockets, 1000).len(),
-                    expected,
-                    "{address} of {uid}"
-                );
-                assert_eq!(bound_addresses(&sockets[..1], 1000).len(), 1);
-            }
-        }
-    }
-
     #[tokio::test]
     async fn on_the_stack_a_service_is_checked_by_connecting_if_the_system_lists_no_sockets() {
         let listeners = Listeners {
             can_list: false,
-            ..Listeners::new(true)
+            ..Listeners::new(true, Owners::default())
         };
         let tcp = PublishedService {
             proxies_loopback: true,
@@ -348,22 +375,6 @@ mod tests {
             listeners.adapt(&in_program).target,
             None,
             "localhost must stay closed"
-        );
-    }
-
-    #[test]
-    fn a_server_that_restarts_gets_its_clients_back_from_another_user() {
-        let thief = ServerSocket {
-            address: "[::1]:3000".parse().unwrap(),
-            uid: 1001,
-        };
-        let server = ServerSocket {
-            address: "0.0.0.0:3000".parse().unwrap(),
-            uid: 1000,
-        };
-        assert_eq!(
-            bound_addresses(&[thief, server], server.uid),
-            [server.address.ip()]
         );
     }
 

@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use overlay::{HostAddresses, HostRoutes, Node};
 use platform::clock;
-use platform::host::{Host, HostError, ServiceRedirect};
+use platform::host::{Host, HostError, ServerPort, ServiceRedirect};
 use platform::underlay::{Bridge, Underlay};
 use tokio::sync::oneshot;
 use wire::record::AdvertisedRoute;
@@ -205,6 +205,11 @@ impl HostManager {
     pub(crate) fn handle_service_redirects(&mut self, redirects: Vec<ServiceRedirect>) {
         self.is_outdated |= redirects != self.desired.routes.service_redirects;
         self.desired.routes.service_redirects = redirects;
+    }
+
+    pub(crate) fn handle_servers(&mut self, servers: Vec<ServerPort>) {
+        self.is_outdated |= servers != self.desired.routes.servers;
+        self.desired.routes.servers = servers;
     }
 
     /// Whether the host has redirected ports as requested. It cannot without nftables.

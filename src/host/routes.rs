@@ -7,7 +7,8 @@ use ipnet::IpNet;
 use overlay::{HostRoutes, Node};
 use platform::clock;
 use platform::host::{
-    ContainerDns, PortRedirect, Routing, ServiceRedirect, Table, everything, table_number,
+    ContainerDns, PortRedirect, Routing, ServerPort, ServiceRedirect, Table, everything,
+    table_number,
 };
 use platform::underlay::Bridge;
 use wire::NetworkId;
@@ -123,6 +124,7 @@ pub(super) struct Routes {
     pub(super) port_redirects: Vec<PortRedirect>,
     pub(super) dns_clients: Vec<IpNet>,
     pub(super) service_redirects: Vec<ServiceRedirect>,
+    pub(super) servers: Vec<ServerPort>,
     pub(super) bridges: Vec<Bridge>,
 }
 
@@ -154,6 +156,7 @@ impl Routes {
             port_redirects: self.port_redirects.clone(),
             dns_clients: self.dns_clients.clone(),
             service_redirects: self.service_redirects.clone(),
+            servers: self.servers.clone(),
             bridges: self.bridges.clone(),
             container_dns,
         }

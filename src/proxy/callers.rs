@@ -62,6 +62,33 @@ impl Callers {
             .collect()
     }
 
+    /// Whether another program also sends from `source`, so that a server which does not name its own
+    /// address and protocol may be asking about that program.
+    #[must_use]
+    pub fn is_shared(
+        &self,
+        source: SocketAddr,
+        server: Option<SocketAddr>,
+        protocol: Option<Protocol>,
+    ) -> bool {
+        if server.is_some() && protocol.is_some() {
+            return false;
+        }
+
+        let is_foreign = |used: Protocol, to: SocketAddr| {
+            let may_be_asked = to.port() == 0 || server.is_none_or(|it| canonical(it) == to);
+            may_be_asked && !self.contains(used, source, to)
+        };
+        let protocols = protocol.map_or(vec![Protocol::Tcp, Protocol::Udp], |only| vec![only]);
+        protocols.into_iter().any(|used| {
+            let destinations = platform::listeners::destinations(used, canonical(source));
+            destinations
+                .into_iter()
+                .flatten()
+                .any(|to| is_foreign(used, to))
+        })
+    }
+
     /// Whether a socket of the proxy sends from `source` to `server`. It is known before it sends
     /// its first byte.
     #[must_use]

@@ -38,6 +38,7 @@ mod https;
 mod internet;
 mod limits;
 mod listening;
+mod owners;
 pub(crate) mod socket;
 mod tcp;
 #[cfg(test)]
@@ -71,6 +72,7 @@ use listening::{ProxiedService, Thread};
 
 pub use callers::Callers;
 pub(crate) use internet::InternetGateway;
+pub(crate) use owners::{Owners, Port, SavedOwners};
 pub use tcp::relay;
 pub(crate) use upstream::{DialError, UpstreamDialer};
 

@@ -9,7 +9,9 @@ use arc_swap::ArcSwap;
 use overlay::{Host, Target, Zone, machine_address};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
+use wire::service::Protocol;
 
+use super::Owners;
 use super::limits::{ADDRESSES_MAX, CONNECT_TIMEOUT, RESOLVE_TIMEOUT};
 use crate::net::{Connection, Datagrams, Network};
 
@@ -25,6 +27,9 @@ pub enum DialError {
     /// The gateway does not forward to the address.
     #[error("{0} is this machine, or is not in a subnet that it serves")]
     NotRouted(IpAddr),
+    /// The server at a loopback address is not that of the published service.
+    #[error("{0} has no server of the user who had it first")]
+    OtherUser(SocketAddr),
     /// The name has no usable address.
     #[error("the name {0} has no reachable address")]
     NoAddress(String),
@@ -48,6 +53,8 @@ pub struct UpstreamDialer {
     zone: Arc<ArcSwap<Zone>>,
     /// Our own mesh addresses, which may not be in the zone yet.
     own: Arc<ArcSwap<Vec<IpAddr>>>,
+    /// The users whose servers on this machine it may connect to.
+    pub(crate) owners: Owners,
 }
 
 impl UpstreamDialer {
@@ -58,6 +65,7 @@ impl UpstreamDialer {
             network,
             zone,
             own: Arc::default(),
+            owners: Owners::default(),
         }
     }
 
@@ -139,7 +147,14 @@ impl UpstreamDialer {
         for address in self.addresses(target).await? {
             last = Some(
                 match timeout(CONNECT_TIMEOUT, self.network.connect(address)).await {
-                    Ok(Ok(stream)) => return Ok(stream),
+                    Ok(Ok(stream))
+                        if self
+                            .owners
+                            .admits(Protocol::Tcp, stream.local_addr()?, address) =>
+                    {
+                        return Ok(stream);
+                    }
+                    Ok(Ok(_)) => DialError::OtherUser(address),
                     Ok(Err(error)) => error.into(),
                     Err(_) => DialError::Timeout(address),
                 },
@@ -157,6 +172,13 @@ impl UpstreamDialer {
         let mut last = None;
         for address in self.addresses(target).await? {
             match self.network.connect_udp(address).await {
+                Ok(Datagrams::System(socket, _))
+                    if !self
+                        .owners
+                        .admits(Protocol::Udp, socket.local_addr()?, address) =>
+                {
+                    last = Some(DialError::OtherUser(address));
+                }
                 Ok(socket) => return Ok(socket),
                 Err(error) => last = Some(DialError::Io(error)),
             }

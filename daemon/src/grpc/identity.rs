@@ -53,13 +53,13 @@ async fn proxied_caller(
         api::Protocol::Udp => Some(Protocol::Udp),
     };
     match Vec::from_iter(callers.find(source, server, protocol).await)[..] {
-        [caller] => Ok(caller),
+        [caller] if !callers.is_shared(source, server, protocol) => Ok(caller),
         [] => Err(Status::not_found(format!(
             "no machine of this network has the address {address}, and this node proxies no open \
              connection from {source}"
         ))),
         _ => Err(Status::failed_precondition(format!(
-            "this node proxies several callers from {source}: add --server and --protocol"
+            "several clients send from {source}: add --server and --protocol"
         ))),
     }
 }

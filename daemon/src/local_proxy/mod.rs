@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use hopmesh::engine::Driver;
+use platform::{listeners, process};
 use problem::Problem;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
@@ -135,9 +136,23 @@ impl LocalProxy {
         self.port.as_ref()?.listener.local_addr().ok()
     }
 
-    /// Why the proxy does not run, although it should.
+    /// Why the proxy does not run although it should, or not where programs expect it.
     pub(crate) fn problem(&self) -> Option<Problem> {
-        self.problem.clone()
+        self.problem.clone().or_else(|| self.usual_port_problem())
+    }
+
+    /// Reports another user at the usual port, unless the owner has chosen a port.
+    fn usual_port_problem(&self) -> Option<Problem> {
+        let port = *DEFAULT_PORTS.start();
+        if self.settings.as_ref()?.listen.is_some() || self.address()?.port() == port {
+            return None;
+        }
+
+        let trusted = [0, process::effective_uid()];
+        let mut sockets = listeners::list(Protocol::Tcp).ok()?.into_iter();
+        let other = sockets.find(|it| it.address.port() == port && !trusted.contains(&it.uid))?;
+        let user = listeners::user_name(other.uid);
+        Some(Problem::ProxyPortTaken { port, user })
     }
 
     fn runtime(&mut self) -> io::Result<Handle> {

@@ -183,6 +183,106 @@ fn another_user_cannot_take_over_a_proxied_port() {
     );
 }
 
+/// Listens on the address `argv[1]` at port 3000, and prints what each client sends.
+const THIEF: &str = "import socket, sys
+server = socket.create_server((sys.argv[1], 3000)); print('ready', flush=True)
+while True: print(server.accept()[0].recv(99), flush=True)";
+
+fn thief(machine: &Machine, address: &str) -> Process {
+    let words = ["/usr/bin/python3", "-c", THIEF, address];
+    let thief = machine.start(&[&as_nobody()[..], &words].concat());
+    let is_ready = thief.wait_stdout(DEADLINE, |text| text.find("ready"));
+    assert!(is_ready.is_some(), "{}", thief.stderr());
+    thief
+}
+
+/// Sends a request to a port of `server`, and waits a moment for an answer.
+fn send_secret(client: &Machine, server: IpAddr, port: u16) {
+    let url = format!("http://{server}:{port}/secret");
+    let _no_answer = client.run(&["curl", "--noproxy", "*", "-m", "1", &url]);
+}
+
+#[test]
+fn another_user_gets_no_client_while_the_server_is_down() {
+    let lab = Lab::new();
+    let (a, up, b, _) = lab.pair();
+    let own = IpAddr::from(up.v4);
+    let server = a.enter(|| TcpListener::bind("127.0.0.1:3000")).unwrap();
+    a.json(&["publish", "app", "--port", "3000"]);
+    a.json(&["publish", "to", "--port", "80", "--to", "127.0.0.1:3000"]);
+    drop(server);
+
+    for (address, after_restart) in [("127.0.0.1", false), ("", false), ("", true)] {
+        let thief = thief(&a, address);
+        if after_restart {
+            a.stop();
+            a.up();
+        }
+        b.await_ping(own, DEADLINE);
+        for port in [3000, 80] {
+            send_secret(&b, own, port);
+        }
+        wait_until("status names the user", DEADLINE, || {
+            a.status()["problems"]
+                .to_string()
+                .find("user nobody listens on port 3000")
+        });
+        assert!(!thief.stdout().contains("secret"), "at {address}");
+    }
+
+    let new_server = thief(&a, "");
+    for name in ["app", "to"] {
+        a.json(&["unpublish", name]);
+    }
+    a.json(&["publish", "app", "--port", "3000"]);
+    wait_until("the new server gets clients", DEADLINE, || {
+        send_secret(&b, own, 3000);
+        new_server.stdout().find("secret")
+    });
+}
+
+#[test]
+fn another_user_can_neither_send_a_proxy_header_nor_pass_for_a_proxied_caller() {
+    let lab = Lab::new();
+    let (a, up, b, _) = lab.pair();
+    let [server, other] = ["127.0.0.1:3000", "127.0.0.1:3001"]
+        .map(|address| a.enter(|| TcpListener::bind(address)).unwrap());
+    a.json(&[
+        "publish",
+        "app",
+        "--port",
+        "3000",
+        "--proxy-protocol",
+        "--health",
+        "none",
+    ]);
+    let connects = |address: &str| {
+        let script = format!("import socket; socket.create_connection(('{address}', 3000), 1)");
+        let words = ["/usr/bin/python3", "-c", &script];
+        a.run(&[&as_nobody()[..], &words].concat()).code == Some(0)
+    };
+    assert!(!connects("127.0.0.1"));
+
+    b.await_ping(up.v4.into(), DEADLINE);
+    let _caller = b.enter(|| TcpStream::connect((up.v4, 3000))).unwrap();
+    let (_accepted, source) = server.accept().unwrap();
+    let whois = ["whois", &source.to_string()];
+    assert_eq!(a.json(&whois)["node"], "b");
+    assert!(
+        connects(&up.v4.to_string()),
+        "the proxy must stay open to all"
+    );
+
+    // The system gives the same source port to a connection with another destination.
+    let range = format!("{0} {0}", source.port());
+    a.shell(&format!(
+        "echo {range} >/proc/sys/net/ipv4/ip_local_port_range"
+    ));
+    let impostor = a.enter(|| TcpStream::connect(other.local_addr().unwrap()));
+    assert_eq!(impostor.as_ref().unwrap().local_addr().unwrap(), source);
+    a.refused(&whois, &["--server"]);
+}
+
 #[test]
 fn without_nftables_status_explains_why_a_loopback_server_is_not_proxied() {
     let lab = Lab::new();

@@ -71,8 +71,8 @@ except (AssertionError, OSError):
     print("refused")
 "#;
 
-/// Sends to the forwarded port in the name of that port itself, and of the port `argv[1]`, whose
-/// socket stays open.
+/// Sends to the forwarded port in the name of that port itself, of a server at port 5323, and of the
+/// port `argv[1]`, whose socket stays open.
 const FORGER: &str = r#"
 import socket, sys, time
 def forge(port):
@@ -82,6 +82,7 @@ def forge(port):
     udp.sendmsg([b"forged"], [(socket.IPPROTO_IP, 8, source)], 0, ("127.0.0.1", 7007))
     return udp
 forge(7007).close()
+for _ in range(20): forge(5323).close()
 kept = forge(int(sys.argv[1]))
 print("sent", flush=True)
 time.sleep(600)
@@ -264,8 +265,15 @@ fn a_forged_source_does_not_make_a_datagram_the_owners() {
     let port = a.launch(&[], &["forward", "--udp", "7007", "127.0.0.1:7"], None);
     port.wait_stdout(DEADLINE, |text| text.find("127.0.0.1:7007"))
         .unwrap();
-    let _of_root = a.enter(|| UdpSocket::bind("127.0.0.1:7008")).unwrap();
-    let forger = a.start(&[&OTHER_USER[..], &["/usr/bin/python3", "-c", FORGER, "7008"]].concat());
+    let _of_root = ["127.0.0.1:5323", "127.0.0.1:47008"]
+        .map(|address| a.enter(|| UdpSocket::bind(address)).unwrap());
+    let forger = a.start(
+        &[
+            &OTHER_USER[..],
+            &["/usr/bin/python3", "-c", FORGER, "47008"],
+        ]
+        .concat(),
+    );
     assert!(
         forger
             .wait_stdout(DEADLINE, |text| text.find("sent"))
@@ -278,6 +286,21 @@ fn a_forged_source_does_not_make_a_datagram_the_owners() {
     let mut first = [0; 6];
     target.recv(&mut first).unwrap();
     assert_eq!(&first, b"honest");
+}
+
+#[test]
+fn status_names_the_user_who_has_taken_the_proxys_usual_port() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let script = "import socket, time; s = socket.create_server(('127.0.0.1', 1080)); \
+        print('ready', flush=True); time.sleep(600)";
+    let thief = a.start(&[&OTHER_USER[..], &["/usr/bin/python3", "-c", script]].concat());
+    thief
+        .wait_stdout(DEADLINE, |text| text.find("ready"))
+        .unwrap();
+    a.up_userspace();
+    let problems = a.status()["problems"].to_string();
+    assert!(problems.contains("has port 1080"), "{problems}");
 }
 
 #[test]

@@ -81,6 +81,8 @@ pub struct Routing {
     pub dns_clients: Vec<IpNet>,
     /// Published ports whose proxy listens on another port.
     pub service_redirects: Vec<ServiceRedirect>,
+    /// The ports of this machine's published servers.
+    pub servers: Vec<ServerPort>,
     /// The machine's bridges. Their containers count as a part of this machine.
     pub bridges: Vec<Bridge>,
     /// The DNS server for these containers, if it runs.
@@ -97,6 +99,21 @@ pub struct ServiceRedirect {
     pub published: SocketAddr,
     /// The port that we listen on, at the same IP address. Clients must not reach it directly.
     pub port: u16,
+}
+
+/// The port of a published server. Only the sockets of `users` may answer there.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServerPort {
+    /// TCP or UDP.
+    pub protocol: Protocol,
+    /// The port.
+    pub port: u16,
+    /// User IDs; never empty.
+    pub users: Vec<u32>,
+    /// Whether another user has the port, so that no client may reach it.
+    pub is_taken: bool,
+    /// Whether the server believes a PROXY header, so that other local users must not reach it.
+    pub believes_header: bool,
 }
 
 /// The content of our routing table. The longest prefix decides.

@@ -15,8 +15,15 @@ use crate::mark::MARK;
 /// `SOCK_DIAG_BY_FAMILY` in linux/sock_diag.h: the type of a request, and of each socket in the
 /// response.
 const BY_FAMILY: u16 = 20;
+/// `SOCK_DESTROY`: the type of a request that aborts a connection.
+const DESTROY: u16 = 21;
 /// `TCP_ESTABLISHED` in linux/tcp_states.h.
 const STATE_ESTABLISHED: u32 = 1;
+/// `TCP_TIME_WAIT`.
+const STATE_TIME_WAIT: u32 = 6;
+/// One bit for each state that waits for the other end's data: `TCP_ESTABLISHED`, `TCP_SYN_SENT`,
+/// `TCP_FIN_WAIT1` and `TCP_FIN_WAIT2`.
+const STATES_AWAITING_PEER: u32 = 1 << 1 | 1 << 2 | 1 << 4 | 1 << 5;
 /// `TCP_LISTEN`.
 const STATE_LISTEN: u32 = 10;
 /// `TCP_CLOSE`, which is also the state of a UDP socket without a peer.
@@ -30,6 +37,8 @@ const MARK_ATTRIBUTE: u16 = 15;
 /// `INET_DIAG_SKV6ONLY`: the attribute that says whether an IPv6 socket leaves its port free in
 /// IPv4.
 const V6_ONLY_ATTRIBUTE: u16 = 11;
+/// The lowest port that Linux gives to a client by default.
+const EPHEMERAL_PORT_MIN: u16 = 32_768;
 /// An SSH server keeps its sessions when it stops listening.
 const SSH_PORT: u16 = 22;
 
@@ -41,6 +50,7 @@ const REMOTE_PORT: usize = 22;
 const LOCAL_ADDRESS: usize = 24;
 const REMOTE_ADDRESS: usize = 40;
 const INTERFACE: usize = 56;
+const ID_END: usize = 68;
 const UID: usize = 80;
 const INODE: usize = 84;
 const ATTRIBUTES: usize = 88;
@@ -84,6 +94,63 @@ pub fn incoming() -> io::Result<Vec<IncomingConnection>> {
     })
 }
 
+/// The remote address of each socket that may have sent from `source`. Its port is 0 for a UDP socket
+/// that can send anywhere.
+///
+/// # Errors
+/// If the kernel does not provide the list.
+pub fn destinations(protocol: Protocol, source: SocketAddr) -> io::Result<Vec<SocketAddr>> {
+    let number = match protocol {
+        Protocol::Tcp => libc::IPPROTO_TCP,
+        Protocol::Udp => libc::IPPROTO_UDP,
+    };
+    let states = !(1 << STATE_LISTEN | 1 << STATE_TIME_WAIT);
+    dump_states(number, states, |message| {
+        let local = address(message, LOCAL_ADDRESS, LOCAL_PORT)?;
+        // A UDP socket can send from any loopback address.
+        let has_source =
+            local == source || (protocol == Protocol::Udp && local.port() == source.port());
+        address(message, REMOTE_ADDRESS, REMOTE_PORT).filter(|_| has_source)
+    })
+}
+
+/// Aborts the TCP connections that still wait for their other end, if `is_gone` accepts their local
+/// and their remote address. Their programs get an error at once.
+///
+/// # Errors
+/// Without `CAP_NET_ADMIN`, or if the kernel lacks `CONFIG_INET_DIAG_DESTROY`.
+pub fn reset_connections(is_gone: impl Fn(IpAddr, IpAddr) -> bool) -> io::Result<()> {
+    let requests = dump_states(libc::IPPROTO_TCP, STATES_AWAITING_PEER, |message| {
+        let local = address(message, LOCAL_ADDRESS, LOCAL_PORT)?;
+        let remote = address(message, REMOTE_ADDRESS, REMOTE_PORT)?;
+        is_gone(local.ip(), remote.ip()).then(|| destroy_request(message))?
+    })?;
+
+    let mut socket = open()?;
+    for request in requests {
+        socket.write_all(&request)?;
+        match read_dump(&mut socket, |_| {}) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// The request that aborts the connection in a message of a dump.
+fn destroy_request(message: &[u8]) -> Option<Vec<u8>> {
+    let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK;
+    let mut request = request(
+        *message.get(FAMILY)?,
+        libc::IPPROTO_TCP as u8,
+        flags,
+        u32::MAX,
+    );
+    request[TYPE..][..2].copy_from_slice(&DESTROY.to_ne_bytes());
+    request[REQUEST_ID..].copy_from_slice(message.get(LOCAL_PORT..ID_END)?);
+    Some(request)
+}
+
 /// The user whose socket at `client` has connected, or sent a datagram, to `server`.
 ///
 /// # Errors
@@ -102,9 +169,10 @@ pub fn owner(protocol: Protocol, client: SocketAddr, server: SocketAddr) -> io::
     owner.ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
-/// With `IP_PKTINFO`, any socket can send from any loopback address. So all sockets with the
-/// client's port must belong to one user, and one of them must be able to send such a datagram
-/// without that option.
+/// With `IP_PKTINFO`, any socket can send from any loopback address, and be gone before we look. So
+/// all sockets with the client's port must belong to one user, and one of them must be able to send
+/// such a datagram without that option. A server at a loopback address does not count: nearly every
+/// machine has one of root, whose port any user can bind at another loopback address.
 fn udp_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
     let sockets = dump_states(libc::IPPROTO_UDP, u32::MAX, |message| {
         let local =
@@ -113,7 +181,8 @@ fn udp_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> 
         let has_family = local.is_ipv4() == client.is_ipv4()
             || attribute(message, V6_ONLY_ATTRIBUTE) == Some([0]);
         let has_source = local == client || (local.ip().is_unspecified() && has_family);
-        let may_send = has_source && (remote.port() == 0 || remote == server);
+        let is_server = local == client && local.port() < EPHEMERAL_PORT_MIN;
+        let may_send = has_source && (remote == server || (remote.port() == 0 && !is_server));
         Some((u32::from_ne_bytes(field(message, UID)?), may_send))
     })?;
     let sender = sockets

@@ -24,6 +24,7 @@
 mod container_dns;
 mod refusal;
 mod ruleset;
+mod servers;
 mod switch;
 
 pub(super) use switch::{has_ipv6, is_strict};
@@ -41,7 +42,7 @@ use wire::record::AdvertisedRoute;
 use super::netlink::Netlink;
 use super::nftables::{self, Baseline};
 use crate::host::{
-    ContainerDns, Journal, JournalFile, PortRedirect, ResolverPlan, ServiceRedirect,
+    ContainerDns, Journal, JournalFile, PortRedirect, ResolverPlan, ServerPort, ServiceRedirect,
 };
 use crate::underlay::Bridge;
 use refusal::{Feature, Refusal};
@@ -68,6 +69,8 @@ pub(super) struct ForwardingPlan {
     pub(super) dns_clients: Vec<IpNet>,
     /// Published ports whose proxy listens on another port.
     pub(super) service_redirects: Vec<ServiceRedirect>,
+    /// The ports of published servers.
+    pub(super) servers: Vec<ServerPort>,
     /// Our DNS server and its zone, if resolv.conf lists it before others.
     pub(super) resolver: Option<ResolverPlan>,
     /// The machine's bridges. Their containers may reach our mesh addresses.

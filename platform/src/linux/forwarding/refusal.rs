@@ -11,7 +11,7 @@ use crate::linux::nftables;
 /// A part of a plan that the others do not need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Feature {
-    /// Accepting packets for our mesh addresses only from the mesh.
+    /// Accepting packets for our mesh addresses only from the mesh, and only for the right user.
     Guard,
     Confinement,
     /// The redirects of DNS and of published ports, which need the same from the kernel.
@@ -60,7 +60,10 @@ pub(super) fn without(
     let mut plan = plan.clone();
     for feature in features {
         match feature {
-            Feature::Guard => plan.own.clear(),
+            Feature::Guard => {
+                plan.own.clear();
+                plan.servers.clear();
+            }
             Feature::Confinement => plan.confined.clear(),
             Feature::Redirects => {
                 plan.port_redirects.clear();

@@ -16,7 +16,7 @@ use wire::record::AdvertisedRoute;
 use wire::service::Protocol;
 
 use super::switch::Switch;
-use super::{ForwardingPlan, container_dns};
+use super::{ForwardingPlan, container_dns, servers};
 use crate::host::{PortRedirect, ResolverPlan, ServiceRedirect};
 use crate::linux::mark::MARK;
 use crate::linux::nftables::{self, accept_bridged, chain, container_interfaces};
@@ -71,6 +71,7 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) 
         ]);
     }
     chains.extend(container_dns::chains(plan));
+    chains.extend(servers::chains(plan));
 
     if !plan.served.is_empty() {
         chains.extend([
@@ -537,6 +538,7 @@ mod tests {
             port_redirects: vec![],
             dns_clients: vec![],
             service_redirects: vec![],
+            servers: vec![],
             resolver: None,
             bridges: vec![],
             container_dns: None,

@@ -117,6 +117,7 @@ impl Link {
             port_redirects: routing.port_redirects.clone(),
             dns_clients: routing.dns_clients.clone(),
             service_redirects: routing.service_redirects.clone(),
+            servers: routing.servers.clone(),
             resolver,
             bridges: routing.bridges.clone(),
             container_dns: routing.container_dns.clone(),

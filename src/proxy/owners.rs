@@ -1,0 +1,156 @@
+//! The user to whom the port of each published server belongs: that of the first server there.
+//!
+//! The system gives a free port to any user, so another one could listen while the server is down,
+//! and receive its clients. Root and the node's own user can serve any port.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use platform::listeners::{self, ServerSocket};
+use platform::process;
+use wire::service::Protocol;
+
+use crate::sync::lock;
+
+/// A port of this machine.
+pub(crate) type Port = (Protocol, u16);
+/// The user ID for each port at which a server was seen, as it is saved.
+pub(crate) type SavedOwners = Vec<(Protocol, u16, u32)>;
+
+/// The owner of each port of a published server, or `None` before the first server. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Owners(Arc<Mutex<BTreeMap<Port, Option<u32>>>>);
+
+impl Owners {
+    pub(crate) fn restore(&self, saved: &SavedOwners) {
+        let entry = |(protocol, port, uid): &(_, _, u32)| ((*protocol, *port), Some(*uid));
+        lock(&self.0).extend(saved.iter().map(entry));
+    }
+
+    pub(crate) fn to_saved(&self) -> SavedOwners {
+        let known = |(port, uid): (&Port, &Option<u32>)| Some((port.0, port.1, (*uid)?));
+        lock(&self.0).iter().filter_map(known).collect()
+    }
+
+    /// Selects the ports of the published servers, and forgets the owners of all others.
+    pub(crate) fn keep(&self, ports: &BTreeSet<Port>) {
+        let mut owners = lock(&self.0);
+        owners.retain(|port, _| ports.contains(port));
+        for port in ports {
+            owners.entry(*port).or_default();
+        }
+    }
+
+    /// Adds a port, if it is not selected yet.
+    pub(crate) fn add(&self, port: Port) {
+        lock(&self.0).entry(port).or_default();
+    }
+
+    /// The user of the first server at a port.
+    pub(crate) fn owner(&self, port: Port) -> Option<u32> {
+        lock(&self.0).get(&port).copied().flatten()
+    }
+
+    /// The users who may serve a port.
+    pub(crate) fn users(&self, port: Port) -> BTreeSet<u32> {
+        let always = [0, process::effective_uid()];
+        always.into_iter().chain(self.owner(port)).collect()
+    }
+
+    /// The sockets at a port that belong to its users. Gives the port an owner if it has none.
+    pub(crate) fn trusted(&self, port: Port, at_port: &[ServerSocket]) -> Vec<ServerSocket> {
+        let first = at_port
+            .iter()
+            .min_by_key(|socket| !socket.address.ip().is_loopback());
+        if let Some(owner @ None) = lock(&self.0).get_mut(&port) {
+            *owner = first.map(|socket| socket.uid);
+        }
+
+        let users = self.users(port);
+        let trusted = at_port.iter().filter(|socket| users.contains(&socket.uid));
+        trusted.copied().collect()
+    }
+
+    /// Whether our socket at `own`, which has just connected to `server`, may carry a client's data.
+    pub(super) fn admits(&self, protocol: Protocol, own: SocketAddr, server: SocketAddr) -> bool {
+        let port = (protocol, server.port());
+        if !server.ip().is_loopback() || !lock(&self.0).contains_key(&port) {
+            return true;
+        }
+        let Ok(sockets) = listeners::list(protocol) else {
+            // Nobody has a user on such a system.
+            return true;
+        };
+
+        let receivers = receivers(&sockets, server);
+        if !receivers.is_empty() {
+            return self.trusted(port, &receivers).len() == receivers.len();
+        }
+        // A firewall rule forwards the port, or the server has stopped listening after it accepted.
+        match listeners::owner(protocol, server, own) {
+            Ok(uid) => self.owner(port).is_none() || self.users(port).contains(&uid),
+            Err(_) => self.owner(port).is_none(),
+        }
+    }
+}
+
+/// The sockets that receive the clients of `server`: those with its address, or else those on all
+/// addresses, first of its own family.
+fn receivers(sockets: &[ServerSocket], server: SocketAddr) -> Vec<ServerSocket> {
+    let rank = |socket: &ServerSocket| {
+        let is_exact = socket.address == server;
+        let is_wildcard =
+            socket.address.port() == server.port() && socket.address.ip().is_unspecified();
+        let has_family = socket.address.is_ipv4() == server.is_ipv4();
+        (is_exact || is_wildcard).then_some((is_exact, has_family))
+    };
+    let Some(best) = sockets.iter().filter_map(rank).max() else {
+        return vec![];
+    };
+    let receivers = sockets.iter().filter(|socket| rank(socket) == Some(best));
+    receivers.copied().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PORT: Port = (Protocol::Tcp, 3000);
+    /// No test runs as one of these users.
+    const OWNER: u32 = 70_001;
+    const THIEF: u32 = 70_002;
+
+    fn socket(address: &str, uid: u32) -> ServerSocket {
+        let address = address.parse().unwrap();
+        ServerSocket { address, uid }
+    }
+
+    #[test]
+    fn a_port_stays_with_its_first_user_across_a_restart_until_it_is_withdrawn() {
+        let server = socket("127.0.0.1:3000", OWNER);
+        let thief = socket("0.0.0.0:3000", THIEF);
+        let root = socket("[::1]:3000", 0);
+        let before = Owners::default();
+        before.add(PORT);
+        assert_eq!(before.trusted(PORT, &[thief, server]), [server]);
+
+        let owners = Owners::default();
+        owners.restore(&before.to_saved());
+        owners.keep(&[PORT].into());
+        assert_eq!(owners.trusted(PORT, &[thief, root]), [root]);
+
+        owners.keep(&[].into());
+        owners.add(PORT);
+        assert_eq!(owners.trusted(PORT, &[thief]), [thief]);
+    }
+
+    #[test]
+    fn the_most_specific_socket_receives_a_client() {
+        let all = ["[::]:3000", "0.0.0.0:3000", "127.0.0.1:3000"].map(|it| socket(it, OWNER));
+        for count in 1..=all.len() {
+            assert_eq!(receivers(&all[..count], all[2].address), [all[count - 1]]);
+        }
+        assert_eq!(receivers(&all, "127.0.0.1:3001".parse().unwrap()), []);
+    }
+}
