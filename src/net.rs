@@ -7,7 +7,10 @@ use std::pin::Pin;
 use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 
+use ipnet::IpNet;
+use platform::listeners;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use wire::service::Protocol;
 
 use crate::socket::connect_udp;
 use crate::stack::{self, Route, Stack};
@@ -55,6 +58,32 @@ impl Network {
             None => {
                 let socket = connect_udp(remote).await?;
                 Ok(Datagrams::System(socket, self.diversion(remote.ip())))
+            }
+        }
+    }
+
+    /// The TCP ports at which servers wait for clients from the mesh.
+    pub(crate) fn tcp_server_ports(&self) -> Vec<u16> {
+        match self {
+            Self::Stack(stack) => stack.tcp_server_ports(),
+            Self::System => {
+                let sockets = listeners::list(Protocol::Tcp).unwrap_or_default();
+                sockets.iter().map(|it| it.address.port()).collect()
+            }
+        }
+    }
+
+    /// Ends the TCP connections between our `own` mesh addresses and machines that are `gone`. Their
+    /// programs would otherwise wait for minutes, or for ever.
+    pub(crate) fn reset_connections(&self, own: &[IpAddr], gone: &[IpNet]) {
+        let is_gone = |remote: IpAddr| gone.iter().any(|prefix| prefix.contains(&remote));
+        match self {
+            Self::Stack(stack) => stack.reset_connections(is_gone),
+            Self::System => {
+                let is_cut = |local, remote| own.contains(&local) && is_gone(remote);
+                if let Err(error) = listeners::reset_connections(is_cut) {
+                    tracing::debug!(%error, "cannot reset the connections of a former member");
+                }
             }
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use cmdline::{Context, Failure};
+use platform::proxy;
 use tonic::Code;
 use wire::HostPort;
 
@@ -178,9 +179,18 @@ fn copy(mut stream: TcpStream, context: &mut Context<'_>) -> Result<(), Failure>
     stream.set_nodelay(true).map_err(lost)?;
     let mut outbound = stream.try_clone().map_err(lost)?;
 
+    // If this process is killed or its input fails, a part must not look like the whole.
+    proxy::reset_when_closed(&stream);
     let sender = std::thread::spawn(move || {
         let copied = io::copy(&mut io::stdin().lock(), &mut outbound);
-        let _already_closed = outbound.shutdown(Shutdown::Write);
+        let ended = if copied.is_ok() {
+            proxy::finish_when_closed(&outbound);
+            Shutdown::Write
+        } else {
+            // This ends the loop below, and sends nothing.
+            Shutdown::Read
+        };
+        let _already_closed = outbound.shutdown(ended);
         copied.map(drop)
     });
 
@@ -193,6 +203,7 @@ fn copy(mut stream: TcpStream, context: &mut Context<'_>) -> Result<(), Failure>
     }
 
     if io::stdin().is_terminal() {
+        proxy::finish_when_closed(&stream);
         return Ok(());
     }
     platform::process::close_stdout();

@@ -43,6 +43,8 @@ impl Driver {
                     sockets(first, count).for_each(|id| self.shared.udp.close_spare(id))
                 }
                 Output::Publish(tables) => {
+                    let server_ports = || self.network.tcp_server_ports();
+                    self.node.access().note_server_ports(server_ports);
                     self.shared.tables.store(tables);
                     self.events.push_back(Event::Tables);
                     self.host.handle_new_names();
@@ -119,6 +121,10 @@ impl Driver {
         }
         if let overlay::Event::Certified(name) = &event {
             self.services.handle_certificate(&mut self.node, name);
+        }
+        if let overlay::Event::Revoked(node, _) = &event {
+            let gone = self.node.abandoned_prefixes(node);
+            self.network.reset_connections(&self.host.own_ips(), &gone);
         }
         // After a hole punch, one of many small sockets may carry all packets of a peer.
         if let overlay::Event::Moved(_, _, overlay::Remote::Udp { socket, .. }) = &event {

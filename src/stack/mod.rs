@@ -173,6 +173,16 @@ impl Stack {
         ))
     }
 
+    /// The TCP ports that have a listener.
+    pub(crate) fn tcp_server_ports(&self) -> Vec<u16> {
+        self.lock().tcp.server_ports()
+    }
+
+    /// Resets the connections that still wait for an address that `is_gone`.
+    pub(crate) fn reset_connections(&self, is_gone: impl Fn(IpAddr) -> bool) {
+        self.change(|state| state.tcp.reset_to(is_gone));
+    }
+
     /// Waits until the device may have packets again, after it has had none.
     pub(crate) async fn output(&self) {
         self.0.has_output.notified().await;

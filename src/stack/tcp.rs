@@ -220,6 +220,27 @@ impl Table {
         }
     }
 
+    /// Resets the connections that still wait for an address that `is_gone`.
+    pub(super) fn reset_to(&mut self, is_gone: impl Fn(IpAddr) -> bool) {
+        let all = self.connections.keys().copied();
+        let cut: Vec<Ends> = all.filter(|ends| is_gone(ends.remote.ip())).collect();
+        for ends in cut {
+            if let Some(connection) = self.touch(ends)
+                && connection.awaits_peer()
+            {
+                connection.fail(ErrorKind::ConnectionReset);
+            }
+        }
+    }
+
+    pub(super) fn server_ports(&self) -> Vec<u16> {
+        let port = |binding: &Binding| match binding {
+            Binding::Port(port) => Some(*port),
+            Binding::Forwarded => None,
+        };
+        self.listeners.0.keys().filter_map(port).collect()
+    }
+
     /// Wakes all tasks with an error.
     pub(super) fn stop(&mut self) {
         self.connections

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
+mod ends;
 mod incoming;
 mod life;
 mod outgoing;

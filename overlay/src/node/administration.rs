@@ -105,6 +105,21 @@ impl Node {
         self.name_of(node)
     }
 
+    /// The addresses of a former member and of its guests, unless a member has them now, as after
+    /// new keys.
+    #[must_use]
+    pub fn abandoned_prefixes(&self, node: &NodeId) -> Vec<IpNet> {
+        let Some(claims) = self.members().claims_of(node) else {
+            return vec![];
+        };
+        let mut prefixes = claims.exclusive_prefixes();
+        for member in self.members().iter() {
+            let theirs = member.exclusive_prefixes();
+            prefixes.retain(|prefix| !theirs.contains(prefix));
+        }
+        prefixes
+    }
+
     /// The members that still run version 0.2, ordered by name.
     #[must_use]
     pub fn old_machines(&self) -> Vec<Name> {

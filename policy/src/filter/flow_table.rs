@@ -3,7 +3,7 @@
 use super::flow::Flow;
 use crate::limits::{FLOW_LIFE_INTERVALS, FLOWS_MAX};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use wire::packet::protocol::TCP;
 
 /// Number of entries in a bucket: one cache line.
@@ -24,6 +24,11 @@ pub struct FlowTable {
     requests: Entries,
     /// TCP connections to servers on this side whose port could be mistaken for a client's.
     accepted: Entries,
+    /// One bit for each TCP port at which a server on this side has been seen to listen. It covers
+    /// the connections whose SYN no filter has seen, or that `accepted` has lost.
+    server_ports: Box<[AtomicU64]>,
+    /// Whether a filter was made since `server_ports` was last filled.
+    needs_server_ports: AtomicBool,
 }
 
 impl FlowTable {
@@ -35,7 +40,23 @@ impl FlowTable {
             connections: Entries::new(),
             requests: Entries::new(),
             accepted: Entries::new(),
+            server_ports: (0..=u16::MAX / 64).map(|_| AtomicU64::new(0)).collect(),
+            needs_server_ports: AtomicBool::new(false),
         }
+    }
+
+    /// Tells a new filter the TCP ports at which servers listen, before it gets its first packet.
+    /// Calls `list` only if there is such a filter.
+    pub fn note_server_ports(&self, list: impl FnOnce() -> Vec<u16>) {
+        if self.needs_server_ports.swap(false, Relaxed) {
+            for port in list() {
+                self.server_ports[usize::from(port / 64)].fetch_or(1 << (port % 64), Relaxed);
+            }
+        }
+    }
+
+    pub(super) fn note_new_filter(&self) {
+        self.needs_server_ports.store(true, Relaxed);
     }
 
     pub(super) fn note_sent(&self, flow: &Flow) {
@@ -60,8 +81,11 @@ impl FlowTable {
         self.accepted.insert(self.hash(flow));
     }
 
+    /// Whether the other side has opened a connection, as far as we know.
     pub(super) fn was_accepted(&self, flow: &Flow) -> bool {
-        self.accepted.touch(self.hash(flow))
+        let port = flow.destination_port;
+        let word = self.server_ports[usize::from(port / 64)].load(Relaxed);
+        word & (1 << (port % 64)) != 0 || self.accepted.touch(self.hash(flow))
     }
 
     pub(super) fn age(&self) {

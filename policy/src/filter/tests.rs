@@ -220,6 +220,18 @@ fn a_forbidden_flow_ends_although_the_opposite_direction_is_allowed() {
 }
 
 #[test]
+fn a_forbidden_connection_ends_although_no_filter_has_seen_its_syn() {
+    for (client_port, server_port) in [(CLIENT_PORT, 50_051), (700, 22), (700, 50_051)] {
+        for node in Receiver::both(&[("node:us", "node:peer")]) {
+            let flows = &node.filter.tracker.flows;
+            flows.note_server_ports(|| vec![server_port]);
+            assert!(!node.gets(6, client_port, server_port, ACK));
+            assert!(node.gets(6, 22, CLIENT_PORT, ACK), "our own must continue");
+        }
+    }
+}
+
+#[test]
 fn fragments_and_extension_headers_do_not_hide_ports() {
     let open = header(CLIENT_PORT, 22, SYN);
     let closed = header(CLIENT_PORT, 23, SYN);

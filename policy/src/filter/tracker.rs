@@ -17,6 +17,7 @@ pub(super) struct Tracker {
 
 impl Tracker {
     pub(super) fn new(flows: Arc<FlowTable>, keys: [u64; 6]) -> Self {
+        flows.note_new_filter();
         Self {
             flows,
             accepted: Verdicts::new(keys),

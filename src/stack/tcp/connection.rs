@@ -280,6 +280,15 @@ impl Connection {
         self.is_shut_down && self.is_delivered()
     }
 
+    /// Whether the peer has yet to end its data, or to acknowledge ours.
+    pub(super) fn awaits_peer(&mut self) -> bool {
+        let has_ended = matches!(
+            self.state(),
+            State::CloseWait | State::LastAck | State::Closing | State::TimeWait | State::Closed
+        );
+        !has_ended || !self.is_delivered()
+    }
+
     /// Like [`Connection::reset`], but against the will of its program, which loses the data that
     /// it has written.
     pub(super) fn fail(&mut self, kind: ErrorKind) {

@@ -143,7 +143,7 @@ pub(crate) struct Placement {
 pub(super) struct Enforcement {
     document: Arc<Document>,
     pub(super) placement: Placement,
-    flows: Arc<FlowTable>,
+    pub(super) flows: Arc<FlowTable>,
     pub(super) table: Arc<Table>,
     pub(super) filter: Arc<Filter>,
     /// Peers that may send everything to everything on this node.

@@ -79,6 +79,17 @@ impl AccessCommands<'_> {
 }
 
 impl AccessQueries<'_> {
+    /// Tells new filters the TCP ports at which this machine's servers listen, so that they do not
+    /// mistake an earlier connection to one for a client's. Call it before workers get new tables.
+    pub fn note_server_ports(self, list: impl Fn() -> Vec<u16>) {
+        if let Some(enforcement) = &self.node.access.enforcement {
+            enforcement.flows.note_server_ports(&list);
+        }
+        if let Some(filter) = &self.node.access.inbound.filter {
+            filter.flows().note_server_ports(&list);
+        }
+    }
+
     /// The traffic that the inbound filter accepts. The policy may allow less.
     #[must_use]
     pub fn exposed_ports(self) -> Ports {
