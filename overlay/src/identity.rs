@@ -29,10 +29,12 @@ impl Identity {
     /// Creates new keys from 32 bytes of entropy.
     #[must_use]
     pub fn generate(seed: [u8; 32]) -> Self {
-        let mut random = Random::new(seed);
+        let mut keys = [[0; 32]; 2];
+        Random::new(seed).fill(keys.as_flattened_mut());
+        let [signing, noise] = keys;
         Self {
-            signing: SigningKey::from_bytes(&random.bytes()),
-            noise: random.bytes::<32>().into(),
+            signing: SigningKey::from_bytes(&signing),
+            noise: noise.into(),
             starts: 0,
             head_start_s: 0,
             kept_guest_key: None,

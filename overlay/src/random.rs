@@ -2,6 +2,10 @@
 //!
 //! The daemon takes the seed from the kernel, and the simulator from its scenario. With the same
 //! seed and the same inputs, a Node does exactly the same.
+//!
+//! Forward secrecy needs more: the memory of a stolen machine must not reveal earlier keys. So the
+//! generator replaces its own key whenever it hands out bytes (Bernstein, "Fast-key-erasure
+//! random-number generators", 2017).
 
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
@@ -16,9 +20,16 @@ impl Random {
         Self(ChaCha20Rng::from_seed(seed))
     }
 
+    /// Writes bytes that may be secret. They cannot be computed from the generator afterwards.
+    pub(crate) fn fill(&mut self, bytes: &mut [u8]) {
+        self.0.fill_bytes(bytes);
+        self.0 = ChaCha20Rng::from_rng(&mut self.0);
+    }
+
+    /// Like [`Random::fill`], for a new array.
     pub(crate) fn bytes<const N: usize>(&mut self) -> [u8; N] {
         let mut bytes = [0; N];
-        self.0.fill_bytes(&mut bytes);
+        self.fill(&mut bytes);
         bytes
     }
 
@@ -89,5 +100,19 @@ impl snow::types::Random for SnowRandom {
     fn try_fill_bytes(&mut self, dest: &mut [u8]) -> Result<(), snow::Error> {
         self.0.fill_bytes(dest);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stolen_generator_does_not_repeat_an_earlier_key() {
+        let mut random = Random::new([1; 32]);
+        let key: [u8; 32] = random.bytes();
+
+        let mut rewound = Random::new(random.0.get_seed());
+        assert_ne!(rewound.bytes(), key);
     }
 }
