@@ -32,6 +32,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 use wire::datagram::{Datagram, Enrolment, write_enrolment};
 use wire::enrolment::{self, Answer, EnrolmentRefusal, Request};
+use wire::invite::InviteRole;
 use wire::{Candidate, Chain, Invite, Name, NetworkSecret, NodeId, NoisePublicKey, cbor};
 
 /// Why an enrolment failed.
@@ -351,17 +352,20 @@ impl Joiner {
                 contacts,
                 policy_number,
             } => {
-                let contacts = self.contacts(*issuer, contacts, remote);
-                self.membership(&chain, NetworkSecret::new(epoch, secret.into()))
-                    .map_or(JoinOutput::Failed(JoinError::Unusable), |network| {
-                        JoinOutput::Done(
-                            Box::new(Network {
-                                policy_number,
-                                ..network
-                            }),
-                            contacts,
-                        )
-                    })
+                match self.membership(&chain, NetworkSecret::new(epoch, secret.into())) {
+                    None => JoinOutput::Failed(JoinError::Unusable),
+                    // Every holder of the invite can prove its secret.
+                    Some(network) if !self.is_signed_by(&network.chain, *issuer) => {
+                        return self.ask_others(remote, now);
+                    }
+                    Some(network) => JoinOutput::Done(
+                        Box::new(Network {
+                            policy_number,
+                            ..network
+                        }),
+                        self.contacts(*issuer, contacts, remote),
+                    ),
+                }
             }
             // In an open network, another admin may still have a place for us.
             Answer::Refused { refusal } if self.link.is_some() => {
@@ -376,6 +380,16 @@ impl Joiner {
 
         self.stage = Stage::Over;
         self.outputs.push_back(output);
+    }
+
+    /// Whether the responder is the admin that has signed our credential. Only then can we trust
+    /// the rest of its answer, which has no signature.
+    fn is_signed_by(&self, chain: &Chain, responder: NoisePublicKey) -> bool {
+        match chain.admin() {
+            Some(admin) => !chain.is_provisional() && admin.noise_key == responder,
+            // The root key signs for a new admin. Only we and the issuer know that invite's secret.
+            None => self.invite.role == InviteRole::Admin && self.members.responder.is_none(),
+        }
     }
 
     /// The first contacts of the new member. The responder gets all addresses of the invite that
@@ -422,7 +436,7 @@ impl Joiner {
             claims.node == self.identity.node() && claims.noise_key == self.identity.noise_key();
         // An invited member accepts routes and opens its ports, to which the holder of a link has
         // not agreed.
-        let is_link = self.link.is_some() || self.invite.role == wire::invite::InviteRole::Public;
+        let is_link = self.link.is_some() || self.invite.role == InviteRole::Public;
         let has_expected_role = !is_link || claims.roles.is_public();
         let secrets = Secrets::new(secret);
         (is_ours && has_expected_role).then_some(Network {

@@ -33,7 +33,8 @@ struct Encapsulation {
     ciphertext: Vec<u8>,
 }
 
-/// The time in which packets may use a session without a secret. It never begins again.
+/// The time in which packets may use a session without a secret. It never begins again for a peer
+/// that we remember.
 #[derive(Default, Clone, Copy)]
 enum Grace {
     /// No session has lacked or had a secret yet.

@@ -247,8 +247,7 @@ pub enum EnrolmentRefusal {
          admin for an invite"
     )]
     Crowded,
-    /// An admin has cancelled the invite. Joiners without a [`Routing`] receive
-    /// [`EnrolmentRefusal::Expired`] instead.
+    /// An admin has cancelled the invite.
     #[n(9)]
     #[error("this invite was cancelled: ask an admin for another")]
     Cancelled,

@@ -116,8 +116,6 @@ impl Joiner {
                 ..
             } => {
                 let network = self.membership(&chain, NetworkSecret::new(epoch, secret.into()));
-                // The rest of the answer is unsigned, so it must come from the admin that has
-                // signed our credential.
                 let network =
                     network.filter(|network| self.is_signed_by(&network.chain, responder));
                 network.map(|network| {
@@ -156,15 +154,6 @@ impl Joiner {
         self.stage = Stage::Over;
         self.outputs
             .push_back(JoinOutput::Done(Box::new(network), contacts));
-    }
-
-    /// Whether the responder is the admin that has signed our credential, so that we can trust the
-    /// rest of its answer.
-    fn is_signed_by(&self, chain: &Chain, responder: NoisePublicKey) -> bool {
-        !chain.is_provisional()
-            && chain
-                .admin()
-                .is_some_and(|admin| admin.noise_key == responder)
     }
 
     /// Our membership with the provisional chain. A false secret does no harm: the permanent one

@@ -33,7 +33,7 @@ use wire::enrolment::{
 };
 use wire::invite::InviteProof;
 use wire::open::LINK_ID;
-use wire::{Chain, InviteId, NodeId, NoisePublicKey, cbor, mac};
+use wire::{Chain, InviteId, NodeId, NoisePublicKey, cbor};
 use zeroize::Zeroizing;
 
 /// An issuer's state for enrolments.
@@ -182,19 +182,15 @@ impl Membership {
         };
         let network = self.members.id();
         let noise = Noise::enrolment(&context.identity.noise, &network, &message.invite, psk);
-        let way = way.bytes();
+
+        // Only the last part has a variable length, so the label is unambiguous.
+        let first: &[u8; FIRST_LENGTH] = first.try_into().ok()?;
         let conversation = message.conversation.to_le_bytes();
-        let half = |label: &[u8]| {
-            mac::mac(
-                seed,
-                &[label, &message.invite.0, &conversation, first, &way],
-            )
-        };
-        let mut ephemeral = [0; 32];
-        ephemeral[..16].copy_from_slice(&half(b"1"));
-        ephemeral[16..].copy_from_slice(&half(b"2"));
+        let label = [&message.invite.0[..], &conversation, first, &way.bytes()].concat();
+        let ephemeral = wire::secret::derive(seed, &label);
         let mut handshake = noise.responder(&mut Random::new(ephemeral));
         handshake.read(first).ok()?;
+
         let own = context.identity.node();
         let payload = match secret {
             // The secret of a link is public, so we prove that we are an admin.

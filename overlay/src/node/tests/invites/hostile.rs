@@ -56,15 +56,25 @@ fn intercept(
     applicant: usize,
     lie: impl Fn(&SignedRequest) -> Option<Answer>,
 ) -> usize {
+    let psk = member_psk(&invite.mac_key());
+    let own = lab.id(EVIL).0;
+    respond(lab, invite, applicant, (psk, &own), |request| {
+        lie(&cbor::decode(request).unwrap())
+    })
+}
+
+/// Like [`intercept`], with any pre-shared key and any payload of the second message.
+fn respond(
+    lab: &mut Lab,
+    invite: &Invite,
+    applicant: usize,
+    (psk, greeting): ([u8; 32], &[u8]),
+    lie: impl Fn(&[u8]) -> Option<Answer>,
+) -> usize {
     let mac_key = invite.mac_key();
     let evil = lab.machines[EVIL].identity();
     let address = lab.machines[EVIL].remote;
-    let noise = Noise::enrolment(
-        &evil.noise,
-        &invite.network,
-        &invite.id,
-        member_psk(&mac_key),
-    );
+    let noise = Noise::enrolment(&evil.noise, &invite.network, &invite.id, psk);
     let end = lab.now + JOIN_TIME;
     let mut seen = 0;
     let mut requests = 0;
@@ -83,13 +93,13 @@ fn intercept(
         let (first, third) = message.body.split_at(FIRST_LENGTH);
         let mut handshake = noise.responder(&mut Random::new([7; 32]));
         handshake.read(first).unwrap();
-        let mut body = handshake.write(&evil.node().0).unwrap();
+        let mut body = handshake.write(greeting).unwrap();
         if message.stage == 3 {
             let Ok(payload) = handshake.read(third) else {
                 continue;
             };
             requests += 1;
-            let Some(answer) = lie(&cbor::decode(&payload).unwrap()) else {
+            let Some(answer) = lie(&payload) else {
                 continue;
             };
             body = seal_answer(&handshake.finish().unwrap(), &answer, [0; 12]);
@@ -501,6 +511,42 @@ fn a_new_admin_believes_only_the_issuer() {
         founder.root.as_ref().unwrap(),
     );
     let requests = intercept(&mut lab, &invite, applicant, |_| {
+        Some(Answer::Accepted {
+            network_name: name("home"),
+            chain: chain.encode().into(),
+            epoch: 1,
+            secret: [6; 32].into(),
+            contacts: vec![],
+            policy_number: None,
+        })
+    });
+    assert!(requests > 0 && chain_of(&lab, applicant).is_none());
+}
+
+#[test]
+fn another_holder_of_the_invite_cannot_pose_as_its_issuer() {
+    let mut lab = Lab::with(&["evil", "c"]);
+    let invite = invite_and_sleep(&mut lab, &any_member());
+    lab.machines[EVIL].is_up = false;
+    lab.machines[2].is_up = false;
+    let applicant = lab.apply(&invite, "nas");
+    let joiner = lab.identity_of(applicant);
+
+    // The issuer has signed this credential, but its answer was dropped.
+    let issuer = &lab.machines[0];
+    let claims = wire::Claims {
+        node: joiner.node(),
+        noise_key: joiner.noise_key(),
+        ..lab.machines[2].network().chain.claims().clone()
+    };
+    let binding = joiner.binding(&invite.network);
+    let signed = issuer
+        .network()
+        .chain
+        .extend(claims, binding, &issuer.identity().signing);
+    let chain = signed.unwrap();
+
+    let requests = respond(&mut lab, &invite, applicant, (invite.psk(), b""), |_| {
         Some(Answer::Accepted {
             network_name: name("home"),
             chain: chain.encode().into(),
