@@ -274,7 +274,8 @@ impl Membership {
         taken
     }
 
-    /// A free address for a member. An ephemeral member's is rarely reused soon, so it can usually
+    /// A free address for a member. That of a former member comes last, because firewalls and
+    /// programs may still trust it. An ephemeral member's is rarely reused soon, so it can usually
     /// keep it if it returns.
     pub(super) fn any_free_address(
         &self,
@@ -283,14 +284,19 @@ impl Membership {
     ) -> Result<Ipv4Addr, AddressError> {
         // An admin with version 0.2 does not know our newcomers, and takes the lowest free address.
         let has_old_admin = || self.old_members(context.peers).any(|it| it.roles.admin);
-        if !is_ephemeral && !has_old_admin() {
-            return self.free_address(None, None);
-        }
-        allocate_scattered_ipv4(
-            self.members.range(),
-            &self.taken(None),
-            context.random.u32(),
-        )
+        let seed = (is_ephemeral || has_old_admin()).then(|| context.random.u32());
+        let range = self.members.range();
+        let allocate = |taken: &Taken| match seed {
+            Some(seed) => allocate_scattered_ipv4(range, taken, seed),
+            None => allocate_ipv4(range, taken, None),
+        };
+
+        let mut ever_taken = self.taken(None);
+        let machines = self.members.ledger.verdict().machines.values();
+        ever_taken
+            .addresses
+            .extend(machines.map(|machine| machine.ipv4));
+        allocate(&ever_taken).or_else(|_| allocate(&self.taken(None)))
     }
 }
 

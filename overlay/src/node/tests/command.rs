@@ -27,6 +27,16 @@ fn with_an_admin() -> Lab {
 }
 
 #[test]
+fn the_next_joiner_does_not_get_the_address_of_a_revoked_machine() {
+    let mut lab = Lab::with(&["b", "c"]);
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(3 * SECOND);
+    let next = lab.enrol("d");
+    let claims = lab.machines[next].node.claims();
+    assert_eq!(IpAddr::from(claims.ipv4.addr()), address("10.7.0.4"));
+}
+
+#[test]
 fn an_unavailable_address_is_not_assigned() {
     let mut lab = Lab::with(&["b", "c"]);
     let promised = InviteRequest {
