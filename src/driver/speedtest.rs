@@ -8,6 +8,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use platform::clock;
@@ -17,8 +18,8 @@ use tokio::time::{interval, timeout};
 
 use super::Driver;
 use crate::net::Network;
-use crate::proxy::socket::{Incoming, ResetOnDrop, TcpListener};
-use crate::sync::Task;
+use crate::proxy::socket::{Flow, Incoming, ResetOnDrop, TcpListener};
+use crate::sync::{Task, lock};
 
 /// The TCP port of the server.
 pub const PORT: u16 = platform::firewall::SPEEDTEST_PORT;
@@ -27,9 +28,10 @@ pub const DURATION_MAX: Duration = Duration::from_secs(60);
 /// Time to connect, and for the server's answer. It includes finding a path.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum number of tests that a server runs at once. The end of one may overlap with the start of
-/// the next.
+/// Maximum number of tests that a server runs at once.
 const TESTS_MAX: usize = 4;
+/// The same for one client address. The end of one test may overlap with the start of the next.
+const TESTS_PER_CLIENT_MAX: usize = 2;
 /// Pause after the port could not be opened, for example because the address is not assigned yet.
 const LISTEN_RETRY: Duration = Duration::from_secs(10);
 const CHUNK_LENGTH: usize = 64 << 10;
@@ -85,17 +87,40 @@ fn listen(driver: &Driver, address: IpAddr) -> io::Result<TcpListener> {
 }
 
 async fn serve(listener: TcpListener) {
-    let accept = |_, incoming: Incoming, tests: &mut tokio::task::JoinSet<()>| {
+    let places = Places::default();
+    let accept = |flow: Flow, incoming: Incoming, tests: &mut tokio::task::JoinSet<()>| {
         // A reset after the handshake means "busy". One before it would look like a closed port.
         if let Ok(client) = incoming.accept()
-            && tests.len() < TESTS_MAX
+            && let Some(place) = places.take(flow.source.ip())
         {
             tests.spawn(async {
-                drop(timeout(DURATION_MAX + CONNECT_TIMEOUT, answer(client)).await)
+                let _ended = timeout(DURATION_MAX + CONNECT_TIMEOUT, answer(client)).await;
+                drop(place);
             });
         }
     };
     listener.serve_all(accept).await;
+}
+
+/// The client addresses of the running tests.
+#[derive(Default)]
+struct Places(Mutex<Vec<Weak<IpAddr>>>);
+
+impl Places {
+    /// Takes a place until the result is dropped. `None` if there is none for this client.
+    fn take(&self, client: IpAddr) -> Option<Arc<IpAddr>> {
+        let mut taken = lock(&self.0);
+        taken.retain(|place| place.strong_count() > 0);
+        let clients = taken.iter().filter_map(Weak::upgrade);
+        let own = clients.filter(|other| **other == client).count();
+        if taken.len() >= TESTS_MAX || own >= TESTS_PER_CLIENT_MAX {
+            return None;
+        }
+
+        let place = Arc::new(client);
+        taken.push(Arc::downgrade(&place));
+        Some(place)
+    }
 }
 
 async fn answer(mut client: ResetOnDrop) -> io::Result<()> {

@@ -13,7 +13,7 @@ use crate::stack;
 /// The two ends of a client's connection or datagrams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Flow {
-    pub(super) source: SocketAddr,
+    pub(crate) source: SocketAddr,
     pub(super) destination: SocketAddr,
 }
 

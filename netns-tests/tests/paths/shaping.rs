@@ -1,13 +1,15 @@
 //! Shaping between real nodes: repair, queues, detours, combined uplinks and speed tests.
 //! `bench links` measures the rates.
 
-use std::net::IpAddr;
+use std::io::{Read, Write};
+use std::net::{IpAddr, TcpStream};
 use std::time::Duration;
 
 use netns_tests::{
     DEADLINE, Fault, Lab, LinkConditions, Machine, Up, hashed_transfer, iperf_tcp, peer, stop_ping,
     wait_until,
 };
+use platform::firewall::SPEEDTEST_PORT;
 use serde_json::Value;
 
 /// Time to measure paths and to choose one, on a busy machine.
@@ -275,6 +277,26 @@ fn a_speed_test_needs_the_consent_of_the_other_machine() {
             "{refusal}: {done:?}"
         );
     }
+}
+
+#[test]
+fn one_member_cannot_take_all_places_for_speed_tests() {
+    let lab = Lab::new();
+    let [server, greedy, other] = ["a", "b", "c"].map(|name| lab.machine(name));
+    let address = server.up().v4;
+    greedy.join(&server.invite(&[]));
+    other.join(&server.invite(&[]));
+
+    // An upload that sends nothing keeps its place.
+    let open = |client: &Machine| {
+        let mut stream = client.enter(|| TcpStream::connect((address, SPEEDTEST_PORT)))?;
+        stream.write_all(b"u")?;
+        stream.read_exact(&mut [0])?;
+        std::io::Result::Ok(stream)
+    };
+    let _first = wait_until("the server listens", DEADLINE, || open(&greedy).ok());
+    let _more = [(); 3].map(|()| open(&greedy));
+    open(&other).expect("another member must get a place");
 }
 
 #[test]
