@@ -85,8 +85,9 @@ impl Node {
     ///
     /// # Errors
     /// [`Error::Io`] if the peers have accepted none of that data for 20 seconds, or if a
-    /// connection fails during this call before it has sent all of it. The node has stopped
-    /// nevertheless. Only an answer proves that a program has read it.
+    /// connection fails before it has sent all of it: during this call, or earlier if this node had
+    /// opened and dropped it. The node has stopped nevertheless. Only an answer proves that a
+    /// program has read the data.
     pub async fn shutdown(&self) -> Result<()> {
         let stop = StopOnDrop(&self.control);
         let delivered = self.stack.deliver(DELIVERY_PATIENCE).await;

@@ -63,7 +63,7 @@ class Node:
 
     def __init__(self, native: _native.Node) -> None:
         self._native = native
-        self._flushes: Flushes = {}
+        self._flushes = Flushes()
         _nodes[self] = os.getpid()
 
     @property

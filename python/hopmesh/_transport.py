@@ -15,8 +15,13 @@ _CHUNK = 64 * 1024
 _PATIENCE = 20
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
-# The transports of a node that have buffered data, by the task that writes it.
-Flushes = dict["asyncio.Task[None]", "_Transport"]
+
+
+class Flushes(dict["asyncio.Task[None]", "_Transport"]):
+    """The transports of a node that have buffered data, by the task that writes it."""
+
+    # Bytes that outgoing connections have lost after `close`, when their program may no longer look.
+    lost = 0
 
 
 def open_streams(stream: _native.Stream, flushes: Flushes, *, is_server: bool = False) -> Streams:
@@ -25,10 +30,10 @@ def open_streams(stream: _native.Stream, flushes: Flushes, *, is_server: bool = 
     if is_server:
         # `start_tls` takes the server's side only if the protocol has made the writer for a callback.
         writers: list[asyncio.StreamWriter] = []
-        _Transport(stream, asyncio.StreamReaderProtocol(reader, lambda _, writer: writers.append(writer)), flushes)
+        _Transport(stream, asyncio.StreamReaderProtocol(reader, lambda _, writer: writers.append(writer)), flushes, is_server)
         return reader, writers.pop()
     protocol = asyncio.StreamReaderProtocol(reader)
-    return reader, asyncio.StreamWriter(_Transport(stream, protocol, flushes), protocol, reader, asyncio.get_running_loop())
+    return reader, asyncio.StreamWriter(_Transport(stream, protocol, flushes, is_server), protocol, reader, asyncio.get_running_loop())
 
 
 async def flush(flushes: Flushes) -> None:
@@ -36,6 +41,7 @@ async def flush(flushes: Flushes) -> None:
     # Streams that were just closed end in the next round of the loop.
     await asyncio.sleep(0)
     waiting = dict(flushes)
+    lost_before = flushes.lost
 
     def written() -> int:
         return sum(transport.written for transport in waiting.values())
@@ -47,9 +53,10 @@ async def flush(flushes: Flushes) -> None:
             if not done and written() == before:
                 lost = sum(transport.get_write_buffer_size() for transport in waiting.values())
                 raise TimeoutError(f"{lost} written bytes are lost: their receiver has stopped reading, or is gone")
-        if lost := sum(transport.lost for transport in waiting.values()):
+        if lost := lost_before + sum(transport.lost for transport in waiting.values()):
             raise ConnectionResetError(f"{lost} written bytes are lost: their connection has failed")
     finally:
+        flushes.lost = 0
         for task, transport in waiting.items():
             if not task.done():
                 transport.abort()
@@ -59,13 +66,14 @@ class _Transport(asyncio.Transport):
     # asyncio's TLS needs this, and `_force_close`.
     _start_tls_compatible = True
 
-    def __init__(self, stream: _native.Stream, protocol: asyncio.BaseProtocol, flushes: Flushes) -> None:
+    def __init__(self, stream: _native.Stream, protocol: asyncio.BaseProtocol, flushes: Flushes, is_server: bool) -> None:
         super().__init__({"peername": stream.peer_address(), "sockname": stream.local_address()})
         self._loop = asyncio.get_running_loop()
         # Deleted when the connection has ended, which closes it.
         self._stream = stream
         self._protocol: Any = protocol
         self._flushes = flushes
+        self._is_server = is_server
         self._flush: asyncio.Task[None] | None = None
         self._buffer = bytearray()
         # Bytes that have left the buffer, and that it held when the connection failed.
@@ -221,11 +229,13 @@ class _Transport(asyncio.Transport):
     def _end(self, error: Exception | None) -> None:
         if self._has_ended:
             return
+        self.lost = len(self._buffer) if error else 0
+        if self._is_closing and not self._is_server:
+            self._flushes.lost += self.lost
         self._has_ended = self._is_closing = True
         self._reading.cancel()
         if self._flush:
             self._flush.cancel()
-        self.lost = len(self._buffer) if error else 0
         self._buffer.clear()
         del self._stream
         self._loop.call_soon(self._protocol.connection_lost, error)

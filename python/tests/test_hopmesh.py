@@ -78,6 +78,17 @@ class TwoNodes(unittest.IsolatedAsyncioTestCase):
         with self.assertRaises(ConnectionResetError):
             await closing
 
+    async def test_closing_a_node_reports_an_upload_that_was_lost_before(self) -> None:
+        _, writer = await self.client.connect("db")
+        _, remote_writer, _ = await self.listener.accept()
+        writer.write(bytes(5_000_000))
+        writer.close()
+        remote_writer.transport.abort()
+        with self.assertRaises(ConnectionError):
+            await writer.wait_closed()
+        with self.assertRaises(ConnectionResetError):
+            await self.client.close()
+
     async def test_a_connection_can_start_tls(self) -> None:
         async def secure(writer: asyncio.StreamWriter, is_server: bool) -> asyncio.WriteTransport:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)

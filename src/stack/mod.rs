@@ -192,9 +192,10 @@ impl Stack {
     ///
     /// # Errors
     /// `TimedOut` if they acknowledge none of it for `patience`; `ConnectionReset` if a connection
-    /// fails meanwhile, before it has sent all of its data.
+    /// fails meanwhile before it has sent all of its data, or if an outgoing one has done so since
+    /// the last call, after its stream was dropped.
     pub(crate) async fn deliver(&self, patience: Duration) -> io::Result<()> {
-        let lost_before = self.lock().tcp.lost();
+        let known_loss = self.change(|state| state.tcp.lost() - state.tcp.take_unnoticed_loss());
         let written = self.lock().tcp.written();
         let mut least = u64::MAX;
         let mut progressed = clock::now();
@@ -216,7 +217,10 @@ impl Stack {
             tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
         }
 
-        let lost = self.lock().tcp.lost().saturating_sub(lost_before);
+        let lost = self.change(|state| {
+            state.tcp.take_unnoticed_loss();
+            state.tcp.lost().saturating_sub(known_loss)
+        });
         if lost > 0 {
             let message = format!("{lost} written bytes are lost: their connection has failed");
             return Err(io::Error::new(ErrorKind::ConnectionReset, message));

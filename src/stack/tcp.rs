@@ -41,6 +41,8 @@ pub(super) struct Table {
     timers: BTreeSet<(Instant, Ends)>,
     /// The part of [`Table::lost`] whose connections were removed.
     lost_by_removed: u64,
+    /// The part of that which the program has not learned of.
+    lost_unnoticed: u64,
 }
 
 struct Entry {
@@ -144,6 +146,9 @@ impl Table {
 
             if is_finished {
                 self.lost_by_removed += entry.connection.lost;
+                if entry.connection.has_failed_unnoticed {
+                    self.lost_unnoticed += entry.connection.lost;
+                }
                 self.connections.remove(&ends);
             }
         }
@@ -207,6 +212,18 @@ impl Table {
                 .values()
                 .map(|entry| entry.connection.lost)
                 .sum::<u64>()
+    }
+
+    /// The part of [`Table::lost`] that no stream and no earlier call has reported. Clients of a
+    /// server come and go, so only outgoing connections count.
+    pub(super) fn take_unnoticed_loss(&mut self) -> u64 {
+        let mut lost = std::mem::take(&mut self.lost_unnoticed);
+        for Entry { connection, .. } in self.connections.values_mut() {
+            if std::mem::take(&mut connection.has_failed_unnoticed) {
+                lost += connection.lost;
+            }
+        }
+        lost
     }
 
     /// Resets the connections whose end the peer has not seen.

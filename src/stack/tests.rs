@@ -298,6 +298,24 @@ async fn a_delivery_fails_if_the_receiver_resets_the_connection() {
 }
 
 #[tokio::test]
+async fn a_delivery_reports_an_upload_that_was_lost_before_it() {
+    let pair = pair().await;
+    let listener = pair.b.listen(80).unwrap();
+    let (mut client, server) = connect(&pair.a, &listener, "10.7.0.2:80").await;
+    let upload = vec![0; limits::BUFFER_LENGTH_MAX * 3 / 2];
+    client.write_all(&upload).await.unwrap();
+    drop(client);
+    server.reset();
+    while !pair.a.lock().tcp.is_empty() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+
+    let error = pair.a.deliver(Duration::from_secs(60)).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ConnectionReset);
+    pair.a.deliver(Duration::from_secs(60)).await.unwrap();
+}
+
+#[tokio::test]
 async fn one_source_cannot_take_all_connections() {
     let (device, stack) = node(2).await;
     let _listener = stack.listen(80).unwrap();

@@ -53,6 +53,11 @@ pub(super) struct Connection {
     /// Bytes that were written, and not yet sent when it failed. Those that were on their way may
     /// have arrived.
     pub(super) lost: u64,
+    /// Whether our program has opened it.
+    is_outgoing: bool,
+    /// Whether it is outgoing, and has failed after its stream was dropped, so that no call could
+    /// tell the program.
+    pub(super) has_failed_unnoticed: bool,
     /// Whether smoltcp has panicked, and must not run again.
     is_broken: bool,
 }
@@ -87,6 +92,8 @@ impl Connection {
             is_orphan: false,
             error: None,
             lost: 0,
+            is_outgoing: false,
+            has_failed_unnoticed: false,
             is_broken: false,
         })
     }
@@ -96,6 +103,7 @@ impl Connection {
         let started = with_socket(&mut self.sockets, |socket| {
             socket.connect(context, ends.remote, ends.local)
         });
+        self.is_outgoing = true;
         self.is_orphan = started.is_err();
         started.map_err(|_| {
             io::Error::new(
@@ -295,6 +303,7 @@ impl Connection {
         if self.error.is_none() {
             let queued = self.socket(|socket| socket.send_queue());
             self.lost = queued.saturating_sub(self.segments.sender.sent()) as u64;
+            self.has_failed_unnoticed = self.is_outgoing && self.is_orphan;
         }
         self.reset(kind);
     }
