@@ -14,6 +14,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use arc_swap::ArcSwap;
 use ipnet::{IpNet, Ipv6Net};
+use platform::vwire::Surroundings;
 use problem::Problem;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -105,9 +106,14 @@ fn is_special(ip: IpAddr) -> bool {
     Forbidden::of(ip).is_some() || translated.any(|prefix| prefix.contains(&ip))
 }
 
-/// Whether this machine can send from an address. Unlike a list of its addresses, the answer is
-/// never out of date.
+/// Whether an address belongs to this machine. Unlike a list of its addresses, the answer is never
+/// out of date.
 fn is_own(address: SocketAddr) -> io::Result<bool> {
+    // Linux receives at some IPv6 addresses that no socket can be bound to.
+    if address.is_ipv6() && Surroundings::open(0).is_ok_and(|it| it.is_local(address.ip())) {
+        return Ok(true);
+    }
+
     // With `ip_nonlocal_bind`, Linux binds any address, and notices only when the socket connects.
     let connected = UdpSocket::bind((address.ip(), 0)).and_then(|socket| socket.connect(address));
     let foreign = [

@@ -91,7 +91,9 @@ fn a_userspace_router_reaches_its_subnets_but_not_itself() {
 
     let _private = router.enter(|| TcpListener::bind("[::]:5432")).unwrap();
     router.ip("addr add 192.168.9.200/24 dev eth1");
+    router.ip("route add local fd09:0:0:9::200/128 dev lo");
     for own in [
+        "fd09:0:0:9::200".parse().unwrap(),
         translated(inside4),
         [10, 200, 9, 200].into(),
         inside6.into(),

@@ -78,6 +78,10 @@ impl Surroundings {
         match self.0 {}
     }
 
+    pub fn is_local(&self, _: IpAddr) -> bool {
+        match self.0 {}
+    }
+
     pub fn is_attached(&self, _: IpAddr) -> bool {
         match self.0 {}
     }

@@ -23,7 +23,8 @@ use super::{address_of, ip_of, output_of, route_dump};
 /// route.
 const DEFAULT_LENGTH_MAX: u8 = 1;
 
-/// Asks the kernel about destinations. No method waits, and a failure counts as the unsafe answer.
+/// Asks the kernel about destinations. No method waits. After a failure, an address counts as
+/// attached, and as without a route.
 #[derive(Debug)]
 pub struct Surroundings {
     socket: Mutex<OwnedFd>,
@@ -46,14 +47,7 @@ impl Surroundings {
     /// excludes this machine, its neighbours, the router itself, and every address while the kill
     /// switch is closed.
     pub fn is_routed_away(&self, destination: IpAddr) -> bool {
-        let length = IpNet::from(destination).prefix_len();
-        let builder = RouteMessageBuilder::<IpAddr>::new().destination_prefix(destination, length);
-        let Ok(mut request) = builder.map(RouteMessageBuilder::<IpAddr>::build) else {
-            return false;
-        };
-        request.header.flags = RouteFlags::FibMatch;
-        let replies = self.ask(RouteNetlinkMessage::GetRoute(request), 0);
-        let Ok([RouteNetlinkMessage::NewRoute(route)]) = replies.as_deref() else {
+        let Some(route) = &self.route_to(destination) else {
             return false;
         };
         let routers = routers(route);
@@ -61,6 +55,13 @@ impl Surroundings {
             && output_of(route) != Some(self.mesh_index)
             && !routers.contains(&destination)
             && (!routers.is_empty() || route.header.destination_prefix_length <= DEFAULT_LENGTH_MAX)
+    }
+
+    /// Whether packets to an address end on this machine. That includes addresses that no interface
+    /// has: those of a `local` route, and anycast addresses.
+    pub fn is_local(&self, destination: IpAddr) -> bool {
+        self.route_to(destination)
+            .is_some_and(|route| matches!(route.header.kind, RouteType::Local | RouteType::Anycast))
     }
 
     /// Whether an address is in the prefix of one of this machine's addresses. Such a prefix need
@@ -79,6 +80,19 @@ impl Surroundings {
         replies
             .ok()
             .is_none_or(|replies| replies.iter().any(contains))
+    }
+
+    /// The entry of the routing tables that matches an address.
+    fn route_to(&self, destination: IpAddr) -> Option<RouteMessage> {
+        let length = IpNet::from(destination).prefix_len();
+        let builder = RouteMessageBuilder::<IpAddr>::new().destination_prefix(destination, length);
+        let mut request = builder.ok()?.build();
+        request.header.flags = RouteFlags::FibMatch;
+        let mut replies = self.ask(RouteNetlinkMessage::GetRoute(request), 0).ok()?;
+        let RouteNetlinkMessage::NewRoute(route) = replies.pop()? else {
+            return None;
+        };
+        Some(route)
     }
 
     fn ask(
