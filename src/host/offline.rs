@@ -69,10 +69,22 @@ pub(crate) async fn restore_host(
 /// whether an exit was in use.
 ///
 /// # Errors
-/// When the node is running, or the kill switch cannot be opened.
+/// When the node is running, the kill switch cannot be opened, or the choice cannot be erased. In
+/// the last case, the kill switch is open.
 pub(crate) async fn open_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow::Result<bool> {
-    let Some(directory) = take_over(state_dir)? else {
-        return Ok(false);
+    let directory = match take_over(state_dir) {
+        Ok(Some(directory)) => directory,
+        Ok(None) => return Ok(false),
+        Err(error @ StoreError::AlreadyRunning(_)) => return Err(error.into()),
+        Err(error) => {
+            // The owner may need the internet to repair the disk.
+            let exit = Exit::unreadable(network_by_path(state_dir));
+            if let Some(kill_switch) = exit.kill_switch(None) {
+                host.open_kill_switch(&kill_switch.name).await?;
+            }
+            let context = "the kill switch is open, but the node's next start closes it again";
+            return Err(anyhow::Error::from(error).context(context));
+        }
     };
     let mut exit = load_exit(&directory);
     let was_closed = exit.is_closed();

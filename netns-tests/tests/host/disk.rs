@@ -286,6 +286,33 @@ fn the_owner_opens_the_kill_switch_on_a_read_only_disk() {
 }
 
 #[test]
+fn root_opens_the_kill_switch_of_a_stopped_service_on_a_read_only_disk() {
+    let lab = Lab::new();
+    let [a, b] = ["a", "b"].map(|name| lab.machine(name));
+    let disk = OwnDisk::new(&b);
+    a.up();
+    a.json(&["exit", "offer"]);
+    starts(&b, &disk, &["join", &a.invite(&[])]);
+    wait_until("b uses the exit", DEADLINE, || {
+        (hopmesh(&b, &disk, &["exit", "use", "a"]).code == Some(0)).then_some(())
+    });
+    b.kill();
+
+    // The state of a service belongs to its own user.
+    shell(&b, &disk, "chown -R 61234 .");
+    disk.lock(&b);
+    refused(
+        hopmesh(&b, &disk, &["exit", "use", "none"]),
+        &["the kill switch is open", "read-only"],
+    );
+    let rules = shell(&b, &disk, "ip rule; nft list tables");
+    assert!(
+        !rules.contains("30001:") && !rules.contains("-exit"),
+        "{rules}"
+    );
+}
+
+#[test]
 fn new_keys_survive_a_disk_that_fills_during_their_rotation() {
     let lab = Lab::new();
     let a = lab.machine("a");
