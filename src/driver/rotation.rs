@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 use wire::{Invite, Name, NodeId};
 
 use super::enrol::{self, Joined, Transports};
-use super::http_proxy;
 use super::state::{self, Rotation};
+use super::{events, http_proxy};
 use crate::error::{CallError, CallErrorKind, Pending, ReplySender};
 use crate::store::{StateDirectory, StoreError};
 use crate::stream::Proxy;
@@ -182,6 +182,10 @@ impl KeyRotation {
             Err(error) => {
                 let error = CallError::from(error.context("the keys were not replaced"));
                 tracing::warn!("{error}");
+                // While we asked, the driver took this for the revocation of the old keys.
+                if node.status().view(clock::now()).is_revoked {
+                    events::log(&overlay::Event::SelfRevoked);
+                }
                 Err(error)
             }
         };

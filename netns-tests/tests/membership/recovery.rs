@@ -160,6 +160,34 @@ fn rotate(machine: &Machine, before: &Up, invite: Option<&str>, others: [&Machin
 }
 
 #[test]
+fn a_revocation_during_a_failed_rotation_is_logged() {
+    let lab = Lab::new();
+    let [a, b] = ["a", "b"].map(|name| lab.machine(name));
+    a.up();
+    b.join(&a.invite(&[]));
+    let invite = a.invite(&["--replace", "b"]);
+
+    // The request for new keys comes from another port than the node's.
+    b.shell(
+        "nft 'add table inet hold; add chain inet hold out { type filter hook output priority 0; \
+         }; add rule inet hold out th dport 41819-41820 th sport != 41819-41820 drop'",
+    );
+    let rotation = b.launch(&[], &["rotate-key"], Some(invite.as_bytes()));
+    wait_until("b asks for new keys", DEADLINE, || {
+        b.state_dir().join("rotation.state").exists().then_some(())
+    });
+    a.json(&["revoke", "b"]);
+    wait_until("b knows of its revocation", DEADLINE, || {
+        let problems = b.status()["problems"].to_string();
+        problems.contains("revoked").then_some(())
+    });
+
+    b.shell("nft delete table inet hold");
+    netns_tests::refused(rotation.done(DEADLINE), &["the keys were not replaced"]);
+    assert!(b.stop().stderr.contains("this machine was revoked"));
+}
+
+#[test]
 fn new_keys_keep_name_and_addresses_and_old_keys_are_refused() {
     let lab = Lab::new();
     let a = lab.machine("a");
