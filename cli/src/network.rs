@@ -12,7 +12,7 @@ use super::{client, text};
     `hopmesh up --open` creates such a network, and `hopmesh revoke` removes a member."
 )]
 pub(super) enum Network {
-    /// Print the permanent public link, for `hopmesh join`
+    /// Print the permanent public link, for `hopmesh join --public`
     #[command(after_help = "Example:\n  hopmesh network link")]
     Link,
     /// Show whether the network is open, and how many places are taken

@@ -87,6 +87,9 @@ pub struct JoinArguments {
     /// File that contains the invite
     #[arg(long, value_name = "FILE", conflicts_with = "invite")]
     pub invite_file: Option<PathBuf>,
+    /// Accept only the link of an open network, which gives its admins less power than an invite
+    #[arg(long)]
+    pub public: bool,
     /// The options that `up` has too.
     #[command(flatten)]
     pub start: StartOptions,

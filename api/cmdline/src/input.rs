@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use platform::{process, service, terminal};
 use wire::Invite;
+use wire::invite::InviteRole;
 use zeroize::Zeroizing;
 
 use crate::Failure;
@@ -68,8 +69,20 @@ impl JoinArguments {
             ("", None, None) => Ok(None),
             ("", None, Some(path)) => Err(empty(&path.display().to_string())),
             ("", Some(source), _) if source == "-" => Err(empty("standard input")),
-            (text, ..) => Ok(Some(text.parse().map_err(anyhow::Error::from)?)),
+            (text, ..) => self.parse(text).map(Some),
         }
+    }
+
+    fn parse(&self, text: &str) -> Result<Invite, Failure> {
+        let invite: Invite = text.parse().map_err(anyhow::Error::from)?;
+        if self.public && invite.role != InviteRole::Public {
+            return Err(Failure::Failed(
+                "this is an invite, not a public link: the network's admins could open this \
+                 machine's ports and give it routes; if you trust them, leave out --public"
+                    .to_owned(),
+            ));
+        }
+        Ok(invite)
     }
 
     /// If an argument or the environment has the invite, starts this program again with the invite

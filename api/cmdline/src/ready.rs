@@ -133,7 +133,7 @@ pub fn announce(
         .is_ok_and(|invite: Invite| invite.id == wire::open::LINK_ID);
     let advice = if is_link {
         [
-            "Anyone can run `hopmesh join` with this link, and use the published services.",
+            "Anyone can run `hopmesh join --public` with this link, and use the services.",
             "It does not expire:",
         ]
     } else {

@@ -44,6 +44,18 @@ fn assert_fails(on: &Machine, args: &[&str], reason: &str) {
 }
 
 #[test]
+fn an_invite_does_not_pass_for_a_public_link() {
+    let lab = Lab::new();
+    let [a, b] = ["a", "b"].map(|name| lab.machine(name));
+    let (_, link) = found(&a);
+    b.refused(
+        &["join", "--public", &a.invite(&[])],
+        &["not a public link", "--public"],
+    );
+    b.adopt(b.launch(&[], &["join", "--public", &link], None));
+}
+
+#[test]
 fn strangers_join_with_one_link_and_reach_only_published_ports() {
     let lab = Lab::new();
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| lab.machine(name));
