@@ -11,13 +11,13 @@
 //! them as independent observers. The addresses look like those of real hosts, because programs
 //! treat documentation and private ranges specially. No traffic leaves the namespaces.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::preconditions::{LabFolder, Namespace};
 use crate::segment::{Segment, Subnet4, Subnet6};
-use crate::{LinkConditions, Machine, Plan, Router, Underlay};
+use crate::{DEADLINE, LinkConditions, Machine, Plan, Router, Underlay, wait_until};
 
 /// First octets of the networks: allocated ranges that are hardly announced on the real internet.
 const FIRST_OCTETS: [u8; 10] = [11, 12, 21, 22, 26, 28, 29, 30, 33, 55];
@@ -98,6 +98,25 @@ impl Internet {
     #[must_use]
     pub fn home(&self, plan: impl Into<Plan>) -> Router {
         Router::new(&self.network(), &plan.into(), &self.routers)
+    }
+
+    /// Checks that a public machine answers a new ARP request of its router.
+    ///
+    /// # Panics
+    /// If it does not.
+    pub fn must_answer_arp(&self, machine: &Machine) {
+        let ip = machine.underlay4().expect("ARP needs an IPv4 address");
+        self.core.ip(&format!("neighbour flush to {ip}"));
+
+        let entry = format!("{ip} ");
+        let is_complete = |line: &str| line.starts_with(&entry) && line.contains("0x2");
+        wait_until("the machine answers an ARP request", DEADLINE, || {
+            let table = self.core.enter(|| {
+                UdpSocket::bind("0.0.0.0:0")?.send_to(b"", (ip, 9))?;
+                std::fs::read_to_string("/proc/thread-self/net/arp")
+            });
+            table.ok()?.lines().any(is_complete).then_some(())
+        });
     }
 
     /// Silently drops all traffic between two endpoints.

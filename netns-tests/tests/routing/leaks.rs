@@ -64,19 +64,12 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     exit.json(&["exit", "offer"]);
     user.join(&exit.invite(&[]));
 
-    // The kernel makes this check for ARP requests. If it fails, the router can no longer reach
-    // this machine.
+    // The kernel then answers ARP requests only from addresses to which it has a route.
     user.shell("echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
-    let router = user.shell("ip route show default | cut -d ' ' -f 3");
-    let arp = format!(
-        "ip route get {} from {} iif eth0",
-        user.underlay4().unwrap(),
-        router.trim()
-    );
     use_exit(&user, &["e", "--allow-lan"]);
-    user.shell(&arp);
+    internet.must_answer_arp(&user);
     user.kill();
-    user.shell(&arp);
+    internet.must_answer_arp(&user);
     user.shell("nft flush ruleset");
     assert_eq!(leaks(), 0, "nothing may leak after a crash and a flush");
     assert!(sends(&user, (printer, 631)) && !sends(&user, (printer, 53)));
@@ -84,9 +77,10 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     user.stop();
     user.shell("nft flush ruleset");
     assert_eq!(leaks(), 0, "nothing may leak after a stop and a flush");
+    let router = user.shell("ip route show default | cut -d ' ' -f 3");
     let gateway: IpAddr = router.trim().parse().unwrap();
     assert!(!sends(&user, (gateway, 5351)), "not even to the router");
-    user.shell(&arp);
+    internet.must_answer_arp(&user);
     // A DHCP client must still be able to set a route.
     user.ip("route add 198.18.0.0/24 via 192.168.5.1\nroute del 198.18.0.0/24");
 
