@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::accounts::Accounts;
-pub use crate::network::listeners::{destinations, incoming, reset_connections};
+pub use crate::network::listeners::{destinations, incoming, receivers, reset_connections};
 pub use crate::system::listeners::{list, owner};
 
 /// The name of the user who has a socket, or else the user ID, for people.

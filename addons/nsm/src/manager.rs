@@ -49,6 +49,8 @@ struct Manager {
 pub(crate) async fn run(options: Options, excluded: Vec<IpNet>) -> Result<()> {
     let socket = Socket::bind(&options.socket(PROGRAM))?;
     let workloads = Socket::bind(&workload_socket(&options))?;
+    socket.accept_descriptors();
+    workloads.accept_descriptors();
     // The sockets queue connections until the node runs, which may be much later.
     Notifier::from_environment().ready("listening");
     let node = Node::connect(&options).await?;

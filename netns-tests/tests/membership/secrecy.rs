@@ -91,6 +91,20 @@ fn idle_connections_of_a_user_do_not_block_root() {
 }
 
 #[test]
+fn a_descriptor_of_a_user_does_not_block_the_daemon() {
+    let a = Lab::new().machine("a");
+    let up = a.up();
+    a.shell(&format!("chmod o+x {}", a.state_dir().display()));
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/fuse.py");
+    let socket = a.state_dir().join("control.sock").display().to_string();
+
+    let user = a.start(&["unshare", "--mount", "python3", script, "/mnt", &socket]);
+    let sent = user.wait_stdout(DEADLINE, |text| text.find("sent"));
+    assert!(sent.is_some(), "{}", user.stderr());
+    assert_eq!(a.status()["node"]["id"], up.id);
+}
+
+#[test]
 fn a_firewall_that_drops_the_post_quantum_exchange_gets_no_packets() {
     let lab = Lab::new();
     let a = lab.machine("a");

@@ -2,15 +2,20 @@
 //!
 //! Each descriptor travels with one byte of the next write, as in Go's grpcfd. So it arrives before
 //! any message that was written after it, whatever protocol runs on the stream.
+//!
+//! A descriptor from another user is a weapon: closing a file of its FUSE server, or a socket with
+//! `SO_LINGER`, blocks for as long as that user likes. So a server refuses descriptors until it knows
+//! its client.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
+use nix::libc;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
@@ -19,12 +24,31 @@ use tokio::net::UnixStream;
 /// An open file, socket or device that can be passed to another process.
 pub type Descriptor = OwnedFd;
 
+/// Linux has this option since version 6.16.
+const SO_PASSRIGHTS: libc::c_int = 83;
+
+/// Sets whether a unix socket accepts descriptors. The connections of a listener inherit that. An
+/// older kernel always accepts them.
+#[expect(unsafe_code, reason = "no library has this option yet")]
+pub(crate) fn set_accepted(socket: &impl AsFd, is_accepted: bool) {
+    let value = libc::c_int::from(is_accepted);
+    let length = size_of_val(&value) as libc::socklen_t;
+    let socket = socket.as_fd().as_raw_fd();
+    // SAFETY: the kernel only reads `length` bytes of `value`, which outlives the call.
+    let _may_be_unknown = unsafe {
+        let value = (&raw const value).cast();
+        libc::setsockopt(socket, libc::SOL_SOCKET, SO_PASSRIGHTS, value, length)
+    };
+}
+
 /// A unix stream that sends and receives [`Descriptors`].
 #[derive(Debug)]
 pub struct DescriptorStream {
     stream: UnixStream,
     descriptors: Descriptors,
     received_max: usize,
+    /// Whether the other end has written something, and therefore knows who we are.
+    is_known: bool,
 }
 
 /// The descriptors of one stream. Each direction numbers them from 0. They are closed with the
@@ -76,10 +100,12 @@ impl DescriptorStream {
     /// Keeps the latest `received_max` descriptors that were not taken, and closes older ones.
     #[must_use]
     pub fn new(stream: UnixStream, received_max: usize) -> Self {
+        set_accepted(&stream, received_max > 0);
         Self {
             stream,
             descriptors: Descriptors::default(),
             received_max,
+            is_known: false,
         }
     }
 
@@ -90,6 +116,11 @@ impl DescriptorStream {
     }
 
     fn receive(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        // An older kernel then discards descriptors without asking their file system.
+        if self.received_max == 0 {
+            return Ok(rustix::io::read(&self.stream, buffer)?);
+        }
+
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
         let message = rustix::net::recvmsg(
@@ -144,7 +175,7 @@ impl DescriptorStream {
 
 impl AsyncRead for DescriptorStream {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
@@ -154,7 +185,10 @@ impl AsyncRead for DescriptorStream {
                 self.receive(buffer.initialize_unfilled())
             }) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                result => return Poll::Ready(result.map(|length| buffer.advance(length))),
+                result => {
+                    self.is_known = true;
+                    return Poll::Ready(result.map(|length| buffer.advance(length)));
+                }
             }
         }
     }
@@ -162,7 +196,7 @@ impl AsyncRead for DescriptorStream {
 
 impl AsyncWrite for DescriptorStream {
     fn poll_write(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
@@ -170,6 +204,11 @@ impl AsyncWrite for DescriptorStream {
             ready!(self.stream.poll_write_ready(context))?;
             match self.stream.try_io(Interest::WRITABLE, || self.send(bytes)) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                // The server may accept our descriptor once it has accepted the connection.
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !self.is_known => {
+                    ready!(self.stream.poll_read_ready(context))?;
+                    self.is_known = true;
+                }
                 result => return Poll::Ready(result),
             }
         }
@@ -198,6 +237,25 @@ mod tests {
     use super::*;
     use std::fs::File;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    #[tokio::test]
+    async fn a_descriptor_waits_until_the_server_has_accepted_its_client() {
+        let (near, far) = UnixStream::pair().unwrap();
+        set_accepted(&far, false);
+        near.writable().await.unwrap();
+        let mut client = DescriptorStream::new(near, 0);
+        let file = tempfile::tempfile().unwrap();
+        client.descriptors().send(file.into());
+
+        let serve = async {
+            let mut server = DescriptorStream::new(far, 1);
+            server.write_u8(0).await.unwrap();
+            server.read_u8().await.unwrap();
+            server.descriptors().take(0)
+        };
+        let (written, received) = tokio::join!(biased; client.write_u8(7), serve);
+        assert!(written.is_ok() && received.is_some());
+    }
 
     #[tokio::test]
     async fn descriptors_arrive_by_number_and_only_the_latest_are_kept() {

@@ -39,6 +39,8 @@ const MARK_ATTRIBUTE: u16 = 15;
 const V6_ONLY_ATTRIBUTE: u16 = 11;
 /// The lowest port that Linux gives to a client by default.
 const EPHEMERAL_PORT_MIN: u16 = 32_768;
+/// The index of `lo` in every namespace.
+const LOOPBACK_INDEX: u32 = 1;
 /// An SSH server keeps its sessions when it stops listening.
 const SSH_PORT: u16 = 22;
 
@@ -59,7 +61,7 @@ const ATTRIBUTES: usize = 88;
 const REQUEST_ID: usize = 24;
 
 /// The sockets that wait for clients. A socket that listens on all addresses of one interface is
-/// left out, because that may be any interface.
+/// left out, because that may be any interface: [`receivers`] has it.
 ///
 /// # Errors
 /// If the kernel does not provide the list.
@@ -68,6 +70,39 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
         Protocol::Tcp => dump(libc::IPPROTO_TCP, STATE_LISTEN, server_socket),
         Protocol::Udp => dump(libc::IPPROTO_UDP, STATE_UNCONNECTED, server_socket),
     }
+}
+
+/// The sockets that may receive the clients of `server`, an address of this machine: those with that
+/// address, or else those on all addresses.
+///
+/// # Errors
+/// If the kernel does not provide the list.
+pub fn receivers(protocol: Protocol, server: SocketAddr) -> io::Result<Vec<ServerSocket>> {
+    let receiver = |message: &[u8]| {
+        let address = address(message, LOCAL_ADDRESS, LOCAL_PORT)?;
+        let is_wildcard = address.port() == server.port()
+            && address.ip().is_unspecified()
+            && has_family(message, address, server);
+        let interface = u32::from_ne_bytes(field(message, INTERFACE)?);
+        let has_interface = [0, LOOPBACK_INDEX].contains(&interface) || !server.ip().is_loopback();
+        let uid = u32::from_ne_bytes(field(message, UID)?);
+        ((address == server || is_wildcard) && has_interface)
+            .then_some(ServerSocket { address, uid })
+    };
+    let mut sockets = match protocol {
+        Protocol::Tcp => dump(libc::IPPROTO_TCP, STATE_LISTEN, receiver),
+        Protocol::Udp => dump(libc::IPPROTO_UDP, STATE_UNCONNECTED, receiver),
+    }?;
+    if sockets.iter().any(|socket| socket.address == server) {
+        sockets.retain(|socket| socket.address == server);
+    }
+    Ok(sockets)
+}
+
+/// Whether the socket in a message, which is bound to `local`, can use the family of `other`.
+fn has_family(message: &[u8], local: SocketAddr, other: SocketAddr) -> bool {
+    local.is_ipv4() == other.is_ipv4()
+        || (local.is_ipv6() && attribute(message, V6_ONLY_ATTRIBUTE) == Some([0]))
 }
 
 /// The addresses of the TCP servers, except for those that carry a mesh.
@@ -178,8 +213,7 @@ fn udp_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> 
         let local =
             address(message, LOCAL_ADDRESS, LOCAL_PORT).filter(|it| it.port() == client.port())?;
         let remote = address(message, REMOTE_ADDRESS, REMOTE_PORT)?;
-        let has_family = local.is_ipv4() == client.is_ipv4()
-            || attribute(message, V6_ONLY_ATTRIBUTE) == Some([0]);
+        let has_family = has_family(message, local, client);
         let has_source = local == client || (local.ip().is_unspecified() && has_family);
         let is_server = local == client && local.port() < EPHEMERAL_PORT_MIN;
         let may_send = has_source && (remote == server || (remote.port() == 0 && !is_server));
@@ -396,6 +430,34 @@ mod tests {
         assert!(vouches(&socket));
         socket.connect("[::ffff:127.0.0.1]:10").unwrap();
         assert!(!vouches(&socket), "it sends to another server");
+    }
+
+    #[test]
+    fn receivers_include_a_socket_on_one_interface_and_none_of_another_family() {
+        let listen = |address: SocketAddr| {
+            let domain = socket2::Domain::for_address(address);
+            let socket = Socket::new(domain, socket2::Type::STREAM, None).unwrap();
+            match address {
+                SocketAddr::V4(_) => socket.bind_device(Some(b"lo")).unwrap(),
+                SocketAddr::V6(_) => socket.set_only_v6(true).unwrap(),
+            }
+            socket.bind(&address.into()).unwrap();
+            socket.listen(1).unwrap();
+            let address = socket.local_addr().unwrap().as_socket().unwrap();
+            (socket, address)
+        };
+        let receives = |socket: SocketAddr, ip: &str| {
+            let server = SocketAddr::new(ip.parse().unwrap(), socket.port());
+            let found = receivers(Protocol::Tcp, server).unwrap();
+            found.iter().any(|found| found.address == socket)
+        };
+        for (bound, expected) in [("0.0.0.0:0", [true, false]), ("[::]:0", [false, true])] {
+            let (_socket, address) = listen(bound.parse().unwrap());
+            assert_eq!(
+                ["127.0.0.1", "::1"].map(|ip| receives(address, ip)),
+                expected
+            );
+        }
     }
 
     #[test]

@@ -5,7 +5,26 @@ use std::net::{IpAddr, SocketAddr};
 
 use wire::service::Protocol;
 
-use crate::listeners::IncomingConnection;
+use crate::listeners::{IncomingConnection, ServerSocket, list};
+
+/// The sockets that may receive the clients of `server`: those with its address, or else those on all
+/// addresses, first of its own family.
+///
+/// # Errors
+/// If the system does not provide the list.
+pub fn receivers(protocol: Protocol, server: SocketAddr) -> io::Result<Vec<ServerSocket>> {
+    let rank = |socket: &ServerSocket| {
+        let is_exact = socket.address == server;
+        let is_wildcard =
+            socket.address.port() == server.port() && socket.address.ip().is_unspecified();
+        let has_family = socket.address.is_ipv4() == server.is_ipv4();
+        (is_exact || is_wildcard).then_some((is_exact, has_family))
+    };
+    let mut sockets = list(protocol)?;
+    let best = sockets.iter().filter_map(rank).max();
+    sockets.retain(|socket| best.is_some() && rank(socket) == best);
+    Ok(sockets)
+}
 
 /// Always fails with `Unsupported`.
 pub fn incoming() -> io::Result<Vec<IncomingConnection>> {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{Instant, sleep};
 
-use crate::descriptors::DescriptorStream;
+use crate::descriptors::{self, DescriptorStream};
 
 /// All users may connect, which requires write permission on the socket. The server decides what
 /// they may do.
@@ -87,6 +87,7 @@ impl Socket {
             return Err(error);
         }
         let listener = UnixListener::bind(&fresh)?;
+        descriptors::set_accepted(&listener, false);
         rustix::net::listen(&listener, BACKLOG)?;
         fs::set_permissions(&fresh, Permissions::from_mode(SOCKET_MODE))?;
         let file = identity(&fresh)?;
@@ -96,6 +97,13 @@ impl Socket {
             path: path.to_owned(),
             file,
         })
+    }
+
+    /// Lets every client pass descriptors from its first byte on. Otherwise that takes
+    /// [`Connection::into_stream`]. The server must cope with descriptors that block when they are
+    /// closed.
+    pub fn accept_descriptors(&self) {
+        descriptors::set_accepted(&self.listener, true);
     }
 
     /// Waits for the next connection. Cancel-safe.

@@ -20,6 +20,10 @@ pub(crate) trait Pipe: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> Pipe for T {}
 
+/// Does nothing, because no stream reads descriptors.
+#[cfg(unix)]
+pub(crate) fn set_accepted<Socket>(_: &Socket, _is_accepted: bool) {}
+
 /// A stream that carries only bytes.
 #[derive(Debug)]
 pub struct DescriptorStream(Box<dyn Pipe>);

@@ -208,7 +208,7 @@ fn a_descriptor_that_never_closes_does_not_stop_the_manager() {
     a.up();
     let nsm = Nsm::start(&a);
     a.shell(&format!("chmod o+x {}", a.state_dir().display()));
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/fuse.py");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../netns-tests/fuse.py");
     let socket = nsm.socket.to_string_lossy();
     let user = a.start(&["unshare", "--mount", "python3", script, "/mnt", &socket]);
     let held = user.wait_stdout(DEADLINE, |text| text.find("held"));

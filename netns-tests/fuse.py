@@ -1,5 +1,5 @@
 """Arguments: FOLDER SOCKET. As nobody, passes a file to the socket. Closing that file never returns."""
-import ctypes, os, socket, struct, sys
+import contextlib, ctypes, os, socket, struct, sys
 
 LOOKUP, GETATTR, OPEN, FLUSH, INIT, ENOSYS = 1, 3, 14, 25, 26, 38
 folder, path = sys.argv[1:]
@@ -15,7 +15,9 @@ if (child := os.fork()) == 0:
     os.setuid(65534)
     server = socket.socket(socket.AF_UNIX)
     server.connect(os.path.basename(path))
-    socket.send_fds(server, [b"P"], [file])
+    with contextlib.suppress(PermissionError):
+        socket.send_fds(server, [b"P"], [file])
+    print("sent", flush=True)
     os._exit(0)
 
 
