@@ -131,7 +131,7 @@ impl Discovery {
         self.seeds.resolve(
             &wanted,
             urgency,
-            |name| host.resolves_locally(name, node),
+            |name| host.resolves_through_mesh(name, node) && host.may_resolve_locally(name, node),
             clock::now(),
         );
     }

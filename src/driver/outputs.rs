@@ -106,16 +106,20 @@ impl Driver {
     }
 
     fn dial(&self, to: overlay::StreamAddress) {
+        let server = to.server();
         let needs_mesh = |name: &str| {
-            self.host.resolves_locally(name, &self.node)
+            // The only other name is that of the owner's HTTP proxy.
+            let is_members = name == server.host;
+            self.host.resolves_through_mesh(name, &self.node)
+                && (!is_members || self.host.may_resolve_locally(name, &self.node))
                 && !discovery::is_mesh_name(name, &self.settings, &self.node)
         };
         self.reach.dial(to, &self.node, needs_mesh);
     }
 
     fn handle_node_event(&mut self, event: overlay::Event) {
-        // New keys always revoke the old ones, so the user need not act. A failed rotation logs its
-        // own error.
+        // New keys always revoke the old ones, so the user need not act. If the rotation fails, it
+        // logs the revocation itself.
         if self.rotation.is_idle() || !matches!(event, overlay::Event::SelfRevoked) {
             events::log(&event);
         }

@@ -237,28 +237,34 @@ impl HostManager {
         self.has_new_dns_entries = true;
     }
 
-    /// Whether to ask the local network for a name, because this machine's lookups would follow an
-    /// admin's DNS entry, or go to an exit that is lost. Only the names that the owner has chosen
-    /// pass the kill switch: those in the configuration, and those of the exit.
-    pub(crate) fn resolves_locally(&self, name: &str, node: &Node) -> bool {
+    /// Whether this machine's lookups of a name would go to an exit that is lost, or follow an
+    /// admin's DNS entry.
+    pub(crate) fn resolves_through_mesh(&self, name: &str, node: &Node) -> bool {
         if self.desired.names.is_userspace() {
             return false;
         }
         if self.desired.exit.is_closed() {
-            let exit = node.naming().exit();
-            let is_reached = exit
-                .as_ref()
-                .is_some_and(|it| it.state == overlay::ExitState::Reached);
-            let is_configured = self
-                .desired
-                .names
-                .underlay_hosts
-                .iter()
-                .any(|it| it == name);
-            let is_of_exit = exit.is_some_and(|it| node.peering().advertises_host(it.node, name));
-            return !is_reached && (is_configured || is_of_exit);
+            return node
+                .naming()
+                .exit()
+                .is_none_or(|exit| exit.state != overlay::ExitState::Reached);
         }
         self.desired.names.forwarding.has_entry_for(name)
+    }
+
+    /// Whether the local network may see the lookup of a name. Only the names that the owner has
+    /// chosen pass the kill switch: those in the configuration, and those of the exit.
+    pub(crate) fn may_resolve_locally(&self, name: &str, node: &Node) -> bool {
+        let is_configured = self
+            .desired
+            .names
+            .underlay_hosts
+            .iter()
+            .any(|it| it == name);
+        let is_of_exit = |exit: Choice| node.peering().advertises_host(exit.node, name);
+        !self.desired.exit.is_closed()
+            || is_configured
+            || self.desired.exit.choice().is_some_and(is_of_exit)
     }
 
     /// Takes effect with the next [`Self::refresh_networks`].
