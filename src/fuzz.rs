@@ -8,7 +8,9 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 
 pub use crate::dns::fuzz::message as dns;
+pub use crate::proxy::prepare_https_request;
 pub use crate::reach::stun::request as stun_request;
+pub use crate::stream::fuzz::stream;
 
 use crate::dns::world::RANGES;
 use crate::dns::{Dns, Domain, Forwarding};

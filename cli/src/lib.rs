@@ -59,6 +59,9 @@ mod tunnel;
 mod value;
 mod web;
 
+#[doc(hidden)]
+pub use web::fuzz;
+
 use std::ffi::OsString;
 use std::io::Write;
 

@@ -12,6 +12,7 @@ mod action;
 mod add_ons;
 mod auth;
 mod files;
+pub mod fuzz;
 mod serve;
 #[cfg(test)]
 mod tests;

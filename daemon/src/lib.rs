@@ -13,6 +13,8 @@ mod command;
 mod control;
 mod control_thread;
 mod daemon;
+#[doc(hidden)]
+pub mod fuzz;
 mod grpc;
 mod history;
 mod launch;

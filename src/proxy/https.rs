@@ -26,6 +26,7 @@ use super::socket::{Flow, Incoming, TcpListener};
 use super::{Common, ProxyError, Upstream};
 use crate::sync::lock;
 use exchange::Exchange;
+pub use exchange::prepare_for_fuzzer;
 
 /// The HTTPS services of a node.
 #[derive(Debug)]

@@ -71,6 +71,7 @@ use limits::{ASSOCIATION_IDLE, Limits, ON_STACK, WAITING_LENGTH_MAX, WITH_TUN};
 use listening::{ProxiedService, Thread};
 
 pub use callers::Callers;
+pub use https::prepare_for_fuzzer as prepare_https_request;
 pub(crate) use internet::InternetGateway;
 pub(crate) use owners::{Owners, Port, SavedOwners};
 pub use tcp::relay;

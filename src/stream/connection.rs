@@ -157,7 +157,11 @@ pub(super) fn prepare(stream: &TcpStream) {
     let _more_delay = platform::stream::limit_send_queue(stream, SEND_QUEUE_MAX);
 }
 
-async fn websocket(stream: Connection, rest: Vec<u8>, role: Role) -> WebSocketStream<Connection> {
+pub(super) async fn websocket(
+    stream: Connection,
+    rest: Vec<u8>,
+    role: Role,
+) -> WebSocketStream<Connection> {
     let config = WebSocketConfig::default()
         .read_buffer_size(READ_SIZE)
         .write_buffer_size(WRITE_SIZE)

@@ -10,6 +10,7 @@
 mod admission;
 mod connection;
 mod dial;
+pub(crate) mod fuzz;
 mod limits;
 mod outbound;
 mod proxy;

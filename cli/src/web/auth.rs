@@ -124,6 +124,17 @@ impl Auth {
         (auth, url)
     }
 
+    /// The page at `address`, with the secrets `token`, `cookie` and `key`, which a fuzzer can find.
+    pub(super) fn with_known_secrets(address: SocketAddr) -> Self {
+        let secret = |text: &str| Secret(text.to_owned());
+        Self {
+            token: Some(secret("token")),
+            session: secret("cookie"),
+            key: secret("key"),
+            ..Self::new(address).0
+        }
+    }
+
     /// The cookie that replaces the token.
     pub(super) fn cookie(&self) -> String {
         format!(

@@ -72,6 +72,19 @@ impl Caller {
         }
     }
 
+    /// For the fuzzer: root, an operator, or a user without rights.
+    pub(crate) fn of_kind(kind: u8) -> Self {
+        let (uid, rights) = match kind % 3 {
+            0 => (0, Rights::Owner),
+            1 => (1000, Rights::Operator),
+            _ => (1001, Rights::Program(Permissions::default())),
+        };
+        Self {
+            uid: Some(uid),
+            rights,
+        }
+    }
+
     /// Whether the caller is root.
     pub(crate) fn is_root(&self) -> bool {
         self.uid == Some(0)

@@ -68,10 +68,18 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
 
     async fn netcheck(&self, _: Request<api::NetcheckRequest>) -> Reply<api::NetcheckReply> {
         let reply = self.run(|driver| {
-            Ok(netcheck::netcheck(
+            let mut reply = netcheck::netcheck(
                 &driver.node.status().netcheck(clock::now()),
                 &driver.report().reachability,
-            ))
+            );
+            if let Some((dht, hosts)) = reply
+                .dht
+                .as_mut()
+                .zip(driver.settings().dht.bootstrap.as_ref())
+            {
+                dht.bootstrap = convert::texts(hosts);
+            }
+            Ok(reply)
         });
         reply.await.map(Response::new)
     }

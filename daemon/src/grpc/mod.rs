@@ -98,6 +98,7 @@ pub(crate) fn access(path: &str) -> Access {
         | "/hopmesh.v1.Wires/SetClusterNames"
         | "/hopmesh.v1.Wires/SetDnsView"
         | "/hopmesh.v1.Wires/Watch" => Permission::Wires,
+        "/hopmesh.v1.Diagnosis/Netcheck" => Permission::Status,
         "/hopmesh.v1.Diagnosis/Metrics" => Permission::Metrics,
         _ => return Access::Operator,
     };
@@ -246,6 +247,7 @@ mod tests {
             (Permission::Watch, 1),
             (Permission::Publish, 2),
             (Permission::Records, 5),
+            (Permission::Status, 1),
             (Permission::Metrics, 1),
             (Permission::Wires, 8),
         ];

@@ -43,6 +43,25 @@ struct Exchange {
     tunnel: Mutex<Option<(OnUpgrade, Connection)>>,
 }
 
+/// The host and the port that a request is for.
+pub(super) enum Destination<'a> {
+    /// That of CONNECT.
+    Tunnel(&'a str, u16),
+    /// That of an `http:` URL.
+    Url(&'a str, Option<u16>),
+}
+
+impl<'a> Destination<'a> {
+    /// `None` if the request is not one to a proxy.
+    pub(super) fn of(method: &Method, uri: &'a Uri) -> Option<Self> {
+        let host = uri.host()?;
+        if method == Method::CONNECT {
+            return Some(Self::Tunnel(host, uri.port_u16()?));
+        }
+        (uri.scheme_str() == Some("http")).then(|| Self::Url(host, uri.port_u16()))
+    }
+}
+
 /// Answers requests, and then carries the tunnel if there is one.
 pub(super) async fn serve(stream: TcpStream, client: Client) -> anyhow::Result<()> {
     let exchange = Arc::new(Exchange {
@@ -81,16 +100,10 @@ pub(super) async fn serve(stream: TcpStream, client: Client) -> anyhow::Result<(
 impl Exchange {
     async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Result<Reply, Infallible> {
         let uri = request.uri().clone();
-        let outcome = match (uri.host(), uri.port_u16()) {
-            (Some(host), Some(port)) if request.method() == Method::CONNECT => {
-                self.connect(request, host, port).await
-            }
-            (Some(host), port)
-                if request.method() != Method::CONNECT && uri.scheme_str() == Some("http") =>
-            {
-                self.forward(request, host, port).await
-            }
-            _ => {
+        let outcome = match Destination::of(request.method(), &uri) {
+            Some(Destination::Tunnel(host, port)) => self.connect(request, host, port).await,
+            Some(Destination::Url(host, port)) => self.forward(request, host, port).await,
+            None => {
                 return Ok(page(
                     StatusCode::BAD_REQUEST,
                     "this port is a proxy, and not a web server",
@@ -147,20 +160,7 @@ impl Exchange {
         });
         *self.server.lock().await = task;
 
-        let path = request.uri().path_and_query().cloned();
-        *request.uri_mut() = path.map(Uri::from).unwrap_or_default();
-        let headers = request.headers_mut();
-        // Clients open WebSockets with CONNECT.
-        headers.remove(UPGRADE);
-        headers.remove(HOST);
-        remove_hop_by_hop(headers);
-        append(
-            headers,
-            "host",
-            port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")),
-        );
-        append(headers, "connection", "close");
-
+        rewrite(&mut request, host, port);
         let mut response = sender
             .send_request(request)
             .await
@@ -168,6 +168,23 @@ impl Exchange {
         prepare_response(&mut response);
         Ok(response.map(Either::Right))
     }
+}
+
+/// Turns a request to the proxy into one to the server at `host`.
+pub(super) fn rewrite(request: &mut Request<Incoming>, host: &str, port: Option<u16>) {
+    let path = request.uri().path_and_query().cloned();
+    *request.uri_mut() = path.map(Uri::from).unwrap_or_default();
+    let headers = request.headers_mut();
+    // Clients open WebSockets with CONNECT.
+    headers.remove(UPGRADE);
+    headers.remove(HOST);
+    remove_hop_by_hop(headers);
+    append(
+        headers,
+        "host",
+        port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")),
+    );
+    append(headers, "connection", "close");
 }
 
 /// An error page. The connection ends after it.

@@ -7,6 +7,7 @@
 //!
 //! They have their own thread, which starts with the first port. [`gate`] decides who may use them.
 
+pub(crate) mod fuzz;
 mod gate;
 mod http;
 mod socks;

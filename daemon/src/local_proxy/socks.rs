@@ -3,10 +3,12 @@
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr};
 
-use fast_socks5::server::Socks5ServerProtocol;
+use fast_socks5::server::states::CommandRead;
+use fast_socks5::server::{Socks5ServerProtocol, SocksServerError};
+use fast_socks5::util::target_addr::TargetAddr;
 use fast_socks5::{ReplyError, Socks5Command};
 use hopmesh::engine::relay;
-use tokio::io::{copy, sink};
+use tokio::io::{AsyncRead, AsyncWrite, copy, sink};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
@@ -17,13 +19,7 @@ use super::udp::{self, Target};
 /// Answers one request, and carries its traffic.
 pub(super) async fn serve(stream: TcpStream, client: Client, gate: Gate) -> anyhow::Result<()> {
     let own = stream.local_addr()?.ip();
-    let read = async {
-        Socks5ServerProtocol::accept_no_auth(stream)
-            .await?
-            .read_command()
-            .await
-    };
-    let (request, command, target) = timeout(REQUEST_TIMEOUT, read).await??;
+    let (request, command, target) = timeout(REQUEST_TIMEOUT, read_request(stream)).await??;
     let (host, port) = target.into_string_and_port();
 
     match command {
@@ -58,6 +54,21 @@ pub(super) async fn serve(stream: TcpStream, client: Client, gate: Gate) -> anyh
         }
     }
     Ok(())
+}
+
+/// Returns the means to reply, the command and its target.
+pub(super) async fn read_request<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+) -> Result<
+    (
+        Socks5ServerProtocol<S, CommandRead>,
+        Socks5Command,
+        TargetAddr,
+    ),
+    SocksServerError,
+> {
+    let greeted = Socks5ServerProtocol::accept_no_auth(stream).await?;
+    greeted.read_command().await
 }
 
 #[expect(

@@ -111,7 +111,7 @@ pub(super) async fn serve(socket: UdpSocket, gate: &Gate, target: Target) -> io:
 impl Target {
     /// The target and the payload of a client's datagram. Fragments are dropped, as RFC 1928
     /// permits.
-    async fn parse<'a>(&self, datagram: &'a [u8]) -> Option<((String, u16), &'a [u8])> {
+    pub(super) async fn parse<'a>(&self, datagram: &'a [u8]) -> Option<((String, u16), &'a [u8])> {
         match self {
             Self::Fixed(HostPort { host, port }) => Some(((host.clone(), *port), datagram)),
             Self::InHeader => {

@@ -83,18 +83,8 @@ impl Exchange {
     }
 
     async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Result<Reply, Infallible> {
-        let host = reverse_proxy::host(request.headers()).map(|host| host.trim_end_matches('.'));
-        if !host.is_some_and(|host| host.eq_ignore_ascii_case(&self.domain)) {
-            return Ok(page(
-                StatusCode::MISDIRECTED_REQUEST,
-                &format!("Use the name {}.", self.domain),
-            ));
-        }
-        if request.method() == Method::CONNECT {
-            return Ok(page(
-                StatusCode::NOT_IMPLEMENTED,
-                "Hopmesh does not forward CONNECT requests.",
-            ));
+        if let Some(refusal) = refusal(&request, &self.domain) {
+            return Ok(refusal);
         }
 
         Ok(match self.forward(request).await {
@@ -154,6 +144,26 @@ impl Exchange {
         reverse_proxy::prepare_response(&mut response);
         Ok(response.map(Either::Right))
     }
+}
+
+/// The error page for a request that must not reach the application with this name.
+fn refusal(request: &Request<Incoming>, domain: &str) -> Option<Reply> {
+    let host = reverse_proxy::host(request.headers()).map(|host| host.trim_end_matches('.'));
+    if !host.is_some_and(|host| host.eq_ignore_ascii_case(domain)) {
+        let text = format!("Use the name {domain}.");
+        return Some(page(StatusCode::MISDIRECTED_REQUEST, &text));
+    }
+
+    let text = "Hopmesh does not forward CONNECT requests.";
+    (request.method() == Method::CONNECT).then(|| page(StatusCode::NOT_IMPLEMENTED, text))
+}
+
+/// Prepares the request of a caller without a name for `app.home.internal`. Returns false if it is
+/// refused.
+pub fn prepare_for_fuzzer(request: &mut Request<Incoming>) -> bool {
+    let is_accepted = refusal(request, "app.home.internal").is_none();
+    rewrite(request, [192, 0, 2, 1].into(), None);
+    is_accepted
 }
 
 /// Replaces all headers that describe the client, the connection or the length of the body.

@@ -46,6 +46,8 @@ pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::Net
             nodes: dht.nodes,
             bootstrapped: dht.is_bootstrapped,
             last_published_s: dht.last_published.map(|ago| ago.as_secs_f64()),
+            // It comes from the settings, which no view has.
+            bootstrap: vec![],
         }),
         keepalive_s: view.keepalive.map(|interval| interval.as_secs_f64()),
         problems: texts(&problems),

@@ -12,11 +12,14 @@
 mod access;
 mod addons;
 mod address_record;
+mod api;
 mod broker;
+mod compose;
 pub mod corpus;
 mod credential;
 mod datagram;
 mod entry;
+mod http;
 mod krpc;
 mod kube;
 mod merge;
@@ -41,10 +44,13 @@ pub type Body = fn(&[u8]) -> bool;
 /// All targets. The name is that of the file in `tests/fuzz/fuzz_targets` and of the folder in
 /// `tests/fuzz/corpus`.
 pub const TARGETS: &[(&str, Body)] = &[
+    ("api", api::call),
     ("bep5", address_record::bep5),
     ("chain", credential::chain),
     ("claims", credential::claims),
+    ("compose", compose::file),
     ("configuration", text::configuration),
+    ("console", http::console),
     ("content", record::content),
     ("control", message::control),
     ("datagram", datagram::datagram),
@@ -55,6 +61,8 @@ pub const TARGETS: &[(&str, Body)] = &[
     ("filter", access::filter),
     ("handshake", message::handshake),
     ("address_record", address_record::address_record),
+    ("http_proxy", http::forward_proxy),
+    ("https_proxy", http::reverse_proxy),
     ("hub_link", broker::link),
     ("invite", text::invite),
     ("krpc", krpc::krpc),
@@ -68,8 +76,10 @@ pub const TARGETS: &[(&str, Body)] = &[
     ("policy", access::document),
     ("record", record::record),
     ("share", share::fuzz::input),
+    ("socks", http::socks),
     ("split", split::split),
     ("state", state::state),
+    ("stream", http::stream),
     ("stun", standard::stun),
     ("switch", switch::switch),
     ("token", addons::token),
