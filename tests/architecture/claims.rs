@@ -1,13 +1,12 @@
-//! Checks that each claim in SECURITY.md names a test, and that the test exists.
+//! Checks that each claim about security names a test, and that the test exists.
 
 use crate::{assert_none, root, sources_below, text};
 
 /// The problems with the claims of a page. `code` is the source code that must contain the tests.
 fn wrong_claims(page: &str, code: &str) -> Vec<String> {
-    let rows = page
+    let claims = page
         .lines()
-        .skip_while(|line| !line.starts_with("## What is protected"));
-    let claims = rows.filter(|line| line.starts_with("| ") && !line.starts_with("| protected |"));
+        .filter(|line| line.starts_with("| ") && !line.starts_with("| protected |"));
     let mut wrong = Vec::new();
     for claim in claims {
         let cells: Vec<&str> = claim.trim_matches('|').split('|').collect();
@@ -38,19 +37,17 @@ fn each_claim_names_tests_that_exist() {
         .iter()
         .map(|path| text(path))
         .collect();
-    let page = text(&root().join("SECURITY.md"));
+    let page = text(&root().join("docs/internals/protections.md"));
     assert!(
         page.matches("\n| ").count() > 20,
-        "SECURITY.md must contain its tables of claims"
+        "the page must contain its tables of claims"
     );
     assert_none(&wrong_claims(&page, &code));
 }
 
 #[test]
 fn a_claim_without_a_test_is_noticed() {
-    let page = |row: &str| {
-        format!("## What is protected\n| protected | by | test |\n|---|---|---|\n{row}\n")
-    };
+    let page = |row: &str| format!("| protected | by | test |\n|---|---|---|\n{row}\n");
     let code = "fn it_holds() {}";
     assert!(wrong_claims(&page("| a | b | `it_holds` |"), code).is_empty());
     assert_eq!(

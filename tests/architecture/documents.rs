@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use crate::{assert_none, files_below, root, text};
 
 const README_LINES_MAX: usize = 150;
+/// Two printed pages.
+const SECURITY_WORDS_MAX: usize = 1100;
 /// Guides and internals together stay below this, so new text has to replace old text.
 const WORDS_LIMIT: usize = 34_000;
 
@@ -16,6 +18,15 @@ fn the_readme_is_short() {
     assert!(
         lines <= README_LINES_MAX,
         "README.md has {lines} lines; the limit is {README_LINES_MAX}"
+    );
+}
+
+#[test]
+fn the_security_page_is_short() {
+    let words = text(&root().join("SECURITY.md")).split_whitespace().count();
+    assert!(
+        words <= SECURITY_WORDS_MAX,
+        "SECURITY.md has {words} words; fix a limit instead of adding one"
     );
 }
 

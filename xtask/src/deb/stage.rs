@@ -50,7 +50,7 @@ const FILES: &[(&str, &str)] = &[
     ),
 ];
 /// Files and folders of the repository that the node's package installs in [`PAGES`].
-const NODE_PAGES: [&str; 10] = [
+const NODE_PAGES: [&str; 11] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -61,6 +61,7 @@ const NODE_PAGES: [&str; 10] = [
     "ledger/README.md",
     "packaging/container",
     "wire/PROTOCOL.md",
+    "wire/models/README.md",
 ];
 /// The folder for the pages of all packages. They keep their paths of the repository, so that their
 /// links work.
