@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use data_encoding::BASE64;
+use data_encoding::{BASE64, HEXLOWER};
+use ring::digest::{SHA256, digest};
 use sdk::durable;
 use serde_json::Value::{self, Null};
 use tokio::time::{Instant, sleep};
@@ -18,11 +19,15 @@ use work_runtime::check;
 
 use crate::libpod::{self, call};
 use crate::limits::{
-    FREE_SPACE_INTERVAL, MANIFEST_TIMEOUT, PREFETCH_KEPT, PULL_TIMEOUT, REPOSITORIES_MAX,
+    FREE_SPACE_INTERVAL, IMAGE_LOGINS_MAX, MANIFEST_TIMEOUT, PREFETCH_KEPT, PULL_TIMEOUT,
+    REPOSITORIES_MAX,
 };
 use crate::name::{PRIVATE, entries};
 use crate::offer::{self, FreeSpace};
-use crate::{podman, registry};
+use crate::{podman, proxy, registry};
+
+/// Begins the line of a login in a [`Record`].
+const LOGIN: &str = "login ";
 
 /// An image in the machine's store.
 pub(crate) struct Image {
@@ -36,6 +41,9 @@ struct Record {
     bytes: u64,
     /// `REPOSITORY@DIGEST` for each repository that the image came from, the latest first.
     sources: Vec<String>,
+    /// The [`fingerprint`] of each login that has pulled it, the latest first. Empty if it needs
+    /// none.
+    logins: Vec<String>,
 }
 
 /// Puts an image into the store.
@@ -48,7 +56,7 @@ pub(crate) async fn provide(
     check::image(image)?;
     podman::require_installed()?;
     let reference = registry::qualify(image);
-    let provided = match (policy, find(network, &reference).await?) {
+    let provided = match (policy, find(network, &reference, logins).await?) {
         (Pull::Never, None) => Err(anyhow!(
             "the machine does not have it, and its pull policy is Never"
         )),
@@ -62,11 +70,23 @@ pub(crate) async fn provide(
     provided.with_context(|| format!("cannot pull {image}"))
 }
 
-async fn find(network: &str, reference: &str) -> Result<Option<Image>> {
+/// Finds a stored image. One that was pulled with a login counts only with that login.
+async fn find(network: &str, reference: &str, logins: &[String]) -> Result<Option<Image>> {
     let reply = inspect(reference).await?;
     let Some(id) = reply["Id"].as_str() else {
         return Ok(None);
     };
+    let own = registry::logins(registry::repository(reference), logins);
+    let own: Vec<_> = own.iter().map(|login| fingerprint(login)).collect();
+    let networks = entries(Path::new(PRIVATE).join("hopmesh-work-runner"));
+    let records = networks
+        .iter()
+        .filter_map(|network| Record::read(network, id));
+    let needed: Vec<_> = records.flat_map(|record| record.logins).collect();
+    if !needed.is_empty() && !own.iter().any(|login| needed.contains(login)) {
+        return Ok(None);
+    }
+
     let mut digest = reference
         .split_once('@')
         .map(|(_, digest)| digest.to_owned());
@@ -95,7 +115,8 @@ pub(crate) async fn inspect(reference: &str) -> Result<Value> {
 }
 
 async fn pull(network: &str, reference: &str, logins: &[String]) -> Result<Image> {
-    let info = call("GET", "info", Null).await?.unwrap_or_default();
+    let info = podman::settings().await?;
+    proxy::allow(registry::listed(&info["registries"])).await;
     let is_listed = registry::is_listed(reference, &info["registries"]);
     if !is_listed {
         registry::require_public(reference).await?;
@@ -107,7 +128,7 @@ async fn pull(network: &str, reference: &str, logins: &[String]) -> Result<Image
         pulled = download(reference, logins, &has_answered) => pulled,
         Err(error) = watch(network, &has_answered) => return Err(error),
     };
-    let id = pulled.map_err(|error| {
+    let (id, login) = pulled.map_err(|error| {
         tracing::warn!("cannot pull {reference}: {error:#}");
         if is_listed {
             error
@@ -128,12 +149,14 @@ async fn pull(network: &str, reference: &str, logins: &[String]) -> Result<Image
     let new = is_new.then(|| Record {
         bytes: image["Size"].as_u64().unwrap_or(0),
         sources: vec![],
+        logins: Vec::from_iter(login.clone()),
     });
     if let Some(mut record) = Record::read(network, &id).or(new) {
         let prefix = format!("{}@", registry::repository(reference));
         record.sources.retain(|source| !source.starts_with(&prefix));
         record.sources.insert(0, prefix + &digest);
         record.sources.truncate(REPOSITORIES_MAX);
+        record.add_login(login);
         record.write(network, &id)?;
     }
     Ok(Image {
@@ -142,24 +165,29 @@ async fn pull(network: &str, reference: &str, logins: &[String]) -> Result<Image
     })
 }
 
-/// Tries each login for the registry, or else root's. Returns the image's ID.
-async fn download(reference: &str, logins: &[String], has_answered: &Cell<bool>) -> Result<String> {
+/// Tries each login for the registry, or else root's. Returns the image's ID, and the
+/// [`fingerprint`] of the login.
+async fn download(
+    reference: &str,
+    logins: &[String],
+    has_answered: &Cell<bool>,
+) -> Result<(String, Option<String>)> {
     let mut logins = registry::logins(registry::repository(reference), logins).into_iter();
     loop {
-        match libpod::pull(reference, logins.next().as_deref(), || {
-            has_answered.set(true)
-        })
-        .await
-        {
+        let login = logins.next();
+        match libpod::pull(reference, login.as_deref(), || has_answered.set(true)).await {
             Err(_) if logins.len() > 0 => {}
             reply => {
-                return Ok(reply?.unwrap_or_default()["id"]
-                    .as_str()
-                    .context("name unknown")?
-                    .into());
+                let reply = reply?.unwrap_or_default();
+                let id = reply["id"].as_str().context("name unknown")?;
+                return Ok((id.into(), login.as_deref().map(fingerprint)));
             }
         }
     }
+}
+
+fn fingerprint(login: &str) -> String {
+    HEXLOWER.encode(digest(&SHA256, login.as_bytes()).as_ref())
 }
 
 /// Makes room during a pull, and fails if that takes too much time or space.
@@ -283,19 +311,36 @@ impl Record {
     fn read(network: &str, id: &str) -> Option<Self> {
         let text = fs::read_to_string(records(network).join(id)).ok()?;
         let mut lines = text.lines();
+        let bytes = lines.next()?.parse().ok()?;
+        let logins = lines.clone().filter_map(|line| line.strip_prefix(LOGIN));
+        let sources = lines.filter(|line| !line.starts_with(LOGIN));
         Some(Self {
-            bytes: lines.next()?.parse().ok()?,
-            sources: lines.map(Into::into).collect(),
+            bytes,
+            sources: sources.map(Into::into).collect(),
+            logins: logins.map(Into::into).collect(),
         })
+    }
+
+    /// Records a successful pull. An image that has ever come without a login needs none.
+    fn add_login(&mut self, login: Option<String>) {
+        match login {
+            None => self.logins.clear(),
+            Some(login) if self.logins.is_empty() || self.logins.contains(&login) => {}
+            Some(login) => self.logins.insert(0, login),
+        }
+        self.logins.truncate(IMAGE_LOGINS_MAX);
     }
 
     fn write(&self, network: &str, id: &str) -> Result<()> {
         fs::create_dir_all(records(network))?;
-        let text = format!("{}\n{}", self.bytes, self.sources.join("\n"));
+        let mut lines = vec![self.bytes.to_string()];
+        lines.extend(self.sources.iter().cloned());
+        lines.extend(self.logins.iter().map(|login| format!("{LOGIN}{login}")));
+        let text = lines.join("\n");
         Ok(durable::write(
             &records(network).join(id),
             text.as_bytes(),
-            durable::PUBLIC,
+            durable::PRIVATE,
         )?)
     }
 }

@@ -30,6 +30,14 @@ pub(crate) const DEPTH_MAX: usize = 128;
 /// Volumes that an image may declare whatever its size. podman fills them before the disk use is
 /// measured, but ordinary ones are nearly empty.
 pub(crate) const IMAGE_VOLUMES_UNCHECKED: u64 = 4;
+/// Bytes of an image's `/etc/passwd` or `/etc/group`: some thousand accounts. A copy stays in `/run`.
+pub(crate) const ACCOUNTS_BYTES_MAX: u64 = 256 << 10;
+/// Connections of podman to registries. A pull has about six.
+pub(crate) const PROXIED_MAX: usize = 256;
+/// Addresses of a registry that are tried.
+pub(crate) const ADDRESSES_MAX: usize = 16;
+/// Logins that are remembered for one image.
+pub(crate) const IMAGE_LOGINS_MAX: usize = 16;
 /// Logins that are tried for one pull.
 pub(crate) const LOGINS_MAX: usize = 4;
 /// Repositories whose digests are remembered for one image.
@@ -41,6 +49,10 @@ pub(crate) const FILES_SHARE: u64 = 4;
 pub(crate) const RUN_RESERVE_BYTES: u64 = 32 << 20;
 /// An offer without a disk size leaves this much free, or a tenth of a smaller space.
 pub(crate) const DISK_RESERVE_BYTES: u64 = 1 << 30;
+/// After some replicas have exceeded the offer, the others may grow by 1/N of it.
+pub(crate) const ALLOWANCE_SHARE: u64 = 10;
+/// The most by which they may grow then. It fits into the reserve.
+pub(crate) const ALLOWANCE_BYTES_MAX: u64 = DISK_RESERVE_BYTES / 2;
 /// The minimum size that is charged for a file or directory, because inodes run out too.
 pub(crate) const INODE_BYTES: u64 = 4096;
 /// A process may open one file per this many bytes of offered memory. That covers the kernel's
@@ -87,6 +99,12 @@ pub(crate) const EAGER_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const STOP_S: u64 = 10;
 /// Time for a request to arrive, and for systemd or podman to answer on a busy machine.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for podman to describe its settings, after which its last description is used.
+pub(crate) const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest time for which the start of one probe's command delays the next one.
+pub(crate) const COMMAND_TURN: Duration = Duration::from_secs(1);
+/// Delay before the next address of a registry is also tried (RFC 8305).
+pub(crate) const DIAL_STAGGER: Duration = Duration::from_millis(250);
 /// Time to pull an image over a home's connection.
 pub(crate) const PULL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time for a registry to send a manifest. podman itself waits for minutes, during which a stored

@@ -1,15 +1,16 @@
 //! `hopmesh-work-runner`: runs the pods of `hopmesh-work`, as root.
 //!
 //! ```text
-//! server ─▶ check ─▶ pods ─▶ network, fence, offer, volumes
+//! server ─▶ check ─▶ pods ─▶ network, fence, offer (disk), volumes
 //!    └─▶ attach       └─▶ supervisor ─▶ health (the rules), probe (dialogue)
-//!                              └─ runtime ─▶ systemd (sandbox, launch), podman (specification, images, registry, libpod)
+//!                              └─ runtime ─▶ systemd (sandbox, launch), podman (specification, images, registry, proxy, libpod)
 //! ```
 //!
 //! Must never: trust a request, or open a path that a pod can change.
 
 mod attach;
 mod dialogue;
+mod disk;
 mod fence;
 mod health;
 mod images;
@@ -22,6 +23,7 @@ mod offer;
 mod podman;
 mod pods;
 mod probe;
+mod proxy;
 mod registry;
 mod resolver;
 mod rootfs;

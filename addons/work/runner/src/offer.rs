@@ -2,7 +2,7 @@
 //!
 //! The kernel limits their memory and CPU time, and the size of each file. Few file systems have a
 //! quota for directories, so the total disk space is measured, as Kubernetes does it. While it
-//! exceeds the offer, no process starts, and a replica that grows is killed.
+//! exceeds the offer, the replicas that `disk.rs` names do not start, and are killed if they grow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,18 +17,20 @@ use anyhow::{Context, Result, ensure};
 use rustix::fs::{statfs, statvfs};
 use rustix::process::{Resource, getrlimit};
 use sdk::durable;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use work_model::{Offer, Pod, VolumeUse};
 
+use crate::disk::Disk;
 use crate::limits::{
     BYTES_PER_OPEN_FILE, DISK_RESERVE_BYTES, FILES_SHARE, FREE_SPACE_INTERVAL, INODE_BYTES,
-    MEASURE_INTERVAL, MEASURE_INTERVAL_FULL, OPEN_FILES_MIN, RUN_RESERVE_BYTES, WEIGHT,
+    MEASURE_INTERVAL, MEASURE_INTERVAL_FULL, OPEN_FILES_MIN, PREFETCH_KEPT, RUN_RESERVE_BYTES,
+    WEIGHT,
 };
 use crate::name::{self, Name, PODS, PRIVATE, SLICE, entries};
 use crate::pods::Pods;
 use crate::systemd::{self, Bus};
-use crate::task::{tasks, users};
+use crate::task::{claims, tasks, users};
 use crate::{images, podman};
 
 /// The files of a network, next to its pods: the [`Offer`] and the last [`Disk`].
@@ -40,12 +42,6 @@ const FILES: &str = "started/.files";
 const WRITABLE_PATHS: [&str; 4] = [PRIVATE, "/tmp", "/var/tmp", "/var/lib/containers"];
 /// TMPFS_MAGIC (statfs(2)). Files in a tmpfs count as memory.
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
-
-#[derive(Serialize, Deserialize)]
-struct Disk {
-    used_bytes: u64,
-    limit_bytes: u64,
-}
 
 /// The limits of each process.
 pub(crate) struct ProcessLimits {
@@ -126,23 +122,24 @@ pub(crate) fn process_limits(network: &str) -> ProcessLimits {
     }
 }
 
-/// The bytes of disk space that are left of the offer. Fails if the replicas exceed the offer.
+/// The bytes of disk space that are left for images and new volumes. Fails if there are none.
 pub(crate) fn require_room(network: &str) -> Result<u64> {
-    let Some(Disk {
-        used_bytes,
-        limit_bytes,
-    }) = read(network, DISK)
-    else {
-        return Ok(u64::MAX);
+    read::<Disk>(network, DISK).map_or(Ok(u64::MAX), |disk| disk.room(&[]))
+}
+
+/// Fails if a pod must not start for lack of disk space.
+pub(crate) fn require_share(name: &Name) -> Result<()> {
+    let Some(disk) = read::<Disk>(&name.network, DISK).filter(Disk::is_exceeded) else {
+        return Ok(());
     };
-    ensure!(
-        used_bytes <= limit_bytes,
-        "replicas use {} MiB of disk, and this machine offers {}: raise `work offer --disk`, or \
-         delete old volumes",
-        used_bytes.div_ceil(1 << 20),
-        limit_bytes >> 20
-    );
-    Ok(limit_bytes - used_bytes)
+    let tasks = tasks(name);
+    let claims = tasks.iter().flat_map(|task| claims(&task.container));
+    let names: Vec<_> = claims.chain([&name.pod]).map(String::as_str).collect();
+    disk.room(&names).map(drop)
+}
+
+fn is_exceeded(network: &str) -> bool {
+    read::<Disk>(network, DISK).is_some_and(|disk| disk.is_exceeded())
 }
 
 /// Measures disk use after each change of the pods, and whenever free space has dropped by as much
@@ -166,7 +163,11 @@ pub(crate) async fn enforce(pods: Rc<Pods>) {
             {
                 tracing::warn!("cannot enforce the offer for {network}: {error:#}");
             }
-            room = room.min(require_room(&network).unwrap_or(0));
+            room = room.min(if is_exceeded(&network) {
+                0
+            } else {
+                require_room(&network).unwrap_or(0)
+            });
         }
         let due = Instant::now()
             + if room == 0 {
@@ -206,43 +207,40 @@ impl PreviousUsage {
             0 => without_reserve(of_pods + images::bytes(network) + free_bytes("/var/lib")),
             bytes => bytes,
         };
+        // An image that was pulled from the allowance is about to be used.
+        let age_min = if is_exceeded(network) {
+            PREFETCH_KEPT
+        } else {
+            Duration::ZERO
+        };
         while of_pods + images::bytes(network) > limit_bytes
-            && images::remove_oldest(network, Duration::ZERO).await
+            && images::remove_oldest(network, age_min).await
         {}
-        write(
-            network,
-            DISK,
-            &Disk {
-                used_bytes: of_pods + images::bytes(network),
-                limit_bytes,
-            },
-        )?;
-        let Err(reason) = require_room(network) else {
-            return Ok(());
-        };
+        let usage = self
+            .usage
+            .iter()
+            .map(|(name, bytes)| (&*name.pod, *bytes))
+            .collect();
+        let disk = Disk::new(
+            read(network, DISK),
+            &usage,
+            images::bytes(network),
+            limit_bytes,
+        );
+        write(network, DISK, &disk)?;
+
         // The growth of a claim counts for all pods that use it.
-        let running = |name| {
-            users(name)
-                .into_iter()
-                .filter(|user| pods.is_running(user))
-                .collect::<Vec<_>>()
+        let to_evict = |(name, now): (&Name, &u64)| {
+            let growth = now.checked_sub(before.get(name).copied().unwrap_or(0))?;
+            let reason = disk.room(&[&name.pod]).err().filter(|_| growth > 0)?;
+            let mut running = users(name);
+            running.retain(|user| pods.is_running(user));
+            (!running.is_empty()).then(|| (growth, running, reason.to_string()))
         };
-        let growth = self.usage.iter().map(|(name, now)| {
-            (
-                now.saturating_sub(before.get(name).copied().unwrap_or(0)),
-                name,
-            )
-        });
-        let growth = growth
-            .filter(|(bytes, _)| *bytes > 0)
-            .map(|(bytes, name)| (bytes, running(name)));
-        for name in growth
-            .filter(|(_, pods)| !pods.is_empty())
-            .max()
-            .into_iter()
-            .flat_map(|(_, pods)| pods)
-        {
-            pods.evict(&name, reason.to_string()).await?;
+        if let Some((_, running, reason)) = self.usage.iter().filter_map(to_evict).max() {
+            for name in running {
+                pods.evict(&name, reason.clone()).await?;
+            }
         }
         Ok(())
     }

@@ -5,10 +5,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, getpgid, kill_process_group};
+use sdk::durable;
 use serde_json::Value::{self, Null};
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -19,7 +21,9 @@ use work_model::{Frame, Input, Pull};
 
 use crate::launch::NOT_FOUND;
 use crate::libpod::{SILENT, attach, call, call_slow, connect};
-use crate::limits::{CALL_TIMEOUT, EXIT_CODE_S, KILLED, PROGRESS_INTERVAL};
+use crate::limits::{
+    CALL_TIMEOUT, COMMAND_TURN, EXIT_CODE_S, KILLED, PROGRESS_INTERVAL, SETTINGS_TIMEOUT,
+};
 use crate::name::{PODS, SLICE};
 use crate::rootfs::Rootfs;
 use crate::runtime::{Runtime, State, wait, wait_at_most};
@@ -32,6 +36,8 @@ use crate::{images, offer, vetting, volumes};
 /// (systemd.io/UIDS-GIDS).
 pub(crate) const ROOT: u32 = 0x7000_0000;
 const GONE: &str = "podman no longer has the container or its image";
+/// The file in [`PODS`] with the last result of [`settings`].
+const SETTINGS: &str = "podman.json";
 
 pub(crate) struct Podman;
 
@@ -39,6 +45,9 @@ impl Runtime for Podman {
     async fn start(&self, task: &Task) -> Result<()> {
         // An earlier runner may have ended between creating and starting the container.
         self.stop(task).await?;
+        if !Path::new(PODS).join(SETTINGS).exists() {
+            settings().await?;
+        }
         let image = images::inspect(&fs::read_to_string(task.file(".image"))?).await?;
         ensure!(!image.is_null(), GONE);
         vetting::image(&image, offer::require_room(&task.name.network)?)?;
@@ -129,11 +138,21 @@ impl Runtime for Podman {
         static STARTING: Mutex<()> = Mutex::const_new(());
         let starting = STARTING.lock().await;
         // podman reports the end of a command promptly only if it is attached.
-        let path = create_command(task, json!({"Cmd": command, "AttachStdin": true})).await?;
-        let Some((_connection, _)) = start_command(&path, false).await? else {
+        let mut start = pin!(async {
+            let path = create_command(task, json!({"Cmd": command, "AttachStdin": true})).await?;
+            anyhow::Ok((start_command(&path, false).await?, path))
+        });
+        // A replica can stall the start of its own commands, so its turn ends anyway.
+        let early = timeout(COMMAND_TURN, &mut start).await;
+        drop(starting);
+        let started = if let Ok(started) = early {
+            started
+        } else {
+            start.await
+        };
+        let (Some((_connection, _)), path) = started? else {
             return Ok(Some(NOT_FOUND));
         };
-        drop(starting);
         let code = wait_at_most(limit, async || command_state(&path).await).await?;
         if code.is_none() {
             let _has_just_ended = kill(&path).await;
@@ -163,6 +182,26 @@ pub(crate) async fn prepare(task: &Task) -> Result<()> {
             .await?
             .id,
     )?)
+}
+
+/// podman's description of its store and registries. podman locks each container for it, and a
+/// replica can stall a call that holds its lock. Then the last description is used.
+pub(crate) async fn settings() -> Result<Value> {
+    let path = Path::new(PODS).join(SETTINGS);
+    let last = fs::read(&path)
+        .ok()
+        .and_then(|json| serde_json::from_slice(&json).ok());
+    let limit = if last.is_some() {
+        SETTINGS_TIMEOUT
+    } else {
+        CALL_TIMEOUT
+    };
+    let Ok(reply) = timeout(limit, call_slow("GET", "info", Null)).await else {
+        return last.context(SILENT);
+    };
+    let settings = reply?.unwrap_or_default();
+    durable::write(&path, settings.to_string().as_bytes(), durable::PRIVATE)?;
+    Ok(settings)
 }
 
 /// Connects a client to the main process, until its output ends.
@@ -282,9 +321,15 @@ async fn start_created(task: &Task) -> Result<()> {
         .context(GONE)?;
     vetting::container(&created)?;
     record_directories(task, &created)?;
-    Rootfs::mount(task)
-        .await?
-        .create_directory(task.container.directory.as_deref().unwrap_or("/"))?;
+    let root = Rootfs::mount(task).await?;
+    root.create_directory(task.container.directory.as_deref().unwrap_or("/"))?;
+    root.check_accounts()?;
+    // This fills the image's volumes and gives the container its own mounts, but runs nothing yet.
+    call("POST", &format!("containers/{}/init", task.id()), Null).await?;
+    root.leave_only_accounts(task)?;
+    for volume in image_volumes(&created) {
+        volumes::remove_devices(volume.as_ref()).await?;
+    }
     call("POST", &format!("containers/{}/start", task.id()), Null)
         .await?
         .context(GONE)
@@ -294,21 +339,18 @@ async fn start_created(task: &Task) -> Result<()> {
 /// Records where the container writes outside the pod's volumes: its layer, and the volumes that
 /// its image declares.
 fn record_directories(task: &Task, reply: &Value) -> Result<()> {
-    let volumes = reply["Mounts"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(|mount| mount["Type"] == "volume");
-    let paths = volumes
-        .map(|volume| &volume["Source"])
-        .chain([&reply["GraphDriver"]["Data"]["UpperDir"]]);
-    Ok(fs::write(
-        task.file(".directories"),
-        paths
-            .filter_map(Value::as_str)
-            .collect::<Vec<_>>()
-            .join("\n"),
-    )?)
+    let mut paths = image_volumes(reply);
+    paths.extend(reply["GraphDriver"]["Data"]["UpperDir"].as_str());
+    Ok(fs::write(task.file(".directories"), paths.join("\n"))?)
+}
+
+/// The host paths of the volumes that the image of a container declares.
+fn image_volumes(container: &Value) -> Vec<&str> {
+    let mounts = container["Mounts"].as_array().into_iter().flatten();
+    let volumes = mounts.filter(|mount| mount["Type"] == "volume");
+    volumes
+        .filter_map(|volume| volume["Source"].as_str())
+        .collect()
 }
 
 /// The result of [`record_directories`].

@@ -1,18 +1,22 @@
-//! Decides which registries may be asked, and with which logins. podman connects as root from the
-//! machine's own network, so a deployer must not be able to direct it to a local address or to read
-//! the response.
+//! Decides which registries may be asked, and with which logins. Pulls come from the machine's
+//! own network, so a deployer must not be able to direct one to a local address or to read the
+//! response.
 
+use std::collections::BTreeSet;
 use std::fs::File;
-use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use data_encoding::{BASE64, BASE64URL};
 use serde_json::{Value, json};
 
 use crate::limits::LOGINS_MAX;
+use crate::proxy::Target;
 
 /// The registry of short image names, as in Kubernetes.
 const DOCKER_HUB: &str = "docker.io";
+/// The ports of a registry whose name has none.
+const WEB_PORTS: [u16; 2] = [80, 443];
 /// Phrases in podman's errors, and the reasons that a deployer learns instead.
 const REASONS: [(&[&str], &str); 4] = [
     (
@@ -50,14 +54,15 @@ pub(crate) fn repository(reference: &str) -> &str {
         .map_or(name, |(name, _)| name)
 }
 
-/// Fails unless the registry of a qualified name is on the internet.
+/// Fails unless the registry of a qualified name is on the internet. The proxy would refuse it too,
+/// but the deployer would not learn why.
 pub(crate) async fn require_public(reference: &str) -> Result<()> {
     let host = reference.split('/').next().unwrap_or_default();
-    ensure!(
-        host == DOCKER_HUB || is_public(host).await?,
-        "{host} has no public address: the machine's owner can list it in \
-         /etc/containers/registries.conf"
-    );
+    if host != DOCKER_HUB {
+        let name = host.split(':').next().unwrap_or_default().to_owned();
+        let resolved = on_machine(move || resolve(&name, 0, false)).await;
+        resolved.map_err(|error| anyhow!("{host} {error}"))?;
+    }
     Ok(())
 }
 
@@ -112,7 +117,7 @@ fn header(entry: &Value) -> Option<String> {
 }
 
 /// Why a pull has failed, without any text from the registry. A registry can redirect podman to a
-/// local address, and the error would quote the answer.
+/// listed one, and the error would quote the answer.
 pub(crate) fn reason(error: &str) -> &'static str {
     let known = REASONS
         .iter()
@@ -149,21 +154,58 @@ pub(crate) fn is_listed(reference: &str, registries: &Value) -> bool {
         .any(matches)
 }
 
-/// Whether `HOST[:PORT]` resolves, and all its addresses are public and belong to other machines.
-async fn is_public(host: &str) -> Result<bool> {
-    let name = host.split(':').next().unwrap_or_default().to_owned();
-    let resolve = move || {
-        let addresses: Vec<_> = (name.as_str(), 0)
-            .to_socket_addrs()
-            .into_iter()
-            .flatten()
-            .map(|it| it.ip())
-            .collect();
-        Ok(!addresses.is_empty() && addresses.into_iter().all(|ip| is_global(ip) && !is_own(ip)))
+/// The hosts and ports that `registries.conf` names, including mirrors. A host may begin with `*.`.
+pub(crate) fn listed(registries: &Value) -> BTreeSet<Target> {
+    let mut places = vec![];
+    for (prefix, entry) in registries.as_object().into_iter().flatten() {
+        if let Some(search) = entry.as_array() {
+            places.extend(search.iter().filter_map(Value::as_str));
+            continue;
+        }
+        let location = entry["Location"].as_str().filter(|text| !text.is_empty());
+        let mirrors = entry["Mirrors"].as_array().into_iter().flatten();
+        places.push(location.unwrap_or(prefix));
+        places.extend(mirrors.filter_map(|mirror| mirror["Location"].as_str()));
+    }
+
+    let targets = |place: &str| {
+        let host = place.split('/').next().unwrap_or_default();
+        match host.rsplit_once(':') {
+            Some((name, port)) => Vec::from_iter(port.parse().ok().map(|port| (name.into(), port))),
+            None => WEB_PORTS.map(|port| (host.into(), port)).into(),
+        }
     };
-    // The runner has no network of its own.
+    places.into_iter().flat_map(targets).collect()
+}
+
+/// Whether a host of [`listed`] stands for this one.
+pub(crate) fn covers(listed: &str, host: &str) -> bool {
+    listed
+        .strip_prefix('*')
+        .map_or(listed == host, |domain| host.ends_with(domain))
+}
+
+/// Runs blocking work in the machine's network. The runner has none of its own.
+pub(crate) async fn on_machine<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     let machine = File::open("/proc/1/ns/net")?;
-    tokio::task::spawn_blocking(move || nsm_helper::inside(&machine, resolve)).await?
+    tokio::task::spawn_blocking(move || nsm_helper::inside(&machine, work)).await?
+}
+
+/// The addresses of a host. Unless it is listed, all must be public and belong to other machines.
+pub(crate) fn resolve(host: &str, port: u16, is_listed: bool) -> Result<Vec<SocketAddr>> {
+    let addresses: Vec<_> = (host, port)
+        .to_socket_addrs()
+        .into_iter()
+        .flatten()
+        .collect();
+    let is_public = |address: &SocketAddr| is_global(address.ip()) && !is_own(address.ip());
+    ensure!(
+        is_listed || !addresses.is_empty() && addresses.iter().all(is_public),
+        "has no public address: the machine's owner can list it in /etc/containers/registries.conf"
+    );
+    Ok(addresses)
 }
 
 /// Whether an address is on the internet, directly or through the well-known prefix of NAT64 (RFC
@@ -212,6 +254,25 @@ mod tests {
         ] {
             assert!(!is_listed(other, &registries), "{other}");
         }
+    }
+
+    #[test]
+    fn the_locations_and_mirrors_of_registries_are_listed() {
+        let registries = json!({
+            "docker.io": {"Location": "nas:5000/hub", "Mirrors": [{"Location": "cache:1"}]},
+            "*.lan": {"Location": ""}, "search": ["10.0.0.1:2"],
+        });
+        let expected = [
+            ("*.lan", 80),
+            ("*.lan", 443),
+            ("10.0.0.1", 2),
+            ("cache", 1),
+            ("nas", 5000),
+        ];
+        assert_eq!(
+            listed(&registries),
+            expected.map(|(host, port)| (host.into(), port)).into()
+        );
     }
 
     #[test]

@@ -8,15 +8,21 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::io::Errno;
-use rustix::mount::{MountFlags, mount_remount};
+use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount, unmount};
 use serde_json::Value;
+use work_runtime::check::ACCOUNTS;
 
 use crate::libpod::call;
+use crate::limits::ACCOUNTS_BYTES_MAX;
 use crate::podman::ROOT;
 use crate::task::Task;
 use crate::volumes::reopened;
 
-pub(crate) struct Rootfs(File);
+pub(crate) struct Rootfs {
+    top: File,
+    /// `None` with a storage driver that mounts nothing.
+    mount_point: Option<PathBuf>,
+}
 
 impl Rootfs {
     /// Mounts it until the container is removed. The image's device nodes, which may name the
@@ -32,26 +38,46 @@ impl Rootfs {
             .as_ref()
             .and_then(Value::as_str)
             .context("podman cannot mount the image")?;
-        match mount_remount(path, MountFlags::BIND | MountFlags::NODEV, "") {
+        let mount_point = match mount_remount(path, MountFlags::BIND | MountFlags::NODEV, "") {
+            Ok(()) => Some(path.into()),
             // The storage drivers vfs and btrfs mount nothing. There, only the container's cgroup
             // denies devices.
-            Ok(()) | Err(Errno::INVAL) => Ok(Self(File::open(path)?)),
-            Err(error) => Err(error).context("cannot disable the devices of the image"),
+            Err(Errno::INVAL) => None,
+            Err(error) => return Err(error).context("cannot disable the devices of the image"),
+        };
+        Ok(Self {
+            top: File::open(path)?,
+            mount_point,
+        })
+    }
+
+    /// Fails if podman could hang or run out of memory when it reads the accounts.
+    pub(crate) fn check_accounts(&self) -> Result<()> {
+        ACCOUNTS
+            .into_iter()
+            .try_for_each(|path| self.read_accounts(path).map(drop))
+    }
+
+    /// Replaces podman's mount with a copy of the accounts, once the container has its own mount.
+    /// podman reads them for each command, and the replica could turn the originals into FIFOs.
+    pub(crate) fn leave_only_accounts(self, task: &Task) -> Result<()> {
+        let Some(mount_point) = &self.mount_point else {
+            return Ok(());
+        };
+        let copy = task.file(".accounts");
+        fs::create_dir_all(format!("{copy}/etc"))?;
+        for path in ACCOUNTS {
+            fs::write(format!("{copy}{path}"), self.read_accounts(path)?)?;
         }
+        unmount(mount_point, UnmountFlags::DETACH)?;
+        Ok(mount_bind(copy, mount_point)?)
     }
 
     /// Opens a directory, if it exists. No link leads out of the container.
     pub(crate) fn directory(&self, path: &Path) -> Result<Option<File>> {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        match openat2(
-            &self.0,
-            path,
-            flags,
-            Mode::empty(),
-            ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS,
-        ) {
+        match self.open(path, OFlags::DIRECTORY, ResolveFlags::NO_MAGICLINKS) {
             Err(Errno::NOENT | Errno::NOTDIR) => Ok(None),
-            opened => Ok(Some(opened?.into())),
+            opened => Ok(Some(opened?)),
         }
     }
 
@@ -69,5 +95,44 @@ impl Rootfs {
             above.push(name);
         }
         Ok(())
+    }
+
+    /// A missing file is empty. A link must lead to a file, because podman would also follow one
+    /// such as `missing/../fifo`.
+    fn read_accounts(&self, path: &str) -> Result<Vec<u8>> {
+        let open = |links| self.open(path.as_ref(), OFlags::empty(), links);
+        if matches!(
+            open(ResolveFlags::NO_SYMLINKS),
+            Err(Errno::NOENT | Errno::NOTDIR)
+        ) {
+            return Ok(vec![]);
+        }
+        let is_small = |file: &File| {
+            file.metadata()
+                .is_ok_and(|it| it.is_file() && it.len() <= ACCOUNTS_BYTES_MAX)
+        };
+        let file = open(ResolveFlags::NO_MAGICLINKS)
+            .ok()
+            .filter(is_small)
+            .with_context(|| {
+                format!(
+                    "the {path} of its image must be a file of up to {} KiB",
+                    ACCOUNTS_BYTES_MAX >> 10
+                )
+            })?;
+        Ok(fs::read(reopened(&file))?)
+    }
+
+    /// A handle that opens nothing, so it also suits a FIFO or a device.
+    fn open(&self, path: &Path, flags: OFlags, links: ResolveFlags) -> Result<File, Errno> {
+        let flags = flags | OFlags::PATH | OFlags::CLOEXEC;
+        openat2(
+            &self.top,
+            path,
+            flags,
+            Mode::empty(),
+            links | ResolveFlags::IN_ROOT,
+        )
+        .map(File::from)
     }
 }

@@ -84,6 +84,7 @@ async fn copy(
     let _has_ended = cp.kill().await;
     let is_copied = cp.wait().await?.success() && fits();
     if is_copied {
+        volumes::remove_devices(&partial).await?;
         let partial = partial.clone();
         let top = top.to_owned();
         tokio::task::spawn_blocking(move || publish(&partial, &top)).await??;

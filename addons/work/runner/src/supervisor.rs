@@ -130,7 +130,7 @@ pub(crate) fn conclude(pods: &Pods, task: &Task, code: u8, cause: Option<String>
 
 async fn run(pods: &Rc<Pods>, task: &Rc<Task>) -> Result<End> {
     if pods.state(task).await? == State::Absent && !pods.health(task).is_running() {
-        offer::require_room(&task.name.network)?;
+        offer::require_share(&task.name)?;
         podman::prepare(task).await?;
         let _locked = pods.lock(&task.name).await;
         fence::require_open(&task.name)?;

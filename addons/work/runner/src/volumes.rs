@@ -111,6 +111,20 @@ pub(crate) async fn prepare(task: &Task) -> Result<()> {
     Ok(())
 }
 
+/// Deletes the device nodes in a copy of an image's files, before a pod can change it. They may name
+/// the machine's disk, and neither systemd nor podman mounts volumes with `nodev`.
+pub(crate) async fn remove_devices(directory: &Path) -> Result<()> {
+    let mut find = tokio::process::Command::new("find");
+    find.arg(directory)
+        .args(["-type", "b,c", "-delete"])
+        .kill_on_drop(true);
+    ensure!(
+        find.status().await?.success(),
+        "cannot delete the device nodes of its image"
+    );
+    Ok(())
+}
+
 /// Removes the mounts of a pod. Nothing here is recursive, because a mount may show a persistent
 /// volume.
 pub(crate) fn release(name: &Name) -> Result<()> {

@@ -27,6 +27,8 @@ pub const CAPABILITIES: [&str; 11] = [
     "SETUID",
     "SYS_CHROOT",
 ];
+/// The files of a container that podman reads, as root and outside the offer.
+pub const ACCOUNTS: [&str; 2] = ["/etc/passwd", "/etc/group"];
 const KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];
 /// The read-only parts of the machine in a container without an image.
 pub const SHARED: [&str; 5] = [
@@ -249,8 +251,11 @@ fn volumes(container: &Container) -> Result<()> {
         // podman would read passwd and group there as root, and follow the pod's links on the
         // machine.
         ensure!(
-            Path::new(path) != Path::new("/etc"),
-            "a volume cannot replace /etc: mount it at a path below"
+            !ACCOUNTS
+                .into_iter()
+                .chain(["/etc"])
+                .any(|read| Path::new(read) == Path::new(path)),
+            "a volume cannot replace {path}: mount it at another path, or use a config map"
         );
         label(volume.claim.as_ref().unwrap_or(&volume.name))?;
         if let Some(path) = &volume.sub_path {

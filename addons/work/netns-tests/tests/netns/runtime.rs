@@ -4,6 +4,7 @@
 
 mod life;
 mod long;
+mod neighbours;
 mod volumes;
 
 use std::io::{Read, Write};
@@ -39,6 +40,22 @@ class Handler(http.server.BaseHTTPRequestHandler):
 server = http.server.ThreadingHTTPServer(('', 5000), Handler)
 open('/root/listening', 'w')
 server.serve_forever()"#;
+/// Starts a registry at the public address 1.2.3.4, in a namespace. It redirects the requests for
+/// the image `HOST/box` to port 5000 of `HOST`.
+const REDIRECTOR: &str = r#"set -e; cd /root; ip netns add far; ip link add far type veth peer near netns far
+ip address add 1.2.3.5/31 dev far; ip link set far up
+ip -n far address add 1.2.3.4/31 dev near; ip -n far link set near up
+certificate=/etc/containers/certs.d/1.2.3.4/ca.crt; mkdir -p ${certificate%/*}
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out $certificate     -subj /CN=far -addext subjectAltName=IP:1.2.3.4 2>/dev/null
+systemd-run --quiet --property NetworkNamespacePath=/run/netns/far python3 -c "import http.server, ssl
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        host = self.path.split('/')[2]; open('/root/redirected-' + host, 'w')
+        self.send_response(307 if host else 200); self.send_header('Location', f'http://{host}:5000/latest'); self.end_headers()
+server = http.server.ThreadingHTTPServer(('', 443), Handler)
+tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER); tls.load_cert_chain('$certificate', '/root/key')
+server.socket = tls.wrap_socket(server.socket, server_side=True); server.serve_forever()"
+until curl --silent --insecure https://1.2.3.4/v2/; do sleep 0.1; done"#;
 
 #[test]
 fn host_programs_run_as_confined_pods() {
@@ -82,6 +99,7 @@ fn container_images_run_as_confined_pods() {
         .unwrap();
         await_problem(ada, "cannot pull localhost/missing");
         a_local_registry_must_be_listed(ada);
+        neighbours::no_replica_makes_podman_hang_for_others(ada);
         the_offer_limits_files_and_disk(ada, Some("localhost/box"));
         the_offer_limits_all_pods(ada, Some("localhost/box"));
         ada.shell("systemctl stop hopmesh-work-runner && hopmesh-work-runner stop");
@@ -465,6 +483,16 @@ fn a_local_registry_must_be_listed(ada: &Booted) {
         .unwrap();
         await_problem(ada, &format!("{host} has no public address"));
     }
+    ada.shell(REDIRECTOR);
+    for host in ["127.0.0.1", "registry.example", "203.0.113.9"] {
+        let image = format!("1.2.3.4/{host}/box");
+        call(
+            ada,
+            json!({"pull": {"image": image, "policy": "always", "logins": []}}),
+        )
+        .unwrap_err();
+        assert!(ada.path(&format!("root/redirected-{host}")).exists());
+    }
     assert!(!ada.path("root/connections").exists());
     let listed = "[[registry]]\nlocation = '127.0.0.1:5000'\ninsecure = true\n";
     std::fs::write(ada.path("etc/containers/registries.conf"), listed).unwrap();
@@ -529,6 +557,7 @@ fn the_offer_limits_files_and_disk(ada: &Booted, image: Option<&str>) {
     );
     await_problem(ada, "MiB of disk");
     await_sleepers(ada, "7777", 0);
+    neighbours::a_full_volume_stops_only_its_replica(ada, image);
     act(ada, "web-0", json!("kill")).unwrap();
     act(ada, "web-0", json!("remove_volumes")).unwrap();
 }

@@ -10,14 +10,14 @@ use super::{
 };
 
 const BOX: Option<&str> = Some("localhost/box");
-/// An image with a device node, and with a volume below `/db`.
+/// An image with a volume below `/db`, and with device nodes inside and outside that volume.
 const ODD: Option<&str> = Some("localhost/odd");
 /// Starts a registry that needs the login `ada:secret`.
 const REGISTRY: &str = r#"set -e; cd /root
 python3 -W ignore -c 'import crypt; print("ada:" + crypt.crypt("secret", "$2b$04$" + "." * 22))' >logins
 echo '{version: 0.1, storage: {filesystem: {rootdirectory: /root/store}}, http: {addr: "localhost:5000"},
     auth: {htpasswd: {realm: test, path: /root/logins}}}' >registry.yml
-systemd-run --quiet docker-registry serve /root/registry.yml
+systemd-run --quiet --collect --unit registry docker-registry serve /root/registry.yml
 printf '[[registry]]\nlocation = "localhost:5000"\ninsecure = true\n' >/etc/containers/registries.conf
 until curl --silent localhost:5000; do sleep 0.1; done"#;
 /// Pushes a new image with an index, and prints the digest of the index.
@@ -81,15 +81,21 @@ fn tags_resolve_to_the_digest_of_their_index(ada: &Booted) {
     assert_eq!(pull(site, "missing", &[&login]).unwrap(), first);
     let second = ada.shell(PUSH);
     assert_eq!(pull(site, "missing", &[&login]).unwrap(), first);
+    for policy in ["never", "missing", "newer"] {
+        pull(site, policy, &[&login.replace("secret", "guess")])
+            .expect_err("a stored image needs the login that has pulled it");
+    }
+    ada.shell("systemctl stop registry");
     assert_eq!(
-        pull(site, "newer", &[]).unwrap(),
+        pull(site, "newer", &[&login]).unwrap(),
         first,
         "the stored image must replace a failed pull"
     );
-    pull(site, "always", &[]).unwrap_err();
+    pull(site, "always", &[&login]).unwrap_err();
+    ada.shell(REGISTRY);
     assert_eq!(pull(site, "newer", &[&login]).unwrap(), second);
     assert_eq!(
-        pull(&format!("localhost:5000/site@{first}"), "never", &[]).unwrap(),
+        pull(&format!("localhost:5000/site@{first}"), "never", &[&login]).unwrap(),
         first
     );
     assert_eq!(pull("localhost/box", "newer", &[]).unwrap(), Value::Null);
@@ -173,13 +179,15 @@ fn an_image_gives_no_orders_to_the_runtime(ada: &Booted) {
 
 fn an_image_reaches_no_device_or_file_of_the_machine(ada: &Booted) {
     ada.shell(
-        "set -e; cp -a /root/image /root/odd; cd /root/odd; mknod -m 666 device c 1 5; mkdir -p db/data; echo seed >db/first
+        "set -e; cp -a /root/image /root/odd; cd /root/odd; mkdir -p db/data; echo seed >db/first
+        for place in . db/data; do mknod -m 666 $place/device c 1 5; done
         tar c . | podman import --change 'VOLUME /db/data' - localhost/odd",
     );
     let mut main = container(ODD, IDLE);
     main["directory"] = "/not/in/image".into();
     start_pod(ada, "web-0", json!({"containers": [main]}));
-    let script = "for file in /device /etc/hostname /run/.containerenv /dev/null $PWD/new; do
+    let script = "[ -c /db/data/device ] && echo device
+        for file in /device /etc/hostname /run/.containerenv /dev/null $PWD/new; do
         (echo >$file) 2>/dev/null && echo $file; done; cat /etc/hostname";
     assert_eq!(
         finish(exec(ada, script, false)).0,
@@ -214,6 +222,11 @@ fn a_claim_gets_and_keeps_the_files_of_an_image(ada: &Booted) {
         "seed\n"
     );
     assert_eq!(run(ODD, true, "stat -c '%a %g' /db/data/table"), "600 0\n");
+    // A program without an image gets its volumes without `nodev`.
+    assert_eq!(
+        run(None, false, "cat /db/first; ls /db/data"),
+        "seed\ntable\n"
+    );
 }
 
 fn the_security_settings_apply(ada: &Booted) {
