@@ -1,5 +1,5 @@
-//! The grants and addresses of the nodes that have records. They stay in force while the daemon is
-//! down.
+//! The grants and addresses of the nodes that have records, and of authors. They stay in force while
+//! the daemon is down.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +21,9 @@ pub(crate) const WIRE: &str = "wire";
 /// The action that lets a node provide a network service.
 pub(crate) const OFFER: &str = "offer";
 
+/// Only a grant for all names covers this one.
+pub(crate) const ALL: &str = "*";
+
 /// The name on which a node needs [`DEPLOY`] to change this object. The settings of a machine
 /// affect all workloads, and a role can reveal all secrets.
 pub(crate) fn scope(key: &Key) -> &str {
@@ -28,7 +31,7 @@ pub(crate) fn scope(key: &Key) -> &str {
         key.kind,
         Kind::Node | Kind::Role | Kind::RoleBinding | Kind::ClusterRole | Kind::ClusterRoleBinding
     );
-    if is_global { "*" } else { &key.name }
+    if is_global { ALL } else { &key.name }
 }
 
 pub(crate) struct Access {
@@ -68,6 +71,17 @@ impl Access {
             .borrow()
             .get(node)
             .is_some_and(|node| node.grants.iter().any(applies))
+    }
+
+    /// The names that a node may deploy, or `None` for all.
+    pub(crate) fn reach(&self, node: &str) -> Option<BTreeSet<String>> {
+        if self.allows(node, DEPLOY, ALL) {
+            return None;
+        }
+        let nodes = self.nodes.borrow();
+        let grants = nodes.get(node).into_iter().flat_map(|node| &node.grants);
+        let own = grants.filter(|grant| grant.action == DEPLOY && grant.uid.is_none());
+        Some(own.map(|grant| grant.pattern.clone()).collect())
     }
 
     /// Whether a node may do one of these actions with some name.

@@ -97,6 +97,7 @@ async fn run(agent: &Agent, name: &str, mut workload: Box<Workload>) -> Result<R
     let manifest = Manifest {
         content: Content::Workload(workload),
         kubernetes: None,
+        reach: None,
     };
     let has_offers = agent
         .state
@@ -194,6 +195,7 @@ async fn drain(agent: &Agent, node: &str, is_drained: bool) -> Result<Report> {
         Some(Manifest {
             content: Content::Node { labels, .. },
             kubernetes,
+            ..
         }) => (labels, kubernetes),
         _ if is_known => (Labels::new(), None),
         _ => bail!("{node} has no agent: `hopmesh work list` shows the machines"),
@@ -216,6 +218,7 @@ async fn drain(agent: &Agent, node: &str, is_drained: bool) -> Result<Report> {
         Some(Manifest {
             content,
             kubernetes,
+            reach: None,
         }),
         text,
     )

@@ -49,6 +49,10 @@ impl Fallbacks {
             .cloned()
     }
 
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&String, &Rc<Program>)> {
+        self.programs.iter()
+    }
+
     pub(crate) fn forget(&mut self, workload: &str) {
         self.programs.remove(workload);
         let _may_not_exist = fs::remove_file(self.directory.join(workload));

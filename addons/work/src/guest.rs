@@ -159,8 +159,8 @@ async fn connect(
 }
 
 impl Firewall {
-    /// Applies the current policies and services, and returns the services.
-    async fn update(&mut self, agent: &Agent, pod: &Pod) -> Result<Rc<[Service]>> {
+    /// Applies the current policies and services, and returns the services that lead to the pod.
+    async fn update(&mut self, agent: &Agent, pod: &Pod) -> Result<Vec<Service>> {
         let services = agent.services.current().await;
         let isolation = agent.isolation(&pod.context);
         if self.isolation.as_ref() != Some(&isolation) {
@@ -169,19 +169,23 @@ impl Firewall {
                 .await?;
             self.isolation = Some(isolation);
         }
-        if self
-            .services
-            .as_ref()
-            .is_some_and(|applied| Rc::ptr_eq(applied, &services))
-        {
-            return Ok(services);
-        }
-        let redirects = names::redirects(&pod.context, &services);
+        let own: Vec<_> = names::selecting(&pod.context, &services)
+            .filter(|service| agent.connects(&service.name, &pod.context.slot.workload))
+            .cloned()
+            .collect();
+        let redirects = names::redirects(&pod.context, &own);
         if self.redirects.as_ref() != Some(&redirects) {
             agent
                 .change_firewall(&pod.name, Action::Redirect(redirects.clone()))
                 .await?;
             self.redirects = Some(redirects);
+        }
+        if self
+            .services
+            .as_ref()
+            .is_some_and(|applied| Rc::ptr_eq(applied, &services))
+        {
+            return Ok(own);
         }
         let routes = agent.routes(pod, &services);
         if self.routes.as_ref() != Some(&routes) {
@@ -190,7 +194,8 @@ impl Firewall {
                 .await?;
             self.routes = Some(routes);
         }
-        Ok(self.services.insert(services).clone())
+        self.services = Some(services);
+        Ok(own)
     }
 }
 

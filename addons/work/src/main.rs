@@ -14,6 +14,7 @@
 mod access;
 mod account;
 mod agent;
+mod authors;
 mod calls;
 mod catalog;
 mod cli;

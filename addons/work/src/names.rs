@@ -116,7 +116,8 @@ pub(crate) fn redirects(context: &Context, services: &[Service]) -> Vec<Redirect
         .collect()
 }
 
-fn selecting<'a>(
+/// The services whose selectors match a pod.
+pub(crate) fn selecting<'a>(
     context: &'a Context,
     services: &'a [Service],
 ) -> impl Iterator<Item = &'a Service> {

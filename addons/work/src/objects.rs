@@ -13,14 +13,14 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use work_model::{Content, Error, Key, Kind, Labels, Manifest, NodeId};
 use work_placement::Head;
 
-use crate::access::{DEPLOY, HOST, SUBSCRIBE, scope};
+use crate::access::{DEPLOY, HOST, scope};
 use crate::agent::Agent;
 use crate::calls::{Call, unavailable};
 use crate::limits::{
     COPY_LINGER, COPY_TIMEOUT, FETCH_STAGGER, GENERATION_LEAD, GRANTS_TIMEOUT, HEADS_MAX,
     OBJECTS_MAX, RETRY, RETRY_MAX,
 };
-use crate::store::{Version, digest};
+use crate::store::{self, Version, digest};
 use crate::{records, validation};
 
 /// The nodes that publish each head, and may deploy its object.
@@ -43,13 +43,21 @@ impl Agent {
         self.node.client().map_err(unavailable)?;
         self.load_grants().await.map_err(unavailable)?;
         self.access.require(&self.node.id, DEPLOY, scope(key))?;
-        let manifest =
+        let mut manifest =
             manifest.map(|next| work_kube::with_history(key, self.manifest(key).as_ref(), next));
+        if let Some(manifest) = &mut manifest {
+            self.add_reach(key, manifest)?;
+        }
+        // Submitting the same manifest again takes it over from an author that no longer counts.
+        let has_author = |old: &Version| {
+            let has_grant = |(action, name)| self.access.allows(&old.head.author, action, name);
+            !old.is_unconfirmed && old.lasting_grants().all(has_grant)
+        };
         let unchanged = self
             .store
             .borrow()
             .current(key)
-            .filter(|old| Some(&old.manifest) == manifest.as_ref())
+            .filter(|old| Some(&old.manifest) == manifest.as_ref() && has_author(old))
             .cloned();
         if let Some(version) = unchanged.filter(|_| !self.orphans().contains_key(key)) {
             return self.await_copies(key, &version.head).await;
@@ -173,7 +181,14 @@ impl Agent {
         Ok((head, Some(version)))
     }
 
-    fn save(&self, changes: Vec<(Key, Head, Option<Version>)>, is_own: bool) -> Result<()> {
+    pub(crate) fn save(
+        &self,
+        changes: Vec<(Key, Head, Option<Version>)>,
+        is_own: bool,
+    ) -> Result<()> {
+        if changes.is_empty() {
+            return Ok(());
+        }
         let next = self.store.borrow().with(changes, is_own)?;
         self.store.send_replace(next);
         self.wake.notify_one();
@@ -181,7 +196,7 @@ impl Agent {
     }
 
     pub(crate) async fn load_grants(&self) -> Result<()> {
-        let owners = self
+        let mut owners: BTreeSet<_> = self
             .records
             .borrow()
             .keys()
@@ -189,6 +204,12 @@ impl Agent {
             .chain([&self.node.id])
             .cloned()
             .collect();
+        // An author that is switched off may have no records.
+        for version in self.store.borrow().versions.values() {
+            if !version.is_unconfirmed && version.lasting_grants().next().is_some() {
+                owners.insert(version.head.author.clone());
+            }
+        }
         let loaded = timeout(GRANTS_TIMEOUT, self.access.load(owners)).await;
         Ok(loaded.context("the node does not answer; see `hopmesh status`")??)
     }
@@ -257,11 +278,45 @@ impl Agent {
             .into_iter()
             .map(|(key, head)| (key.clone(), head.clone(), None))
             .collect();
-        if changes.is_empty() {
-            Ok(())
-        } else {
-            self.save(changes, false)
+        self.save(changes, false)
+    }
+
+    /// Erases the manifests that this machine may no longer read. `slots` are the workloads of its
+    /// slots, which need their manifests to end.
+    ///
+    /// A mistake in the policy must not destroy the last copy. So a manifest stays on the machine
+    /// that has submitted it, and while no deployer signs its head.
+    pub(crate) fn erase_unreadable(&self, signers: &Signers, slots: &BTreeSet<&str>) -> Result<()> {
+        let us = &self.node.id;
+        let store = self.store.borrow();
+        let fallbacks = self.fallbacks.borrow();
+        let hosted = fallbacks
+            .all()
+            .filter(|(name, _)| self.access.allows(us, HOST, name));
+        let for_fallbacks: BTreeSet<_> = hosted
+            .flat_map(|(_, old)| store::imports(&old.workload))
+            .collect();
+        let is_kept = |key: &Key| {
+            self.may_read(us, key)
+                || for_fallbacks.contains(key)
+                || key.kind == Kind::Workload && slots.contains(&*key.name)
+                || store.submitted.contains(key)
+                || !signers.contains_key(&(key.clone(), store.heads[key].clone()))
+        };
+        let erased: Vec<_> = store
+            .versions
+            .keys()
+            .filter(|key| !is_kept(key))
+            .cloned()
+            .collect();
+        if erased.is_empty() {
+            return Ok(());
         }
+
+        let next = store.without(&erased)?;
+        drop(store);
+        self.store.send_replace(next);
+        Ok(())
     }
 
     /// Our own heads, all deletions, and heads whose author's record is gone, as many as fit. A
@@ -288,8 +343,10 @@ impl Agent {
                 };
                 (*node != head.author, node) < (*us != head.author, us)
                     && version.needed_grants().all(suffices)
+                    && (self.vouches(node, key, version) || !self.vouches(us, key, version))
             };
-            store.submitted.contains(key) || !signers.get(row).into_iter().flatten().any(covers)
+            store.submitted.contains(key)
+                || !version.is_unconfirmed && !signers.get(row).into_iter().flatten().any(covers)
         });
         heads.retain(records::fits);
         // A reported head counts as signed once this machine gets the grant, so it must not name an
@@ -347,7 +404,7 @@ impl Agent {
             !peers.is_empty(),
             "no other agent runs: switch on a machine that has it"
         );
-        let (version, _) =
+        let (mut version, _) =
             futures_util::future::select_ok(peers.into_iter().zip(0..).map(ask).map(Box::pin))
                 .await?;
         let signers = self
@@ -362,30 +419,12 @@ impl Agent {
                 "its author lacks {action}:{name}"
             );
         }
+        version.is_unconfirmed = !signers.iter().any(|node| self.vouches(node, key, &version));
         ensure!(
             self.store.borrow().heads.get(key) == Some(head),
             "it has changed again"
         );
         self.save(vec![(key.clone(), head.clone(), Some(version))], false)
-    }
-
-    /// Fails if the signers of a workload have lost the grant for its topic.
-    pub(crate) fn require_subscriber(&self, workload: &str, filter: &str) -> Result<()> {
-        self.require_author(workload, SUBSCRIBE, filter)
-    }
-
-    /// Fails if the signers of a workload lack a grant. Work without a signer continues.
-    pub(crate) fn require_author(&self, workload: &str, action: &str, name: &str) -> Result<()> {
-        let key = workload_key(workload);
-        let signers =
-            self.publishers(|node, of| *of == key && self.access.allows(node, DEPLOY, workload));
-        let latest = signers.iter().max_by_key(|((_, head), _)| head.generation);
-        let has_grant = |node: &NodeId| self.access.allows(node, action, name);
-        ensure!(
-            latest.is_none_or(|(_, nodes)| nodes.iter().any(has_grant)),
-            "its author lacks {action}:{name}: grant it, or stop the workload"
-        );
-        Ok(())
     }
 
     fn readers(&self, key: &Key) -> Vec<Peer> {

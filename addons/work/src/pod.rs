@@ -119,7 +119,7 @@ pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>, starte
             .account
             .as_deref()
             .filter(|_| template.has_token)
-            .map(Credentials::new),
+            .map(|wanted| Credentials::new(&agent.account(&slot.workload, wanted))),
         guest: matches!(workload.mode, Mode::Scheduled(..))
             .then(|| free_guest(agent, &slot.workload)),
         ends: workload.job().is_some(),

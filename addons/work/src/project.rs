@@ -281,6 +281,7 @@ async fn submit<'a>(
             content.map(|content| Manifest {
                 content: content.clone(),
                 kubernetes: None,
+                reach: None,
             }),
         )
     };

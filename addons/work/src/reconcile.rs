@@ -10,7 +10,7 @@ use anyhow::Result;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
-use work_consensus::now_ms;
+use work_consensus::{now_ms, owner};
 use work_model::{Key, Phase, PodStatus, State};
 use work_placement::{Head, Plan, Planner, Slot, SlotState};
 use work_runtime::{Action, Request};
@@ -287,7 +287,16 @@ impl Reconciler {
     fn apply_heads(&mut self) {
         let agent = &self.agent;
         let signers = self.agent.signers();
-        if let Err(error) = agent.accept_heads(&signers) {
+        let claims = self.claims.borrow();
+        let pods = agent.pods.borrow();
+        let running = pods.values().map(|pod| &pod.context.slot);
+        let slots = claims.iter().map(|claim| &claim.slot).chain(running);
+        let slots = slots.map(|slot| owner(&slot.workload)).collect();
+        let saved = agent
+            .accept_heads(&signers)
+            .and_then(|()| agent.confirm_versions(&signers))
+            .and_then(|()| agent.erase_unreadable(&signers, &slots));
+        if let Err(error) = saved {
             tracing::warn!("this machine ignores changes until its disk has room: {error:#}");
         }
         let heads = agent.heads_to_publish(&signers);

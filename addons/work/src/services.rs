@@ -196,9 +196,11 @@ impl Agent {
     /// reaches it.
     pub(crate) fn isolation(&self, context: &Context) -> Option<Isolation> {
         let mut open: Option<Vec<Port>> = None;
-        for (key, version) in &self.store.borrow().versions {
+        let store = self.store.borrow();
+        for (key, version) in &store.versions {
             if let Content::Policy { selector, ports } = &version.manifest.content
                 && is_selected(context, &key.name, selector)
+                && store.reaches(key, &context.slot.workload)
             {
                 open.get_or_insert_default().extend(ports.as_ref()?);
             }

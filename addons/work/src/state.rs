@@ -7,12 +7,14 @@ use work_model::{Key, Machine, Object, Offer, Phase, Replica};
 use work_placement::{Head, Mode, Planner, Presence, Slot, SlotState, Spec, Verdict, View};
 
 use crate::agent::Agent;
+use crate::authors;
 use crate::objects::workload_key;
 use crate::records::Claim;
 use crate::view::ARCHITECTURE_LABEL;
 
 pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
     let records = agent.records.borrow();
+    let signers = agent.signers();
     let mut objects = BTreeMap::new();
     let names: BTreeMap<_, _> = records
         .values()
@@ -23,11 +25,15 @@ pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
             generation,
             uid,
             created_unix,
-            ref author,
             ..
         } = version.head;
-        let author = names.get(author).copied().unwrap_or(author).clone();
-        let manifest = version.manifest.clone();
+        let author = authors::author(key, version, &signers)
+            .map_or("unknown", |id| names.get(id).copied().unwrap_or(id))
+            .into();
+        let mut manifest = version.manifest.clone();
+        if version.is_unconfirmed {
+            manifest.reach = Some([key.name.clone()].into());
+        }
         objects.insert(
             key.clone(),
             Object {

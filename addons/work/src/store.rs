@@ -12,6 +12,7 @@ use data_encoding::HEXLOWER;
 use ring::digest::SHA256;
 use sdk::durable;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use work_model::{Content, Key, Manifest, Workload};
 use work_placement::Head;
 
@@ -32,11 +33,23 @@ pub(crate) struct Store {
     pub(crate) submitted: BTreeSet<Key>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Version {
     pub(crate) head: Head,
     pub(crate) manifest: Manifest,
     /// The author's encoding, to which the digest applies.
     pub(crate) text: String,
+    /// No signer has vouched for its author and its reach yet: see `authors.rs`.
+    pub(crate) is_unconfirmed: bool,
+}
+
+/// How the index stores a [`Version`].
+#[derive(Serialize, Deserialize)]
+struct Arrived {
+    #[serde(flatten)]
+    head: Head,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_unconfirmed: bool,
 }
 
 impl Version {
@@ -56,6 +69,7 @@ impl Version {
             head: head.clone(),
             manifest,
             text,
+            is_unconfirmed: false,
         })
     }
 
@@ -68,18 +82,12 @@ impl Version {
     }
 
     pub(crate) fn imports(&self) -> impl Iterator<Item = &Key> {
-        let containers = self
-            .workload()
-            .into_iter()
-            .flat_map(|workload| &workload.template.containers);
-        let logins = self
-            .workload()
-            .into_iter()
-            .flat_map(|workload| &workload.template.pull_secrets);
-        containers
-            .flat_map(|container| &container.imports)
-            .map(|import| &import.from)
-            .chain(logins)
+        self.workload().into_iter().flat_map(imports)
+    }
+
+    /// The grants that the author must keep, because the replicas go on using them.
+    pub(crate) fn lasting_grants(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.needed_grants().filter(|(action, _)| *action != DEPLOY)
     }
 
     /// The grants, as action and name, that the author needs for the data that the workload reads.
@@ -96,7 +104,7 @@ impl Version {
         let account = self
             .workload()
             .and_then(|workload| workload.template.account.as_deref());
-        // Every workload may use the default account of its namespace.
+        // Every workload may name the default account. Its reach decides whether it gets it.
         let account = account.filter(|account| Key::split(account).0 != "default");
         let names = self
             .imports()
@@ -122,11 +130,18 @@ impl Store {
         let index = directory.join("heads.json");
         let manifests = directory.join("manifests");
         durable::create_directory(&manifests, 0o700)?;
-        let saved: Vec<(Key, Head, Option<Head>, bool)> = read(&index)?.unwrap_or_default();
-        let load = |(key, _, arrived, _): &(Key, Head, Option<Head>, bool)| {
-            let head = arrived.as_ref()?;
+        let saved: Vec<(Key, Head, Option<Arrived>, bool)> = read(&index)?.unwrap_or_default();
+        let load = |(key, _, arrived, _): &(Key, Head, Option<Arrived>, bool)| {
+            let Arrived {
+                head,
+                is_unconfirmed,
+            } = arrived.as_ref()?;
             let text = fs::read_to_string(manifests.join(head.digest.as_ref()?)).ok()?;
-            Some((key.clone(), Rc::new(Version::parse(key, head, text).ok()?)))
+            let version = Version {
+                is_unconfirmed: *is_unconfirmed,
+                ..Version::parse(key, head, text).ok()?
+            };
+            Some((key.clone(), Rc::new(version)))
         };
         let versions = saved.iter().filter_map(load).collect();
         Ok(Self {
@@ -154,6 +169,21 @@ impl Store {
 
     pub(crate) fn exists(&self, key: &Key) -> bool {
         self.heads.get(key).is_some_and(|head| !head.is_gone())
+    }
+
+    /// Whether the author of an object could also deploy this name.
+    pub(crate) fn reaches(&self, key: &Key, name: &str) -> bool {
+        let reaches =
+            |version: &Rc<Version>| !version.is_unconfirmed && version.manifest.reaches(name);
+        key.name == name || self.versions.get(key).is_some_and(reaches)
+    }
+
+    /// Erases the manifests of these objects, and returns the new store.
+    pub(crate) fn without(&self, keys: &[Key]) -> Result<Self> {
+        let mut next = self.clone();
+        next.versions.retain(|key, _| !keys.contains(key));
+        next.save()?;
+        Ok(next)
     }
 
     /// Saves new heads, each with its version if that has arrived, and returns the new store.
@@ -207,7 +237,12 @@ impl Store {
     }
 
     fn save(&self) -> Result<()> {
-        let arrived = |key| self.versions.get(key).map(|version| &version.head);
+        let arrived = |key| {
+            self.versions.get(key).map(|version| Arrived {
+                head: version.head.clone(),
+                is_unconfirmed: version.is_unconfirmed,
+            })
+        };
         let row = |(key, head)| (key, head, arrived(key), self.submitted.contains(key));
         let saved: Vec<_> = self.heads.iter().map(row).collect();
         write(&self.index, &serde_json::to_vec(&saved)?)?;
@@ -223,6 +258,15 @@ impl Store {
         }
         Ok(())
     }
+}
+
+/// The config maps and secrets that the replicas of a workload read.
+pub(crate) fn imports(workload: &Workload) -> impl Iterator<Item = &Key> {
+    let containers = workload.template.containers.iter();
+    containers
+        .flat_map(|container| &container.imports)
+        .map(|import| &import.from)
+        .chain(&workload.template.pull_secrets)
 }
 
 pub(crate) fn digest(text: &str) -> String {

@@ -364,6 +364,7 @@ fn volumes_become_claims_and_read_only_mounts_become_files() {
         let manifest = Manifest {
             content,
             kubernetes: None,
+            reach: None,
         };
         assert!(
             owns("my-shop", &key, &manifest) && !owns("shop", &key, &manifest),

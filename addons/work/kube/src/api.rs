@@ -149,7 +149,9 @@ impl<C: Cluster + 'static> Api<C> {
         let is_named = !id.name.is_empty();
         let is_scalable = id.resource.is_scalable();
         match (method, subresource) {
-            ("GET", "") if request.flag("watch") => read::watch(self.store.clone(), id, request),
+            ("GET", "") if request.flag("watch") => {
+                read::watch(self.store.clone(), id, request, || true)
+            }
             ("GET", "" | "status") if is_named => read::get(&self.store, &id, request),
             ("GET", "") => read::list(&self.store, id, request),
             ("POST", "") if !is_named => self.create(id, request).await,

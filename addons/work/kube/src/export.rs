@@ -21,6 +21,7 @@ pub(crate) fn object(
     Manifest {
         content,
         kubernetes,
+        ..
     }: &Manifest,
 ) -> (Id, Value) {
     let mut sent = kubernetes

@@ -45,6 +45,7 @@ fn object(sent: Value) -> bool {
     let mut manifest = Manifest {
         content,
         kubernetes: Some(json!({"object": object})),
+        reach: None,
     };
     let (shown_id, shown) = export::object(&key, &manifest);
     assert_eq!(

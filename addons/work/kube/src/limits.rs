@@ -33,6 +33,8 @@ pub(crate) const PROBLEMS_MAX: usize = 50;
 pub(crate) const REVISIONS_MAX: usize = 10;
 /// Bytes of those templates. Every host stores them with the manifest.
 pub(crate) const REVISIONS_BYTES_MAX: usize = 256 << 10;
+/// Bytes of the copies of one template in its pods. That allows 2 KiB for each of 1,000 replicas.
+pub(crate) const POD_TEMPLATES_BYTES_MAX: usize = 2 << 20;
 /// Seconds without progress after which a rollout counts as failed, as by default in Kubernetes.
 pub(crate) const PROGRESS_DEADLINE_S: u32 = 600;
 /// Seconds between SIGTERM and SIGKILL, as by default in Kubernetes.

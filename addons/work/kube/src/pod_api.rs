@@ -122,17 +122,22 @@ impl Server {
         match parse_path(path) {
             None => discovery::document(path)
                 .ok_or_else(|| Status::not_found(format!("Hopmesh does not support GET /{path}"))),
-            Some((id, "")) if request.flag("watch") => read::watch(
-                self.store.clone(),
-                self.authorize("watch", id, request)?,
-                request,
-            ),
+            Some((id, "")) if request.flag("watch") => self.watch(id, request),
             Some((id, "")) if id.name.is_empty() => {
                 read::list(&self.store, self.authorize("list", id, request)?, request)
             }
             Some((id, "")) => read::get(&self.store, &self.authorize("get", id, request)?, request),
             Some(_) => Err(read_only()),
         }
+    }
+
+    fn watch(&self, id: Id, request: &Request) -> Result<Response> {
+        let target = self.authorize("watch", id, request)?;
+        let state = self.state.clone();
+        let account = self.account.clone();
+        let scope = target.clone();
+        let is_allowed = move || rbac::allows(&state.borrow(), &account, "watch", &target);
+        read::watch(self.store.clone(), scope, request, is_allowed)
     }
 
     /// Only the pod reaches this socket, but its own clients may be able to make it fetch a URL.

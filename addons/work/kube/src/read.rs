@@ -1,5 +1,6 @@
 //! Get, list and watch.
 
+use std::future::ready;
 use std::iter::once;
 use std::rc::Rc;
 use std::time::Duration;
@@ -66,7 +67,13 @@ pub(crate) fn list(store: &Store, scope: Id, request: &Request) -> Result<Respon
     ))
 }
 
-pub(crate) fn watch(store: Rc<Store>, scope: Id, request: &Request) -> Result<Response> {
+/// The watch ends instead of sending a change once `is_allowed` is false.
+pub(crate) fn watch(
+    store: Rc<Store>,
+    scope: Id,
+    request: &Request,
+    is_allowed: impl Fn() -> bool + 'static,
+) -> Result<Response> {
     if request.flag("sendInitialEvents") {
         return Err(Status::invalid(
             "Hopmesh does not support sendInitialEvents: list, then watch",
@@ -93,6 +100,7 @@ pub(crate) fn watch(store: Rc<Store>, scope: Id, request: &Request) -> Result<Re
             }
         }
     });
+    let changes = changes.take_while(move |_| ready(is_allowed()));
     let existing = existing
         .into_iter()
         .map(move |entry| line("ADDED", &query.present(entry)));

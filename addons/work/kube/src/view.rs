@@ -143,7 +143,7 @@ pub(crate) fn entries(state: &State) -> BTreeMap<Id, Entry> {
         .iter()
         .filter(|entry| entry.id.resource == Resource::Service);
     let mut implied: Vec<_> = services
-        .flat_map(|service| endpoints::derive(service, &pods))
+        .flat_map(|service| endpoints::derive(service, &pods, state))
         .collect();
     implied.extend(pods.into_iter().filter_map(pod::event));
     let namespaces: BTreeSet<_> = entries

@@ -203,6 +203,7 @@ impl<C: Cluster> Api<C> {
             Manifest {
                 content,
                 kubernetes,
+                reach: previous.as_ref().and_then(|old| old.reach.clone()),
             },
         );
         if request.flag("dryRun") {

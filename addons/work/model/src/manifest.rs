@@ -1,7 +1,7 @@
 //! The objects that people submit. A record names each by its digest, and machines fetch the
 //! content from each other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
@@ -61,9 +61,25 @@ pub struct Manifest {
     /// State of the Kubernetes API, such as the object as kubectl has sent it. Where they differ,
     /// `content` applies.
     pub kubernetes: Option<serde_json::Value>,
+    /// The names that its author could deploy, or `None` for all. Labels connect an object only with
+    /// these. The agent sets it for the kinds that [`Kind::has_reach`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reach: Option<BTreeSet<String>>,
+}
+
+impl Kind {
+    /// Whether such an object selects others by their labels, or is selected.
+    pub fn has_reach(self) -> bool {
+        matches!(self, Self::Workload | Self::Service | Self::Policy)
+    }
 }
 
 impl Manifest {
+    /// Whether its [`Self::reach`] includes this [`Key::name`].
+    pub fn reaches(&self, name: &str) -> bool {
+        self.reach.as_ref().is_none_or(|names| names.contains(name))
+    }
+
     /// Its JSON. A workload with later fields gets another tag, because the first agent would
     /// ignore some of them.
     pub fn encode(&self) -> String {
@@ -220,6 +236,7 @@ mod tests {
         let manifest = Manifest {
             content: Content::Workload(workload.into()),
             kubernetes: None,
+            reach: None,
         };
         assert_eq!(Manifest::decode(&manifest.encode()).unwrap(), manifest);
         Manifest::decode(&manifest.encode().replace("workload2", "workload")).unwrap_err();

@@ -41,9 +41,10 @@ pub(super) fn add_status(job: &mut Entry, uid: u64, replicas: &[&Replica]) -> Ve
         "startTime": timestamp(job.created_unix), "completionTime": finished.and_then(timestamp),
     });
     job.object.set("status", status.compact());
+    let template = pod::shown(job.object.at("spec.template"), replicas.len());
     replicas
         .iter()
-        .map(|replica| pod::derive(job, uid, job.object.at("spec.template"), replica))
+        .map(|replica| pod::derive(job, uid, &template, replica))
         .collect()
 }
 
@@ -52,11 +53,16 @@ pub(super) fn add_runs(schedule: &mut Entry, uid: u64, replicas: &[&Replica]) ->
     let mut derived = Vec::new();
     let mut status = json!({});
     let mut active = Vec::new();
+    let mut template = schedule.object.at("spec.jobTemplate").clone();
+    template.set(
+        "spec.template",
+        pod::shown(template.at("spec.template"), replicas.len()),
+    );
     for replica in replicas {
         let scheduled_unix = u64::from(replica.ordinal) * 60;
         let name = format!("{}-{}", schedule.id.name, replica.ordinal);
         let id = Id::new(Resource::Job, &schedule.id.namespace, &name);
-        let object = normalise(&id, schedule.object.at("spec.jobTemplate").clone());
+        let object = normalise(&id, template.clone());
         let mut run = schedule.adopt(Entry::new(
             id,
             object,

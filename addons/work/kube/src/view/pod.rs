@@ -7,6 +7,7 @@ use work_model::{Phase, Replica, pod_uid};
 use super::{Entry, condition};
 use crate::content::{POD_INDEX_LABEL, POD_NAME_LABEL};
 use crate::json::{Json, timestamp};
+use crate::limits::POD_TEMPLATES_BYTES_MAX;
 use crate::resource::{Id, Resource};
 
 /// The status of a pod in one word.
@@ -21,6 +22,31 @@ pub(crate) fn reason(replica: &Replica) -> &'static str {
         Phase::Lost => "NodeLost",
         Phase::Succeeded => "Completed",
         Phase::Failed => "Error",
+    }
+}
+
+/// The part of a template that this many pods show. Each has a copy, so they may get only the
+/// fields that lists and endpoints need, or none.
+pub(super) fn shown(template: &Value, pods: usize) -> Value {
+    let fits = |value: &Value| value.to_string().len() * pods <= POD_TEMPLATES_BYTES_MAX;
+    if pods <= 1 || fits(template) {
+        return template.clone();
+    }
+    let outline = |one: &Value| {
+        json!({"name": one["name"], "image": one["image"], "ports": one["ports"]}).compact()
+    };
+    let containers: Value = template
+        .at("spec.containers")
+        .items()
+        .iter()
+        .map(outline)
+        .collect();
+    let labels = template.at("metadata.labels").labels();
+    let outline = json!({"metadata": {"labels": labels}, "spec": {"containers": containers}});
+    if fits(&outline) {
+        outline
+    } else {
+        json!({"spec": {"containers": []}})
     }
 }
 

@@ -188,7 +188,7 @@ fn derive(
     revisions: &[Revision],
 ) -> Vec<Entry> {
     let Some(latest) = revisions.last() else {
-        let template = workload.object.at("spec.template");
+        let template = &pod::shown(workload.object.at("spec.template"), slots.len());
         return slots
             .iter()
             .map(|replica| pod::derive(workload, uid, template, replica))
@@ -230,6 +230,7 @@ fn derive(
         } else {
             (&*workload, &revision.template)
         };
+        let template = &pod::shown(template, own.len());
         derived.extend(
             own.into_iter()
                 .map(|replica| pod::derive(owner, uid, template, replica)),

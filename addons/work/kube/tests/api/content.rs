@@ -313,6 +313,7 @@ async fn a_file_that_the_first_agent_has_stored_gets_the_new_defaults_with_its_n
         let manifest = Manifest {
             content: Content::Workload(first.into()),
             kubernetes: Some(json!({"object": object})),
+            reach: None,
         };
         cluster
             .put(&key(Kind::Workload, "web"), Some(manifest))

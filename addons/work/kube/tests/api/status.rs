@@ -100,7 +100,7 @@ async fn undo_restores_the_files_of_work_run() {
                 ..Workload::default()
             }
         };
-        let manifest = |file| Manifest { content: Content::Workload(version(file).into()), kubernetes: None };
+        let manifest = |file| Manifest { content: Content::Workload(version(file).into()), kubernetes: None, reach: None };
         let second = work_kube::with_history(&key, Some(&manifest("YQ==")), manifest("Yg=="));
         cluster.put(&key, Some(second)).await.unwrap();
         let sets = cluster.get(SETS).await;
@@ -148,6 +148,66 @@ async fn each_run_of_a_cron_job_is_a_job_with_a_pod() {
             cluster.get(path).await["items"][0]["status"]["active"][0]["name"],
             "web-9"
         );
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn many_pods_show_only_the_outline_of_a_huge_template() {
+    with_cluster(async |cluster| {
+        let huge = deployment(json!({"args": [" ".repeat(100_000)]}));
+        cluster.ok("POST", DEPLOYMENTS, huge).await;
+        for (count, has_arguments) in [(2, true), (100, false)] {
+            let pending: Vec<_> = (0..count)
+                .map(|ordinal| (ordinal, Phase::Pending))
+                .collect();
+            show(cluster, &pending);
+            let pod = cluster.get("api/v1/namespaces/default/pods/web-1").await;
+            let main = &pod["spec"]["containers"][0];
+            assert!(pod["metadata"]["labels"]["app"] == "web" && main["image"] == "/bin/web");
+            assert_eq!(main["args"].is_array(), has_arguments);
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn each_endpoint_slice_has_the_ports_of_its_pods() {
+    with_cluster(async |cluster| {
+        let mut replicas = vec![];
+        for (name, number) in [("a", 1), ("b", 2)] {
+            let ports = json!([{"name": "http", "containerPort": number}]);
+            let mut object = deployment(json!({"ports": ports}));
+            object["metadata"]["name"] = name.into();
+            cluster.ok("POST", DEPLOYMENTS, object).await;
+            replicas.push(Replica {
+                workload: name.into(),
+                addresses: vec![[10, 0, 0, number].into()],
+                ..Replica::default()
+            });
+        }
+        cluster.state.send_modify(|state| state.replicas = replicas);
+        let spec =
+            json!({"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": "http"}]});
+        let service = json!({"metadata": {"name": "web"}, "spec": spec});
+        cluster
+            .ok("POST", "api/v1/namespaces/default/services", service)
+            .await;
+
+        let slices = cluster.get("apis/discovery.k8s.io/v1/endpointslices").await;
+        let target = |slice: &Value| {
+            json!([
+                slice["endpoints"][0]["addresses"][0],
+                slice["ports"][0]["port"]
+            ])
+        };
+        let targets: Value = slices["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(target)
+            .collect();
+        assert_eq!(targets, json!([["10.0.0.1", 1], ["10.0.0.2", 2]]));
     })
     .await;
 }

@@ -10,6 +10,7 @@ use work_netns_tests::Work;
 
 /// Covers several retries of a fetch on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
+const PODS: &str = "api/v1/namespaces/default/pods";
 
 #[test]
 fn objects_and_deletions_outlive_their_authors_and_all_restarts() {
@@ -94,6 +95,77 @@ fn a_host_receives_only_the_secrets_that_an_authorized_workload_imports() {
         );
     }
     assert_eq!(manifest_with(&b, "b3RoZXI="), None);
+}
+
+#[test]
+fn a_host_erases_the_secrets_that_it_may_no_longer_read() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    let grants = [("a", "deploy:*"), ("b", "host:kept"), ("b", "host:web")];
+    set_policy(&a, &grants);
+    let _agents = [&a, &b].map(agent);
+    await_names(&a, "machines", &["a", "b"]);
+    let secret = json!({"metadata": {"name": "key"}, "data": {"K": "bWluZQ=="}});
+    create(&a, "api/v1/namespaces/default/secrets", &secret);
+    let mut web = pod("web", "web");
+    web["spec"]["containers"][0]["envFrom"] = json!([{"secretRef": {"name": "key"}}]);
+    create(&a, PODS, &web);
+    await_output(&a, "work run kept --env KEY=hunter2 -- /bin/true", "copies");
+    let has = |machine| {
+        ["bWluZQ==", "envFrom", "hunter2"].map(|text| manifest_with(machine, text).is_some())
+    };
+    let await_only = |expected| {
+        wait_until(&format!("b has {expected:?}"), PATIENCE, || {
+            (has(&b) == expected).then_some(())
+        });
+    };
+    await_only([true; 3]);
+
+    set_policy(&a, &grants[..2]);
+    await_only([false, false, true]);
+
+    // A mistake in the policy must not destroy the last copy.
+    set_policy(&a, &[("b", "host:other")]);
+    await_output(&a, "work scale kept 2", "does not grant");
+    set_policy(&a, &grants);
+    await_only([true; 3]);
+    assert_eq!(has(&a), [true; 3]);
+}
+
+#[test]
+fn a_deployer_names_no_other_author_and_joins_no_other_service() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    set_policy(&a, &[("a", "deploy:*"), ("b", "deploy:site")]);
+    let [_honest, mut hostile] = [&a, &b].map(agent);
+    await_names(&b, "machines", &["a", "b"]);
+    await_output(&b, "work run site -- /bin/true", "copies");
+    let await_author = |name: &str| {
+        wait_until(&format!("the author is {name}"), PATIENCE, || {
+            (a.json(&["work", "list"])["workloads"][0]["author"] == name).then_some(())
+        });
+    };
+    await_author("b");
+
+    hostile.kill();
+    let manifest = manifest_with(&b, "/bin/true").unwrap();
+    forge_workload(&b, &manifest);
+    let mut forged = heads(&b);
+    let id = a.json(&["work", "list"])["machines"][0]["id"].take();
+    forged[0][1]["author"] = id.clone();
+    forged[0][2]["author"] = id;
+    fs::write(b.state_dir().join("work/heads.json"), forged.to_string()).unwrap();
+    hostile.restart();
+    await_author("unknown");
+
+    let spec = json!({"selector": {"app": "bank"}, "ports": [{"port": 80}]});
+    let service = json!({"metadata": {"name": "front"}, "spec": spec});
+    create(&a, "api/v1/namespaces/default/services", &service);
+    // A signature for the forged version would have taken the first number.
+    await_output(&b, "record get work/head/0 --owner a", "front");
+    await_output(&b, "work stop site", "copies");
+    let refusal = post(&b, PODS, &pod("site", "bank")).stdout;
+    assert!(refusal.contains("does not grant deploy:front"), "{refusal}");
 }
 
 #[test]
@@ -352,6 +424,11 @@ fn set_policy(admin: &Machine, grants: &[(&str, &str)]) {
         .launch(&[], &["policy", "set", "-"], Some(policy.as_bytes()))
         .done(PATIENCE)
         .ok();
+}
+
+fn pod(name: &str, app: &str) -> Value {
+    let spec = json!({"containers": [{"name": "main", "image": "/bin/true"}]});
+    json!({"metadata": {"name": name, "labels": {"app": app}}, "spec": spec})
 }
 
 fn put(machine: &Machine, name: &str, value: &Value) {
