@@ -43,7 +43,7 @@ impl Ca {
             Self::Show => return show(context),
             Self::Replace { admin_days, yes } => {
                 let question = "Browsers and phones will reject the network's sites until they \
-                    trust the new CA. Replace it?";
+                    trust the new CA, and servers with version 0.2.0 must be upgraded. Replace it?";
                 if !yes && question::can_ask() && !question::confirm(question, err)? {
                     return Err(Failure::Failed("the CA stays as it is".to_owned()));
                 }
@@ -64,8 +64,8 @@ impl Ca {
         if replace {
             let trust = context.command_line("trust");
             lines.push(format!(
-                "Replaced the CA. Run `{trust}` again on each machine with a browser, and replace \
-                 the CA on phones. Until then, they trust the old one."
+                "Replaced the CA. Each user who has run `{trust}` must repeat it, and phones need \
+                 the new CA. Until then, they trust the old one."
             ));
         }
         lines.push(admin_line(reply.admin_days));

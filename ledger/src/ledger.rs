@@ -271,11 +271,11 @@ impl Ledger {
             .map(|(_, admission)| admission)
     }
 
-    /// Whether version 0.2 has created the network.
+    /// Whether version 0.2 is known to have created the network.
     #[must_use]
     pub fn is_from_version_0_2(&self) -> bool {
         let signed = &self.judge.index.inherited.signed;
-        !self.verdict().is_upgraded || !signed.machines.is_empty()
+        !self.assumed().is_empty() || !signed.machines.is_empty()
     }
 
     /// The latest network key; `None` if no entry has one.

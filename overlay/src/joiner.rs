@@ -338,7 +338,7 @@ impl Joiner {
         if let Remote::Udp { socket, .. } = remote {
             self.socket = socket;
         }
-        // Only the issuer has proved the invite's secret. Other responders need more checks.
+        // A responder that has not proved the invite's secret needs more checks.
         if self.members.responder.is_some() {
             return self.consume_members_answer(answer, *issuer, remote, now);
         }

@@ -116,6 +116,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::handshake::Suite;
 use wire::{Kind, Record, Revision, Revisions};
+use zeroize::Zeroize;
 
 /// The initial state and the settings of a Node.
 pub struct Params {
@@ -200,6 +201,7 @@ impl Node {
         let root = *params.network.chain.root();
         params.network.secrets.add_permanent(&root);
         let mut random = Random::new(params.seed);
+        params.seed.zeroize();
         // The serial starts at the current time in seconds, so that it also grows across restarts.
         let zone = Zone {
             serial: params.unix_s as u32,

@@ -22,17 +22,18 @@ use crate::{durable, process};
 const COPY_SUFFIX: &str = ".trusted.crt";
 
 /// Trusts a network's CA for servers, in place of an earlier one. The system's store gets it if
-/// `in_system` is set now or was set before, and otherwise loses it.
+/// `in_system` is set now, or was set before for the same CA. Otherwise it loses the earlier one.
 ///
 /// Under sudo, this changes the browsers of the user who ran sudo.
 #[must_use]
 pub fn install(network: &str, pem: &str, in_system: bool) -> Vec<Change> {
-    let in_system = in_system || has_consent(network);
+    let is_same = installed_authority(network).is_some_and(|it| Some(it) == decode(pem));
+    let in_system = in_system || (is_same && has_consent(network));
     let mut changes = stores::install(network, pem, in_system);
 
     let has_failed = changes.iter().any(|change| change.error.is_some());
     if process::effective_uid() == 0 {
-        let has_consent = in_system && is_in_system_store(network);
+        let has_consent = (in_system || has_consent(network)) && is_in_system_store(network);
         let copy = (!has_failed).then_some(pem);
         changes.extend(record(network, copy, has_consent).err().map(failure));
     }
@@ -92,6 +93,8 @@ fn record(network: &str, pem: Option<&str>, has_consent: bool) -> io::Result<()>
     durable::create_directory(&folder(), 0o755)?;
     if has_consent {
         durable::write(&consent_of(network), b"", durable::PUBLIC)?;
+    } else if consent_of(network).exists() {
+        fs::remove_file(consent_of(network))?;
     }
     match pem {
         Some(pem) => durable::write(&copy_of(network), pem.as_bytes(), durable::PUBLIC),

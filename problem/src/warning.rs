@@ -126,8 +126,8 @@ impl fmt::Display for Warning {
             ),
             Self::CertificatesOutliveAdmin { admin, days } => write!(
                 f,
-                "browsers that trust this network's CA accept certificates from {admin} for up to \
-                 {days} more days: if {admin} is in the wrong hands, run `hopmesh ca replace`"
+                "{admin} can sign HTTPS certificates for up to {days} more days, and those that it \
+                 has got for itself last up to a year: if {admin} is in the wrong hands, run `hopmesh ca replace`"
             ),
             Self::GuestEndpointUnconfirmed { port } => write!(
                 f,

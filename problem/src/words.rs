@@ -538,13 +538,16 @@ impl Problem {
                 "The system's store contains this network's CA, so the network's admins can \
                  impersonate any site on the internet to curl, Python and Node.js.",
             )
-            .remedy(
+            .remedy(if cfg!(target_os = "linux") {
                 "Run `hopmesh trust`, which leaves the CA only in browsers. To keep it, run \
-                 `hopmesh trust --system`.",
-            ),
+                 `hopmesh trust --system`."
+            } else {
+                "Browsers need it there. Run `hopmesh trust --system` to accept that, or `hopmesh \
+                 trust --remove`."
+            }),
             Self::CaReplaced => {
                 warning("This machine still trusts a CA that the network has replaced.")
-                    .remedy("Run `hopmesh trust` again.")
+                    .remedy("Repeat `hopmesh trust` with its options, as each user who has run it.")
             }
             Self::DnsServerFailed { reason } => {
                 error(format!("The DNS server is not running: {reason}."))

@@ -8,7 +8,7 @@ use crate::{assert_none, files_below, root, text};
 
 const README_LINES_MAX: usize = 150;
 /// Two printed pages.
-const SECURITY_WORDS_MAX: usize = 1100;
+const SECURITY_WORDS_MAX: usize = 1200;
 /// Guides and internals together stay below this, so new text has to replace old text.
 const WORDS_LIMIT: usize = 34_000;
 

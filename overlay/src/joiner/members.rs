@@ -1,6 +1,6 @@
 //! The parts of an enrolment that differ if a member other than the issuer responds.
 //!
-//! Only the issuer proves the invite's secret. Any other responder may be hostile, so the joiner
+//! Such a responder does not know the invite's secret, and may be hostile. So the joiner
 //! accepts only what an admin has signed, and *doubts* a remote that refuses it, falls silent or
 //! sends false data. It then starts again, and lets that remote wait for one more retry each time,
 //! so that an honest one answers first.

@@ -67,8 +67,11 @@ const SYSTEM_STORES: [SystemStore; 4] = [
 /// removes it from there.
 pub(crate) fn install(network: &str, pem: &str, in_system: bool) -> Vec<Change> {
     if !in_system {
-        let mut changes = remove_from_system(network);
-        changes.extend(nss::install(network, pem, false));
+        let mut changes = nss::install(network, pem, false);
+        // Browsers may depend on the system's store until they have the CA themselves.
+        if changes.iter().all(|change| change.error.is_none()) {
+            changes.extend(remove_from_system(network));
+        }
         return changes;
     }
 

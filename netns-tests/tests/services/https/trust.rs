@@ -159,7 +159,7 @@ fn status_reports_a_ca_that_version_0_2_has_installed_or_that_was_replaced() {
     });
     assert!(problems().contains("has replaced"), "{}", problems());
 
-    let _ = desktop.trust(&[]).ok();
+    let _ = desktop.trust(&["--system"]).ok();
     let _ = desktop.curl(APP).ok();
     assert!(!problems().contains("CA"), "{}", problems());
 }

@@ -63,7 +63,7 @@ impl Certificates {
                 if !self.may_sign(node, context, now) {
                     return None;
                 }
-                let (intermediate, leaf) = self.sign_leaf(name, *key, context)?;
+                let (intermediate, leaf) = self.sign_leaf(name, *key, requester, context)?;
                 self.outputs
                     .push_back(CertificatesOutput::Signed(node, name.clone()));
                 (Some(intermediate), Some((name.clone(), leaf)))
@@ -148,10 +148,13 @@ impl Certificates {
         &mut self,
         name: &Name,
         key: PublicKey,
+        requester: &Claims,
         context: &Context<'_>,
     ) -> Option<(Signed, Signed)> {
         let zone = &self.store.zone;
-        let (by, intermediate) = if let Some(root) = context.root {
+        // Any admin can make an ephemeral member with any name, and the log would not show it.
+        let root = context.root.filter(|_| !requester.roles.is_ephemeral);
+        let (by, intermediate) = if let Some(root) = root {
             let generation = x509::generation_of(self.store.saved.authority.as_ref()?);
             let by = Key::of_issuer(root, zone, generation);
             let signed = self.sign_intermediate(by.public(), INTERMEDIATE_LIFE_DAYS, context)?;

@@ -172,12 +172,12 @@ fn a_public_member_gets_no_certificate() {
 }
 
 #[test]
-fn an_ephemeral_member_gets_certificates_without_an_attestation() {
+fn an_ephemeral_member_gets_short_certificates_without_an_attestation() {
     let mut lab = Lab::with(&["b"]);
     let runner = super::ephemeral::join(&mut lab, &super::ephemeral::ephemeral(), "ci");
     let mut lab = started(lab);
     serve(&mut lab, runner, web());
-    assert_eq!(days_left(&lab, runner, "web"), Ok(364));
+    assert_eq!(days_left(&lab, runner, "web"), Ok(29));
     let key = Key::of_admin(&lab.machines[runner].identity.signing, ZONE).public();
     assert!(!is_granted(&mut lab, runner, Subject::Name(name("b"), key)));
 }
@@ -324,6 +324,12 @@ fn a_network_of_version_0_2_keeps_its_long_intermediates_until_it_replaces_the_c
     .unwrap();
     lab.run(SECOND);
     assert_eq!(intermediate_days_left(&lab, 0), 29);
+}
+
+#[test]
+fn a_lost_ledger_does_not_count_as_one_of_version_0_2() {
+    let scope = Lab::with(&[]).ledger(0).scope().clone();
+    assert!(!ledger::Ledger::new(scope).is_from_version_0_2());
 }
 
 #[test]

@@ -176,12 +176,8 @@ fn a_leaving_node_is_removed_everywhere() {
         .command(1, |node, now| node.peering_mut().ping("a", SECOND, now))
         .unwrap_err();
     assert_eq!(again, CommandError::Revoked);
-    let d = lab.enrol("d");
-    assert_eq!(
-        lab.mesh(d)[0],
-        address("10.7.0.2"),
-        "the address must be free again"
-    );
+    let assigned = lab.command(0, |node, now| node.assign("c", address("10.7.0.2"), now));
+    assert!(assigned.is_ok(), "the address must be free again");
 }
 
 #[test]

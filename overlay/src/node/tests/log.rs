@@ -223,6 +223,19 @@ fn new_keys_keep_the_history() {
 }
 
 #[test]
+fn a_revocation_abandons_addresses_but_new_keys_do_not() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let [old_keys, revoked] = [1, 2].map(|at| lab.id(at));
+    let invite = lab.invite(0, &replacing("b"));
+    rotate(&mut lab, 1, &invite);
+    act(&mut lab, 0, |node, now| node.revoke("c", now));
+
+    let abandoned = |node| lab.machines[0].node.abandoned_prefixes(node);
+    assert_eq!(abandoned(&old_keys), []);
+    assert!(abandoned(&revoked).contains(&"10.7.0.3/32".parse().unwrap()));
+}
+
+#[test]
 fn public_members_neither_fill_nor_read_the_log() {
     let (mut lab, _) = garden();
     let invited = lab.enrol("c");

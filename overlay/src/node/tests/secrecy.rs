@@ -30,7 +30,8 @@ fn lost_in(lab: &mut Lab, time: Duration) -> usize {
         lab.run(SECOND / 100);
     }
     lab.run(SECOND / 10);
-    2 * rounds as usize - lab.received(0).len() - lab.received(1).len()
+    // Packets that have waited since an earlier call may arrive too.
+    (2 * rounds as usize).saturating_sub(lab.received(0).len() + lab.received(1).len())
 }
 
 /// Whether a datagram is the answer to an encapsulation key. No other message has that length.

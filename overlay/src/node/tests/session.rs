@@ -67,7 +67,8 @@ fn a_session_that_is_first_used_at_the_test_port_gets_no_path_from_there() {
 
         lab.arrive(&first);
 
-        assert_eq!(sealed(&lab, 0, 1, b"answer").to, lab.machines[1].remote);
+        let peer = lab.machines[0].node.transport.peers.get(&lab.id(1));
+        assert_eq!(peer.unwrap().paths.primary(), Some(lab.machines[1].remote));
     }
 }
 
@@ -91,6 +92,10 @@ fn the_responder_seals_once_the_initiator_has_used_the_session() {
     lab.run(SECOND / 4);
     assert!(lab.connected(0, 1));
     assert_eq!(lab.received(0), [b"first"]);
+
+    // The responder has had a post-quantum session with this peer, so its packets wait for another.
+    lab.lose = Box::new(|_| false);
+    lab.run(2 * SECOND);
     assert_eq!(
         lab.received(1),
         [b"early"],

@@ -13,13 +13,11 @@ pub(crate) use crate::trust::with_copies as in_system_store;
 use crate::trust::{copy_of, decode, folder};
 use crate::{durable, process};
 
-/// Adds a CA to the system's store if `in_system`, and otherwise removes it from there.
+/// Adds a CA to the system's store if `in_system`, and otherwise fails.
 pub(crate) fn install(network: &str, pem: &str, in_system: bool) -> Vec<Change> {
     if !in_system {
         let error = "browsers use the system's store here: add --system".to_owned();
-        let mut changes = remove(network);
-        changes.push(Change::new("the browsers' stores", Err(error)));
-        return changes;
+        return vec![Change::new("the browsers' stores", Err(error))];
     }
     vec![Change::new(
         store(),
