@@ -76,6 +76,7 @@ pub(crate) async fn open_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow::
         Ok(Some(directory)) => directory,
         Ok(None) => return Ok(false),
         Err(error @ StoreError::AlreadyRunning(_)) => return Err(error.into()),
+        Err(_) if !may_be_chosen(state_dir) => return Ok(false),
         Err(error) => {
             // The owner may need the internet to repair the disk.
             let exit = Exit::unreadable(network_by_path(state_dir));

@@ -153,6 +153,7 @@ impl Routes {
             nearby: wanted.nearby.clone(),
             served: wanted.served.clone(),
             underlay_port: routes_outside_mesh.then_some(self.port),
+            has_exit: self.exit_bypass.is_some(),
             port_redirects: self.port_redirects.clone(),
             dns_clients: self.dns_clients.clone(),
             service_redirects: self.service_redirects.clone(),

@@ -125,6 +125,23 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
 }
 
 #[test]
+fn an_exit_on_the_default_gateway_works_with_a_loose_reverse_path_filter() {
+    let lab = Lab::new();
+    let [exit, user] = ["e", "u"].map(|name| lab.machine(name));
+    let gateway = exit.underlay4().unwrap();
+    user.ip(&format!("route replace default via {gateway}"));
+    // This is the default of systemd.
+    user.shell("echo 2 >/proc/sys/net/ipv4/conf/all/rp_filter");
+    user.shell("echo 1 >/proc/sys/net/ipv6/conf/eth0/disable_ipv6");
+    let peer = exit.up();
+    exit.json(&["exit", "offer"]);
+    user.join(&exit.invite(&[]));
+
+    use_exit(&user, &["e"]);
+    user.must_ping(peer.v4.into());
+}
+
+#[test]
 fn the_direct_replies_of_a_second_network_do_not_pass_the_kill_switch() {
     let lab = Lab::new();
     let [exit, user, router, neighbour] = ["e", "u", "r", "n"].map(|name| lab.machine(name));

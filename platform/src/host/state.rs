@@ -75,6 +75,8 @@ pub struct Routing {
     /// The node's UDP port, if peers may have addresses in prefixes that are routed into the mesh.
     /// Their datagrams must pass a reverse-path filter.
     pub underlay_port: Option<u16>,
+    /// Whether all traffic is routed into the mesh, behind a kill switch.
+    pub has_exit: bool,
     /// DNS addresses whose port may belong to another program.
     pub port_redirects: Vec<PortRedirect>,
     /// Mesh addresses whose DNS queries are redirected, in addition to this machine's own.

@@ -27,7 +27,7 @@ mod ruleset;
 mod servers;
 mod switch;
 
-pub(super) use switch::{has_ipv6, is_strict};
+pub(super) use switch::{checks_sources, has_ipv6, is_strict};
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -32,6 +32,13 @@ pub(in crate::linux) fn is_strict() -> bool {
     with_one(IPV4_INTERFACES, "rp_filter").next().is_some()
 }
 
+/// Whether an interface accepts only packets to whose source it has a route: `rp_filter` in either
+/// mode.
+pub(in crate::linux) fn checks_sources() -> bool {
+    let mut files = files_of(IPV4_INTERFACES, "rp_filter");
+    files.any(|path| read(&path).is_ok_and(|value| value != "0"))
+}
+
 /// A kernel switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Switch {

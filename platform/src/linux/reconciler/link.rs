@@ -105,10 +105,10 @@ impl Link {
         resolver: Option<ResolverPlan>,
         journal: &dyn Journal,
     ) {
-        let marked_port = match routing.underlay_port {
-            Some(port) if forwarding::is_strict() => Some(port),
-            Some(_) | None => None,
-        };
+        // A kill switch leaves unmarked packets no route to the gateway, which may be a peer.
+        let needs_marks =
+            forwarding::is_strict() || (routing.has_exit && forwarding::checks_sources());
+        let marked_port = routing.underlay_port.filter(|_| needs_marks);
 
         let plan = ForwardingPlan {
             network: routing.network.clone(),
