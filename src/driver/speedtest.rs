@@ -28,8 +28,8 @@ pub const DURATION_MAX: Duration = Duration::from_secs(60);
 /// Time to connect, and for the server's answer. It includes finding a path.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum number of tests that a server runs at once.
-const TESTS_MAX: usize = 4;
+/// Maximum number of tests that a server runs at once. The two addresses of a member cannot fill it.
+const TESTS_MAX: usize = 6;
 /// The same for one client address. The end of one test may overlap with the start of the next.
 const TESTS_PER_CLIENT_MAX: usize = 2;
 /// Pause after the port could not be opened, for example because the address is not assigned yet.

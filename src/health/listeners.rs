@@ -112,7 +112,10 @@ impl Listeners {
         self.taken.clear();
         for protocol in protocols {
             let mut sockets = self.list(protocol);
-            sockets.retain(|socket| !proxy.occupies(protocol, socket.address));
+            sockets.retain(|socket| {
+                let gets_clients = classify(&[socket.address.ip()], own) != Listener::Absent;
+                gets_clients && !proxy.occupies(protocol, socket.address)
+            });
             for port in ports.range((protocol, 0)..=(protocol, u16::MAX)) {
                 let mut at_port = sockets.clone();
                 at_port.retain(|socket| socket.address.port() == port.1);
@@ -130,9 +133,12 @@ impl Listeners {
         own: &[IpAddr],
         proxy: &ServiceProxy,
     ) {
+        self.owners.note_servers(port, at_port);
         let trusted = self.owners.trusted(port, at_port);
-        if let ([], [other, ..]) = (&trusted[..], at_port) {
-            self.taken.insert(port, other.uid);
+        if trusted.is_empty()
+            && let Some(intruder) = self.intruder(port, at_port, own)
+        {
+            self.taken.insert(port, intruder);
         }
         let Some(listener) = self.found.get_mut(&port) else {
             return;
@@ -164,6 +170,20 @@ impl Listeners {
                 "the listener of a published port has changed"
             );
         }
+    }
+
+    /// The user who would receive the clients of a port at which none of its own users listens.
+    fn intruder(&self, port: Port, listed: &[ServerSocket], own: &[IpAddr]) -> Option<u32> {
+        if let Some(socket) = listed.first() {
+            return Some(socket.uid);
+        }
+
+        // The list lacks the sockets that are bound to an interface.
+        self.owners.owner(port)?;
+        let users = self.owners.users(port);
+        let receivers = |ip: &IpAddr| listeners::receivers(port.0, (*ip, port.1).into());
+        let sockets = own.iter().flat_map(receivers).flatten();
+        sockets.map(|it| it.uid).find(|uid| !users.contains(uid))
     }
 
     /// The ports that the host must keep for their users.

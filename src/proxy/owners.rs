@@ -33,16 +33,12 @@ impl Owners {
         lock(&self.0).iter().filter_map(known).collect()
     }
 
-    /// Selects the ports of the published servers, and forgets the owners of all others.
+    /// Forgets all other ports, with their owners.
     pub(crate) fn keep(&self, ports: &BTreeSet<Port>) {
-        let mut owners = lock(&self.0);
-        owners.retain(|port, _| ports.contains(port));
-        for port in ports {
-            owners.entry(*port).or_default();
-        }
+        lock(&self.0).retain(|port, _| ports.contains(port));
     }
 
-    /// Adds a port, if it is not selected yet.
+    /// Adds the port of a published server, if it is new.
     pub(crate) fn add(&self, port: Port) {
         lock(&self.0).entry(port).or_default();
     }
@@ -58,15 +54,19 @@ impl Owners {
         always.into_iter().chain(self.owner(port)).collect()
     }
 
-    /// The sockets at a port that belong to its users. Gives the port an owner if it has none.
-    pub(crate) fn trusted(&self, port: Port, at_port: &[ServerSocket]) -> Vec<ServerSocket> {
-        let first = at_port
-            .iter()
-            .min_by_key(|socket| !socket.address.ip().is_loopback());
-        if let Some(owner @ None) = lock(&self.0).get_mut(&port) {
-            *owner = first.map(|socket| socket.uid);
+    /// Gives a port without an owner to the user of its servers. Of several users, any may be the
+    /// intruder, so none gets it.
+    pub(crate) fn note_servers(&self, port: Port, servers: &[ServerSocket]) {
+        let users: BTreeSet<u32> = servers.iter().map(|socket| socket.uid).collect();
+        if let Some(owner @ None) = lock(&self.0).get_mut(&port)
+            && users.len() == 1
+        {
+            *owner = users.first().copied();
         }
+    }
 
+    /// The sockets at a port that belong to its users.
+    pub(crate) fn trusted(&self, port: Port, at_port: &[ServerSocket]) -> Vec<ServerSocket> {
         let users = self.users(port);
         let trusted = at_port.iter().filter(|socket| users.contains(&socket.uid));
         trusted.copied().collect()
@@ -78,13 +78,13 @@ impl Owners {
         if !server.ip().is_loopback() || !lock(&self.0).contains_key(&port) {
             return true;
         }
-        let Ok(sockets) = listeners::list(protocol) else {
+        let Ok(receivers) = listeners::receivers(protocol, server) else {
             // Nobody has a user on such a system.
             return true;
         };
 
-        let receivers = receivers(&sockets, server);
         if !receivers.is_empty() {
+            self.note_servers(port, &receivers);
             return self.trusted(port, &receivers).len() == receivers.len();
         }
         // A firewall rule forwards the port, or the server has stopped listening after it accepted.
@@ -93,23 +93,6 @@ impl Owners {
             Err(_) => self.owner(port).is_none(),
         }
     }
-}
-
-/// The sockets that receive the clients of `server`: those with its address, or else those on all
-/// addresses, first of its own family.
-fn receivers(sockets: &[ServerSocket], server: SocketAddr) -> Vec<ServerSocket> {
-    let rank = |socket: &ServerSocket| {
-        let is_exact = socket.address == server;
-        let is_wildcard =
-            socket.address.port() == server.port() && socket.address.ip().is_unspecified();
-        let has_family = socket.address.is_ipv4() == server.is_ipv4();
-        (is_exact || is_wildcard).then_some((is_exact, has_family))
-    };
-    let Some(best) = sockets.iter().filter_map(rank).max() else {
-        return vec![];
-    };
-    let receivers = sockets.iter().filter(|socket| rank(socket) == Some(best));
-    receivers.copied().collect()
 }
 
 #[cfg(test)]
@@ -133,24 +116,27 @@ mod tests {
         let root = socket("[::1]:3000", 0);
         let before = Owners::default();
         before.add(PORT);
+        before.note_servers(PORT, &[server]);
         assert_eq!(before.trusted(PORT, &[thief, server]), [server]);
 
         let owners = Owners::default();
         owners.restore(&before.to_saved());
         owners.keep(&[PORT].into());
+        owners.note_servers(PORT, &[thief]);
         assert_eq!(owners.trusted(PORT, &[thief, root]), [root]);
 
         owners.keep(&[].into());
         owners.add(PORT);
+        owners.note_servers(PORT, &[thief]);
         assert_eq!(owners.trusted(PORT, &[thief]), [thief]);
     }
 
     #[test]
-    fn the_most_specific_socket_receives_a_client() {
-        let all = ["[::]:3000", "0.0.0.0:3000", "127.0.0.1:3000"].map(|it| socket(it, OWNER));
-        for count in 1..=all.len() {
-            assert_eq!(receivers(&all[..count], all[2].address), [all[count - 1]]);
-        }
-        assert_eq!(receivers(&all, "127.0.0.1:3001".parse().unwrap()), []);
+    fn a_port_with_servers_of_two_users_gets_no_owner() {
+        let owners = Owners::default();
+        owners.add(PORT);
+        let sockets = [socket("[::1]:3000", THIEF), socket("0.0.0.0:3000", OWNER)];
+        owners.note_servers(PORT, &sockets);
+        assert_eq!(owners.owner(PORT), None);
     }
 }

@@ -295,7 +295,7 @@ fn one_member_cannot_take_all_places_for_speed_tests() {
         std::io::Result::Ok(stream)
     };
     let _first = wait_until("the server listens", DEADLINE, || open(&greedy).ok());
-    let _more = [(); 3].map(|()| open(&greedy));
+    let _more = [(); 5].map(|()| open(&greedy));
     open(&other).expect("another member must get a place");
 }
 

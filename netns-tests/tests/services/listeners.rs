@@ -183,9 +183,13 @@ fn another_user_cannot_take_over_a_proxied_port() {
     );
 }
 
-/// Listens on the address `argv[1]` at port 3000, and prints what each client sends.
+/// Listens at port 3000 of `argv[1]`, which is `ADDRESS[%INTERFACE]`, and prints what each client
+/// sends.
 const THIEF: &str = "import socket, sys
-server = socket.create_server((sys.argv[1], 3000)); print('ready', flush=True)
+address, _, interface = sys.argv[1].partition('%'); server = socket.socket()
+server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+server.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, interface.encode())
+server.bind((address, 3000)); server.listen(); print('ready', flush=True)
 while True: print(server.accept()[0].recv(99), flush=True)";
 
 fn thief(machine: &Machine, address: &str) -> Process {
@@ -238,6 +242,33 @@ fn another_user_gets_no_client_while_the_server_is_down() {
     wait_until("the new server gets clients", DEADLINE, || {
         send_secret(&b, own, 3000);
         new_server.stdout().find("secret")
+    });
+}
+
+#[test]
+fn another_user_gets_no_client_beside_a_server_that_has_only_ipv6() {
+    let lab = Lab::new();
+    let (a, up, b, _) = lab.pair();
+    a.shell("echo 1 >/proc/sys/net/ipv6/bindv6only");
+    let _server = a.enter(|| TcpListener::bind("[::]:3000")).unwrap();
+    a.json(&["publish", "to", "--port", "80", "--to", "localhost:3000"]);
+
+    let thief = thief(&a, "%lo");
+    b.await_ping(up.v4.into(), DEADLINE);
+    send_secret(&b, up.v4.into(), 80);
+    assert!(!thief.stdout().contains("secret"));
+}
+
+#[test]
+fn a_server_at_an_unrelated_address_does_not_get_a_published_port() {
+    let lab = Lab::new();
+    let (a, up, b, _) = lab.pair();
+    let _stub = a.enter(|| TcpListener::bind("127.0.0.53:3000")).unwrap();
+    let server = thief(&a, &up.v4.to_string());
+    a.json(&["publish", "app", "--port", "3000"]);
+    wait_until("the server gets clients", DEADLINE, || {
+        send_secret(&b, up.v4.into(), 3000);
+        server.stdout().find("secret")
     });
 }
 
