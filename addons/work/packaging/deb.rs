@@ -15,7 +15,7 @@ Package {
         ("prerm", include_str!("prerm")),
         ("postrm", include_str!("postrm")),
     ],
-    docs: &["README.md", "compose.md", "postgres.toml", "services.md"],
+    docs: &["README.md", "SECURITY.md", "compose.md", "postgres.toml", "services.md"],
     description: &[
         "workloads without a control plane in a Hopmesh network",
         "Runs programs on the machines that have room, and elsewhere when one fails.",

@@ -1,5 +1,5 @@
-//! The grants and addresses of the nodes that have records, and of authors. They stay in force while
-//! the daemon is down.
+//! The grants and addresses of the nodes that have records, and of authors. They stay in force
+//! while the daemon is down.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -129,8 +129,8 @@ impl Agent {
     }
 }
 
-/// The author of a version, unless that is a mere claim. An agent of version 0.2 states no reach, so
-/// its versions may stay unconfirmed although it signs them itself.
+/// The author of a version, unless that is a mere claim. An agent of version 0.2 states no reach,
+/// so its versions may stay unconfirmed although it signs them itself.
 pub(crate) fn author<'a>(key: &Key, version: &'a Version, signers: &Signers) -> Option<&'a NodeId> {
     let author = &version.head.author;
     let signs = || {

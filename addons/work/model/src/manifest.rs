@@ -61,8 +61,8 @@ pub struct Manifest {
     /// State of the Kubernetes API, such as the object as kubectl has sent it. Where they differ,
     /// `content` applies.
     pub kubernetes: Option<serde_json::Value>,
-    /// The names that its author could deploy, or `None` for all. Labels connect an object only with
-    /// these. The agent sets it for the kinds that [`Kind::has_reach`].
+    /// The names that its author could deploy, or `None` for all. Labels connect an object only
+    /// with these. The agent sets it for the kinds that [`Kind::has_reach`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reach: Option<BTreeSet<String>>,
 }

@@ -30,7 +30,8 @@ pub(crate) const DEPTH_MAX: usize = 128;
 /// Volumes that an image may declare whatever its size. podman fills them before the disk use is
 /// measured, but ordinary ones are nearly empty.
 pub(crate) const IMAGE_VOLUMES_UNCHECKED: u64 = 4;
-/// Bytes of an image's `/etc/passwd` or `/etc/group`: some thousand accounts. A copy stays in `/run`.
+/// Bytes of an image's `/etc/passwd` or `/etc/group`: some thousand accounts. A copy stays in
+/// `/run`.
 pub(crate) const ACCOUNTS_BYTES_MAX: u64 = 256 << 10;
 /// Connections of podman to registries. A pull has about six.
 pub(crate) const PROXIED_MAX: usize = 256;

@@ -82,7 +82,8 @@ fn an_image_with_hostile_accounts_is_refused(ada: &Booted) {
     }
 }
 
-/// A replica can stop crun while that starts a command in it. podman then holds the container's lock.
+/// A replica can stop crun while that starts a command in it. podman then holds the container's
+/// lock.
 fn a_stalled_command_delays_no_other_replica(ada: &Booted) {
     let probed = |image, script: &str| {
         let probe = |delay_s, failures| {
