@@ -172,7 +172,7 @@ pub(crate) fn seeds() -> Vec<Seed> {
         (
             "console",
             "file",
-            format!("GET /main.js HTTP/1.1\r\n{console}\r\n"),
+            format!("GET / HTTP/1.1\r\n{console}\r\n"),
         ),
         (
             "console",
