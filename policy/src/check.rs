@@ -160,8 +160,8 @@ impl Table {
                 pairs
                     .filter(|(from, to)| from != to)
                     .find_map(|(from, to)| {
-                        // The links between programs connect all nodes, so they would decide every
-                        // expectation without ports.
+                        // The links between programs follow from other rules, and must not decide
+                        // an expectation without ports.
                         if ports.is_none()
                             && self
                                 .rows(from, to)

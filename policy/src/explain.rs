@@ -220,7 +220,7 @@ impl Table {
                     |line| format!("{document} line {line}"),
                 );
                 let why = format!(
-                    "{place} grants {}, so the {} of all nodes may connect",
+                    "{place} grants {}, so the {} of these nodes may connect",
                     links.resources, links.programs
                 );
                 (why, Some(document.clone()), *line)

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Why a machine has a grant.
 #[derive(Clone, Copy)]
-enum Cause<'a> {
+pub(crate) enum Cause<'a> {
     Default,
     Rule {
         line: usize,
@@ -18,6 +18,17 @@ enum Cause<'a> {
         to: &'a Resource,
     },
     Rego(&'a str),
+}
+
+impl Cause<'_> {
+    /// The document and its line.
+    pub(crate) fn place(self) -> (String, Option<usize>) {
+        match self {
+            Self::Default => (RULES.to_owned(), None),
+            Self::Rule { line, .. } => (RULES.to_owned(), Some(line)),
+            Self::Rego(document) => (document.to_owned(), None),
+        }
+    }
 }
 
 impl Table {
@@ -97,7 +108,7 @@ impl Table {
         })
     }
 
-    fn held(&self, machine: usize) -> Vec<(Grant, Cause<'_>)> {
+    pub(crate) fn held(&self, machine: usize) -> Vec<(Grant, Cause<'_>)> {
         let Some(holder) = self.inventory.machines.get(machine) else {
             return vec![];
         };

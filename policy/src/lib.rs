@@ -21,6 +21,7 @@ mod grants;
 mod history;
 mod inventory;
 pub mod limits;
+mod links;
 mod merge;
 mod ports;
 mod replicas;

@@ -28,12 +28,19 @@ const MANAGERS: Links = Links {
     programs: "wire managers",
     resources: "network services",
 };
-const AGENTS: Links = Links {
+pub(crate) const AGENTS: Links = Links {
     port: 7885,
     programs: "work agents",
     resources: "workloads",
 };
-pub(crate) const LINKS: [&Links; 3] = [&HUBS, &MANAGERS, &AGENTS];
+
+/// The nodes whose programs must reach those of a grant's holder, and be reached by them.
+pub(crate) enum Partners {
+    /// Those with an overlap of this grant.
+    Holders(Grant),
+    /// The other end needs no grant.
+    AllNodes,
+}
 
 /// All kinds of resources. Each action is also a kind.
 static KINDS: &[Kind] = &[
@@ -287,11 +294,25 @@ impl Grant {
     /// Whether it lets a machine run programs on others, or read their secrets.
     #[must_use]
     pub fn is_privileged(&self) -> bool {
-        self.uses(&AGENTS)
+        Kind::named(self.action).is_some_and(|kind| *kind.links == AGENTS)
     }
 
-    pub(crate) fn uses(&self, links: &Links) -> bool {
-        Kind::named(self.action).is_some_and(|kind| kind.links == links)
+    /// The links that this grant opens, and to whom. Of two actions that meet, only one names the
+    /// other. The links of [`AGENTS`] do not depend on the holder.
+    pub(crate) fn partners(&self) -> Option<(&'static Links, Partners)> {
+        let holders = |action| {
+            Partners::Holders(Self {
+                action,
+                pattern: self.pattern.clone(),
+                uid: None,
+            })
+        };
+        match self.action {
+            "publish" => Some((&HUBS, holders("subscribe"))),
+            "channel" => Some((&HUBS, Partners::AllNodes)),
+            "wire" => Some((&MANAGERS, holders("offer"))),
+            _ => None,
+        }
     }
 }
 

@@ -7,9 +7,7 @@
 //!
 //! Parties are numbered, and the first numbers are the positions of the machines in the inventory.
 
-use crate::document::Section;
-use crate::files::RULES;
-use crate::resource::{LINKS, Links};
+use crate::resource::Links;
 use crate::selector::{Destination, Selector};
 use crate::{Document, Grant, Inventory, Machine, Party, Ports, Traffic};
 use ipnet::IpNet;
@@ -169,18 +167,7 @@ impl Table {
 
         table.add_guest_dns();
         table.add_replica_rows(&sets);
-
-        // If a rule grants a program's resources, that program must connect between all nodes.
-        for links in LINKS {
-            let uses = |rule: &&Section| {
-                rule.resources()
-                    .flat_map(|to| to.grants(None))
-                    .any(|it| it.uses(links))
-            };
-            if let Some(rule) = document.rules().find(uses) {
-                table.add_links(links, RULES.to_owned(), Some(rule.line));
-            }
-        }
+        table.add_links_of_rules();
         table
     }
 
@@ -220,13 +207,7 @@ impl Table {
             }
         }
 
-        // As with rules, a grant of a program's resources lets it connect between all nodes.
-        for links in LINKS {
-            let uses = |result: &&RegoResult| result.grants.iter().any(|it| it.uses(links));
-            if let Some(result) = self.rego_grants.values().find(uses) {
-                self.add_links(links, result.document.clone(), None);
-            }
-        }
+        self.add_links_of_rego();
         self
     }
 
@@ -285,26 +266,22 @@ impl Table {
         }
     }
 
-    /// Unlike other rows, this one does not include ping.
-    fn add_links(&mut self, links: &'static Links, document: String, line: Option<usize>) {
-        for node in self
-            .matches
-            .get(&Selector::Node(None))
-            .into_iter()
-            .flatten()
-        {
-            self.as_source[*node].insert(self.rows.len());
-            self.as_destination[*node].insert(self.rows.len());
+    /// Lets two groups of nodes connect to each other. Unlike other rows, these do not include
+    /// ping.
+    pub(crate) fn add_links(&mut self, groups: [&[usize]; 2], links: &Links, origin: &Origin) {
+        let [first, second] = groups;
+        for (sources, destinations) in [(first, second), (second, first)] {
+            for node in sources {
+                self.as_source[*node].insert(self.rows.len());
+            }
+            for node in destinations {
+                self.as_destination[*node].insert(self.rows.len());
+            }
+            self.rows.push(Row {
+                ports: Traffic::new(TCP, links.port).into(),
+                origin: origin.clone(),
+            });
         }
-        let ports = Traffic::new(TCP, links.port).into();
-        self.rows.push(Row {
-            ports,
-            origin: Origin::Links {
-                links,
-                document,
-                line,
-            },
-        });
     }
 
     pub(crate) fn add_row(

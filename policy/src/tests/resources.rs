@@ -125,15 +125,37 @@ fn an_answer_names_the_deciding_line_or_the_closest_rule() {
 #[test]
 fn resources_open_only_their_link_port_between_nodes() {
     assert_eq!(
-        can(&table(&GARDEN), "nas", "pi", "").reason,
-        "nas → pi tcp/7883: access.toml line 2 grants topics or channels, so the hubs of all \
+        can(&table(&GARDEN), "ana", "pi", "").reason,
+        "ana → pi tcp/7883: access.toml line 2 grants topics or channels, so the hubs of these \
          nodes may connect"
     );
     assert!(!can(&table(&GARDEN), "phone", "pi", "").is_allowed);
-    for grant in ["wire:*", "offer:db"] {
-        let is_open = |port| can(&table(&[("*", grant)]), "nas", "pi", port).is_allowed;
-        assert_eq!(["tcp/7883", "tcp/7884"].map(is_open), [false, true]);
-    }
+    let wires = table(&[("*", "wire:*"), ("*", "offer:db")]);
+    let is_open = |port| can(&wires, "nas", "pi", port).is_allowed;
+    assert_eq!(["tcp/7883", "tcp/7884"].map(is_open), [false, true]);
+}
+
+#[test]
+fn a_link_port_is_open_only_between_nodes_whose_grants_meet() {
+    let linked = |port, ana, others| {
+        let table = table(&[
+            ("node:ana uid/7", ana),
+            ("node:pi", others),
+            ("node:nas", others),
+        ]);
+        let pairs = [("ana", "pi"), ("pi", "ana"), ("pi", "nas"), ("nas", "pi")];
+        pairs.map(|(from, to)| can(&table, from, to, port).is_allowed)
+    };
+    let with_ana = [true, true, false, false];
+    assert_eq!(linked("tcp/7883", "subscribe:a/#", "publish:+/t"), with_ana);
+    assert_eq!(
+        linked("tcp/7883", "subscribe:a/#", "publish:b/t"),
+        [false; 4]
+    );
+    assert_eq!(linked("tcp/7883", "channel:shop", "wire:db"), with_ana);
+    assert_eq!(linked("tcp/7884", "offer:db", "wire:*"), with_ana);
+    assert_eq!(linked("tcp/7884", "offer:db", "wire:web"), [false; 4]);
+    assert_eq!(linked("tcp/7885", "deploy:web", "wire:db"), [true; 4]);
 }
 
 #[test]
@@ -169,13 +191,18 @@ fn allowed_expects_all_names_and_users_and_denied_expects_none() {
 
 #[test]
 fn a_preview_lists_resources() {
-    let before = table(&[("tag:sensor", "publish:#")]);
-    let after = table(&[("tag:sensor", "publish:a"), ("node:nas uid/0", "offer:db")]);
+    let before = table(&[("tag:sensor", "publish:#"), ("node:pi", "wire:db")]);
+    let after = table(&[
+        ("tag:sensor", "publish:a"),
+        ("node:pi", "wire:db"),
+        ("node:nas uid/0", "offer:db"),
+    ]);
     let line =
         |it: &AccessChange| format!("{} {:?} {:?}", it.is_gained, it.sources, it.destinations);
     let expected = [
-        r#"true ["ana", "pi", "nas"] ["ana", "pi", "nas"]"#,
+        r#"true ["nas"] ["pi"]"#,
         r#"true ["nas"] ["offer:db for uid/0"]"#,
+        r#"true ["pi"] ["nas"]"#,
         r#"false ["pi", "phone@ana"] ["publish:# (except publish:a)"]"#,
     ];
     assert_eq!(
@@ -224,9 +251,9 @@ fn rego_adds_grants_and_opens_the_links() {
         may(&with, "ana", "channel:a").reason,
         "ana → channel:a: a.rego allows it"
     );
-    assert!(
-        !may(&with, "pi", "channel:a").is_allowed && can(&with, "pi", "nas", "tcp/7883").is_allowed
-    );
+    assert!(!may(&with, "pi", "channel:a").is_allowed);
+    let is_linked = |to| can(&with, "pi", to, "tcp/7883").is_allowed;
+    assert_eq!(["ana", "nas"].map(is_linked), [true, false]);
     assert!(!with.has_same_grants(&table(&[])));
 }
 
