@@ -86,7 +86,7 @@ pub use arguments::parse;
 #[cfg(target_os = "linux")]
 pub use grants::GrantCache;
 #[cfg(target_os = "linux")]
-pub use listen::{accept, bind, listen_on_mesh};
+pub use listen::{KeptPorts, accept, bind, listen_on_mesh};
 #[cfg(target_os = "linux")]
 pub use node::{Node, Records};
 #[cfg(target_os = "linux")]

@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd;
+use std::sync::Arc;
 
+use platform::descriptor_store::{self, DescriptorStore, Inherited};
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, spawn_local};
@@ -30,6 +33,58 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     TcpListener::from_std(socket.into())
+}
+
+/// Opens listeners that systemd keeps while the service restarts, so that no other user can take
+/// their ports. The unit needs `FileDescriptorStoreMax`. Dropping it releases the ports of the
+/// previous run that were not opened again.
+#[derive(Debug)]
+pub struct KeptPorts {
+    inherited: Inherited,
+    store: Option<DescriptorStore>,
+}
+
+impl KeptPorts {
+    /// Takes the listeners of the previous run. A run opens at most `count`.
+    ///
+    /// # Errors
+    /// If the process lacks resources.
+    pub fn inherit(count: usize) -> io::Result<Self> {
+        Ok(Self {
+            inherited: descriptor_store::inherit(),
+            // Each new listener may replace an old one.
+            store: DescriptorStore::open(2 * count)?,
+        })
+    }
+
+    /// Like [`bind`].
+    ///
+    /// # Errors
+    /// The same.
+    pub fn bind(&mut self, address: SocketAddr) -> io::Result<TcpListener> {
+        // A colon separates names.
+        let name = address.to_string().replace(':', "_");
+        if let Some(kept) = self.inherited.remove(&name) {
+            let listener = std::net::TcpListener::from(kept);
+            listener.set_nonblocking(true)?;
+            return TcpListener::from_std(listener);
+        }
+
+        let listener = bind(address)?;
+        if let Some(store) = &self.store {
+            store.add(&name, Arc::new(listener.as_fd().try_clone_to_owned()?));
+        }
+        Ok(listener)
+    }
+}
+
+impl Drop for KeptPorts {
+    fn drop(&mut self) {
+        if let Some(store) = self.store.take() {
+            self.inherited.keys().for_each(|name| store.remove(name));
+            store.close();
+        }
+    }
 }
 
 /// Calls `serve` for each connection, in a task of its own.

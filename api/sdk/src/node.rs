@@ -125,6 +125,24 @@ impl Node {
             .into_inner())
     }
 
+    /// The identity of a member, by name or node ID.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if it is not a member.
+    pub async fn member(&self, machine: &str) -> Result<api::WhoIsReply, Status> {
+        let address = self.grants(machine).await?.addresses.into_iter().next();
+        let request = api::WhoIsRequest {
+            address: address.ok_or_else(|| Status::not_found("the node has no address"))?,
+            ..Default::default()
+        };
+        Ok(self
+            .client()?
+            .identity()
+            .who_is(request)
+            .await?
+            .into_inner())
+    }
+
     /// Follows the records whose names start with `prefix`. Waits for the first complete list, and
     /// keeps the last one while the daemon does not run.
     ///

@@ -1917,7 +1917,7 @@ pub struct Lan {
     pub beacons: u64,
 }
 /// Discovery through the DHT.
-#[derive(serde::Serialize, Clone, Copy, PartialEq, ::prost::Message)]
+#[derive(serde::Serialize, Clone, PartialEq, ::prost::Message)]
 pub struct Dht {
     /// Whether the DHT is enabled.
     #[prost(bool, tag = "1")]
@@ -1932,6 +1932,9 @@ pub struct Dht {
     #[prost(double, optional, tag = "4")]
     #[serde(serialize_with = "crate::json::rounded")]
     pub last_published_s: ::core::option::Option<f64>,
+    /// The setting `dht.bootstrap`, each as HOST:PORT. Empty means BitTorrent's well-known nodes.
+    #[prost(string, repeated, tag = "5")]
+    pub bootstrap: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Request to explain the path to a node.
 #[derive(serde::Serialize, serde::Deserialize)]

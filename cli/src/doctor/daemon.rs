@@ -147,7 +147,7 @@ mod tests {
             enabled,
             bootstrapped,
             nodes,
-            last_published_s: None,
+            ..<_>::default()
         };
         assert_eq!(judge_dht(Some(&dht(true, true, 120))).word(), "ok");
         assert_eq!(judge_dht(Some(&dht(false, false, 0))).word(), "ok");
