@@ -288,7 +288,7 @@ fn status(hub: &Hub) -> Status {
         } else {
             let text = format!(
                 "{node} and another machine both claim the name {name}: run \
-                 `hopmesh hub revoke {name}` on one of the machines"
+                 `hopmesh hub revoke {name}` on the wrong one, or revoke that machine"
             );
             status
                 .problems

@@ -6,6 +6,9 @@ use std::time::Duration;
 /// The TCP port of links between hubs. The access policy opens it together with topics and
 /// channels.
 pub(crate) const LINK_PORT: u16 = 7883;
+/// MQTT and WebSocket, in both address families. `FileDescriptorStoreMax` in the unit is twice this,
+/// for a change of both ports.
+pub(crate) const LOOPBACK_LISTENERS: usize = 4;
 /// Time for a link or a WebSocket to open. A new path through two NATs takes a few seconds.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(6);
 /// A link fails if its data stays unacknowledged this long. Roaming takes a few seconds at most.
@@ -95,6 +98,11 @@ pub(crate) const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) const NAME_MAX: usize = 100;
 /// Names of one machine. The daemon allows the hub 256 records, one of which announces the hub.
 pub(crate) const NAMES_MAX: usize = 255;
+/// Interval at which rival claims to a name are ranked again. The node does not report delegations.
+pub(crate) const CONTEST_INTERVAL: Duration = Duration::from_secs(5);
+/// Names that an admin's hub attests. This leaves half of its node's records to others, and takes
+/// five members to exhaust.
+pub(crate) const ATTESTATIONS_MAX: usize = 1024;
 /// Time for a simultaneous registration on another machine to arrive. Gossip takes 1.7 s at the
 /// 99th percentile.
 pub(crate) const NAME_SETTLE: Duration = Duration::from_secs(2);

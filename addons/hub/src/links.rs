@@ -1,4 +1,4 @@
-//! Keeps one link to each other hub.
+//! Keeps one link to each other hub that the access policy lets this one reach.
 //!
 //! Each engine has its own stream of [`sdk::link`]. A message on a stream is a 32-bit big-endian
 //! length and the engine's bytes. An idle link sends nothing, so possibly only one end notices a
@@ -9,9 +9,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use hub_engine::{Identity, LINK_MESSAGE_MAX, NodeId};
+use hub_engine::{Identity, LINK_MESSAGE_MAX};
 use sdk::link::{self, LinkOptions, StreamOptions};
-use sdk::{Peer, Peers};
+use sdk::{Node, Peer, Peers};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_local};
@@ -45,7 +45,7 @@ const STREAMS: StreamOptions<&str> = StreamOptions {
 
 /// Connects the engines to those of other hubs.
 pub(crate) struct Links {
-    node_id: NodeId,
+    node: Node,
     transport: link::Links,
     engines: Rc<Engines>,
     states: watch::Sender<BTreeMap<Peer, LinkState>>,
@@ -65,9 +65,9 @@ impl LinkState {
 }
 
 impl Links {
-    pub(crate) fn new(node_id: NodeId, peers: Peers, engines: Rc<Engines>) -> Self {
+    pub(crate) fn new(node: Node, peers: Peers, engines: Rc<Engines>) -> Self {
         Self {
-            node_id,
+            node,
             transport: link::Links::new(peers, LINK),
             engines,
             states: watch::Sender::default(),
@@ -99,7 +99,8 @@ impl Links {
         }
     }
 
-    /// Stops queueing messages for the hubs of machines that were revoked or have left.
+    /// Stops queueing messages for the hubs of machines that were revoked or have left, or that the
+    /// policy no longer links to this one.
     pub(crate) async fn forget_former_members(&self, access: &Access) -> ! {
         let mut suspects = vec![];
         loop {
@@ -107,7 +108,8 @@ impl Links {
             let earlier = std::mem::take(&mut suspects);
             for node in self.engines.topics.with(|broker, _| broker.absent_hubs()) {
                 let grants = access.grants(&Subject::Hub(node.clone())).await;
-                if !grants.is_err_and(|error| error.code() == Code::NotFound) {
+                let is_member = !grants.is_err_and(|error| error.code() == Code::NotFound);
+                if is_member && !self.is_forbidden(&node).await {
                     continue;
                 }
                 if earlier.contains(&node) {
@@ -141,11 +143,17 @@ impl Links {
                     .wait_for(|states| !states.get(&peer).is_some_and(LinkState::is_open))
                     .await,
             );
-            if self.node_id > peer.id {
+            if self.node.id > peer.id {
                 sleep(DIAL_STAGGER).await;
             }
             if !self.peers().all().contains(&peer) {
                 return;
+            }
+            let mut changes = self.node.changes();
+            if self.is_forbidden(&peer.id).await {
+                self.update(&peer, |state| state.error = None);
+                let _unchanged = timeout(MEMBER_CHECK_INTERVAL, changes.changed()).await;
+                continue;
             }
             let began = Instant::now();
             if !self.state(&peer).is_open() {
@@ -163,6 +171,21 @@ impl Links {
             };
             sleep(pause).await;
         }
+    }
+
+    /// Whether the policy certainly closes the link port of a node, because none of our grants
+    /// meets one of its own.
+    async fn is_forbidden(&self, node: &str) -> bool {
+        let is_allowed = async {
+            let request = api::AllowedRequest {
+                source: String::new(),
+                destination: self.node.grants(node).await.ok()?.addresses.pop()?,
+                port: LINK_PORT.to_string(),
+            };
+            let reply = self.node.client().ok()?.policy().allowed(request).await;
+            Some(reply.ok()?.into_inner().is_allowed)
+        };
+        is_allowed.await == Some(false)
     }
 
     /// Opens a link and serves it until one of its streams ends.

@@ -1,10 +1,13 @@
 //! The names of programs, their owners, and the tokens for this machine's names.
 //!
 //! A machine claims a name with the permanent record `hub/name/NAME`, whose value is the time in
-//! milliseconds since 1970, in decimal. A hub keeps the first owner that it has seen until that
-//! record is deleted, so a later claim cannot take a name, even with an earlier time. A hub that
-//! first sees several claims accepts none. The time only decides which of two hubs must withdraw if
-//! both register at the same moment.
+//! milliseconds since 1970, in decimal. Anybody can forge that time, so it only decides which of two
+//! hubs must withdraw if both register at the same moment.
+//!
+//! Of several claims, the one with the best support from admins wins (see [`attestation`]). Among equals, a hub keeps the owner
+//! that it has seen first, and accepts none if it has seen none.
+
+mod attestation;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,7 +21,8 @@ use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use tokio::sync::{Mutex, watch};
 
-use crate::limits::{NAME_MAX, NAME_SETTLE, NAMES_MAX};
+use self::attestation::Attestations;
+use crate::limits::{CONTEST_INTERVAL, NAME_MAX, NAME_SETTLE, NAMES_MAX};
 use crate::{file, journal};
 
 const PREFIX: &str = "hub/name/";
@@ -28,6 +32,7 @@ const KEY: &[u8] = b"names";
 pub(crate) struct Names {
     node: Node,
     records: watch::Receiver<Records>,
+    attestations: Attestations,
     stored: RefCell<Stored>,
     path: PathBuf,
     /// Held during a registration or revocation.
@@ -66,6 +71,7 @@ impl Names {
         let stored = RefCell::new(file::read(&path)?);
         let records = node.records(PREFIX).await?;
         Ok(Self {
+            attestations: Attestations::new(node.clone()).await?,
             node,
             records,
             stored,
@@ -134,13 +140,30 @@ impl Names {
     /// Calls `apply` with the owners of all names, now and after each change.
     pub(crate) async fn follow(&self, apply: impl Fn(BTreeMap<String, NodeId>)) -> Result<()> {
         let mut records = self.records.clone();
+        let mut attestations = self.attestations.changes();
+        let mut members = self.node.changes();
+        let mut is_applied = false;
         loop {
-            let owners = choose_owners(self.claims(), &self.stored.borrow().owners);
-            apply(owners.clone());
-            if std::mem::replace(&mut self.stored.borrow_mut().owners, owners.clone()) != owners {
+            let claims = self.claims();
+            let is_contested = claims.windows(2).any(|pair| pair[0].name == pair[1].name);
+            let claims = self.attestations.best_supported(claims).await;
+            let owners = choose_owners(claims, &self.stored.borrow().owners);
+            let previous = std::mem::replace(&mut self.stored.borrow_mut().owners, owners.clone());
+            if !std::mem::replace(&mut is_applied, true) || previous != owners {
+                apply(owners.clone());
+            }
+            if previous != owners {
                 self.save()?;
             }
-            records.changed().await?;
+            if let Err(error) = self.attestations.publish(&owners).await {
+                tracing::debug!("cannot attest the names: {error:#}");
+            }
+            tokio::select! {
+                changed = records.changed() => changed?,
+                changed = attestations.changed() => changed?,
+                Ok(()) = members.changed() => {}
+                () = tokio::time::sleep(CONTEST_INTERVAL), if is_contested => {}
+            }
         }
     }
 

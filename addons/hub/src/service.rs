@@ -8,14 +8,14 @@ use anyhow::{Result, anyhow, bail};
 use hub_broker::Broker;
 use hub_switch::Switch;
 use sdk::control::Caller;
-use sdk::{GrantCache, Node, Notifier, Options, Peers, Socket};
+use sdk::{GrantCache, KeptPorts, Node, Notifier, Options, Peers, Socket};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 
 use crate::access::Access;
 use crate::clients::Clients;
 use crate::lan::Lan;
-use crate::limits::{LINK_PORT, NODE_PATIENCE};
+use crate::limits::{LINK_PORT, LOOPBACK_LISTENERS, NODE_PATIENCE};
 use crate::links::Links;
 use crate::names::Names;
 use crate::reports::Reports;
@@ -41,8 +41,10 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
     let service = async {
         // These sockets queue connections until the node runs, which may be much later.
         let control = Socket::bind(&options.socket(PROGRAM))?;
-        let mqtt = bind_loopback(settings.mqtt_port, "MQTT")?;
-        let websocket = bind_loopback(settings.websocket_port, "WEBSOCKET")?;
+        let mut ports = KeptPorts::inherit(LOOPBACK_LISTENERS)?;
+        let mqtt = bind_loopback(&mut ports, settings.mqtt_port, "MQTT")?;
+        let websocket = bind_loopback(&mut ports, settings.websocket_port, "WEBSOCKET")?;
+        drop(ports);
         Notifier::from_environment().ready("listening");
         let node = tokio::select! {
             node = Node::connect(options) => node?,
@@ -87,7 +89,7 @@ impl Hub {
         });
         let names = Rc::new(Names::open(&directory, node.clone()).await?);
         let peers = Peers::new(node.clone(), PROGRAM).await?;
-        let links = Rc::new(Links::new(node.id.clone(), peers, engines.clone()));
+        let links = Rc::new(Links::new(node.clone(), peers, engines.clone()));
         let clients = Rc::new(Clients::new(
             access.clone(),
             engines.clone(),
@@ -179,13 +181,13 @@ async fn explain_waiting(control: &Socket) -> ! {
     sdk::control::serve(control, answer).await
 }
 
-fn bind_loopback(port: u16, setting: &str) -> Result<Vec<TcpListener>> {
+fn bind_loopback(ports: &mut KeptPorts, port: u16, setting: &str) -> Result<Vec<TcpListener>> {
     let mut listeners = vec![];
     for address in [
         IpAddr::from(Ipv4Addr::LOCALHOST),
         Ipv6Addr::LOCALHOST.into(),
     ] {
-        match sdk::bind((address, port).into()) {
+        match ports.bind((address, port).into()) {
             Ok(listener) => listeners.push(listener),
             Err(error) if address.is_ipv6() && error.kind() != ErrorKind::AddrInUse => {}
             Err(error) => bail!(

@@ -35,6 +35,7 @@ fn the_hub_is_installed_runs_and_is_purged() {
     assert!(retained.contains("21.5"), "{retained}");
     the_node_reports_on_the_hub(&ada);
     the_hub_outlives_the_node_and_knows_local_users(&ada);
+    the_ports_stay_open_during_a_restart(&ada);
 
     let _command = ada
         .spawn(&[
@@ -91,4 +92,19 @@ fn the_hub_outlives_the_node_and_knows_local_users(machine: &Booted) {
         (["daemon", "nobody"].map(may_publish) == [false, true]).then_some(())
     });
     assert_eq!(process(), before);
+}
+
+/// Another user could take a port that is closed for a moment.
+fn the_ports_stay_open_during_a_restart(machine: &Booted) {
+    // The inodes of the listeners at 127.0.0.1:1883 and 127.0.0.1:8099.
+    let sockets = || {
+        machine
+            .shell("awk '$2 ~ /^0100007F:(075B|1FA3)/ && $4 == \"0A\" { print $10 }' /proc/net/tcp")
+    };
+    let before = sockets();
+    assert_eq!(before.lines().count(), 2);
+    machine.shell("systemctl restart hopmesh-hub@home");
+    assert_eq!(sockets(), before);
+    machine
+        .shell(r"bash -c 'exec 3<>/dev/tcp/127.0.0.1/8099; echo nonsense >&3; timeout 20 cat <&3'");
 }

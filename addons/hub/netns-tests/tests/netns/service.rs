@@ -181,3 +181,34 @@ fn of_two_simultaneous_registrations_only_one_stays() {
         (hubs[0].status()["names"] == hubs[1].status()["names"]).then_some(())
     });
 }
+
+#[test]
+fn a_new_hub_follows_the_admins_when_two_machines_claim_a_name() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    let liar = lab.machine("liar");
+    liar.join(&a.invite(&[]));
+    let [at_a, at_b] = Hub::linked([&a, &b]);
+    let await_owner = |hub: &Hub<'_>, node: &str| {
+        wait_until(&format!("{node} owns the name"), DEADLINE, || {
+            (hub.status()["names"][0]["node"] == node).then_some(())
+        });
+    };
+    let _url = at_b.token("shop");
+    await_owner(&at_a, "b");
+
+    let own_id = liar.json(&["status"])["node"]["id"].clone();
+    liar.json(&["record", "put", "hub/name/shop", "1"]);
+    liar.json(&["record", "put", "hub/owner/shop", own_id.as_str().unwrap()]);
+    let new = lab.machine("new");
+    new.join(&a.invite(&[]));
+    wait_until("the new machine has both claims", DEADLINE, || {
+        let claims = new.hopmesh(&["record", "get", "hub/name/shop"]).stdout;
+        (claims.contains("liar") && claims.contains("\"b\"")).then_some(())
+    });
+    let at_new = Hub::start(&new);
+    await_owner(&at_new, "b");
+
+    a.json(&["delegate", "liar", "shop"]);
+    await_owner(&at_new, "liar");
+}

@@ -132,7 +132,7 @@ fn a_stopped_subscriber_affects_nobody_else() {
 fn the_policy_decides_who_publishes_and_subscribes() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
-    let _hubs = Hub::linked([&a, &b]);
+    let mut hubs = Hub::linked([&a, &b]);
     let subscriber = subscribe(&b, "-t '#' -q 1 -C 1");
     allow(
         &a,
@@ -156,4 +156,16 @@ fn the_policy_decides_who_publishes_and_subscribes() {
     b.shell("mosquitto_pub -q 1 -t garden/t -m forged");
     a.shell("mosquitto_pub -q 1 -t door/code -m secret; mosquitto_pub -q 1 -t garden/t -m 21.5");
     assert_eq!(payloads(subscriber), ["21.5"]);
+
+    // Two publishers need no link, and get one when one of them may subscribe.
+    allow(&a, &b, &[("*", &["publish:#"])]);
+    assert_eq!(a.hopmesh(&["can", "a", "b:7883"]).code, Some(1));
+    hubs[1].restart();
+    hubs[1].await_links(0);
+    allow(
+        &a,
+        &b,
+        &[("*", &["publish:#"]), ("node:b", &["subscribe:t"])],
+    );
+    hubs[1].await_links(1);
 }
