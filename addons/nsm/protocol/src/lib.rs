@@ -8,6 +8,7 @@
 //!
 //! After a change to the files in `proto`, run `UPDATE=1 cargo test -p hopmesh-nsm-protocol`.
 
+mod account;
 mod authority;
 #[doc(hidden)]
 pub mod fuzz;

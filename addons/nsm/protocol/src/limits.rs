@@ -31,6 +31,8 @@ pub(crate) const UNPRIVILEGED_CONNECTIONS_MAX: usize = 1024;
 pub(crate) const USER_RELAYS_MAX: usize = UNPRIVILEGED.connections * 3 / 2;
 /// The same for all of them. Each has two threads, and systemd allows a service 4,915 by default.
 pub(crate) const RELAYS_MAX: usize = UNPRIVILEGED_CONNECTIONS_MAX * 3 / 2;
+/// The time for closing a refused connection, after which its thread is interrupted.
+pub(crate) const LINGER_MAX: Duration = Duration::from_millis(1);
 /// Bytes that a relay copies at once. Most calls are smaller.
 pub(crate) const RELAY_BUFFER: usize = 4 << 10;
 /// Bytes of a relay's stack, which holds little more than its buffer.

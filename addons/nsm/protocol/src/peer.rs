@@ -8,7 +8,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use api::{DescriptorStream, Descriptors};
 use hyper_util::rt::TokioIo;
 use nix::errno::Errno;
@@ -174,11 +174,14 @@ pub async fn dial(path: &Path) -> io::Result<Dialled> {
 /// a user could make us call other servers with our privileges.
 pub async fn dial_descriptor(socket_file: impl AsFd, owner: &Peer) -> Result<Dialled> {
     let stream = relay::connect(socket_file.as_fd().try_clone_to_owned()?, owner.uid).await?;
-    let mut peer = Peer::identify(&stream, owner.tls_authority())?;
-    ensure!(
-        peer.uid == owner.uid,
-        "the endpoint's socket belongs to another user"
-    );
+    let mut peer = match Peer::identify(&stream, owner.tls_authority()) {
+        Ok(peer) if peer.uid == owner.uid => peer,
+        other => {
+            relay::refuse(stream);
+            other?;
+            bail!("the endpoint's socket belongs to another user");
+        }
+    };
     peer.spiffe_id.clone_from(&owner.spiffe_id);
     let stream = peer.pass_descriptors(peer.isolate(stream)?);
     let Some(authority) = owner.tls_authority() else {

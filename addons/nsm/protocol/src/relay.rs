@@ -19,11 +19,14 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
+use rustix::process::{Signal, kill_process};
 use sdk::{Permit, Quota};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
-use crate::inode;
-use crate::limits::{RELAY_BUFFER, RELAY_STACK, RELAYS_MAX, USER_RELAYS_MAX};
+use crate::limits::{LINGER_MAX, RELAY_BUFFER, RELAY_STACK, RELAYS_MAX, USER_RELAYS_MAX};
+use crate::{account, inode};
 
 /// Takes over a user's connection, and returns one with the same bytes and descriptors. Both end at
 /// the first descriptor that is neither a namespace nor opened with `O_PATH`.
@@ -31,7 +34,13 @@ pub(crate) fn start(
     stream: tokio::net::UnixStream,
     uid: u32,
 ) -> io::Result<tokio::net::UnixStream> {
-    let permit = acquire(uid)?;
+    let permit = match acquire(uid) {
+        Ok(permit) => permit,
+        Err(error) => {
+            refuse(stream);
+            return Err(error);
+        }
+    };
     let outer = stream.into_std()?;
     outer.set_nonblocking(false)?;
     let (inner, ours) = UnixStream::pair()?;
@@ -44,6 +53,29 @@ pub(crate) fn start(
     spawn(move || forward(&inbound.0, &inbound.1))?;
     spawn(move || forward(&outbound.1, &outbound.0))?;
     into_tokio(ours)
+}
+
+/// Closes a connection that has no relay. That also closes the descriptors in its unread data, and
+/// one of them may be a socket that lingers. A signal ends such a wait, so these threads need no
+/// limit.
+pub(crate) fn refuse(stream: tokio::net::UnixStream) {
+    // The signal has an effect only with a handler, which stays for the life of the process.
+    drop(signal(SignalKind::from_raw(Signal::URG.as_raw())));
+    let stream = stream.into_std();
+    let (sender, started) = oneshot::channel();
+    let (running, mut ended) = oneshot::channel::<()>();
+    let _closed_here = spawn(move || {
+        let _cancelled = sender.send(rustix::thread::gettid());
+        drop(stream);
+        drop(running);
+    });
+    tokio::spawn(async move {
+        let Ok(thread) = started.await else { return };
+        while timeout(LINGER_MAX, &mut ended).await.is_err() {
+            // Linux delivers it to the thread with this ID.
+            let _ended = kill_process(thread, Signal::URG);
+        }
+    });
 }
 
 /// Connects to a user's socket file, which may be on a file system that never answers.
@@ -59,10 +91,12 @@ pub(crate) async fn connect(socket_file: OwnedFd, uid: u32) -> io::Result<tokio:
 }
 
 fn acquire(uid: u32) -> io::Result<Permit> {
-    static RELAYS: LazyLock<Mutex<Quota<u32>>> =
+    static RELAYS: LazyLock<Mutex<Quota<String>>> =
         LazyLock::new(|| Quota::with_total(USER_RELAYS_MAX, RELAYS_MAX).into());
     let relays = RELAYS.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok(relays.acquire(uid).ok_or(io::ErrorKind::QuotaExceeded)?)
+    Ok(relays
+        .acquire(account::of(uid))
+        .ok_or(io::ErrorKind::QuotaExceeded)?)
 }
 
 fn spawn(work: impl FnOnce() + Send + 'static) -> io::Result<()> {

@@ -29,7 +29,7 @@ use crate::limits::{
     ACCEPT_RETRY, CALL_MAX, HANDSHAKE_TIMEOUT, OPERATOR, UNPRIVILEGED, UNPRIVILEGED_CONNECTIONS_MAX,
 };
 use crate::tls::{HANDSHAKE_RECORD, Stream, leaf};
-use crate::{Authority, Peer, denied};
+use crate::{Authority, Peer, account, denied, relay};
 
 type Call = hyper::Request<Incoming>;
 type Reply = hyper::Response<Body>;
@@ -89,10 +89,16 @@ pub async fn serve(
             continue;
         };
         let Ok(peer) = Peer::identify(&stream, authority.as_ref()) else {
+            relay::refuse(stream);
             continue;
         };
-        let quota = if peer.is_operator { &operators } else { &users };
-        let Some(permit) = quota.acquire(peer.uid) else {
+        let permit = if peer.is_operator {
+            operators.acquire(peer.uid)
+        } else {
+            users.acquire(account::of(peer.uid))
+        };
+        let Some(permit) = permit else {
+            relay::refuse(stream);
             continue;
         };
         let connection = serve_connection(stream, peer, authority.clone(), services.clone());

@@ -217,6 +217,49 @@ fn a_descriptor_that_never_closes_does_not_stop_the_manager() {
 }
 
 #[test]
+fn a_lingering_socket_on_a_refused_connection_does_not_stop_the_manager() {
+    /// Uses up the connections of `nobody`, and passes the socket on one more.
+    const USER: &str = "
+import os, signal, socket, struct, sys
+os.chdir(os.path.dirname(sys.argv[1]))
+os.setgid(65534)
+os.setuid(65534)
+connections = [socket.socket(socket.AF_UNIX) for _ in range(257)]
+for connection in connections: connection.connect(os.path.basename(sys.argv[1]))
+server = socket.create_server(('127.0.0.1', 0))
+with socket.create_connection(server.getsockname()) as full:
+    full.setblocking(False)
+    full.send(bytes(64 << 20))
+    full.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack('ii', 1, 3600))
+    socket.send_fds(connections[-1], [b'P'], [full.fileno()])
+print('sent', flush=True)
+try: connections[-1].recv(1)
+except ConnectionResetError: pass
+print('refused', flush=True)
+signal.pause()";
+    let a = Lab::new().machine("a");
+    a.up();
+    let mut nsm = Nsm::start(&a);
+    a.shell(&format!("chmod o+x {}", a.state_dir().display()));
+    nsm.manager.process.signal(Signal::STOP);
+    let user = a.start(&[
+        "/usr/bin/python3",
+        "-c",
+        USER,
+        &nsm.socket.to_string_lossy(),
+    ]);
+    let sent = user.wait_stdout(DEADLINE, |text| text.find("sent"));
+    assert!(sent.is_some(), "{}", user.stderr());
+    nsm.manager.process.signal(Signal::CONT);
+    until("the manager refuses", || user.stdout().contains("refused"));
+    a.json(&["nsm", "status"]);
+    let waits = format!("cat /proc/{}/task/*/wchan; true", nsm.manager.process.pid());
+    until("no thread lingers", || {
+        !a.shell(&waits).contains("wait_woken")
+    });
+}
+
+#[test]
 fn an_agent_waits_until_a_slow_manager_has_closed_its_wire() {
     let a = Lab::new().machine("a");
     a.up();
