@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::builder::BoolishValueParser;
 use sdk::{Node, Notifier, Options, Socket};
 use tokio::task::spawn_local;
@@ -43,6 +43,13 @@ pub(crate) struct Settings {
     pub(crate) no_dht: bool,
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
+}
+
+impl Settings {
+    /// Whether the node's `[dht]` settings apply. The agent's own take precedence.
+    pub(crate) fn follows_node(&self) -> bool {
+        !self.no_dht && self.bootstrap.is_default()
+    }
 }
 
 /// The parts that all tasks share.
@@ -83,6 +90,7 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
             failure = web::run(agent) => failure,
             failure = registration => failure?,
             failure = agent.node.replaced() => failure,
+            failure = agent.dht_replaced(), if agent.settings.follows_node() => failure,
             never = agent.shares.keep_saved() => never,
             never = sdk::control::serve(&socket, answer) => never,
             never = sdk::report::serve(options, PROGRAM, move || report(&reporter)) => never,
@@ -120,6 +128,11 @@ impl Agent {
         Notifier::from_environment().ready("listening");
         let node = Node::connect(options).await?;
         shares.bind_to_node(&node.id);
+        if settings.follows_node()
+            && let Some(hosts) = bootstrap_of(&node).await
+        {
+            network.dht.hosts.replace(hosts);
+        }
         let web = Web::new(&node).await?;
         Ok(Self {
             settings,
@@ -130,6 +143,22 @@ impl Agent {
             web,
             registrations: Registrations::default(),
         })
+    }
+
+    /// Fails when the node has come back with other bootstrap nodes. Our client must then forget the
+    /// nodes of the previous DHT, so the agent starts again.
+    async fn dht_replaced(&self) -> Result<()> {
+        let mut changes = self.node.changes();
+        loop {
+            let hosts = bootstrap_of(&self.node).await;
+            ensure!(
+                hosts.is_none_or(|hosts| hosts == *self.network.dht.hosts.borrow()),
+                "the node's `[dht] bootstrap` has changed: start this program again"
+            );
+            if changes.changed().await.is_err() {
+                return self.node.replaced().await;
+            }
+        }
     }
 
     /// Whether the node is down. The agent then neither admits visitors nor relays traffic.
@@ -156,26 +185,8 @@ impl Agent {
 
     /// Whether the member with this node ID is an admin; `None` if the node does not know.
     pub(crate) async fn is_admin(&self, id: &str) -> Option<bool> {
-        let address = self
-            .node
-            .grants(id)
-            .await
-            .ok()?
-            .addresses
-            .into_iter()
-            .next()?;
-        let machine = self
-            .node
-            .client()
-            .ok()?
-            .identity()
-            .who_is(api::WhoIsRequest {
-                address,
-                ..Default::default()
-            })
-            .await
-            .ok()?;
-        Some(machine.get_ref().roles.iter().any(|role| role == "admin"))
+        let member = self.node.member(id).await.ok()?;
+        Some(member.roles.iter().any(|role| role == "admin"))
     }
 
     /// A link with the current location. All links of a share are equivalent.
@@ -265,4 +276,16 @@ impl Agent {
             let _due = timeout(REGISTER_INTERVAL, changes.changed()).await;
         }
     }
+}
+
+/// The DHT nodes that the node contacts first; `None` if it does not answer.
+async fn bootstrap_of(node: &Node) -> Option<Vec<String>> {
+    let client = node.client().ok()?;
+    let reply = client.diagnosis().netcheck(api::NetcheckRequest {}).await;
+    let hosts = reply.ok()?.into_inner().dht?.bootstrap;
+    Some(if hosts.is_empty() {
+        dht::ROUTERS.map(String::from).into()
+    } else {
+        hosts
+    })
 }

@@ -154,14 +154,14 @@ impl Create {
 }
 
 /// The user who has run this command, or sudo.
-fn creator() -> u32 {
+pub(crate) fn creator() -> u32 {
     let sudo = std::env::var("SUDO_UID").ok();
     let sudo = sudo.and_then(|uid| uid.parse().ok());
     sudo.unwrap_or_else(|| rustix::process::getuid().as_raw())
 }
 
-/// The command queries the node itself, because the query needs an operator and the agent is not
-/// one.
+/// The command queries the node itself, because a node with version 0.2.0 does not answer the
+/// agent.
 async fn node_uses_dht(options: &Options) -> Option<bool> {
     let client = api::connect(&options.daemon_socket()).await.ok()?;
     Some(

@@ -130,9 +130,9 @@ async fn create(agent: &Rc<Agent>, request: CreateRequest) -> Result<Summary> {
     let shared = agent.shares.add(Share {
         seed: if is_public { public_seed() } else { random() },
         secret: random(),
-        rendezvous: agent.shares.choose_rendezvous(is_public),
+        rendezvous: agent.shares.choose_rendezvous(is_public)?,
         port: request.port.map(|(port, _)| port),
-        user,
+        user: user.into(),
         expires_unix: request
             .lifetime_s
             .map(|lifetime| unix_time().as_secs().saturating_add(lifetime)),
@@ -157,7 +157,7 @@ async fn create(agent: &Rc<Agent>, request: CreateRequest) -> Result<Summary> {
 
 /// Whether the node's configuration forbids the DHT. The agent's own setting takes precedence.
 fn node_forbids_dht(agent: &Agent, request: &CreateRequest) -> Result<bool> {
-    if agent.settings.no_dht || !agent.settings.bootstrap.is_default() {
+    if !agent.settings.follows_node() {
         return Ok(false);
     }
     let uses_dht = request

@@ -40,6 +40,15 @@ pub(crate) enum Protocol {
     Udp = 1,
 }
 
+impl From<Protocol> for wire::service::Protocol {
+    fn from(protocol: Protocol) -> Self {
+        match protocol {
+            Protocol::Tcp => Self::Tcp,
+            Protocol::Udp => Self::Udp,
+        }
+    }
+}
+
 /// Why a text is not a usable link.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LinkError {

@@ -47,7 +47,7 @@ impl Network {
             client: Client::new(sdk::random()).into(),
             operations: RefCell::default(),
             changed: Notify::new(),
-            hosts: bootstrap.hosts.clone(),
+            hosts: bootstrap.hosts.clone().into(),
             resolved_at: Cell::default(),
         });
         spawn_local(dht.clone().run(socket.clone(), krpc));
@@ -68,7 +68,8 @@ impl Network {
 // The option that selects a DHT. A doc comment would replace the help text of the command.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Bootstrap {
-    /// DHT nodes to contact first [default: BitTorrent's well-known nodes]
+    /// DHT nodes to contact first [default: BitTorrent's well-known nodes; for the agent, those
+    /// of its node]
     #[arg(
         long = "bootstrap",
         env = "HOPMESH_BOOTSTRAP",
@@ -90,7 +91,8 @@ pub(crate) struct Dht {
     client: RefCell<Client>,
     operations: RefCell<BTreeMap<Operation, mpsc::Sender<Event>>>,
     changed: Notify,
-    hosts: Vec<String>,
+    /// The bootstrap nodes. They may be replaced before the first use.
+    pub(crate) hosts: RefCell<Vec<String>>,
     resolved_at: Cell<Option<Instant>>,
 }
 
@@ -122,7 +124,8 @@ impl Dht {
                 dht.with(|client| client.add_nodes(&nodes));
             })
         };
-        let _slow = timeout(RESOLVE_TIMEOUT, join_all(self.hosts.iter().map(resolve))).await;
+        let lookups = join_all(self.hosts.borrow().iter().map(resolve));
+        let _slow = timeout(RESOLVE_TIMEOUT, lookups).await;
     }
 
     pub(crate) fn start(self: &Rc<Self>, start: impl FnOnce(&mut Client) -> Operation) -> Events {

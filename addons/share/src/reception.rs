@@ -196,7 +196,7 @@ async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
         }
         if let Some(flow) = flows.get(&number)
             && let Some(socket) = flow.socket.upgrade()
-            && visit.shared.has_udp_server()
+            && visit.shared.has_udp_server(flow.service)
         {
             let _lost = socket.send_to(&payload, flow.service).await;
         }

@@ -21,7 +21,6 @@ use crate::limits::{GATEWAYS_MAX, REGISTER_INTERVAL, REGISTER_RETRY, REGISTRATIO
 use crate::link::derive;
 use crate::location::{is_in_mesh, may_refer};
 use crate::message::{Kind, Message, RendezvousId};
-use crate::shares::RendezvousKey;
 
 #[derive(Default)]
 pub(crate) struct Registrations {
@@ -40,8 +39,8 @@ pub(crate) async fn run(agent: Rc<Agent>) -> Result<()> {
         agent
             .shares
             .rendezvous_keys()
-            .values()
-            .flat_map(RendezvousKey::public)
+            .iter()
+            .flat_map(|(_, key)| key.public())
             .collect()
     };
     let announce = agent.announce(OWNER_RECORD, value);
@@ -148,7 +147,7 @@ impl Registrations {
     }
 
     fn greet(&self, agent: &Agent, nonce: u64) {
-        for id in agent.shares.rendezvous_keys().into_keys() {
+        for (id, _) in agent.shares.rendezvous_keys() {
             for &gateway in self.candidates.borrow().iter() {
                 agent
                     .network
@@ -159,7 +158,8 @@ impl Registrations {
     }
 
     fn handle(&self, agent: &Agent, gateway: SocketAddr, message: Message) {
-        let Some(key) = agent.shares.rendezvous_keys().remove(&message.id) else {
+        let mut keys = agent.shares.rendezvous_keys().into_iter();
+        let Some((_, key)) = keys.find(|(id, _)| *id == message.id) else {
             return;
         };
         if message.kind == Kind::Cookie {

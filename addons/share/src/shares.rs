@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::rc::{Rc, Weak};
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use ed25519_dalek::SigningKey;
 use quinn::Connection;
 use sdk::durable;
@@ -161,38 +161,38 @@ impl Shares {
         })
     }
 
-    /// The key for a new share. A link locates the owner while its key is in use, so a private
-    /// share gets a new key if the budget for idle traffic allows it. Otherwise it reuses the key
-    /// of the newest private share.
-    pub(crate) fn choose_rendezvous(&self, is_public: bool) -> RendezvousKey {
+    /// The key for a new share. A link locates the owner while its key is in use, so each private
+    /// share has its own. The directory locates the owner of public shares anyway, so they have one.
+    pub(crate) fn choose_rendezvous(&self, is_public: bool) -> Result<RendezvousKey> {
         let mut siblings = self.all();
         siblings
             .retain(|other| other.end().is_none() && other.share.listing.is_some() == is_public);
-        let ids: BTreeSet<_> = siblings.iter().map(|other| other.rendezvous).collect();
-        let sibling = siblings
-            .last()
-            .filter(|_| is_public || ids.len() >= PRIVATE_RENDEZVOUS_MAX);
-        sibling.map_or_else(
+        ensure!(
+            is_public || siblings.len() < PRIVATE_RENDEZVOUS_MAX,
+            "this machine has {PRIVATE_RENDEZVOUS_MAX} private links: end one with \
+             `hopmesh share stop`, or give one link to several people"
+        );
+        let sibling = siblings.last().filter(|_| is_public);
+        Ok(sibling.map_or_else(
             || RendezvousKey(sdk::random()),
             |sibling| sibling.share.rendezvous,
-        )
+        ))
     }
 
-    /// The keys to register at gateways. The keys of ended shares remain for a while, so that late
+    /// The keys to register at gateways, first those of the oldest open shares: a gateway with
+    /// version 0.2.0 accepts only eight. The keys of ended shares remain for a while, so that late
     /// visitors get the reason.
-    pub(crate) fn rendezvous_keys(&self) -> BTreeMap<RendezvousId, RendezvousKey> {
+    pub(crate) fn rendezvous_keys(&self) -> Vec<(RendezvousId, RendezvousKey)> {
         let end = |shared: &Shared| shared.history.borrow().ended_unix.unwrap_or(u64::MAX);
         let mut all = self.all();
-        let mut keys = BTreeMap::new();
+        let mut ids = BTreeSet::new();
         all.sort_by_key(|shared| Reverse(end(shared)));
-        for shared in all {
-            if keys.len() < RENDEZVOUS_MAX
-                && now_unix().saturating_sub(end(&shared)) < ENDED_REGISTERED_S
-            {
-                keys.insert(shared.rendezvous, shared.share.rendezvous);
-            }
-        }
-        keys
+        all.retain(|shared| {
+            now_unix().saturating_sub(end(shared)) < ENDED_REGISTERED_S
+                && ids.insert(shared.rendezvous)
+        });
+        let keys = all.iter().map(|it| (it.rendezvous, it.share.rendezvous));
+        keys.take(RENDEZVOUS_MAX).collect()
     }
 
     /// Changes when a share is added, ends or is removed.
@@ -289,6 +289,7 @@ impl Shares {
 
 impl Shared {
     fn new(share: Share, mut history: History) -> Rc<Self> {
+        share.learn_user();
         history
             .visits
             .iter_mut()
@@ -349,15 +350,16 @@ struct Stored {
     node: Option<String>,
 }
 
-/// The part of a share that never changes.
+/// The part of a share that never changes once it is set.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Share {
     pub(crate) name: String,
     /// A port on loopback. `None`: the service that this node publishes as `name`.
     pub(crate) port: Option<u16>,
-    /// The user who may serve that port, besides root. Version 0.2.0 stored none.
+    /// The user who may serve the port, besides root. A share of version 0.2.0 has none until its
+    /// first server is seen.
     #[serde(default)]
-    pub(crate) user: Option<u32>,
+    pub(crate) user: Cell<Option<u32>>,
     pub(crate) protocol: Protocol,
     /// The private key.
     pub(crate) seed: [u8; 32],

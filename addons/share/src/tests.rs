@@ -182,36 +182,32 @@ async fn an_admitted_visitor_counts_only_on_the_current_path_of_its_connection()
 fn rendezvous_keys_are_limited_and_end_with_their_shares() {
     let (_folder, shares) = shares();
     let add = || {
+        let rendezvous = shares.choose_rendezvous(false).unwrap();
         shares
             .add(Share {
-                rendezvous: shares.choose_rendezvous(false),
+                rendezvous,
                 ..share()
             })
             .unwrap()
     };
-    let first = add();
     let ended = [(); RENDEZVOUS_MAX].map(|()| {
         let shared = add();
         shares.stop(&shared);
         shared
     });
-    let open = [(); RENDEZVOUS_MAX].map(|()| add());
-    assert!(
-        ended
-            .iter()
-            .all(|shared| !shares.is_open(shared.rendezvous))
-    );
-    let keys = shares.rendezvous_keys();
-    assert_eq!(keys.len(), RENDEZVOUS_MAX);
-    assert!(
-        open.iter()
-            .chain([&first])
-            .all(|shared| keys.contains_key(&shared.rendezvous))
-    );
+    let open = [(); PRIVATE_RENDEZVOUS_MAX].map(|()| add());
+    assert!(shares.choose_rendezvous(false).is_err());
+    let ids: Vec<_> = shares.rendezvous_keys().iter().map(|key| key.0).collect();
+    assert_eq!(ids.len(), RENDEZVOUS_MAX);
+    assert!(ids.starts_with(&open.each_ref().map(|shared| shared.rendezvous)));
     ended
         .iter()
         .for_each(|shared| shared.history.borrow_mut().ended_unix = Some(0));
     assert_eq!(shares.rendezvous_keys().len(), PRIVATE_RENDEZVOUS_MAX);
+    for shared in open.iter().rev() {
+        shares.stop(shared);
+        assert!(!shares.is_open(shared.rendezvous));
+    }
 }
 
 #[test]
@@ -292,5 +288,17 @@ fn parsers_survive_garbage() {
         format!("hopshare1{}", " a".repeat(100_000))
             .parse::<Link>()
             .is_err()
+    );
+}
+
+#[test]
+fn a_share_of_version_0_2_gets_the_user_of_its_server() {
+    let (_folder, shares) = shares();
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = Some(server.local_addr().unwrap().port());
+    let shared = shares.add(Share { port, ..share() }).unwrap();
+    assert_eq!(
+        shared.share.user.get(),
+        Some(rustix::process::geteuid().as_raw())
     );
 }

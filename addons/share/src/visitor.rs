@@ -1,6 +1,8 @@
 //! `hopmesh open`, the visitor's end: connects to the owner of a link, and offers the service at a
 //! local port.
 
+mod gate;
+
 use std::io::{BufRead, IsTerminal, Read};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -18,6 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::gate::Gate;
 use crate::directory::Known;
 use crate::finder::{Finder, Path, Purpose};
 use crate::limits::{
@@ -49,6 +52,9 @@ pub struct OpenCommand {
     /// Port at 127.0.0.1 [default: any free port]
     #[arg(long)]
     port: Option<u16>,
+    /// Let all users of this machine use the port, not only you and root
+    #[arg(long)]
+    all_users: bool,
     #[command(flatten)]
     bootstrap: Bootstrap,
     #[command(flatten)]
@@ -79,6 +85,7 @@ impl OpenCommand {
             search,
             token,
             address,
+            gate: Gate::new(address, self.all_users),
             is_json: self.options.json,
         };
         let result = sdk::serve(visitor.run(&port)).await;
@@ -115,6 +122,7 @@ struct Visitor {
     token: [u8; 16],
     /// The address of the [`Port`].
     address: SocketAddr,
+    gate: Gate,
     is_json: bool,
 }
 
@@ -153,7 +161,7 @@ impl Visitor {
             let mut tasks = JoinSet::new();
             tokio::select! {
                 _ = connection.closed() => {}
-                _ = port.serve(&connection, &mut tasks) => {}
+                _ = port.serve(&self.gate, &connection, &mut tasks) => {}
                 restarted = self.follow(path) => restarted?,
             }
             connection
@@ -257,24 +265,33 @@ impl Port {
     }
 
     /// Returns when the connection has failed.
-    async fn serve(&self, connection: &Connection, tasks: &mut JoinSet<()>) -> Option<()> {
+    async fn serve(
+        &self,
+        gate: &Gate,
+        connection: &Connection,
+        tasks: &mut JoinSet<()>,
+    ) -> Option<()> {
         match self {
-            Self::Tcp(listener) => serve_tcp(listener, connection, tasks).await,
-            Self::Udp(socket) => serve_udp(socket, connection).await,
+            Self::Tcp(listener) => serve_tcp(listener, gate, connection, tasks).await,
+            Self::Udp(socket) => serve_udp(socket, gate, connection).await,
         }
     }
 }
 
 async fn serve_tcp(
     listener: &TcpListener,
+    gate: &Gate,
     connection: &Connection,
     tasks: &mut JoinSet<()>,
 ) -> Option<()> {
     loop {
-        let Ok((client, _)) = listener.accept().await else {
+        let Ok((client, from)) = listener.accept().await else {
             sleep(CHECK_INTERVAL).await;
             continue;
         };
+        if !gate.admits_connection(from) {
+            continue;
+        }
         let (mut send, receive) = connection.open_bi().await.ok()?;
         // The owner sees a stream only when it has data, and in some protocols the server sends
         // first.
@@ -297,7 +314,7 @@ async fn serve_tcp(
     }
 }
 
-async fn serve_udp(socket: &UdpSocket, connection: &Connection) -> Option<()> {
+async fn serve_udp(socket: &UdpSocket, gate: &Gate, connection: &Connection) -> Option<()> {
     let payloads = Payloads::new(connection.clone());
     let mut large = JoinSet::new();
     let mut flows = tunnel::flows();
@@ -307,6 +324,9 @@ async fn serve_udp(socket: &UdpSocket, connection: &Connection) -> Option<()> {
         tokio::select! {
             received = socket.recv_from(&mut buffer) => {
                 let (length, client) = received.ok()?;
+                if !gate.admits_datagram(client) {
+                    continue;
+                }
                 let flow = flows.get_or_insert(client, || {
                     last = last.wrapping_add(1);
                     last

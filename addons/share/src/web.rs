@@ -62,10 +62,6 @@ pub(crate) struct WebLink {
     pub(crate) gateway: String,
     gateway_id: String,
     secret: [u8; 16],
-    /// Whether the gateway must prove its certificate on each connection. It is false for this
-    /// machine, and if either agent was too old for that when the link was created.
-    #[serde(default)]
-    needs_proof: bool,
 }
 
 /// The domain and addresses at which browsers reach a gateway.

@@ -23,6 +23,7 @@ mod http;
 mod key_exchange;
 mod limits;
 mod places;
+mod revocation;
 #[cfg(test)]
 mod tests;
 mod token;

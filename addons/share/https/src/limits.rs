@@ -32,3 +32,6 @@ pub(crate) const TUNNEL_PING: Duration = Duration::from_secs(25);
 /// Time for the owner to admit a browser and connect to the service. After it, the browser gets an
 /// explanation.
 pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+/// Bytes of an authority's list of revoked certificates. Public authorities divide theirs into much
+/// smaller parts.
+pub(crate) const REVOCATION_LIST_MAX: usize = 32 << 20;

@@ -110,13 +110,18 @@ impl<'m> Member<'m> {
     /// Writes a self-signed certificate for `name` to `etc/trusted.pem`, with the clock `days` in
     /// the past.
     pub fn sign(&self, name: &str, days: u32) {
+        self.sign_with(name, days, "");
+    }
+
+    /// Like [`Member::sign`], with more options for `openssl req`.
+    pub fn sign_with(&self, name: &str, days: u32, options: &str) {
         // faketime fails if a killed one with the same process ID has left its semaphore in
         // /dev/shm.
         let own_shm = r#"unshare --mount sh -ec 'mount -t tmpfs shm /dev/shm; exec "$0" "$@"'"#;
         let script = format!(
             "{own_shm} faketime -f -{days}d openssl req -x509 -newkey ec -pkeyopt \
              ec_paramgen_curve:P-256 -nodes -subj /CN=test -addext basicConstraints=CA:FALSE \
-             -addext 'subjectAltName=DNS:{name}' -out etc/trusted.pem -keyout etc/key.pem"
+             -addext 'subjectAltName=DNS:{name}' -out etc/trusted.pem -keyout etc/key.pem {options}"
         );
         let _ = shell(self.machine, &script).done(DEADLINE).ok();
     }

@@ -4,7 +4,7 @@
 //! A gateway sees the traffic and can use the service, and any member can announce any domain. So
 //! by default the agent chooses only this machine or an admin. It chooses another member only if
 //! the user names a domain that this member alone announces. Another machine gets the secret of a
-//! new link only after a `proof` of its certificate.
+//! link only after a `proof` of its certificate.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -56,14 +56,15 @@ pub(crate) async fn create_link(
     );
     let secret = Secret(sdk::random());
     let host = secret.host(&domain, offer.is_wildcard);
-    let needs_proof = id != agent.node.id;
-    if needs_proof {
+    if id != agent.node.id {
         ensure!(
             offer.has_proof,
             "{}: it is too old to prove its certificate: update hopmesh-share there",
             failure()
         );
-        proof::demand(&host, stream).await.with_context(failure)?;
+        proof::demand_unrevoked(&host, stream)
+            .await
+            .with_context(failure)?;
     }
     check_dns(&host, &name, &offer.addresses).await?;
     Ok(WebLink {
@@ -71,7 +72,6 @@ pub(crate) async fn create_link(
         gateway: name,
         gateway_id: id,
         secret: secret.0,
-        needs_proof,
     })
 }
 
@@ -256,10 +256,10 @@ async fn register(
         offer.url(secret) == link.url,
         "its domain or port has changed: create a new link"
     );
-    let mut stream = if link.needs_proof {
+    let mut stream = if link.gateway_id != agent.node.id {
         ensure!(
             offer.has_proof,
-            "it no longer proves its certificate: update hopmesh-share there"
+            "it is too old to prove its certificate: update hopmesh-share there"
         );
         Either::Left(proof::demand(&secret.host(&offer.domain, offer.is_wildcard), stream).await?)
     } else {

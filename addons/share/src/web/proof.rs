@@ -23,3 +23,16 @@ pub(super) async fn demand<S: AsyncRead + AsyncWrite + Unpin>(
     .await
     .context(SILENT)?
 }
+
+/// Like [`demand`], and asks the authority whether it has revoked the certificate. Only a new link
+/// needs that: its gateway knows the secret afterwards.
+pub(super) async fn demand_unrevoked(
+    host: &str,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+) -> Result<()> {
+    let session = demand(host, stream).await?;
+    let check = Authorities::of_system()?.check_revocation(host, &session);
+    timeout(WEB_TIMEOUT, check)
+        .await
+        .context("its authority does not send the list of revoked certificates: try again")?
+}

@@ -3,8 +3,12 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use rcgen::{BasicConstraints, CertificateParams, IsCa, date_time_ymd};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CrlDistributionPoint,
+    IsCa, KeyIdMethod, RevokedCertParams, date_time_ymd,
+};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, duplex, split};
+use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use super::{Authority, DOMAIN, SECRET};
@@ -157,4 +161,74 @@ async fn an_unreadable_list_of_authorities_is_reported() {
         .verify_gateway(DOMAIN, owner);
     let (result, _) = tokio::join!(verify, receive_secret(gateway, &certificate));
     assert!(result.is_err_and(|error| error.to_string().contains("/missing.pem")));
+}
+
+/// A list that revokes the certificate with this serial number.
+fn revocation_list(authority: &Authority, serial_number: u64) -> Vec<u8> {
+    let params = CertificateRevocationListParams {
+        this_update: date_time_ymd(2020, 1, 1),
+        next_update: date_time_ymd(3000, 1, 1),
+        crl_number: 1.into(),
+        issuing_distribution_point: None,
+        revoked_certs: vec![RevokedCertParams {
+            serial_number: serial_number.into(),
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        }],
+        key_identifier_method: KeyIdMethod::Sha256,
+    };
+    params.signed_by(&authority.0).unwrap().der().to_vec()
+}
+
+#[tokio::test]
+async fn a_certificate_needs_a_valid_list_that_does_not_revoke_it() {
+    let authority = Authority::new();
+    let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut params = CertificateParams::new([DOMAIN.to_owned()]).unwrap();
+    params.serial_number = Some(7.into());
+    let url = format!("http://{}/1.crl", server.local_addr().unwrap());
+    params.crl_distribution_points = vec![CrlDistributionPoint {
+        uris: vec!["ldap://example.org/list".into(), url],
+    }];
+    let certificate = Certificate::parse(DOMAIN, authority.sign(&params).concat().as_bytes());
+    let certificate = certificate.unwrap();
+    let (owner, gateway) = duplex(1 << 16);
+    let register = async {
+        let session = authority.trusted().verify_gateway(DOMAIN, owner).await;
+        let mut session = session.unwrap();
+        send_secret(&mut session, SECRET).await.unwrap();
+        session
+    };
+    let (session, _) = tokio::join!(register, receive_secret(gateway, &certificate));
+
+    for (list, refusal) in [
+        (revocation_list(&authority, 8), None),
+        (
+            revocation_list(&authority, 7),
+            Some("its certificate is revoked"),
+        ),
+        (revocation_list(&Authority::new(), 8), Some("cannot check")),
+        (vec![], Some("cannot check")),
+    ] {
+        let serve = async {
+            let (mut client, _) = server.accept().await.unwrap();
+            client.read_u8().await.unwrap();
+            let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", list.len());
+            client
+                .write_all(&[head.as_bytes(), &list].concat())
+                .await
+                .unwrap();
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            result = authority.trusted().check_revocation(DOMAIN, &session) => result,
+            never = serve => never,
+        };
+        match (result, refusal) {
+            (Ok(()), None) => {}
+            (Err(error), Some(words)) if error.to_string().starts_with(words) => {}
+            other => panic!("{other:?}"),
+        }
+    }
 }

@@ -122,12 +122,23 @@ while True: tcp.accept()[0].send(b'hello')";
     owner.up();
     let echo = Echo::start(&owner, 8000);
     let agent = Share::start(&owner, &[], &[]);
-    let open_both = || {
-        [&WEB[..], &["game", "--port", "8000", "--udp"]]
-            .map(|share| Visitor::open(&friend, &agent.create(share), &[]))
-    };
+    let open = |share: &[&str]| Visitor::open(&friend, &agent.create(share), &[]);
+    let open_both = || [&WEB[..], &["game", "--port", "8000", "--udp"]].map(open);
     let earlier = open_both();
     earlier[0].must_echo();
+    owner.json(&["publish", "site", "--port", "8000", "--health", "none"]);
+    owner.json(&[
+        "publish",
+        "voice",
+        "--port",
+        "8000",
+        "--protocol",
+        "udp",
+        "--health",
+        "none",
+    ]);
+    let published = [["site"], ["voice"]].map(|share| open(&share));
+    published[0].must_echo();
 
     drop(echo);
     let thief = owner.start(&[&as_nobody()[..], &["/usr/bin/python3", "-c", THIEF]].concat());
@@ -144,6 +155,11 @@ while True: tcp.accept()[0].send(b'hello')";
         stream.read_exact(&mut [0; 5]).is_ok()
     };
     assert!(!is_greeted(&earlier, b"secret"));
+    wait_until("the node has noticed the other user", DEADLINE, || {
+        let status = owner.status().to_string();
+        (status.matches("service-port-taken").count() >= 2).then_some(())
+    });
+    assert!(!is_greeted(&published, b"published secret"));
     for share in [0, 1] {
         assert!(
             agent.list()[share]
@@ -156,6 +172,53 @@ while True: tcp.accept()[0].send(b'hello')";
     assert!(is_greeted(&open_both(), b"intended"));
     let output = thief.wait_stdout(DEADLINE, |text| text.lines().nth(1).map(str::to_owned));
     assert_eq!(output.as_deref(), Some("b'intended'"));
+}
+
+#[test]
+fn other_users_of_a_visitors_machine_need_all_users() {
+    /// Prints what a TCP port and a UDP port echo. A datagram may be lost, or go unanswered.
+    const CLIENT: &str = "
+import socket, sys
+for kind, port in zip((socket.SOCK_STREAM, socket.SOCK_DGRAM), sys.argv[2:]):
+    client = socket.socket(type=kind)
+    client.settimeout(float(sys.argv[1]))
+    client.connect(('127.0.0.1', int(port)))
+    try:
+        client.send(b'hello')
+        print(client.recv(5).decode(), end='')
+    except OSError: pass";
+    let internet = Internet::new();
+    let [owner, friend] = ["owner", "friend"].map(|name| internet.public(name));
+    owner.up();
+    let _echo = Echo::start(&owner, 8000);
+    let agent = Share::start(&owner, &[], &[]);
+    let links = [&WEB[..], &["game", "--port", "8000", "--udp"]].map(|share| agent.create(share));
+    let ask = |visitors: &[Visitor<'_>; 2], uid: u32, seconds: &str| {
+        let [tcp, udp] = visitors.each_ref().map(|it| it.address.port().to_string());
+        let user = format!("--reuid={uid}");
+        let command = [
+            "setpriv",
+            &user,
+            "/usr/bin/python3",
+            "-c",
+            CLIENT,
+            seconds,
+            &tcp,
+            &udp,
+        ];
+        friend.run(&command).ok()
+    };
+
+    let private = links
+        .each_ref()
+        .map(|link| Visitor::open(&friend, link, &[]));
+    assert_eq!(ask(&private, 65_534, "20"), "hellohello");
+    assert_eq!(ask(&private, 1, "1"), "");
+    let common = links.each_ref().map(|link| {
+        let open = ["open", "--all-users", "--bootstrap", "127.0.0.1:9", link];
+        Visitor::adopt(&friend, friend.launch(&[], &open, None))
+    });
+    assert_eq!(ask(&common, 1, "20"), "hellohello");
 }
 
 #[test]
@@ -287,6 +350,36 @@ fn the_agent_follows_a_node_that_has_disabled_the_dht() {
         public.code == Some(1) && public.stderr.contains("enabled = false"),
         "{public:?}"
     );
+}
+
+#[test]
+fn the_agent_follows_the_bootstrap_nodes_of_its_node() {
+    let internet = Internet::new();
+    let [owner, dht] = ["owner", "dht"].map(|name| internet.public(name));
+    let select = |port| {
+        let address = (dht.underlay4().unwrap(), port);
+        owner.configure(&format!(
+            "[dht]\nenabled = true\nbootstrap = ['{}:{port}']\n",
+            address.0
+        ));
+        owner.up();
+        dht.enter(|| UdpSocket::bind(address)).unwrap()
+    };
+    let socket = select(6881);
+    socket.set_nonblocking(true).unwrap();
+    let agent = AddOn::start(&owner, &[], &["share", "run", "--port", "7000"]);
+    let _creation = owner.launch(&[], &[&["share"], &WEB[..]].concat(), None);
+    wait_until("the agent asks the node's DHT", DEADLINE, || {
+        let mut senders = std::iter::from_fn(|| socket.recv_from(&mut [0]).ok());
+        senders.find(|(_, from)| from.port() == 7000)
+    });
+
+    drop(owner.stop());
+    let _other = select(6882);
+    let ended = agent
+        .process
+        .wait_stderr(DEADLINE, |log| log.find("`[dht] bootstrap` has changed"));
+    assert!(ended.is_some(), "{}", agent.process.stderr());
 }
 
 #[test]

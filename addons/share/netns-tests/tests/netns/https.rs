@@ -244,6 +244,14 @@ fn a_member_without_a_trusted_certificate_gets_no_link() {
         "an impostor must not get a share"
     );
 
+    let list = "-addext crlDistributionPoints=URI:http://127.0.0.1:9/list";
+    gateway.sign_with(DOMAIN, 0, list);
+    let install = format!("certificate {DOMAIN} --chain /etc/trusted.pem --key /etc/key.pem");
+    let _ = gateway.share(&install).ok();
+    owner.trust(&vps);
+    owner.explains(&named, "cannot check whether its certificate is revoked");
+    let _ = gateway.install(DOMAIN, 0).ok();
+
     // The gateway of a link proves its certificate on each connection. Without that, it does not
     // know the token.
     owner.trust(&vps);
