@@ -18,6 +18,8 @@ struct Request {
     #[serde(default)]
     has_replicas: bool,
     #[serde(default)]
+    sets: Vec<String>,
+    #[serde(default)]
     generation: u64,
     #[serde(default)]
     is_deleted: bool,
@@ -33,12 +35,14 @@ fn request(record: &AppRecord) -> Option<NameReservation> {
     let Request {
         name,
         has_replicas,
+        sets,
         generation,
         is_deleted,
     } = serde_json::from_slice(record.value()).ok()?;
     Some(NameReservation {
         name: name.parse().ok()?,
         has_replicas,
+        sets: Some(sets.iter().filter_map(|set| set.parse().ok()).collect()),
         publisher: record.owner(),
         generation,
         is_deleted,

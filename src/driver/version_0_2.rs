@@ -33,6 +33,7 @@ fn request(record: &AppRecord) -> Option<NameReservation> {
     Some(NameReservation {
         name: key.name.parse().ok()?,
         has_replicas,
+        sets: None,
         publisher: record.owner(),
         generation: head.generation,
         is_deleted: head.digest.is_none(),

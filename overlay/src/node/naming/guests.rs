@@ -263,6 +263,8 @@ impl Naming {
                 ipv4: ipv4.map(Ipv4Addr::from),
             };
             if context.content_of(&record).as_ref() != Some(&content) {
+                // The filter follows the zone, and a peer may connect as soon as it has the record.
+                self.zone.end_pause();
                 // A guest's record does not expire, so it has no TTL and needs no renewal.
                 self.publish_record(content, record, 0);
             }

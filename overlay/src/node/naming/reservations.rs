@@ -16,8 +16,10 @@ pub struct NameReservation {
     /// The name in DNS.
     pub name: Name,
     /// Whether it names a set of replicas, so that `NAME-0`, `NAME-1` and so on are reserved too.
-    /// Otherwise, the hosts of any name may publish under it.
     pub has_replicas: bool,
+    /// The sets behind a name without replicas. Their hosts may publish under it too. If no current
+    /// request has a list, as with version 0.2, the hosts of all sets may.
+    pub sets: Option<Vec<Name>>,
     /// The node that has signed it.
     pub publisher: NodeId,
     /// The request with the highest generation wins.
@@ -143,15 +145,22 @@ impl Grants {
             .any(|grant| grant.allows("deploy", request.name.as_str(), None))
     }
 
-    /// A name without replicas of its own can lead to those of any set, so every host counts.
-    fn may_host(&self, node: &NodeId, request: &NameReservation) -> bool {
+    /// Whether a node may host a name, or one of the sets behind it. `None` stands for all sets.
+    fn may_host(&self, node: &NodeId, request: &NameReservation, sets: Option<&[Name]>) -> bool {
+        let behind = if request.has_replicas {
+            Some(&[][..])
+        } else {
+            sets
+        };
         self.0.get(node).into_iter().flatten().any(|grant| {
-            let name = if request.has_replicas {
-                request.name.as_str()
-            } else {
-                &grant.pattern
-            };
-            grant.allows("host", name, None)
+            let allows = |name: &str| grant.allows("host", name, None);
+            match behind {
+                Some(sets) => sets
+                    .iter()
+                    .chain([&request.name])
+                    .any(|set| allows(set.as_str())),
+                None => allows(&grant.pattern),
+            }
         })
     }
 }
@@ -172,18 +181,26 @@ fn reserved_names(
         .iter()
         .partition(|request| grants.may_deploy(&request.publisher, request));
     // Hosts repeat the requests whose deployers are gone.
-    reported.retain(|request| !request.is_deleted && grants.may_host(&request.publisher, request));
+    reported.retain(|request| {
+        !request.is_deleted && grants.may_host(&request.publisher, request, request.sets.as_deref())
+    });
 
     // Later entries replace earlier ones.
-    let reported = latest(reported).into_iter().map(|request| (request, false));
-    let all = reported.chain(latest(deployed).into_iter().map(|request| (request, true)));
-    for (request, is_deployed) in
-        all.filter(|(request, _)| !request.is_deleted || in_rules.contains(&request.name))
+    let all =
+        [(reported, false), (deployed, true)]
+            .into_iter()
+            .flat_map(|(requests, is_deployed)| {
+                latest(requests, is_deployed)
+                    .into_iter()
+                    .map(move |(request, sets)| (request, sets, is_deployed))
+            });
+    for (request, sets, is_deployed) in
+        all.filter(|(request, ..)| !request.is_deleted || in_rules.contains(&request.name))
     {
         let hosts = grants
             .0
             .keys()
-            .filter(|node| grants.may_host(node, request))
+            .filter(|node| grants.may_host(node, request, sets.as_deref()))
             .copied()
             .collect();
         let name = ReservedName {
@@ -204,8 +221,13 @@ fn reserved_names(
     names
 }
 
-/// The latest request for each name: deletions first, and sets of replicas last.
-fn latest(mut requests: Vec<&NameReservation>) -> Vec<&NameReservation> {
+/// The latest request for each name: deletions first, and sets of replicas last. Each comes with
+/// the sets that any request of its generation lists, because no node need know all. The reports of
+/// hosts count in any generation, so that no host can exclude another.
+fn latest(
+    mut requests: Vec<&NameReservation>,
+    is_deployed: bool,
+) -> Vec<(&NameReservation, Option<Vec<Name>>)> {
     requests.sort_by_key(|request| {
         std::cmp::Reverse((
             &request.name,
@@ -214,7 +236,17 @@ fn latest(mut requests: Vec<&NameReservation>) -> Vec<&NameReservation> {
             request.is_deleted,
         ))
     });
-    requests.dedup_by_key(|request| (&request.name, !request.has_replicas));
-    requests.sort_by_key(|request| (!request.is_deleted, request.has_replicas));
-    requests
+    let by_name = requests.chunk_by(|a, b| a.name == b.name && a.has_replicas == b.has_replicas);
+    let mut latest = vec![];
+    for group in by_name {
+        let current = group
+            .iter()
+            .filter(|it| !is_deployed || it.generation == group[0].generation);
+        let lists: Vec<_> = current
+            .filter_map(|request| request.sets.as_deref())
+            .collect();
+        latest.push((group[0], (!lists.is_empty()).then(|| lists.concat())));
+    }
+    latest.sort_by_key(|(request, _)| (!request.is_deleted, request.has_replicas));
+    latest
 }

@@ -19,7 +19,7 @@ pub(super) struct ZoneState {
     /// Whether the zone may be outdated.
     pub(super) is_old: bool,
     /// When it was last built. The next build waits for a while after that, unless we publish a new
-    /// instance.
+    /// instance or guest.
     made: Option<Instant>,
     /// The round trips that the zone uses. Small changes do not update them.
     round_trips: BTreeMap<NodeId, Duration>,

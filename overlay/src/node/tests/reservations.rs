@@ -23,6 +23,7 @@ fn head(lab: &Lab, publisher: usize, generation: u64, is_deleted: bool) -> NameR
     NameReservation {
         name: name("web"),
         has_replicas: true,
+        sets: None,
         publisher: lab.id(publisher),
         generation,
         is_deleted,
@@ -184,6 +185,60 @@ fn the_host_of_another_workload_takes_no_name_of_a_replica() {
     show(&mut lab, &[0], &heads);
     assert_eq!(lab.machines[0].node.naming().guests().len(), 2);
     assert!(lab.machines[0].node.naming().zone().guests.is_empty());
+}
+
+#[test]
+fn only_the_hosts_of_the_listed_sets_publish_under_a_name_without_replicas() {
+    let mut lab = Lab::with(&["b", "eve"]);
+    let policy = "default = 'allow'\n[[allow]]\nfrom = 'node:b'\nto = 'host:shop'
+        [[allow]]\nfrom = 'node:eve'\nto = 'host:site'";
+    super::policy::publish(&mut lab, 0, policy).unwrap();
+    let service = |publisher, generation, set: Option<&str>| NameReservation {
+        has_replicas: false,
+        sets: set.map(|set| vec![name(set)]),
+        ..head(&lab, publisher, generation, false)
+    };
+    let of_0_2 = service(0, 2, None);
+    let current = [
+        of_0_2.clone(),
+        service(0, 2, Some("other")),
+        service(0, 2, Some("shop")),
+        service(0, 1, Some("site")),
+        service(2, 9, Some("site")),
+    ];
+    let reported = [service(1, 2, Some("shop")), service(2, 9, Some("site"))];
+
+    show(&mut lab, &[0], std::slice::from_ref(&of_0_2));
+    for at in [1, 2] {
+        publish(&mut lab, at, shared()).unwrap();
+    }
+    let mut publishers = |requests: &[NameReservation]| {
+        show(&mut lab, &[0], requests);
+        let nodes = seen(&lab, 0).unwrap().1;
+        [1, 2].map(|at| nodes.contains(&lab.id(at)))
+    };
+    assert_eq!(publishers(&[of_0_2]), [true, true]);
+    assert_eq!(publishers(&current), [true, false]);
+    assert_eq!(
+        publishers(&reported),
+        [true, true],
+        "no host excludes another"
+    );
+}
+
+/// Otherwise its filter would reject a peer that connects at once.
+#[test]
+fn a_host_lists_a_new_guest_as_soon_as_it_signs_the_record() {
+    let mut lab = Lab::with(&["b"]);
+    for (guest, key) in [("db-0", 5), ("db-1", 6)] {
+        lab.command(0, |node, now| {
+            node.naming_mut()
+                .add_transient_guest(request(guest, key, None), now)
+        })
+        .unwrap();
+    }
+    let naming = lab.machines[0].node.naming();
+    assert_eq!((naming.guests().len(), naming.zone().guests.len()), (2, 2));
 }
 
 #[test]
