@@ -100,6 +100,19 @@ pub fn inbound(remote: SocketAddr) -> SocketAddr {
     original.map_or(remote, |ip| (ip, remote.port()).into())
 }
 
+/// The IPv4 address that `ip` stands for, or else `ip` itself. `discovered` are the addresses of
+/// [`DISCOVERY_NAME`]. Unlike [`inbound`], it also reveals addresses that a translator should
+/// refuse, and applies to a machine with IPv4.
+#[must_use]
+pub fn unmask(discovered: &[IpAddr], ip: IpAddr) -> IpAddr {
+    let IpAddr::V6(ipv6) = ip else { return ip };
+    let prefixes = discovered.iter().filter_map(|address| prefix_of(*address));
+    let mut prefixes = prefixes.chain([WELL_KNOWN]);
+    // Translators ignore the bits after the IPv4 address (RFC 6052 section 2.2).
+    let prefix = prefixes.find(|prefix| prefix.contains(&ipv6));
+    prefix.map_or(ip, |prefix| embedded(prefix, ipv6).into())
+}
+
 /// The prefix of a synthesised address of [`DISCOVERY_NAME`], if a router can serve it.
 fn prefix_of(address: IpAddr) -> Option<Ipv6Net> {
     let IpAddr::V6(ip) = address else { return None };
@@ -129,12 +142,16 @@ fn embed(prefix: Ipv6Net, ip: Ipv4Addr) -> Ipv6Addr {
 
 /// The inverse of [`embed`].
 fn extract(prefix: Ipv6Net, ip: Ipv6Addr) -> Option<Ipv4Addr> {
+    let original = embedded(prefix, ip);
+    (embed(prefix, original) == ip).then_some(original)
+}
+
+fn embedded(prefix: Ipv6Net, ip: Ipv6Addr) -> Ipv4Addr {
     let mut bytes = [0; 4];
     for (position, byte) in positions(prefix).zip(&mut bytes) {
         *byte = ip.octets()[position];
     }
-    let original = Ipv4Addr::from(bytes);
-    (embed(prefix, original) == ip).then_some(original)
+    bytes.into()
 }
 
 /// The positions after the prefix that can hold a byte of the IPv4 address.

@@ -13,42 +13,28 @@
 
 use std::io::{self, ErrorKind};
 use std::iter::once;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use overlay::Zone;
 use overlay::fastpath::GUEST_MTU;
 use platform::device::Device;
+use platform::nat64::{DISCOVERY_NAME, unmask};
 use platform::vwire::Surroundings;
 use tokio::task::coop::consume_budget;
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
 use super::destination::Destination;
 use super::gateway::ServedRoutes;
-use super::limits::ASSOCIATION_IDLE;
+use super::limits::{ASSOCIATION_IDLE, TRANSLATOR_KEPT};
 use super::listening::Thread;
 use super::{DialError, ServiceProxy, UpstreamDialer};
 use crate::net::{Connection, Datagrams, Network};
+use crate::reach::resolve::resolve;
 use crate::stack::{self, Stack, StackDevice};
 use crate::sync::{Task, lock};
-
-/// Ranges that look public, but can lead to the machine's surroundings.
-const DISGUISED: [IpNet; 3] = [
-    // Azure's agent of the host, which serves the secrets of a virtual machine.
-    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(168, 63, 129, 16), 32)),
-    // Teredo (RFC 4380) and 6to4 (RFC 3056) stand for IPv4 addresses, which would escape the
-    // checks.
-    IpNet::V6(Ipv6Net::new_assert(
-        Ipv6Addr::new(0x2001, 0, 0, 0, 0, 0, 0, 0),
-        32,
-    )),
-    IpNet::V6(Ipv6Net::new_assert(
-        Ipv6Addr::new(0x2002, 0, 0, 0, 0, 0, 0, 0),
-        16,
-    )),
-];
 
 /// Continues the TCP connections and UDP flows of guests. Dropping it closes them.
 pub(crate) struct InternetGateway {
@@ -79,6 +65,7 @@ impl InternetGateway {
             routes: ServedRoutes::default(),
             surroundings,
             own: ArcSwap::default(),
+            translator: None.into(),
         });
         internet.routes.set(stack.serve_everything(GUEST_MTU));
 
@@ -136,11 +123,14 @@ pub(super) struct Internet {
     surroundings: Surroundings,
     /// This machine's addresses as the internet sees them.
     own: ArcSwap<Vec<IpAddr>>,
+    /// The addresses of [`DISCOVERY_NAME`], and when they expire.
+    translator: tokio::sync::Mutex<Option<(Instant, Vec<IpAddr>)>>,
 }
 
 impl Internet {
     pub(super) async fn connect(&self, dialled: SocketAddr) -> Result<Connection, DialError> {
         self.permit(dialled.ip())?;
+        self.refuse_translated(dialled.ip()).await?;
         let connection = self.routes.connect(dialled).await?;
         // The machine may have received that address while the SYN was repeated.
         self.permit(dialled.ip()).map(|()| connection)
@@ -148,6 +138,7 @@ impl Internet {
 
     pub(super) async fn associate(&self, dialled: SocketAddr) -> Result<Datagrams, DialError> {
         self.permit(dialled.ip())?;
+        self.refuse_translated(dialled.ip()).await?;
         self.routes.associate(dialled).await
     }
 
@@ -158,11 +149,29 @@ impl Internet {
     }
 
     fn permit(&self, destination: IpAddr) -> Result<(), DialError> {
-        let is_disguised = DISGUISED.iter().any(|range| range.contains(&destination));
-        let is_far = !is_disguised
-            && self.still_permits(destination)
-            && !self.surroundings.is_attached(destination);
+        let is_far = self.still_permits(destination) && !self.surroundings.is_near(destination);
         is_far
+            .then_some(())
+            .ok_or(DialError::NotRouted(destination))
+    }
+
+    /// A site's NAT64 can lead to private addresses. The node looks for one only while it lacks
+    /// IPv4, so this asks the system's resolver, which obeys the kill switch.
+    async fn refuse_translated(&self, destination: IpAddr) -> Result<(), DialError> {
+        if destination.is_ipv4() {
+            return Ok(());
+        }
+        let mut translator = self.translator.lock().await;
+        translator.take_if(|(until, _)| *until <= platform::clock::now());
+        let (_, discovered) = match &mut *translator {
+            Some(known) => known,
+            unknown => {
+                let answer = resolve(&format!("{DISCOVERY_NAME}:0")).await;
+                let addresses = answer.iter().map(SocketAddr::ip).collect();
+                unknown.insert((platform::clock::now() + TRANSLATOR_KEPT, addresses))
+            }
+        };
+        (unmask(discovered, destination) == destination)
             .then_some(())
             .ok_or(DialError::NotRouted(destination))
     }

@@ -82,7 +82,7 @@ impl Surroundings {
         match self.0 {}
     }
 
-    pub fn is_attached(&self, _: IpAddr) -> bool {
+    pub fn is_near(&self, _: IpAddr) -> bool {
         match self.0 {}
     }
 }

@@ -4,11 +4,11 @@
 //! no firewall.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::OwnedFd;
 use std::sync::{Mutex, PoisonError};
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_core::NLM_F_DUMP;
 use rtnetlink::packet_route::RouteNetlinkMessage;
@@ -23,8 +23,24 @@ use super::{address_of, ip_of, output_of, route_dump};
 /// route.
 const DEFAULT_LENGTH_MAX: u8 = 1;
 
+/// Ranges that look public, but can lead to the machine's surroundings.
+const DISGUISED: [IpNet; 3] = [
+    // Azure's agent of the host, which serves the secrets of a virtual machine.
+    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(168, 63, 129, 16), 32)),
+    // Teredo (RFC 4380) and 6to4 (RFC 3056) stand for IPv4 addresses, which would escape the
+    // checks.
+    IpNet::V6(Ipv6Net::new_assert(
+        Ipv6Addr::new(0x2001, 0, 0, 0, 0, 0, 0, 0),
+        32,
+    )),
+    IpNet::V6(Ipv6Net::new_assert(
+        Ipv6Addr::new(0x2002, 0, 0, 0, 0, 0, 0, 0),
+        16,
+    )),
+];
+
 /// Asks the kernel about destinations. No method waits. After a failure, an address counts as
-/// attached, and as without a route.
+/// near, and as without a route.
 #[derive(Debug)]
 pub struct Surroundings {
     socket: Mutex<OwnedFd>,
@@ -65,8 +81,12 @@ impl Surroundings {
     }
 
     /// Whether an address is in the prefix of one of this machine's addresses. Such a prefix need
-    /// not have a route.
-    pub fn is_attached(&self, destination: IpAddr) -> bool {
+    /// not have a route. Public ranges that can lead to the machine's surroundings count too.
+    pub fn is_near(&self, destination: IpAddr) -> bool {
+        DISGUISED.iter().any(|range| range.contains(&destination)) || self.is_attached(destination)
+    }
+
+    fn is_attached(&self, destination: IpAddr) -> bool {
         let contains = |reply: &RouteNetlinkMessage| {
             let RouteNetlinkMessage::NewAddress(address) = reply else {
                 return false;

@@ -65,11 +65,12 @@ route add fd00:ec2::254 via 2a01:1::2
 route add 168.63.129.16 via 44.1.0.2
 route add 2002::/16 via 2a01:1::2
 route add 64:ff9b::/96 via 2a01:1::2
+route add 2a01:64::/96 via 2a01:1::2
 route add 44.4.0.2 via 44.1.0.2";
 const HOST: [&str; 2] = ["44.1.0.1", "2a01:1::1"];
 /// The neighbour's addresses: on the link, in a prefix without a route, on a route without a
 /// prefix, as a router, and addresses that are not public.
-const NEAR: [&str; 12] = [
+const NEAR: [&str; 13] = [
     "44.1.0.2",
     "2a01:1::2",
     "2a01:2::2",
@@ -82,7 +83,13 @@ const NEAR: [&str; 12] = [
     "168.63.129.16",
     "2002:a00:1::1",
     "64:ff9b::a9fe:a9fe",
+    "2a01:64::a00:1",
 ];
+/// Precedes the last line of [`RESOLVER`], and reveals the site's NAT64 prefix 2a01:64::/96.
+const DNS64: &str = r#"    if labels[:1] == ["ipv4only"] and q[i+2] == 28:
+        ip = socket.inet_pton(socket.AF_INET6, "2a01:64::192.0.0.170")
+        s.sendto(q[:2] + b"\x81\x80\0\1\0\1\0\0\0\0" + q[12:i+5] + b"\xc0\x0c\0\x1c\0\1\0\0\0\x3c\0\x10" + ip, a); continue
+    s.sendto("#;
 /// An address behind the neighbour, which the host takes later.
 const MOVING: &str = "44.4.0.2";
 
@@ -105,7 +112,7 @@ fn replicas_reach_the_internet_and_nothing_near_their_machine() {
     // The host learns its public IPv4 address from this peer.
     let admin = internet.public("admin");
     connect_neighbour(&a, &neighbour);
-    let resolver = serve(&site, RESOLVER);
+    let resolver = serve(&site, &RESOLVER.replace("    s.sendto(", DNS64));
     admin.up();
     let booted = Work::boot([&a], &["hopmesh", "hopmesh-work"]);
     let addresses: Vec<_> = site.underlay().iter().map(ToString::to_string).collect();
