@@ -6,14 +6,16 @@
 //! other machine signs it.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use anyhow::{Result, ensure};
-use work_model::{Content, Error, Key, Kind, Manifest, NodeId};
+use work_model::{Content, Error, Key, Kind, Manifest, NodeId, Workload};
 
 use crate::access::{ALL, DEPLOY, SUBSCRIBE};
 use crate::agent::Agent;
+use crate::names::may_select;
 use crate::objects::{Signers, workload_key};
-use crate::store::Version;
+use crate::store::{Store, Version};
 
 /// The service account of pods that may not have the default one. No account can have this name.
 const ANONYMOUS: &str = "system:anonymous";
@@ -93,6 +95,23 @@ impl Agent {
             name: service.into(),
         };
         store.reaches(&key, workload) && store.reaches(&workload_key(workload), service)
+    }
+
+    /// The workloads whose pods a service may select. Other objects have none.
+    pub(crate) fn workloads_behind<'a>(&self, store: &'a Store, service: &Key) -> Vec<&'a str> {
+        let content = store.versions.get(service).map(|it| &it.manifest.content);
+        let Some(Content::Service { selector, .. }) = content else {
+            return vec![];
+        };
+        let is_behind = |(key, version): &(&Key, &Rc<Version>)| {
+            let is_selected =
+                |workload: &Workload| may_select(selector, &key.name, &workload.template.labels);
+            version.workload().is_some_and(is_selected)
+                && Key::split(&key.name).1 == Key::split(&service.name).1
+                && self.connects(&service.name, &key.name)
+        };
+        let behind = store.versions.iter().filter(is_behind);
+        behind.map(|(key, _)| key.name.as_str()).collect()
     }
 
     /// The service account that the pods of a workload get if they ask for this one. Other accounts

@@ -4,13 +4,14 @@ use std::rc::Rc;
 
 use anyhow::Result;
 use api::{OpenWireRequest, PublishRequest, Wire, WireRole};
+use tokio::time::sleep;
 use tonic::Code;
 use work_runtime::{Action, Isolation, Redirect, Route};
 
 use crate::account::ApiServer;
 use crate::agent::Agent;
 use crate::catalog::Service;
-use crate::limits::{PROBE_LEASE_S, VWIRE_LEASE_S};
+use crate::limits::{PROBE_LEASE_S, RETRY, RETRY_MAX, VWIRE_LEASE_S};
 use crate::names::{self, GUEST_LABEL};
 use crate::pod::Pod;
 
@@ -62,6 +63,7 @@ pub(crate) async fn keep(
     let mut firewall = Firewall::default();
     let mut published = vec![];
     let mut epoch = 0;
+    let mut pause = RETRY;
     loop {
         let is_missing = mirror
             .borrow()
@@ -81,6 +83,7 @@ pub(crate) async fn keep(
             *exposure.borrow_and_update(),
             &services,
         );
+        let mut refused = vec![];
         for instance in instances
             .iter()
             .filter(|instance| !published.contains(*instance))
@@ -92,28 +95,39 @@ pub(crate) async fn keep(
                 .publish(instance.clone())
                 .await
             {
-                // A service whose name is taken must not make the replica unready.
+                // A service whose name is taken must not make the replica unready. The request
+                // that lists its workload may also be on its way.
                 Err(error)
                     if instance.name != pod.context.slot.workload
                         && error.code() == Code::FailedPrecondition =>
                 {
-                    tracing::warn!(
-                        "cannot publish the service {}: {}",
-                        instance.name,
-                        error.message()
-                    );
+                    if pause == RETRY {
+                        tracing::warn!(
+                            "cannot publish the service {} yet: {}",
+                            instance.name,
+                            error.message()
+                        );
+                    }
+                    refused.push(instance.clone());
                 }
                 result => drop(result?),
             }
         }
         withdraw(agent, &pod.name, &instances).await?;
         published = instances;
+        published.retain(|instance| !refused.contains(instance));
+        pause = if refused.is_empty() {
+            RETRY
+        } else {
+            RETRY_MAX.min(pause * 2)
+        };
         succeeded();
         tokio::select! {
             _ = mirror.changed() => {}
             _ = catalog.changed() => {}
             _ = store.changed() => {}
             _ = exposure.changed() => {}
+            () = sleep(pause), if !refused.is_empty() => {}
         }
     }
 }

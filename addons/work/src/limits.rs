@@ -48,6 +48,10 @@ pub(crate) const RECORD_MAX: usize = 1024;
 /// Heads that a machine publishes. With its slots, volume claims and leases, they fit the daemon's
 /// 256 records.
 pub(crate) const HEADS_MAX: usize = 250 - work_placement::limits::SLOTS_MAX;
+/// Requests for names that a machine publishes. They fit the daemon's 256 records of a namespace.
+pub(crate) const RESERVATIONS_MAX: usize = 250;
+/// Workloads behind a service in one record. The longest names fit.
+pub(crate) const SETS_PER_RECORD: usize = 12;
 /// Volume claims in one record.
 pub(crate) const BINDINGS_PER_RECORD: usize = 25;
 /// Bytes of a machine's labels: half of its lease.

@@ -19,6 +19,9 @@ pub(crate) const HOST_LABEL: &str = "hopmesh.host";
 /// Marks an endpoint of the service with the instance's name. The value has one field for each port
 /// of the service, separated by commas: the pod's port if the service refers to it by name.
 pub(crate) const ENDPOINT_LABEL: &str = "hopmesh.endpoint";
+/// The labels of Kubernetes that differ between the pods of a workload.
+const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
+const POD_INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
 /// A name needs a port, so a replica without a port publishes the discard port.
 const NO_PORT: Port = Port {
     number: 9,
@@ -131,14 +134,26 @@ pub(crate) fn selecting<'a>(
 /// Whether a pod is in the namespace of the object `name`, and has all its labels.
 pub(crate) fn is_selected(context: &Context, name: &str, selector: &Labels) -> bool {
     let has_label = |(label, value): (&String, &String)| match label.as_str() {
-        "statefulset.kubernetes.io/pod-name" => *value == pod_name(context),
-        "apps.kubernetes.io/pod-index" => *value == context.slot.ordinal.to_string(),
+        POD_NAME_LABEL => *value == pod_name(context),
+        POD_INDEX_LABEL => *value == context.slot.ordinal.to_string(),
         _ => context.labels.get(label) == Some(value),
     };
     let workload = &context.slot.workload;
     // A node port would open an etcd to everybody, with the rights of its host.
     let is_etcd = work_consensus::owner(workload) != workload;
     !is_etcd && Key::split(name).1 == Key::split(workload).1 && selector.iter().all(has_label)
+}
+
+/// Whether the selector of a service matches some pod of a workload with these labels.
+pub(crate) fn may_select(selector: &Labels, workload: &str, labels: &Labels) -> bool {
+    let has_label = |(label, value): (&String, &String)| match label.as_str() {
+        POD_NAME_LABEL => value
+            .rsplit_once('-')
+            .is_some_and(|(name, _)| name == Key::split(workload).0),
+        POD_INDEX_LABEL => true,
+        _ => labels.get(label) == Some(value),
+    };
+    !selector.is_empty() && selector.iter().all(has_label)
 }
 
 fn instance(

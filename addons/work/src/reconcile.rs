@@ -300,10 +300,7 @@ impl Reconciler {
             tracing::warn!("this machine ignores changes until its disk has room: {error:#}");
         }
         let heads = agent.heads_to_publish(&signers);
-        update(
-            &self.reservations,
-            heads.iter().filter_map(Reservation::of).collect(),
-        );
+        update(&self.reservations, agent.reservations(&heads));
         update(&self.heads, heads);
         let store = agent.store.borrow();
         let mut running = std::mem::take(&mut self.fetches);

@@ -18,9 +18,14 @@ use tonic::{Code, Status};
 use work_model::{Key, Kind, Phase};
 use work_placement::{Head, Offer, Slot};
 
+use crate::access::DEPLOY;
 use crate::agent::Agent;
 use crate::images::Digests;
-use crate::limits::{BINDINGS_PER_RECORD, PLAN_PAUSE, PROBLEM_MAX, RECORD_MAX, RETRY, RETRY_MAX};
+use crate::limits::{
+    BINDINGS_PER_RECORD, PLAN_PAUSE, PROBLEM_MAX, RECORD_MAX, RESERVATIONS_MAX, RETRY, RETRY_MAX,
+    SETS_PER_RECORD,
+};
+use crate::objects::workload_key;
 
 /// The name of a machine's [`Lease`].
 pub(crate) const LEASE: &str = "work/lease";
@@ -150,20 +155,69 @@ impl Row for (Key, Head) {
 pub(crate) struct Reservation {
     name: String,
     has_replicas: bool,
+    /// Workloads behind a service. The nodes join the lists of all its requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    sets: Vec<String>,
+    #[serde(default)]
+    page: usize,
     generation: u64,
     is_deleted: bool,
 }
 
 impl Reservation {
-    /// `None` for an object without a name in DNS.
-    pub(crate) fn of((key, head): &(Key, Head)) -> Option<Self> {
-        let has_replicas = key.kind == Kind::Workload;
-        (has_replicas || key.kind == Kind::Service).then(|| Self {
+    /// There is at least one, even without any workloads.
+    fn pages(key: &Key, head: &Head, sets: &[&str]) -> Vec<Self> {
+        let page = |page| Self {
             name: key.name.clone(),
-            has_replicas,
+            has_replicas: key.kind == Kind::Workload,
+            sets: sets
+                .iter()
+                .skip(page * SETS_PER_RECORD)
+                .take(SETS_PER_RECORD)
+                .map(|set| (*set).into())
+                .collect(),
+            page,
             generation: head.generation,
             is_deleted: head.digest.is_none(),
-        })
+        };
+        (0..sets.len().div_ceil(SETS_PER_RECORD).max(1))
+            .map(page)
+            .collect()
+    }
+}
+
+impl Agent {
+    /// The requests for the names of the heads that this machine publishes. It also lists the
+    /// workloads among them for other machines' services, whose deployers may be switched off.
+    pub(crate) fn reservations(&self, heads: &[(Key, Head)]) -> Vec<Reservation> {
+        let store = self.store.borrow();
+        let published: BTreeSet<_> = heads.iter().map(|(key, _)| key).collect();
+        let mut requests = vec![];
+        for (key, head) in heads {
+            if [Kind::Workload, Kind::Service].contains(&key.kind) {
+                requests.extend(Reservation::pages(
+                    key,
+                    head,
+                    &self.workloads_behind(&store, key),
+                ));
+            }
+        }
+        for (key, head) in &store.heads {
+            if key.kind == Kind::Service
+                && !published.contains(key)
+                && self.access.allows(&self.node.id, DEPLOY, &key.name)
+            {
+                let mut sets = self.workloads_behind(&store, key);
+                sets.retain(|set| published.contains(&workload_key(set)));
+                if !sets.is_empty() {
+                    requests.extend(Reservation::pages(key, head, &sets));
+                }
+            }
+        }
+        // Keep the first page of as many names as possible.
+        requests.sort_by_key(|request| request.page);
+        requests.truncate(RESERVATIONS_MAX);
+        requests
     }
 }
 
@@ -171,7 +225,7 @@ impl Row for Reservation {
     const PREFIX: &str = "replicas/reserve/work/";
 
     fn is_same(&self, other: &Self) -> bool {
-        self.name == other.name && self.has_replicas == other.has_replicas
+        (&self.name, self.has_replicas, self.page) == (&other.name, other.has_replicas, other.page)
     }
 }
 

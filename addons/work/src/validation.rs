@@ -109,7 +109,7 @@ fn check_workload(name: &str, workload: &Workload) -> Result<()> {
     check_labels(&workload.selector)?;
     ensure!(
         !name.ends_with("-etcd"),
-        "names that end in -etcd are reserved: choose another"
+        "names that end in -etcd are reserved: choose another, in a Helm chart with `fullnameOverride`"
     );
     ensure!(
         template

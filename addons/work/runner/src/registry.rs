@@ -4,10 +4,12 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{SocketAddr, ToSocketAddrs};
 
 use anyhow::{Result, anyhow, ensure};
 use data_encoding::{BASE64, BASE64URL};
+use platform::nat64::{DISCOVERY_NAME, unmask};
+use platform::vwire::Surroundings;
 use serde_json::{Value, json};
 
 use crate::limits::LOGINS_MAX;
@@ -17,6 +19,8 @@ use crate::proxy::Target;
 const DOCKER_HUB: &str = "docker.io";
 /// The ports of a registry whose name has none.
 const WEB_PORTS: [u16; 2] = [80, 443];
+/// No interface has this index. A pull may pass through the mesh, when the machine uses an exit.
+const NO_INTERFACE: u32 = 0;
 /// Phrases in podman's errors, and the reasons that a deployer learns instead.
 const REASONS: [(&[&str], &str); 4] = [
     (
@@ -193,39 +197,34 @@ pub(crate) async fn on_machine<T: Send + 'static>(
     tokio::task::spawn_blocking(move || nsm_helper::inside(&machine, work)).await?
 }
 
-/// The addresses of a host. Unless it is listed, all must be public and belong to other machines.
+/// The addresses of a host. Unless it is listed, only those count that are on the internet, away
+/// from the machine and its neighbours.
 pub(crate) fn resolve(host: &str, port: u16, is_listed: bool) -> Result<Vec<SocketAddr>> {
-    let addresses: Vec<_> = (host, port)
-        .to_socket_addrs()
-        .into_iter()
-        .flatten()
-        .collect();
-    let is_public = |address: &SocketAddr| is_global(address.ip()) && !is_own(address.ip());
+    let mut addresses = look_up(host, port);
+    if is_listed {
+        return Ok(addresses);
+    }
+
+    let mut translator = vec![];
+    if addresses.iter().any(SocketAddr::is_ipv6) {
+        translator.extend(look_up(DISCOVERY_NAME, 0).iter().map(SocketAddr::ip));
+    }
+    let surroundings = Surroundings::open(NO_INTERFACE)?;
+    addresses.retain(|address| {
+        let ip = address.ip().to_canonical();
+        let real = unmask(&translator, ip);
+        sdk::is_internet(real) && !surroundings.is_near(real) && surroundings.is_routed_away(ip)
+    });
     ensure!(
-        is_listed || !addresses.is_empty() && addresses.iter().all(is_public),
+        !addresses.is_empty(),
         "has no public address: the machine's owner can list it in /etc/containers/registries.conf"
     );
     Ok(addresses)
 }
 
-/// Whether an address is on the internet, directly or through the well-known prefix of NAT64 (RFC
-/// 6052).
-fn is_global(address: IpAddr) -> bool {
-    let is_nat64 =
-        matches!(address, IpAddr::V6(v6) if matches!(v6.segments(), [0x64, 0xff9b, 0, ..]));
-    is_nat64 || sdk::is_internet(address.to_canonical())
-}
-
-/// An address is local if the kernel also selects it as the source address. No packet is sent.
-fn is_own(address: IpAddr) -> bool {
-    let any = if address.is_ipv4() {
-        "0.0.0.0:0"
-    } else {
-        "[::]:0"
-    };
-    let source = UdpSocket::bind(any)
-        .and_then(|socket| socket.connect((address, 443)).and(socket.local_addr()));
-    source.is_ok_and(|source| source.ip().to_canonical() == address.to_canonical())
+fn look_up(host: &str, port: u16) -> Vec<SocketAddr> {
+    let found = (host, port).to_socket_addrs();
+    found.into_iter().flatten().collect()
 }
 
 #[cfg(test)]
@@ -272,26 +271,6 @@ mod tests {
         assert_eq!(
             listed(&registries),
             expected.map(|(host, port)| (host.into(), port)).into()
-        );
-    }
-
-    #[test]
-    fn local_addresses_are_not_global() {
-        let local = [
-            "0.0.0.0",
-            "127.1.2.3",
-            "10.1.1.1",
-            "100.64.0.1",
-            "169.254.169.254",
-            "::1",
-            "::ffff:127.0.0.1",
-            "fd00::1",
-        ];
-        assert!(local.iter().all(|text| !is_global(text.parse().unwrap())));
-        assert!(
-            ["1.1.1.1", "2606:4700::1"]
-                .iter()
-                .all(|text| is_global(text.parse().unwrap()))
         );
     }
 

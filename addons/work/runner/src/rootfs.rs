@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount, unmount};
@@ -20,8 +20,7 @@ use crate::volumes::reopened;
 
 pub(crate) struct Rootfs {
     top: File,
-    /// `None` with a storage driver that mounts nothing.
-    mount_point: Option<PathBuf>,
+    mount_point: PathBuf,
 }
 
 impl Rootfs {
@@ -38,16 +37,17 @@ impl Rootfs {
             .as_ref()
             .and_then(Value::as_str)
             .context("podman cannot mount the image")?;
-        let mount_point = match mount_remount(path, MountFlags::BIND | MountFlags::NODEV, "") {
-            Ok(()) => Some(path.into()),
-            // The storage drivers vfs and btrfs mount nothing. There, only the container's cgroup
-            // denies devices.
-            Err(Errno::INVAL) => None,
-            Err(error) => return Err(error).context("cannot disable the devices of the image"),
-        };
+        match mount_remount(path, MountFlags::BIND | MountFlags::NODEV, "") {
+            // The drivers vfs and btrfs mount nothing, so podman would read the replica's own files.
+            Err(Errno::INVAL) => bail!(
+                "podman's storage driver cannot confine images: set `driver = \"overlay\"` in \
+                 /etc/containers/storage.conf on that machine"
+            ),
+            result => result.context("cannot disable the devices of the image")?,
+        }
         Ok(Self {
             top: File::open(path)?,
-            mount_point,
+            mount_point: path.into(),
         })
     }
 
@@ -61,16 +61,13 @@ impl Rootfs {
     /// Replaces podman's mount with a copy of the accounts, once the container has its own mount.
     /// podman reads them for each command, and the replica could turn the originals into FIFOs.
     pub(crate) fn leave_only_accounts(self, task: &Task) -> Result<()> {
-        let Some(mount_point) = &self.mount_point else {
-            return Ok(());
-        };
         let copy = task.file(".accounts");
         fs::create_dir_all(format!("{copy}/etc"))?;
         for path in ACCOUNTS {
             fs::write(format!("{copy}{path}"), self.read_accounts(path)?)?;
         }
-        unmount(mount_point, UnmountFlags::DETACH)?;
-        Ok(mount_bind(copy, mount_point)?)
+        unmount(&self.mount_point, UnmountFlags::DETACH)?;
+        Ok(mount_bind(copy, &self.mount_point)?)
     }
 
     /// Opens a directory, if it exists. No link leads out of the container.

@@ -169,6 +169,40 @@ fn a_deployer_names_no_other_author_and_joins_no_other_service() {
 }
 
 #[test]
+fn only_the_hosts_of_its_workloads_publish_under_the_name_of_a_service() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    set_policy(
+        &a,
+        &[
+            ("a", "deploy:*"),
+            ("b", "deploy:front"),
+            ("b", "deploy:site"),
+            ("b", "host:site"),
+        ],
+    );
+    let [mut author, _other] = [&a, &b].map(agent);
+    await_names(&b, "machines", &["a", "b"]);
+    let await_publishing = |is_allowed: bool| {
+        wait_until(&format!("b may publish: {is_allowed}"), PATIENCE, || {
+            let reply = b.hopmesh(&["publish", "front", "--port", "80", "--health", "none"]);
+            let _withdrawn = b.hopmesh(&["unpublish", "front"]);
+            ((reply.code == Some(0)) == is_allowed).then_some(())
+        });
+    };
+    let spec = json!({"selector": {"app": "bank"}, "ports": [{"port": 80}]});
+    let service = json!({"metadata": {"name": "front"}, "spec": spec});
+    create(&a, "api/v1/namespaces/default/services", &service);
+    create(&a, PODS, &pod("bank", "bank"));
+    await_output(&b, "record get replicas/reserve/work/0 --owner a", "front");
+    await_publishing(false);
+
+    author.kill();
+    create(&b, PODS, &pod("site", "bank"));
+    await_publishing(true);
+}
+
+#[test]
 fn a_grant_for_one_workload_gives_no_role_and_no_other_account() {
     let lab = Lab::new();
     let (a, ..) = lab.pair();

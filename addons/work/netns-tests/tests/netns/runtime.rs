@@ -40,11 +40,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
 server = http.server.ThreadingHTTPServer(('', 5000), Handler)
 open('/root/listening', 'w')
 server.serve_forever()"#;
-/// Starts a registry at the public address 1.2.3.4, in a namespace. It redirects the requests for
-/// the image `HOST/box` to port 5000 of `HOST`.
+/// Starts a registry at the public address 1.2.3.4, behind the neighbour 1.2.3.6. It redirects the
+/// requests for the image `HOST/box` to port 5000 of `HOST`.
 const REDIRECTOR: &str = r#"set -e; cd /root; ip netns add far; ip link add far type veth peer near netns far
-ip address add 1.2.3.5/31 dev far; ip link set far up
-ip -n far address add 1.2.3.4/31 dev near; ip -n far link set near up
+ip address add 1.2.3.7/31 dev far; ip link set far up; ip route add 1.2.3.4 via 1.2.3.6
+ip route add 64:ff9b::/96 via fe80::1 dev far; echo '64:ff9b::10.0.0.1 translated.example' >>/etc/hosts
+ip -n far address add 1.2.3.6/31 dev near; ip -n far address add 1.2.3.4 dev near; ip -n far link set near up
 certificate=/etc/containers/certs.d/1.2.3.4/ca.crt; mkdir -p ${certificate%/*}
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out $certificate     -subj /CN=far -addext subjectAltName=IP:1.2.3.4 2>/dev/null
 systemd-run --quiet --property NetworkNamespacePath=/run/netns/far python3 -c "import http.server, ssl
@@ -104,6 +105,7 @@ fn container_images_run_as_confined_pods() {
         the_offer_limits_all_pods(ada, Some("localhost/box"));
         ada.shell("systemctl stop hopmesh-work-runner && hopmesh-work-runner stop");
         assert_eq!(ada.shell("podman ps --all --quiet"), "");
+        neighbours::a_storage_driver_without_mounts_is_refused(ada);
     });
 }
 
@@ -484,6 +486,11 @@ fn a_local_registry_must_be_listed(ada: &Booted) {
         await_problem(ada, &format!("{host} has no public address"));
     }
     ada.shell(REDIRECTOR);
+    for host in ["1.2.3.6", "translated.example"] {
+        let pull = json!({"image": format!("{host}/box"), "policy": "always", "logins": []});
+        let refusal = call(ada, json!({"pull": pull})).unwrap_err();
+        assert!(refusal.contains("has no public address"), "{refusal}");
+    }
     for host in ["127.0.0.1", "registry.example", "203.0.113.9"] {
         let image = format!("1.2.3.4/{host}/box");
         call(

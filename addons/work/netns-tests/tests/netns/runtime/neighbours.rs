@@ -47,6 +47,18 @@ pub(super) fn no_replica_makes_podman_hang_for_others(ada: &Booted) {
     a_stalled_command_delays_no_other_replica(ada);
 }
 
+/// podman would read the replica's own accounts. No pod may exist.
+pub(super) fn a_storage_driver_without_mounts_is_refused(ada: &Booted) {
+    ada.shell(
+        r#"set -e; systemctl stop hopmesh-work-podman.service; rm -rf /run/libpod/alive
+        printf '[storage]\ndriver="vfs"\ngraphroot="/var/lib/containers/vfs"\nrunroot="/run/vfs"' >/etc/containers/storage.conf
+        tar c -C /root/image . | podman import - localhost/plain"#,
+    );
+    super::limit(ada, 1 << 30);
+    start(ada, "plain", container(Some("localhost/plain"), IDLE), None).unwrap();
+    await_problem(ada, "storage driver");
+}
+
 fn podman_reads_no_accounts_that_a_replica_can_change(ada: &Booted) {
     let accounts = "echo ada:x:7:8::/:/bin/sh >etc/passwd; chmod 777 etc";
     let mut main = container(Some(&variant(ada, "accounts", accounts)), IDLE);
