@@ -176,7 +176,7 @@ fn a_revocation_during_a_failed_rotation_is_logged() {
     wait_until("b asks for new keys", DEADLINE, || {
         b.state_dir().join("rotation.state").exists().then_some(())
     });
-    a.json(&["revoke", "b"]);
+    a.json(&["revoke", "b", "--cancel-invites"]);
     wait_until("b knows of its revocation", DEADLINE, || {
         let problems = b.status()["problems"].to_string();
         problems.contains("revoked").then_some(())
