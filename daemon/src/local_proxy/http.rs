@@ -172,8 +172,14 @@ impl Exchange {
 
 /// Turns a request to the proxy into one to the server at `host`.
 pub(super) fn rewrite(request: &mut Request<Incoming>, host: &str, port: Option<u16>) {
-    let path = request.uri().path_and_query().cloned();
-    *request.uri_mut() = path.map(Uri::from).unwrap_or_default();
+    // Unlike `path_and_query`, `path` turns an empty path into `/` (RFC 9112 section 3.2.1).
+    let path = request.uri().path();
+    let target = match request.uri().query() {
+        Some(query) => format!("{path}?{query}"),
+        None => path.to_owned(),
+    };
+    *request.uri_mut() = target.parse().unwrap_or_default();
+
     let headers = request.headers_mut();
     // Clients open WebSockets with CONNECT.
     headers.remove(UPGRADE);
