@@ -184,17 +184,13 @@ impl Driver {
             &settings,
         )?;
 
+        let owners = state::load_port_owners(&directory);
         let mut driver = Self {
             inputs: Inputs::new(from_worker, lookups, &*underlay)?,
             host: HostManager::new(host, node.claims(), params),
             firewall: Firewall::default(),
             shared: Arc::new(shared),
-            services: Services::new(
-                device.name(),
-                network.clone(),
-                snapshots.zone(),
-                &state::load_port_owners(&directory),
-            ),
+            services: Services::new(device.name(), network.clone(), snapshots.zone(), &owners),
             lookups: Lookups::default(),
             pings: Pings::default(),
             heartbeat: guest_leases::Heartbeat::default(),
