@@ -5,11 +5,9 @@
 
 use overlay::{AppRecord, AppRecords, NameReservation};
 use serde::Deserialize;
+use wire::record::RESERVATION_PREFIX;
 
 use super::version_0_2;
-
-/// The beginning of the names of requests. Only programs with this namespace can write them.
-const RESERVE: &str = "replicas/reserve/";
 
 /// The value of a request, in JSON. The fields are those of [`NameReservation`].
 #[derive(Deserialize)]
@@ -27,7 +25,10 @@ struct Request {
 
 /// The requests of all nodes. Malformed ones are ignored.
 pub(super) fn requests(records: &AppRecords) -> Vec<NameReservation> {
-    let current = records.with_prefix(RESERVE).iter().filter_map(request);
+    let current = records
+        .with_prefix(RESERVATION_PREFIX)
+        .iter()
+        .filter_map(request);
     current.chain(version_0_2::requests(records)).collect()
 }
 

@@ -19,7 +19,7 @@ mod route;
 
 pub use app::{
     APP_LEASE_TTL_S_MAX, APP_RECORD_LENGTH_MAX, APP_RECORD_MEMORY_S, AppRecordName,
-    AppRecordNameError, key_of_app_record,
+    AppRecordNameError, RESERVATION_PREFIX, key_of_app_record,
 };
 pub use content::{
     CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, GRANT_DELAY_S, LINKS_ADVERTISED_MAX,

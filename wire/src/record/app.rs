@@ -5,6 +5,8 @@
 //! until it is deleted. They are separate kinds, because their tombstones have different lifetimes.
 //! If a short lease could replace the tombstone of a permanent record, an old copy of that record
 //! would return after the lease.
+//!
+//! Permanent records that reserve names have a third kind, which is never sharded.
 
 use super::{Content, Key, Kind, NAME_LENGTH_MAX, Record, RecordError};
 use crate::{Name, NodeId, cbor};
@@ -21,6 +23,9 @@ pub const APP_LEASE_TTL_S_MAX: u32 = 24 * 3600;
 /// a machine that is used once a year must not bring it back. A machine that was off for longer
 /// discards its copies instead.
 pub const APP_RECORD_MEMORY_S: u32 = 400 * 24 * 3600;
+
+/// The beginning of the names of the records that reserve a name for the hosts of replicas.
+pub const RESERVATION_PREFIX: &str = "replicas/reserve/";
 
 /// The name of an application record, such as `hub/topic/door`: a namespace, a slash, and a name
 /// that the program chooses.
@@ -64,6 +69,17 @@ impl AppRecordName {
             .split_once('/')
             .map_or("", |(namespace, _)| namespace)
     }
+
+    /// The kind of a new record with this name.
+    pub(super) fn kind(&self, is_leased: bool) -> Kind {
+        if is_leased {
+            Kind::AppLease
+        } else if self.0.starts_with(RESERVATION_PREFIX) {
+            Kind::Reservation
+        } else {
+            Kind::AppRecord
+        }
+    }
 }
 
 impl FromStr for AppRecordName {
@@ -98,13 +114,8 @@ crate::cbor_as_text!(
 /// The key of an application record.
 #[must_use]
 pub fn key_of_app_record(owner: NodeId, name: &AppRecordName, is_leased: bool) -> Key {
-    let kind = if is_leased {
-        Kind::AppLease
-    } else {
-        Kind::AppRecord
-    };
     Key {
-        kind,
+        kind: name.kind(is_leased),
         owner,
         name: name.to_string(),
     }
@@ -127,6 +138,10 @@ impl Record {
         let value: Vec<u8> = cbor::decode::<ByteVec>(&self.body.payload)?.into();
         if name.as_str().len() + value.len() > APP_RECORD_LENGTH_MAX || !self.body.labels.is_empty()
         {
+            return Err(RecordError::Malformed);
+        }
+        // Version 0.2 signs a reservation as an ordinary record, so only the reverse is invalid.
+        if self.body.kind == Kind::Reservation && name.kind(false) != Kind::Reservation {
             return Err(RecordError::Malformed);
         }
         let is_leased = self.body.kind == Kind::AppLease;

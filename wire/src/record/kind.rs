@@ -50,6 +50,10 @@ pub const OWNER_APP_LEASES_MAX: usize = 1024;
 /// Maximum number of permanent application records per owner. Deleted ones count for 400 days, so
 /// this allows for five new names a day.
 pub const OWNER_APP_RECORDS_MAX: usize = 2048;
+/// Maximum number of reservations per owner: a full namespace, and as many deleted ones.
+const OWNER_RESERVATIONS_MAX: usize = 512;
+/// Maximum number of reservations of all owners. As with guests, it takes 40 full quotas.
+const RESERVATIONS_MAX: usize = 2 * KIND_RECORDS_MAX;
 /// Maximum number of log entries per admin: years of changes in most networks, in some 300 kB. New
 /// ones displace the oldest.
 pub const OWNER_LOG_ENTRIES_MAX: usize = 1024;
@@ -152,6 +156,9 @@ pub enum Kind {
     /// What an admin knows about an invite beyond the ledger.
     #[n(28)]
     InviteNote = 28,
+    /// A permanent application record that reserves a name. Every node holds it.
+    #[n(29)]
+    Reservation = 29,
 }
 
 /// The rules for the records of one kind.
@@ -269,7 +276,7 @@ const ALL_NODES: Holders = Everyone(KIND_RECORDS_MAX);
 
 /// One row for each kind, in the order of their numbers.
 #[rustfmt::skip]
-static KINDS: [Row; 28] = [
+static KINDS: [Row; 29] = [
     // kind             revision authority  life                            holders                 per owner                stored spread    component
     (Kind::Member,      FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
     (Kind::Revocation,  FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
@@ -299,6 +306,7 @@ static KINDS: [Row; 28] = [
     (Kind::Endpoints,   SEVENTH, AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Peering),
     (Kind::ForwardingFaults, SEVENTH, AnyMember, Replaced,                  ALL_NODES,              1,                       false, Gossip,   Naming),
     (Kind::InviteNote,  NINTH,   AnyAdmin,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
+    (Kind::Reservation, NINTH,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Everyone(RESERVATIONS_MAX), OWNER_RESERVATIONS_MAX, true, Gossip, Applications),
 ];
 
 impl Kind {
@@ -387,7 +395,7 @@ impl Kind {
         self == Self::Invite || self.rules().authority == Recorded
     }
 
-    /// Whether this is one of the two kinds of application records.
+    /// Whether this is one of the kinds of application records.
     #[must_use]
     pub fn is_of_application(self) -> bool {
         self.rules().component == Applications

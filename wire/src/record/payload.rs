@@ -177,15 +177,8 @@ impl Content {
             Self::Guest { name, .. } => (Kind::Guest, name.to_string()),
             Self::Routes { .. } => (Kind::Routes, String::new()),
             Self::AppRecord {
-                name,
-                is_leased: true,
-                ..
-            } => (Kind::AppLease, name.to_string()),
-            Self::AppRecord {
-                name,
-                is_leased: false,
-                ..
-            } => (Kind::AppRecord, name.to_string()),
+                name, is_leased, ..
+            } => (name.kind(*is_leased), name.to_string()),
             Self::LogSeal { seal } => (Kind::LogSeal, seal.admin.to_string()),
             Self::LogEntry { entry } => (Kind::LogEntry, entry.id().record_name()),
             Self::Invite { by, invite, fact } => {
@@ -427,7 +420,7 @@ impl Record {
                 node: owner,
                 offers: cbor::decode::<RoutesPayload>(payload)?.offers()?,
             },
-            Kind::AppLease | Kind::AppRecord => self.app_record()?,
+            Kind::AppLease | Kind::AppRecord | Kind::Reservation => self.app_record()?,
             Kind::LogSeal => Content::LogSeal {
                 seal: self.log_seal(network)?,
             },

@@ -200,9 +200,25 @@ impl Directory {
     /// withdraws those that we no longer have. Needed after a start, and when a peer returns a
     /// record of ours from before our state was lost.
     pub(crate) fn publish_app_records(&mut self, context: &Context<'_>, now: Instant) {
-        let published = self.registry.of_owner(Kind::AppRecord, self.own);
-        let published = published.filter_map(|record| record.body().name.parse().ok());
+        let kinds = [Kind::AppRecord, Kind::Reservation].into_iter();
+        let mut published = BTreeSet::new();
+        let mut of_former_kind = vec![];
+        for record in kinds.flat_map(|kind| self.registry.of_owner(kind, self.own)) {
+            let Ok(name) = record.body().name.parse() else {
+                continue;
+            };
+            if !record.is_tombstone() && record.key() != key_of_app_record(self.own, &name, false) {
+                of_former_kind.push(record.key());
+            }
+            published.insert(name);
+        }
+        // Version 0.2 has signed reservations as ordinary records.
+        for key in of_former_kind.iter().filter(|_| !context.is_revoked) {
+            self.withdraw(key, context, now);
+        }
+
         let names: BTreeSet<AppRecordName> = published
+            .into_iter()
             .chain(self.applications.own.keys().cloned())
             .collect();
         names

@@ -153,7 +153,7 @@ impl Directory {
             let kind = record.body().kind;
             let is_stored = kind.can_be_withdrawn() && kind.rules().is_stored;
             // We may have missed its deletion, and other nodes no longer remember that.
-            let is_stale = kind == Kind::AppRecord && off.as_secs() >= APP_RECORD_MEMORY_S.into();
+            let is_stale = kind.is_of_application() && off.as_secs() >= APP_RECORD_MEMORY_S.into();
             if !is_stored || is_stale || !self.supports_kind(kind) {
                 continue;
             }

@@ -472,6 +472,25 @@ fn find(lab: &mut Lab, at: usize, text: &str) -> Vec<(String, String)> {
     panic!("the lookup of {text} at {at} must finish within 3 s");
 }
 
+/// No lookup could find them, because their names do not tell what they reserve.
+#[test]
+fn in_a_large_network_every_node_holds_all_reservations() {
+    let mut lab = sharding::crowded();
+    let names = Vec::from_iter((0..8).map(|n| format!("replicas/reserve/jobs/{n}")));
+    for text in &names {
+        put(&mut lab, 1, text, "x", None).unwrap();
+    }
+    delete(&mut lab, 1, &names[0]).unwrap();
+    lab.run(20 * SECOND);
+    lab.restart(2);
+    lab.run(20 * SECOND);
+    for machine in &lab.machines {
+        let records = machine.node.directory().app_records();
+        assert!(!records.is_complete());
+        assert_eq!(records.with_prefix("replicas/").len(), names.len() - 1);
+    }
+}
+
 #[test]
 fn in_a_large_network_each_node_holds_a_shard_and_looks_up_the_rest() {
     let mut lab = sharding::machines();
