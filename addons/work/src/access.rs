@@ -10,6 +10,8 @@ use sdk::{GrantCache, Node};
 use tonic::{Code, Status};
 use work_model::{Error, Key, Kind, NodeId};
 
+use crate::reach::Reach;
+
 /// The action that lets a node change an object, read its logs and run commands in it.
 pub(crate) const DEPLOY: &str = "deploy";
 /// The action that lets a node run a workload, and receive its manifest and imports.
@@ -73,15 +75,15 @@ impl Access {
             .is_some_and(|node| node.grants.iter().any(applies))
     }
 
-    /// The names that a node may deploy, or `None` for all.
-    pub(crate) fn reach(&self, node: &str) -> Option<BTreeSet<String>> {
+    /// The names that a node may deploy.
+    pub(crate) fn reach(&self, node: &str) -> Reach {
         if self.allows(node, DEPLOY, ALL) {
-            return None;
+            return Reach(None);
         }
         let nodes = self.nodes.borrow();
         let grants = nodes.get(node).into_iter().flat_map(|node| &node.grants);
         let own = grants.filter(|grant| grant.action == DEPLOY && grant.uid.is_none());
-        Some(own.map(|grant| grant.pattern.clone()).collect())
+        Reach(Some(own.map(|grant| grant.pattern.clone()).collect()))
     }
 
     /// Whether a node may do one of these actions with some name.

@@ -109,6 +109,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     spawn_local(offer::survey(agent.clone()));
     spawn_local(crate::volumes::sweep(agent.clone()));
     spawn_local(crate::schedule::delete_expired(agent.clone()));
+    spawn_local(crate::authors::take_over_after_rotation(agent.clone()));
     spawn_local(offer::renew(agent.clone()));
     spawn_local(reconciler.run());
     tracing::info!("the agent is ready");

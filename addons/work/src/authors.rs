@@ -1,34 +1,58 @@
 //! An object acts only with the rights of its author.
 //!
 //! Other deployers sign the head of an absent author, so a head's author and a manifest's reach are
-//! only claims. A version is *confirmed* once it has a signer that vouches for both: the author
-//! itself, or a machine that may deploy everything. Until then it reaches only its own name, and no
-//! other machine signs it.
+//! only claims. The author is *confirmed* once it signs the head itself, or a machine that may
+//! deploy everything does. The reach counts as far as some signer may deploy it. A machine signs for
+//! another only if that adds nothing to what it has seen confirmed.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use anyhow::{Result, ensure};
+use futures_util::future::join_all;
+use tokio::time::sleep;
 use work_model::{Content, Error, Key, Kind, Manifest, NodeId, Workload};
 
 use crate::access::{ALL, DEPLOY, SUBSCRIBE};
 use crate::agent::Agent;
+use crate::limits::{RETRY, RETRY_MAX};
 use crate::names::may_select;
-use crate::objects::{Signers, workload_key};
+use crate::objects::{Change, Signers, workload_key};
+use crate::reach::Reach;
 use crate::store::{Store, Version};
 
 /// The service account of pods that may not have the default one. No account can have this name.
 const ANONYMOUS: &str = "system:anonymous";
 
 impl Agent {
-    /// Gives a new manifest the reach of this machine. Fails if that would take a workload out of a
-    /// service that selects it.
-    pub(crate) fn add_reach(&self, key: &Key, manifest: &mut Manifest) -> Result<(), Error> {
-        if key.kind.has_reach() {
-            manifest.reach = self.access.reach(&self.node.id);
+    /// Gives a new manifest the reach of this machine. An edit of another machine's work also stays
+    /// within its old reach, because the editor has not chosen its labels. Returns whether that is
+    /// the case.
+    pub(crate) fn add_reach(
+        &self,
+        key: &Key,
+        manifest: &mut Manifest,
+        change: Change,
+    ) -> Result<bool, Error> {
+        if !key.kind.has_reach() {
+            return Ok(false);
         }
+        self.require_connections(key, manifest)?;
+
+        let store = self.store.borrow();
+        let is_foreign = |old: &&Rc<Version>| {
+            change == Change::Edit && (old.is_borrowed || !store.submitted.contains(key))
+        };
+        let borrowed = store.versions.get(key).filter(is_foreign);
+        let limit = borrowed.map(|old| old.reach.clone()).unwrap_or_default();
+        manifest.reach = self.access.reach(&self.node.id).intersection(&limit).0;
+        Ok(borrowed.is_some())
+    }
+
+    /// Fails if the reach of this machine would separate a workload from a service or a policy.
+    fn require_connections(&self, key: &Key, manifest: &Manifest) -> Result<(), Error> {
         let Content::Workload(workload) = &manifest.content else {
-            return Ok(());
+            return self.require_old_reach(key);
         };
 
         let store = self.store.borrow();
@@ -54,15 +78,50 @@ impl Agent {
         Ok(())
     }
 
-    /// Whether the signature of a node confirms a version.
+    /// This machine cannot read the labels of workloads that it may not deploy, so all count that
+    /// the object has reached.
+    fn require_old_reach(&self, key: &Key) -> Result<(), Error> {
+        let store = self.store.borrow();
+        for other in store.heads.keys() {
+            if other.kind == Kind::Workload
+                && store.exists(other)
+                && Key::split(&other.name).1 == Key::split(&key.name).1
+                && store.reaches(key, &other.name)
+                && !self.access.allows(&self.node.id, DEPLOY, &other.name)
+            {
+                return Err(Error::Forbidden(format!(
+                    "{} may select the workload {}, which this machine may not deploy: change it \
+                     on its author's machine, or delete it first",
+                    key.name, other.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the signature of a node confirms the author of a version.
     pub(crate) fn vouches(&self, node: &str, key: &Key, version: &Version) -> bool {
-        let may_deploy = |name: &str| self.access.allows(node, DEPLOY, name);
-        let is_own = |names: &BTreeSet<String>| {
-            node == version.head.author && names.iter().all(|name| may_deploy(name))
-        };
         !key.kind.has_reach()
-            || may_deploy(ALL)
-            || version.manifest.reach.as_ref().is_some_and(is_own)
+            || node == version.head.author
+            || self.access.allows(node, DEPLOY, ALL)
+    }
+
+    /// The part of a version's reach that the signature of a node confirms.
+    pub(crate) fn signed_reach(&self, node: &str, key: &Key, version: &Version) -> Reach {
+        let claimed = Reach(version.manifest.reach.clone());
+        if key.kind.has_reach() {
+            claimed.intersection(&self.access.reach(node))
+        } else {
+            claimed
+        }
+    }
+
+    /// Adds what these signers confirm to a version.
+    pub(crate) fn confirm(&self, key: &Key, version: &mut Version, signers: &BTreeSet<NodeId>) {
+        for node in signers {
+            version.is_unconfirmed &= !self.vouches(node, key, version);
+            version.reach = version.reach.union(&self.signed_reach(node, key, version));
+        }
     }
 
     /// Confirms the versions whose signer has appeared after their manifest.
@@ -70,15 +129,18 @@ impl Agent {
         let mut changes = vec![];
         let store = self.store.borrow();
         for ((key, head), nodes) in signers {
+            let adds = |node: &NodeId, version: &Version| {
+                version.is_unconfirmed && self.vouches(node, key, version)
+                    || !version
+                        .reach
+                        .includes(&self.signed_reach(node, key, version))
+            };
             if let Some(version) = store.current(key)
-                && version.is_unconfirmed
                 && version.head == *head
-                && nodes.iter().any(|node| self.vouches(node, key, version))
+                && nodes.iter().any(|node| adds(node, version))
             {
-                let confirmed = Version {
-                    is_unconfirmed: false,
-                    ..Version::clone(version)
-                };
+                let mut confirmed = Version::clone(version);
+                self.confirm(key, &mut confirmed, nodes);
                 changes.push((key.clone(), head.clone(), Some(confirmed)));
             }
         }
@@ -134,11 +196,7 @@ impl Agent {
     pub(crate) fn require_author(&self, workload: &str, action: &str, name: &str) -> Result<()> {
         let key = workload_key(workload);
         let store = self.store.borrow();
-        let signers = self.signers();
-        let known = store
-            .versions
-            .get(&key)
-            .and_then(|version| author(&key, version, &signers));
+        let known = store.versions.get(&key).and_then(|version| author(version));
         ensure!(
             known.is_some_and(|node| self.access.allows(node, action, name)),
             "its author lacks {action}:{name}: grant it, or take the workload over with \
@@ -148,13 +206,39 @@ impl Agent {
     }
 }
 
-/// The author of a version, unless that is a mere claim. An agent of version 0.2 states no reach,
-/// so its versions may stay unconfirmed although it signs them itself.
-pub(crate) fn author<'a>(key: &Key, version: &'a Version, signers: &Signers) -> Option<&'a NodeId> {
-    let author = &version.head.author;
-    let signs = || {
-        let nodes = signers.get(&(key.clone(), version.head.clone()));
-        nodes.is_some_and(|nodes| nodes.contains(author))
+/// Submits the workloads again that this machine has submitted under its former keys. Their topics
+/// and wires need an author that is a member. The replicas keep running.
+pub(crate) async fn take_over_after_rotation(agent: Rc<Agent>) {
+    let next = || {
+        let store = agent.store.borrow();
+        let former = |key: &Key| {
+            let version = store.current(key)?;
+            let is_former = key.kind == Kind::Workload && version.head.author != agent.node.id;
+            is_former.then(|| (key.clone(), version.clone()))
+        };
+        Vec::from_iter(store.submitted.iter().filter_map(former))
     };
-    (!version.is_unconfirmed || signs()).then_some(author)
+    // The new keys may get their grants later.
+    let mut pause = RETRY;
+    while !next().is_empty() {
+        sleep(pause).await;
+        pause = RETRY_MAX.min(pause * 2);
+        let submit = async |(key, version): (Key, Rc<Version>)| {
+            let author = agent.node.grants(&version.head.author).await;
+            if author.is_err_and(|error| error.code() == tonic::Code::NotFound)
+                && let Err(error) = agent
+                    .submit(&key, Some(version.manifest.clone()), Change::Edit)
+                    .await
+                && pause < RETRY_MAX
+            {
+                tracing::warn!("cannot take {} over with the new keys: {error}", key.name);
+            }
+        };
+        join_all(next().into_iter().map(submit)).await;
+    }
+}
+
+/// The author of a version, unless that is a mere claim.
+pub(crate) fn author(version: &Version) -> Option<&NodeId> {
+    (!version.is_unconfirmed).then_some(&version.head.author)
 }

@@ -25,7 +25,7 @@ use crate::limits::{
     CALL_MAX, CALL_TIMEOUT, DIAL_TIMEOUT, LINK_IDLE, LINK_PORT, LINK_STREAMS_MAX, REPLY_MAX,
     STREAM_WINDOW,
 };
-use crate::objects::workload_key;
+use crate::objects::{Change, workload_key};
 use crate::pod;
 use crate::store::Store;
 use crate::validation;
@@ -86,7 +86,7 @@ impl Cluster for Agent {
     }
 
     async fn put(&self, key: &Key, manifest: Option<Manifest>) -> Result<(), Error> {
-        self.submit(key, manifest).await.map(drop)
+        self.submit(key, manifest, Change::Edit).await.map(drop)
     }
 
     async fn restart(&self, replica: &Replica) -> Result<(), Error> {
@@ -196,7 +196,12 @@ impl Agent {
                     .ok_or_else(|| Error::Unavailable("switch on a machine that has it".into()))?;
             }
             Call::Confirm(key, head) => {
-                require_reader(&key)?;
+                // A former reader asks before it erases its copy. It may not make us wait.
+                let is_kept = self.may_read(&self.node.id, &key)
+                    && self.is_complete(&self.store.borrow(), &key, &head);
+                if !is_kept {
+                    require_reader(&key)?;
+                }
                 drop(
                     self.store
                         .subscribe()

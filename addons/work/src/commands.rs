@@ -19,7 +19,7 @@ use work_placement::{Head, Obstacle, Verdict};
 use crate::access::{DEPLOY, HOST};
 use crate::agent::Agent;
 use crate::calls::{self, Call};
-use crate::objects::workload_key;
+use crate::objects::{Change, workload_key};
 use crate::{project, validation, volumes};
 
 /// The annotation of `kubectl rollout restart`.
@@ -114,6 +114,7 @@ async fn run(agent: &Agent, name: &str, mut workload: Box<Workload>) -> Result<R
         agent,
         workload_key(name),
         Some(manifest),
+        Change::Whole,
         format!("Submitted {name}; {next}."),
     )
     .await
@@ -132,6 +133,7 @@ async fn scale(agent: &Agent, name: &str, replicas: u32) -> Result<Report> {
         agent,
         key,
         Some(manifest),
+        Change::Edit,
         format!("Scaled {name} to {replicas}."),
     )
     .await
@@ -149,6 +151,7 @@ async fn restart(agent: &Agent, name: &str) -> Result<Report> {
         agent,
         key,
         Some(manifest),
+        Change::Edit,
         format!("Replacing the replicas of {name}."),
     )
     .await
@@ -175,6 +178,7 @@ async fn stop(agent: &Agent, name: &str) -> Result<Report> {
         agent,
         agent.require_workload(name)?,
         None,
+        Change::Whole,
         format!("Deleted {name}; its replicas are stopping."),
     )
     .await
@@ -220,6 +224,7 @@ async fn drain(agent: &Agent, node: &str, is_drained: bool) -> Result<Report> {
             kubernetes,
             reach: None,
         }),
+        Change::Edit,
         text,
     )
     .await
@@ -229,9 +234,10 @@ async fn submit(
     agent: &Agent,
     key: Key,
     manifest: Option<Manifest>,
+    change: Change,
     mut text: String,
 ) -> Result<Report> {
-    let copies = agent.submit(&key, manifest).await?;
+    let copies = agent.submit(&key, manifest, change).await?;
     if copies.is_empty() {
         text += "\nNo other machine has this change yet: keep this one on.";
     }

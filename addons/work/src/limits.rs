@@ -61,6 +61,9 @@ pub(crate) const PROBLEM_MAX: usize = 400;
 /// The lease of a machine without an offer. No decision depends on it, and renewals are idle
 /// traffic.
 pub(crate) const IDLE_LEASE_S: u32 = 1200;
+/// A peer that is still listed after this time has run since then: its lease of 20 minutes, and a
+/// margin.
+pub(crate) const PEER_LEASE_MAX: Duration = Duration::from_secs(1500);
 /// The lease of a replica's wire: the daemon's maximum, so that replicas stay reachable without
 /// their agent.
 pub(crate) const VWIRE_LEASE_S: u32 = 86_400;

@@ -34,6 +34,7 @@ mod offer;
 mod pod;
 mod program;
 mod project;
+mod reach;
 mod reconcile;
 mod records;
 mod schedule;

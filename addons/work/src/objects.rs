@@ -18,13 +18,23 @@ use crate::agent::Agent;
 use crate::calls::{Call, unavailable};
 use crate::limits::{
     COPY_LINGER, COPY_TIMEOUT, FETCH_STAGGER, GENERATION_LEAD, GRANTS_TIMEOUT, HEADS_MAX,
-    OBJECTS_MAX, RETRY, RETRY_MAX,
+    OBJECTS_MAX, PEER_LEASE_MAX, RETRY, RETRY_MAX,
 };
+use crate::reach::Reach;
 use crate::store::{self, Version, digest};
 use crate::{records, validation};
 
 /// The nodes that publish each head, and may deploy its object.
 pub(crate) type Signers = BTreeMap<(Key, Head), BTreeSet<NodeId>>;
+
+/// Where a submitted manifest comes from.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Change {
+    /// It may contain parts of the previous version.
+    Edit,
+    /// The user has stated all of it.
+    Whole,
+}
 
 pub(crate) fn workload_key(name: &str) -> Key {
     Key {
@@ -39,19 +49,26 @@ impl Agent {
         &self,
         key: &Key,
         manifest: Option<Manifest>,
+        change: Change,
     ) -> Result<Vec<String>, Error> {
         self.node.client().map_err(unavailable)?;
         self.load_grants().await.map_err(unavailable)?;
         self.access.require(&self.node.id, DEPLOY, scope(key))?;
         let mut manifest =
             manifest.map(|next| work_kube::with_history(key, self.manifest(key).as_ref(), next));
-        if let Some(manifest) = &mut manifest {
-            self.add_reach(key, manifest)?;
-        }
+        let is_borrowed = match &mut manifest {
+            Some(manifest) => self.add_reach(key, manifest, change)?,
+            None => false,
+        };
         // Submitting the same manifest again takes it over from an author that no longer counts.
         let has_author = |old: &Version| {
             let has_grant = |(action, name)| self.access.allows(&old.head.author, action, name);
-            !old.is_unconfirmed && old.lasting_grants().all(has_grant)
+            let is_former =
+                old.head.author != self.node.id && self.store.borrow().submitted.contains(key);
+            !old.is_unconfirmed
+                && !is_former
+                && old.reach.0 == old.manifest.reach
+                && old.lasting_grants().all(has_grant)
         };
         let unchanged = self
             .store
@@ -69,6 +86,10 @@ impl Agent {
             .iter()
             .try_for_each(|manifest| self.require_free_ports(key, &manifest.content))?;
         let (head, version) = self.next_version(key, manifest)?;
+        let version = version.map(|version| Version {
+            is_borrowed,
+            ..version
+        });
         self.save(vec![(key.clone(), head.clone(), version)], true)
             .map_err(unavailable)?;
         // The next plan shows the object together with its outdated replicas.
@@ -281,12 +302,10 @@ impl Agent {
         self.save(changes, false)
     }
 
-    /// Erases the manifests that this machine may no longer read. `slots` are the workloads of its
-    /// slots, which need their manifests to end.
-    ///
-    /// A mistake in the policy must not destroy the last copy. So a manifest stays on the machine
-    /// that has submitted it, and while no deployer signs its head.
-    pub(crate) fn erase_unreadable(&self, signers: &Signers, slots: &BTreeSet<&str>) -> Result<()> {
+    /// The objects whose manifests this machine has, but may no longer read. `slots` are the
+    /// workloads of its slots, which need their manifests to end. It keeps those that it has
+    /// submitted.
+    pub(crate) fn unreadable(&self, slots: &BTreeSet<&str>) -> Vec<(Key, Head)> {
         let us = &self.node.id;
         let store = self.store.borrow();
         let fallbacks = self.fallbacks.borrow();
@@ -301,22 +320,56 @@ impl Agent {
                 || for_fallbacks.contains(key)
                 || key.kind == Kind::Workload && slots.contains(&*key.name)
                 || store.submitted.contains(key)
-                || !signers.contains_key(&(key.clone(), store.heads[key].clone()))
         };
-        let erased: Vec<_> = store
-            .versions
-            .keys()
-            .filter(|key| !is_kept(key))
-            .cloned()
-            .collect();
-        if erased.is_empty() {
-            return Ok(());
-        }
+        let unreadable = store.versions.keys().filter(|key| !is_kept(key));
+        unreadable
+            .map(|key| (key.clone(), store.heads[key].clone()))
+            .collect()
+    }
 
-        let next = store.without(&erased)?;
-        drop(store);
-        self.store.send_replace(next);
-        Ok(())
+    /// Erases a manifest once another machine has it. A mistake in the policy must not destroy the
+    /// last copy.
+    pub(crate) async fn erase(self: Rc<Self>, key: Key, head: Head) {
+        let began = Instant::now();
+        let mut pause = RETRY;
+        while !self.has_copy(&key, &head, began).await {
+            if pause == RETRY {
+                tracing::warn!(
+                    "keeping {} until a machine that may read it has a copy",
+                    key.name
+                );
+            }
+            sleep(pause).await;
+            pause = RETRY_MAX.min(pause * 2);
+        }
+        loop {
+            let next = self.store.borrow().without(std::slice::from_ref(&key));
+            if let Ok(next) = next {
+                self.store.send_replace(next);
+                return self.wake.notify_one();
+            }
+            sleep(RETRY_MAX).await;
+        }
+    }
+
+    /// Whether a reader has run with this version since `began`. A signature alone proves nothing,
+    /// because it outlasts its machine.
+    async fn has_copy(&self, key: &Key, head: &Head, began: Instant) -> bool {
+        let readers = self.readers(key);
+        // The policy may refuse our calls. A signer that is still listed has renewed its lease.
+        if began.elapsed() > PEER_LEASE_MAX {
+            let signers = self
+                .signers()
+                .remove(&(key.clone(), head.clone()))
+                .unwrap_or_default();
+            if readers.iter().any(|peer| signers.contains(&peer.id)) {
+                return true;
+            }
+        }
+        let call = Call::Confirm(key.clone(), head.clone());
+        let confirm = async |peer: Peer| self.call_peer(&peer, &call).await.is_ok();
+        let answers: FuturesUnordered<_> = readers.into_iter().map(confirm).collect();
+        answers.any(std::future::ready).await
     }
 
     /// Our own heads, all deletions, and heads whose author's record is gone, as many as fit. A
@@ -334,6 +387,7 @@ impl Agent {
             let Some(version) = store.current(key) else {
                 return head.is_gone();
             };
+            let our_reach = self.signed_reach(us, key, version);
             let covers = |node: &NodeId| {
                 // Our signature would give an author access to our topics and wires after it has
                 // lost the grant for them.
@@ -344,9 +398,12 @@ impl Agent {
                 (*node != head.author, node) < (*us != head.author, us)
                     && version.needed_grants().all(suffices)
                     && (self.vouches(node, key, version) || !self.vouches(us, key, version))
+                    && self.signed_reach(node, key, version).includes(&our_reach)
             };
             store.submitted.contains(key)
-                || !version.is_unconfirmed && !signers.get(row).into_iter().flatten().any(covers)
+                || !version.is_unconfirmed
+                    && version.reach.includes(&our_reach)
+                    && !signers.get(row).into_iter().flatten().any(covers)
         });
         heads.retain(records::fits);
         // A reported head counts as signed once this machine gets the grant, so it must not name an
@@ -419,7 +476,9 @@ impl Agent {
                 "its author lacks {action}:{name}"
             );
         }
-        version.is_unconfirmed = !signers.iter().any(|node| self.vouches(node, key, &version));
+        version.is_unconfirmed = true;
+        version.reach = Reach::NOTHING;
+        self.confirm(key, &mut version, &signers);
         ensure!(
             self.store.borrow().heads.get(key) == Some(head),
             "it has changed again"

@@ -11,6 +11,7 @@ use work_model::{Cluster, Content, Key, Kind, Labels, Manifest, Phase};
 use crate::agent::Agent;
 use crate::commands::{Report, Request};
 use crate::limits::GRACE_DEFAULT_S;
+use crate::objects::Change;
 use crate::validation::check_submitted;
 
 /// The files that Compose looks for, in its order.
@@ -283,6 +284,7 @@ async fn submit<'a>(
                 kubernetes: None,
                 reach: None,
             }),
+            Change::Whole,
         )
     };
     let copies: Result<Vec<_>, _> = join_all(changes.map(change)).await.into_iter().collect();

@@ -34,6 +34,8 @@ pub(crate) struct Reconciler {
     bindings: watch::Sender<Vec<Bindings>>,
     /// Each set holds one fetch task. Dropping the set cancels the task.
     fetches: BTreeMap<(Key, Head), JoinSet<()>>,
+    /// The same for the manifests that wait to be erased.
+    erasures: BTreeMap<(Key, Head), JoinSet<()>>,
 }
 
 impl Reconciler {
@@ -71,6 +73,7 @@ impl Reconciler {
             leased,
             bindings,
             fetches: BTreeMap::new(),
+            erasures: BTreeMap::new(),
         };
         this.plan(true);
         spawn_local(records::publish(
@@ -294,10 +297,17 @@ impl Reconciler {
         let slots = slots.map(|slot| owner(&slot.workload)).collect();
         let saved = agent
             .accept_heads(&signers)
-            .and_then(|()| agent.confirm_versions(&signers))
-            .and_then(|()| agent.erase_unreadable(&signers, &slots));
+            .and_then(|()| agent.confirm_versions(&signers));
         if let Err(error) = saved {
             tracing::warn!("this machine ignores changes until its disk has room: {error:#}");
+        }
+        let mut waiting = std::mem::take(&mut self.erasures);
+        for row in agent.unreadable(&slots) {
+            let mut task = waiting.remove(&row).unwrap_or_default();
+            if task.is_empty() {
+                task.spawn_local(agent.clone().erase(row.0.clone(), row.1.clone()));
+            }
+            self.erasures.insert(row, task);
         }
         let heads = agent.heads_to_publish(&signers);
         update(&self.reservations, agent.reservations(&heads));

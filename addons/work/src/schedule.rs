@@ -14,6 +14,7 @@ use work_placement::Runs;
 use crate::access::DEPLOY;
 use crate::agent::Agent;
 use crate::limits::{CLOCK_SKEW_MAX_S, EXPIRY_INTERVAL};
+use crate::objects::Change;
 use crate::program::Program;
 use crate::records::Claim;
 
@@ -87,7 +88,7 @@ pub(crate) async fn delete_expired(agent: Rc<Agent>) {
         let Some(key) = next_expired(&agent) else {
             continue;
         };
-        if let Err(error) = agent.submit(&key, None).await {
+        if let Err(error) = agent.submit(&key, None, Change::Whole).await {
             tracing::warn!("cannot delete the finished job {}: {error}", key.name);
         }
     }

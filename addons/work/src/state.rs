@@ -9,12 +9,12 @@ use work_placement::{Head, Mode, Planner, Presence, Slot, SlotState, Spec, Verdi
 use crate::agent::Agent;
 use crate::authors;
 use crate::objects::workload_key;
+use crate::reach::Reach;
 use crate::records::Claim;
 use crate::view::ARCHITECTURE_LABEL;
 
 pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
     let records = agent.records.borrow();
-    let signers = agent.signers();
     let mut objects = BTreeMap::new();
     let names: BTreeMap<_, _> = records
         .values()
@@ -27,13 +27,12 @@ pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
             created_unix,
             ..
         } = version.head;
-        let author = authors::author(key, version, &signers)
+        let author = authors::author(version)
             .map_or("unknown", |id| names.get(id).copied().unwrap_or(id))
             .into();
         let mut manifest = version.manifest.clone();
-        if version.is_unconfirmed {
-            manifest.reach = Some([key.name.clone()].into());
-        }
+        let own_name = Reach(Some([key.name.clone()].into()));
+        manifest.reach = version.reach.union(&own_name).0;
         objects.insert(
             key.clone(),
             Object {

@@ -18,6 +18,7 @@ use work_placement::Head;
 
 use crate::access::{DEPLOY, SUBSCRIBE};
 use crate::limits::{MANIFEST_MAX, OBJECTS_MAX, STORE_MAX};
+use crate::reach::Reach;
 use crate::validation;
 
 #[derive(Clone)]
@@ -39,8 +40,12 @@ pub(crate) struct Version {
     pub(crate) manifest: Manifest,
     /// The author's encoding, to which the digest applies.
     pub(crate) text: String,
-    /// No signer has vouched for its author and its reach yet: see `authors.rs`.
+    /// No signer has vouched for its author yet: see `authors.rs`.
     pub(crate) is_unconfirmed: bool,
+    /// The part of the manifest's reach that some signer could deploy.
+    pub(crate) reach: Reach,
+    /// This machine has made it by editing the work of another one.
+    pub(crate) is_borrowed: bool,
 }
 
 /// How the index stores a [`Version`].
@@ -50,6 +55,10 @@ struct Arrived {
     head: Head,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_unconfirmed: bool,
+    #[serde(default, skip_serializing_if = "Reach::is_all")]
+    reach: Reach,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_borrowed: bool,
 }
 
 impl Version {
@@ -67,9 +76,11 @@ impl Version {
         validation::check(key, &manifest.content)?;
         Ok(Self {
             head: head.clone(),
+            reach: Reach(manifest.reach.clone()),
             manifest,
             text,
             is_unconfirmed: false,
+            is_borrowed: false,
         })
     }
 
@@ -135,10 +146,14 @@ impl Store {
             let Arrived {
                 head,
                 is_unconfirmed,
+                reach,
+                is_borrowed,
             } = arrived.as_ref()?;
             let text = fs::read_to_string(manifests.join(head.digest.as_ref()?)).ok()?;
             let version = Version {
                 is_unconfirmed: *is_unconfirmed,
+                reach: reach.clone(),
+                is_borrowed: *is_borrowed,
                 ..Version::parse(key, head, text).ok()?
             };
             Some((key.clone(), Rc::new(version)))
@@ -173,8 +188,7 @@ impl Store {
 
     /// Whether the author of an object could also deploy this name.
     pub(crate) fn reaches(&self, key: &Key, name: &str) -> bool {
-        let reaches =
-            |version: &Rc<Version>| !version.is_unconfirmed && version.manifest.reaches(name);
+        let reaches = |version: &Rc<Version>| version.reach.contains(name);
         key.name == name || self.versions.get(key).is_some_and(reaches)
     }
 
@@ -241,6 +255,8 @@ impl Store {
             self.versions.get(key).map(|version| Arrived {
                 head: version.head.clone(),
                 is_unconfirmed: version.is_unconfirmed,
+                reach: version.reach.clone(),
+                is_borrowed: version.is_borrowed,
             })
         };
         let row = |(key, head)| (key, head, arrived(key), self.submitted.contains(key));

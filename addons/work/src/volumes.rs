@@ -22,7 +22,7 @@ use crate::agent::Agent;
 use crate::calls::{Call, unavailable};
 use crate::commands::{Report, table};
 use crate::limits::{CLAIM_PREFIX_MAX, RETRY_MAX};
-use crate::objects::workload_key;
+use crate::objects::{Change, workload_key};
 use crate::store::digest;
 
 /// A volume on one machine.
@@ -272,7 +272,7 @@ pub(crate) async fn delete(agent: &Agent, name: &str, machine: Option<&str>) -> 
                 .is_some_and(|uid| other.claims.contains(&uid))
     };
     if volume.is_claim && !agent.state.borrow().machines.iter().any(is_elsewhere) {
-        agent.submit(&claim_key(name), None).await?;
+        agent.submit(&claim_key(name), None, Change::Whole).await?;
     }
     let text = format!("Deleted {name} on {}, with its data.", host.name);
     Ok(Report {

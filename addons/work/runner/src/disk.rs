@@ -1,7 +1,7 @@
 //! Decides which replicas must stop when the disk use exceeds the offer.
 //!
-//! Stopping a replica does not shrink its volume. So only the largest users stop, and the others
-//! get a small allowance. If they use that up too, all stop.
+//! Stopping a replica does not shrink its volume. So only those stop whose growth has caused the
+//! excess, and the others get a small allowance. If they use that up too, all stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,12 +20,15 @@ pub(crate) struct Disk {
     limit_bytes: u64,
     #[serde(default)]
     excess: Option<Excess>,
+    /// The bytes of each pod or claim.
+    #[serde(default)]
+    usage: BTreeMap<String, u64>,
 }
 
 /// It lasts until the use is within the offer again, so the allowance is given only once.
 #[derive(Serialize, Deserialize)]
 struct Excess {
-    /// The pods and claims that had more than their share when it began.
+    /// The pods and claims whose growth has caused it.
     causes: BTreeSet<String>,
     /// The use of everything else, including images.
     others_bytes: u64,
@@ -40,13 +43,13 @@ impl Disk {
         limit_bytes: u64,
     ) -> Self {
         let used_bytes = usage.values().sum::<u64>() + image_bytes;
+        let (earlier_excess, before) = previous
+            .map(|disk| (disk.excess, disk.usage))
+            .unwrap_or_default();
         let excess = (used_bytes > limit_bytes).then(|| {
-            let (causes, earlier_max) = match previous.and_then(|disk| disk.excess) {
+            let (causes, earlier_max) = match earlier_excess {
                 Some(excess) => (excess.causes, Some(excess.others_bytes_max)),
-                None => (
-                    above_their_share(usage, limit_bytes.saturating_sub(image_bytes)),
-                    None,
-                ),
+                None => (causes(usage, &before, used_bytes - limit_bytes), None),
             };
             let caused: u64 = causes.iter().filter_map(|name| usage.get(&**name)).sum();
             let others_bytes = used_bytes - caused;
@@ -61,6 +64,10 @@ impl Disk {
             used_bytes,
             limit_bytes,
             excess,
+            usage: usage
+                .iter()
+                .map(|(name, bytes)| ((*name).into(), *bytes))
+                .collect(),
         }
     }
 
@@ -87,22 +94,51 @@ impl Disk {
     }
 }
 
-/// Each has an equal share of the space that the smaller ones leave.
-fn above_their_share(usage: &Usage, mut space: u64) -> BTreeSet<String> {
-    let mut sizes: Vec<_> = usage.iter().map(|(name, bytes)| (*bytes, *name)).collect();
-    sizes.sort_by(|a, b| b.cmp(a));
-    while let Some(&(smallest, _)) = sizes.last()
-        && smallest <= space / sizes.len() as u64
+/// The fewest users whose growth covers the excess. If growth does not explain it, as after a
+/// smaller offer, their sizes count instead.
+fn causes(usage: &Usage, before: &BTreeMap<String, u64>, excess: u64) -> BTreeSet<String> {
+    let growth = |name: &str| usage[name].saturating_sub(before.get(name).copied().unwrap_or(0));
+    let is_explained = usage.keys().map(|name| growth(name)).sum::<u64>() >= excess;
+    let weight = |name: &str| {
+        if is_explained {
+            growth(name)
+        } else {
+            usage[name]
+        }
+    };
+    let mut weights: Vec<_> = usage.keys().map(|name| (weight(name), *name)).collect();
+    weights.sort_unstable();
+
+    let mut causes = BTreeSet::new();
+    let mut covered = 0;
+    while covered < excess
+        && let Some((bytes, name)) = weights.pop()
     {
-        space -= smallest;
-        sizes.pop();
+        covered += bytes;
+        causes.insert(name.into());
     }
-    sizes.into_iter().map(|(_, name)| name.into()).collect()
+    causes
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_user_that_hardly_grows_keeps_running() {
+        let measure = |previous, log, db, limit| {
+            Disk::new(previous, &[("log", log), ("db", db)].into(), 0, limit)
+        };
+        let runs = |disk: Disk| ["log", "db"].map(|name| disk.room(&[name]).is_ok());
+        let before = || Some(measure(None, 35, 59, 100));
+
+        assert_eq!(runs(measure(before(), 41, 60, 100)), [false, true]);
+        assert_eq!(
+            runs(measure(before(), 35, 59, 50)),
+            [true, false],
+            "a smaller offer stops the largest"
+        );
+    }
 
     #[test]
     fn the_largest_user_stops_and_the_others_get_one_allowance() {

@@ -112,7 +112,7 @@ pub(crate) async fn prepare(task: &Task) -> Result<()> {
 }
 
 /// Deletes the device nodes in a copy of an image's files, before a pod can change it. They may
-/// name the machine's disk, and neither systemd nor podman mounts volumes with `nodev`.
+/// name the machine's disk, and podman mounts an image's own volumes without `nodev`.
 pub(crate) async fn remove_devices(directory: &Path) -> Result<()> {
     let mut find = tokio::process::Command::new("find");
     find.arg(directory)

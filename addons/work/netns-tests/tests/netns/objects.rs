@@ -103,7 +103,7 @@ fn a_host_erases_the_secrets_that_it_may_no_longer_read() {
     let (a, _, b, _) = lab.pair();
     let grants = [("a", "deploy:*"), ("b", "host:kept"), ("b", "host:web")];
     set_policy(&a, &grants);
-    let _agents = [&a, &b].map(agent);
+    let [mut deployer, host] = [&a, &b].map(agent);
     await_names(&a, "machines", &["a", "b"]);
     let secret = json!({"metadata": {"name": "key"}, "data": {"K": "bWluZQ=="}});
     create(&a, "api/v1/namespaces/default/secrets", &secret);
@@ -121,7 +121,14 @@ fn a_host_erases_the_secrets_that_it_may_no_longer_read() {
     };
     await_only([true; 3]);
 
+    // The deployer's signatures outlast it, so they prove no copy.
+    deployer.kill();
     set_policy(&a, &grants[..2]);
+    let waits = host
+        .process
+        .wait_stderr(PATIENCE, |log| log.find("keeping key"));
+    assert!(waits.is_some() && has(&b) == [true; 3]);
+    deployer.restart();
     await_only([false, false, true]);
 
     // A mistake in the policy must not destroy the last copy.
@@ -166,6 +173,88 @@ fn a_deployer_names_no_other_author_and_joins_no_other_service() {
     await_output(&b, "work stop site", "copies");
     let refusal = post(&b, PODS, &pod("site", "bank")).stdout;
     assert!(refusal.contains("does not grant deploy:front"), "{refusal}");
+}
+
+#[test]
+fn a_change_neither_lends_nor_loses_the_reach_of_an_object() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    set_policy(
+        &a,
+        &[
+            ("a", "deploy:*"),
+            ("b", "deploy:front"),
+            ("b", "deploy:site"),
+        ],
+    );
+    let [_admin, mut tenant] = [&a, &b].map(agent);
+    await_names(&b, "machines", &["a", "b"]);
+    await_output(&b, "work run site -- /bin/true", "copies");
+    let reach = r#","reach":["front","site"]"#;
+
+    // Version 0.2 states no reach.
+    tenant.kill();
+    let manifest = manifest_with(&b, reach).unwrap();
+    forge_workload(&b, &manifest.replace(reach, ""));
+    tenant.restart();
+    wait_until("the signer's grants count", PATIENCE, || {
+        let version = heads(&a)[0][2].take();
+        (version["generation"] == 2 && version["reach"] == json!(["front", "site"])).then_some(())
+    });
+
+    for replicas in ["2", "3"] {
+        a.json(&["work", "scale", "site", replicas]);
+        assert!(
+            manifest_with(&a, reach).is_some(),
+            "an edit must lend nothing"
+        );
+    }
+    a.json(&["work", "run", "site", "--", "/bin/true"]);
+    assert_eq!(manifest_with(&a, reach), None);
+
+    let spec = json!({"selector": {"app": "bank"}, "ports": [{"port": 80}]});
+    let service = json!({"metadata": {"name": "front"}, "spec": spec});
+    create(&a, PODS, &pod("bank", "bank"));
+    create(&a, "api/v1/namespaces/default/services", &service);
+    wait_until("b has both", PATIENCE, || {
+        (heads(&b).as_array()?.len() == 3).then(|| manifest_with(&b, "front"))?
+    });
+    let mut changed = service;
+    changed["metadata"]["labels"] = json!({"new": "label"});
+    let refusal = send(
+        &b,
+        "PUT",
+        "api/v1/namespaces/default/services/front",
+        &changed,
+    )
+    .stdout;
+    assert!(
+        refusal.contains("may select the workload bank"),
+        "{refusal}"
+    );
+}
+
+#[test]
+fn a_machine_stays_the_author_of_its_workloads_with_new_keys() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    Work::allow_all(&a);
+    let [_admin, mut author] = [&a, &b].map(agent);
+    await_names(&b, "machines", &["a", "b"]);
+    await_output(&b, "work run site -- /bin/true", "copies");
+    let before = heads(&b)[0][1].take();
+
+    author.kill();
+    let invite = a.invite(&["--replace", "b"]);
+    let _ = b
+        .launch(&[], &["rotate-key"], Some(invite.as_bytes()))
+        .done(PATIENCE)
+        .ok();
+    author.restart();
+    let after = wait_until("the new keys sign the workload", PATIENCE, || {
+        Some(heads(&a)[0][1].take()).filter(|head| head["generation"] == 2)
+    });
+    assert!(after["author"] != before["author"] && after["digest"] == before["digest"]);
 }
 
 #[test]
@@ -509,6 +598,10 @@ fn create(machine: &Machine, path: &str, object: &Value) {
 }
 
 fn post(machine: &Machine, path: &str, object: &Value) -> Done {
+    send(machine, "POST", path, object)
+}
+
+fn send(machine: &Machine, method: &str, path: &str, object: &Value) -> Done {
     let reply = machine.json(&["work", "kubeconfig"]);
     let configuration = reply["kubeconfig"]
         .as_str()
@@ -524,6 +617,8 @@ fn post(machine: &Machine, path: &str, object: &Value) -> Done {
         "--noproxy",
         "*",
         "--fail-with-body",
+        "--request",
+        method,
         "--json",
         &body,
         &url,
