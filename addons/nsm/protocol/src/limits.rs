@@ -29,7 +29,7 @@ pub(crate) const SEGMENTS_MAX: usize = 32;
 pub(crate) const UNPRIVILEGED_CONNECTIONS_MAX: usize = 1024;
 /// Relayed connections of one such user: all at one socket, and half as many at the others.
 pub(crate) const USER_RELAYS_MAX: usize = UNPRIVILEGED.connections * 3 / 2;
-/// The same for all of them. Each has two threads, and systemd allows a service 4,915 by default.
+/// The same for all of them. Each has two threads, which `TasksMax` in the unit must allow.
 pub(crate) const RELAYS_MAX: usize = UNPRIVILEGED_CONNECTIONS_MAX * 3 / 2;
 /// The time for closing a refused connection, after which its thread is interrupted.
 pub(crate) const LINGER_MAX: Duration = Duration::from_millis(1);

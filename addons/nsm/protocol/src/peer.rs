@@ -173,7 +173,13 @@ pub async fn dial(path: &Path) -> io::Result<Dialled> {
 /// If no server accepts the connection, or the server runs as another user than `owner`. Otherwise
 /// a user could make us call other servers with our privileges.
 pub async fn dial_descriptor(socket_file: impl AsFd, owner: &Peer) -> Result<Dialled> {
-    let stream = relay::connect(socket_file.as_fd().try_clone_to_owned()?, owner.uid).await?;
+    let socket_file = socket_file.as_fd().try_clone_to_owned()?;
+    // Other users can use up the relays, so operators must not need one.
+    let stream = if owner.is_operator {
+        UnixStream::connect(relay::path_of(&socket_file)).await?
+    } else {
+        relay::connect(socket_file, owner.uid).await?
+    };
     let mut peer = match Peer::identify(&stream, owner.tls_authority()) {
         Ok(peer) if peer.uid == owner.uid => peer,
         other => {

@@ -83,11 +83,15 @@ pub(crate) async fn connect(socket_file: OwnedFd, uid: u32) -> io::Result<tokio:
     let permit = acquire(uid)?;
     let (sender, connected) = oneshot::channel();
     spawn(move || {
-        let path = format!("/proc/self/fd/{}", socket_file.as_raw_fd());
-        let _cancelled = sender.send(UnixStream::connect(path));
+        let _cancelled = sender.send(UnixStream::connect(path_of(&socket_file)));
         drop(permit);
     })?;
     into_tokio(connected.await.map_err(io::Error::other)??)
+}
+
+/// A path to the file of a descriptor.
+pub(crate) fn path_of(file: &OwnedFd) -> String {
+    format!("/proc/self/fd/{}", file.as_raw_fd())
 }
 
 fn acquire(uid: u32) -> io::Result<Permit> {
@@ -161,4 +165,31 @@ fn is_harmless(descriptor: &OwnedFd) -> bool {
     let is_namespace = |device| namespaces().is_ok_and(|own| own == device);
     fcntl_getfl(descriptor).is_ok_and(|flags| flags.contains(OFlags::PATH))
         || inode::device(descriptor).is_ok_and(is_namespace)
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::Mode;
+
+    use super::*;
+    use crate::peer::{Peer, dial_descriptor};
+
+    #[tokio::test]
+    async fn an_operators_endpoint_is_reachable_when_users_hold_all_relays() {
+        let _held = Vec::from_iter((0..u32::MAX).map_while(|number| acquire(number + 2000).ok()));
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("endpoint");
+        let _endpoint = tokio::net::UnixListener::bind(&path).unwrap();
+        let file = rustix::fs::open(&path, OFlags::PATH, Mode::empty()).unwrap();
+        let (ours, _theirs) = tokio::net::UnixStream::pair().unwrap();
+        let operator = Peer::identify(&ours, None).unwrap();
+        dial_descriptor(file, &operator).await.unwrap();
+    }
+
+    #[test]
+    fn the_unit_allows_the_threads_of_all_relays() {
+        let unit = include_str!("../../systemd/hopmesh-nsm@.service");
+        let tasks = unit.lines().find_map(|line| line.strip_prefix("TasksMax="));
+        assert!(tasks.unwrap().parse::<usize>().unwrap() > 2 * RELAYS_MAX);
+    }
 }
