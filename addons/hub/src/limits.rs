@@ -49,9 +49,12 @@ pub(crate) const STORE_OVERHEAD: usize = 2;
 /// it frees any page.
 pub(crate) const DISK_RESERVE: u64 = 4 << 20;
 /// A store is compacted when that frees this multiple of its content, and the reserve. It then has
-/// little to move. On a nearly full disk, this fraction of the content and of the free space is
-/// enough.
-pub(crate) const COMPACTION_RATIO: u64 = 8;
+/// little to move.
+pub(crate) const GAIN_PER_CONTENT: u64 = 8;
+/// The disk is nearly full if its free space is less than this multiple of a compaction's gain.
+pub(crate) const FREE_PER_GAIN: u64 = 8;
+/// On such a disk, a compaction may move this many bytes for each one that it frees.
+pub(crate) const CONTENT_PER_GAIN: u64 = 8;
 /// Bytes that a compaction must free. An ordinary commit leaves fewer unused, and must not cause one.
 pub(crate) const COMPACTION_MIN: u64 = 256 << 10;
 /// Time after which a hub that still waits for its node says so. A running node answers at once.
@@ -100,9 +103,8 @@ pub(crate) const NAME_MAX: usize = 100;
 pub(crate) const NAMES_MAX: usize = 255;
 /// Interval at which rival claims to a name are ranked again. The node does not report delegations.
 pub(crate) const CONTEST_INTERVAL: Duration = Duration::from_secs(5);
-/// Names that an admin's hub attests. This leaves half of its node's records to others, and takes
-/// five members to exhaust.
-pub(crate) const ATTESTATIONS_MAX: usize = 1024;
+/// Names of one machine that an admin's hub attests: a quarter of all that it can attest.
+pub(crate) const OWNER_ATTESTATIONS_MAX: usize = 32;
 /// Time for a simultaneous registration on another machine to arrive. Gossip takes 1.7 s at the
 /// 99th percentile.
 pub(crate) const NAME_SETTLE: Duration = Duration::from_secs(2);

@@ -4,8 +4,8 @@
 //! milliseconds since 1970, in decimal. Anybody can forge that time, so it only decides which of two
 //! hubs must withdraw if both register at the same moment.
 //!
-//! Of several claims, the one with the best support from admins wins (see [`attestation`]). Among equals, a hub keeps the owner
-//! that it has seen first, and accepts none if it has seen none.
+//! Of several claims, the one with the best support from admins wins (see [`attestation`]). Among
+//! equals, a hub keeps the owner that it has seen first, and accepts none if it has seen none.
 
 mod attestation;
 

@@ -15,7 +15,10 @@ use sdk::durable;
 use tokio::sync::oneshot;
 
 use crate::journal;
-use crate::limits::{COMPACTION_MIN, COMPACTION_RATIO, DISK_RESERVE, STORE_CACHE, STORE_OVERHEAD};
+use crate::limits::{
+    COMPACTION_MIN, CONTENT_PER_GAIN, DISK_RESERVE, FREE_PER_GAIN, GAIN_PER_CONTENT, STORE_CACHE,
+    STORE_OVERHEAD,
+};
 
 const TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("entries");
 /// The unit of `st_blocks`, in bytes.
@@ -160,9 +163,11 @@ impl Writer {
         let unused = self.unused()?;
         self.kept = self.kept.min(unused);
         let gain = unused - self.kept;
-        let is_mostly_empty = gain > DISK_RESERVE + COMPACTION_RATIO * self.content;
-        let is_worthwhile = gain > COMPACTION_MIN.max(self.content / COMPACTION_RATIO);
-        if is_mostly_empty || (is_worthwhile && gain > self.free() / COMPACTION_RATIO) {
+        let is_mostly_empty = gain > DISK_RESERVE + GAIN_PER_CONTENT * self.content;
+        let is_worthwhile = gain > COMPACTION_MIN.max(self.content / CONTENT_PER_GAIN);
+        if is_mostly_empty || (is_worthwhile && gain > self.free() / FREE_PER_GAIN) {
+            // If it fails, the next commit must not try again.
+            self.kept = unused;
             self.database.compact(CompactionMode::Balanced)?;
             self.kept = self.unused()?;
         }
@@ -274,6 +279,23 @@ mod tests {
             .await
             .unwrap();
         assert!(allocated() < DISK_RESERVE, "{}", allocated());
+    }
+
+    #[test]
+    fn a_failed_compaction_is_not_repeated() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("topics.redb");
+        let entries = [("large".into(), vec![1; 2 * DISK_RESERVE as usize].into())];
+        let (database, _) = load(&path, entries.into()).unwrap();
+        let _obstacle = redb::ReadableDatabase::begin_read(&database).unwrap();
+        let mut writer = Writer {
+            database,
+            path,
+            content: 0,
+            kept: 0,
+        };
+        assert!(writer.compact().is_err());
+        writer.compact().unwrap();
     }
 
     #[test]

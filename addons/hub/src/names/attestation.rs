@@ -1,10 +1,13 @@
 //! The support of admins for claims to names, ranked as for the names of services.
 //!
-//! The hub of an admin attests each owner that it has accepted, with the permanent record
-//! `hub/owner/NAME`, whose value is the owner's node ID. It counts only together with that node's
+//! The hub of an admin attests each owner that it has accepted, with a permanent record
+//! `hub/owner/NUMBER`, whose value is `NAME NODE_ID`. It counts only together with that node's
 //! claim. So a hub that is new, or has first received a false claim, still finds the owner.
+//!
+//! The numbers are reused: a deleted record counts for 400 days, so records named after claims would
+//! let any member use up the record names of an admin.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use hub_engine::NodeId;
@@ -12,9 +15,12 @@ use sdk::{Node, Records};
 use tokio::sync::watch;
 
 use super::Claim;
-use crate::limits::ATTESTATIONS_MAX;
+use crate::limits::{NAMES_MAX, OWNER_ATTESTATIONS_MAX};
 
 const PREFIX: &str = "hub/owner/";
+
+/// The values of our records, by their names.
+type Own = BTreeMap<String, Vec<u8>>;
 
 /// What speaks for a claim, the weakest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,29 +72,24 @@ impl Attestations {
             return Ok(());
         }
         let client = self.node.client()?;
-        let mut own: BTreeMap<String, Vec<u8>> = (self.records.borrow().values())
+        let own: Own = (self.records.borrow().values())
             .filter(|record| record.owner_id == self.node.id)
             .map(|record| (record.name.clone(), record.value.clone()))
             .collect();
-        let mut count = own.len();
-        for (name, owner) in owners {
-            let name = format!("{PREFIX}{name}");
-            match own.remove(&name) {
-                Some(value) if value == owner.as_bytes() => continue,
-                Some(_) => {}
-                None if count >= ATTESTATIONS_MAX => continue,
-                None => count += 1,
-            }
-            let request = api::PutRecordRequest {
-                name,
-                value: owner.clone().into(),
-                ttl_s: None,
-            };
-            client.records().put(request).await?;
-        }
-        for name in own.into_keys() {
-            let request = api::DeleteRecordRequest { name };
+        let wanted = assign(&own, owners, &self.node.id);
+        for name in own.keys().filter(|name| !wanted.contains_key(*name)) {
+            let request = api::DeleteRecordRequest { name: name.clone() };
             client.records().delete(request).await?;
+        }
+        for (name, value) in wanted {
+            if own.get(&name) != Some(&value) {
+                let request = api::PutRecordRequest {
+                    name,
+                    value,
+                    ttl_s: None,
+                };
+                client.records().put(request).await?;
+            }
         }
         Ok(())
     }
@@ -98,9 +99,9 @@ impl Attestations {
         if member.is_ok_and(|member| member.services.contains(&claim.name)) {
             return Support::Delegated;
         }
-        let name = format!("{PREFIX}{}", claim.name);
+        let value = attestation(&claim.name, &claim.node_id);
         let witnesses: Vec<NodeId> = (self.records.borrow().values())
-            .filter(|record| record.name == name && record.value == claim.node_id.as_bytes())
+            .filter(|record| record.value == value)
             .map(|record| record.owner_id.clone())
             .collect();
         for witness in witnesses {
@@ -114,5 +115,68 @@ impl Attestations {
     async fn is_admin(&self, node: &str) -> bool {
         let member = self.node.member(node).await;
         member.is_ok_and(|member| member.roles.iter().any(|role| role == "admin"))
+    }
+}
+
+/// The records that attest `owners`. Valid ones in `own` stay. They share a quota with our own
+/// claims, and take only half of the records that those leave.
+fn assign(own: &Own, owners: &BTreeMap<String, NodeId>, own_id: &str) -> Own {
+    let claims = owners.values().filter(|owner| *owner == own_id).count();
+    let count = NAMES_MAX.saturating_sub(claims) / 2;
+    let mut free: BTreeSet<_> = (0..count).map(|it| format!("{PREFIX}{it}")).collect();
+
+    let current: BTreeMap<_, _> = own.iter().map(|(record, value)| (value, record)).collect();
+    let mut entries = Vec::from_iter(owners.iter().map(|(name, owner)| {
+        let value = attestation(name, owner);
+        let kept = current.get(&value).and_then(|record| free.take(*record));
+        (kept, value, owner)
+    }));
+    entries.sort_by_key(|(kept, ..)| kept.is_none());
+
+    let mut wanted = Own::new();
+    let mut counts = BTreeMap::<_, usize>::new();
+    for (kept, value, owner) in entries {
+        let count = counts.entry(owner).or_default();
+        *count += 1;
+        if *count <= OWNER_ATTESTATIONS_MAX
+            && let Some(record) = kept.or_else(|| free.pop_first())
+        {
+            wanted.insert(record, value);
+        }
+    }
+    wanted
+}
+
+fn attestation(name: &str, owner: &str) -> Vec<u8> {
+    format!("{name} {owner}").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(prefix: &str, owner: &str, count: usize) -> BTreeMap<String, NodeId> {
+        let entry = |number| (format!("{prefix}{number}"), owner.to_owned());
+        (0..count).map(entry).collect()
+    }
+
+    #[test]
+    fn the_claims_of_members_cannot_use_up_the_records_of_an_admin() {
+        let mut own = assign(&Own::new(), &names("z", "honest", 1), "admin");
+        let first = own.first_key_value().map(|(k, v)| (k.clone(), v.clone()));
+        let (record, value) = first.unwrap();
+        let mut used = BTreeSet::new();
+        for round in 0..NAMES_MAX {
+            let mut owners = names("z", "honest", 1);
+            owners.extend(names("own", "admin", round.min(200)));
+            for member in ["a", "b", "c", "d", "e"] {
+                owners.extend(names(&format!("{member}{round}-"), member, 40));
+            }
+            own = assign(&own, &owners, "admin");
+            assert!(own.len() + round.min(200) < NAMES_MAX);
+            assert_eq!(own[&record], value);
+            used.extend(own.keys().cloned());
+        }
+        assert!(used.len() < NAMES_MAX);
     }
 }

@@ -199,7 +199,8 @@ fn a_new_hub_follows_the_admins_when_two_machines_claim_a_name() {
 
     let own_id = liar.json(&["status"])["node"]["id"].clone();
     liar.json(&["record", "put", "hub/name/shop", "1"]);
-    liar.json(&["record", "put", "hub/owner/shop", own_id.as_str().unwrap()]);
+    let attestation = format!("shop {}", own_id.as_str().unwrap());
+    liar.json(&["record", "put", "hub/owner/0", &attestation]);
     let new = lab.machine("new");
     new.join(&a.invite(&[]));
     wait_until("the new machine has both claims", DEADLINE, || {
