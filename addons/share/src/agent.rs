@@ -2,11 +2,13 @@
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
+use std::process::Command;
 use std::rc::Rc;
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::builder::BoolishValueParser;
 use sdk::{Node, Notifier, Options, Socket};
 use tokio::task::spawn_local;
@@ -66,6 +68,7 @@ pub(crate) struct Agent {
 /// Runs the agent until a signal or a failure ends it.
 pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
     let mut started = None;
+    let mut must_restart = false;
     let result = sdk::serve(async {
         let socket = Socket::bind(&options.socket(PROGRAM))?;
         let agent = &*started.insert(Rc::new(Agent::open(options, settings).await?));
@@ -90,7 +93,10 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
             failure = web::run(agent) => failure,
             failure = registration => failure?,
             failure = agent.node.replaced() => failure,
-            failure = agent.dht_replaced(), if agent.settings.follows_node() => failure,
+            () = agent.dht_replaced(), if agent.settings.follows_node() => {
+                must_restart = true;
+                Ok(())
+            }
             never = agent.shares.keep_saved() => never,
             never = sdk::control::serve(&socket, answer) => never,
             never = sdk::report::serve(options, PROGRAM, move || report(&reporter)) => never,
@@ -99,7 +105,18 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
     .await;
     let Some(agent) = started else { return result };
     agent.network.close().await;
-    result.and(agent.shares.save())
+    result.and(agent.shares.save())?;
+    if must_restart { restart() } else { Ok(()) }
+}
+
+/// Replaces this process with a new agent, because there may be no service manager to start one.
+fn restart() -> Result<()> {
+    tracing::info!("the node's `[dht] bootstrap` has changed: starting again");
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    let mut command = Command::new(std::env::current_exe()?);
+    Err(command.arg0(name).args(arguments).exec())
+        .context("cannot restart: start this program again")
 }
 
 /// The task of one share, from its creation or the agent's start until its removal.
@@ -145,18 +162,17 @@ impl Agent {
         })
     }
 
-    /// Fails when the node has come back with other bootstrap nodes. Our client must then forget the
-    /// nodes of the previous DHT, so the agent starts again.
-    async fn dht_replaced(&self) -> Result<()> {
+    /// Returns when the node has come back with other bootstrap nodes. Our client must then forget
+    /// the nodes of the previous DHT, so the agent starts again.
+    async fn dht_replaced(&self) {
         let mut changes = self.node.changes();
         loop {
             let hosts = bootstrap_of(&self.node).await;
-            ensure!(
-                hosts.is_none_or(|hosts| hosts == *self.network.dht.hosts.borrow()),
-                "the node's `[dht] bootstrap` has changed: start this program again"
-            );
+            if hosts.is_some_and(|hosts| hosts != *self.network.dht.hosts.borrow()) {
+                return;
+            }
             if changes.changed().await.is_err() {
-                return self.node.replaced().await;
+                std::future::pending::<()>().await;
             }
         }
     }

@@ -110,10 +110,10 @@ async fn create(agent: &Rc<Agent>, request: CreateRequest) -> Result<Summary> {
         Some((_, protocol)) => protocol,
         None => target::await_published(&agent.node, &request.name).await?,
     };
-    let user = request
-        .port
-        .map(|(port, protocol)| target::choose_user(port, protocol, request.creator))
-        .transpose()?;
+    let user = match request.port {
+        Some((port, protocol)) => Some(target::choose_user(port, protocol, request.creator).await?),
+        None => None,
+    };
     let web = if request.wants_https {
         Some(owner::create_link(agent, request.domain.as_deref(), protocol).await?)
     } else {
@@ -130,7 +130,7 @@ async fn create(agent: &Rc<Agent>, request: CreateRequest) -> Result<Summary> {
     let shared = agent.shares.add(Share {
         seed: if is_public { public_seed() } else { random() },
         secret: random(),
-        rendezvous: agent.shares.choose_rendezvous(is_public)?,
+        rendezvous: agent.shares.choose_rendezvous(is_public),
         port: request.port.map(|(port, _)| port),
         user: user.into(),
         expires_unix: request

@@ -34,9 +34,9 @@ pub(crate) const ENDED_RETENTION_S: u64 = 86_400;
 /// An ended share stays registered at gateways for this many seconds. After that, its link no
 /// longer shows that the owner is online.
 pub(crate) const ENDED_REGISTERED_S: u64 = 600;
-/// Open private shares. Each has a rendezvous key of its own, which costs almost three DHT queries
-/// a second.
-pub(crate) const PRIVATE_RENDEZVOUS_MAX: usize = RENDEZVOUS_MAX - 2;
+/// Private shares with a rendezvous key of their own. Each key costs almost three DHT queries a
+/// second.
+pub(crate) const PRIVATE_RENDEZVOUS_MAX: usize = 4;
 /// Largest value of `--uses`. The agent stores each use.
 pub(crate) const USES_MAX: i64 = 1000;
 /// Visitors of one share at a time. Each QUIC connection counts, because it has its own buffers.
@@ -198,8 +198,8 @@ pub(crate) const REGISTER_RETRY: Duration = Duration::from_millis(250);
 /// A registration ends after three lost renewals.
 pub(crate) const REGISTRATION_TTL: Duration = Duration::from_secs(20);
 /// Rendezvous keys of a member: those of private shares, one for all public shares, and some of
-/// ended shares. An application record holds no more.
-pub(crate) const RENDEZVOUS_MAX: usize = 32;
+/// ended shares. A gateway with version 0.2.0 accepts no more.
+pub(crate) const RENDEZVOUS_MAX: usize = 8;
 /// Registrations at a gateway.
 pub(crate) const REGISTRATIONS_MAX: usize = 1024;
 /// A cookie is valid for one or two periods of this many seconds. After that, a visitor that has

@@ -8,7 +8,7 @@ use std::rc::{Rc, Weak};
 use anyhow::{Context, Result};
 use quinn::{Connection, Incoming};
 use sdk::{BlockSize, Permit, Quota};
-use share_https::{Place, Places};
+use share_https::{Slot, Slots};
 use tokio::io::AsyncReadExt;
 use tokio::net::UdpSocket;
 use tokio::task::{JoinSet, spawn_local};
@@ -59,8 +59,8 @@ pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
 /// addresses, so its visitors count separately.
 pub(crate) struct Entrance {
     sources: Quota<(Option<SocketAddr>, IpAddr)>,
-    /// The handshakes of each gateway, and the direct ones, by subscriber.
-    handshakes: BTreeMap<Option<SocketAddr>, Places<IpAddr>>,
+    /// The handshakes of each gateway, and the direct ones.
+    handshakes: BTreeMap<Option<SocketAddr>, Slots>,
 }
 
 impl Default for Entrance {
@@ -73,24 +73,24 @@ impl Default for Entrance {
 }
 
 impl Entrance {
-    /// The permit for a connection, and the place for its handshake.
+    /// The permit for a connection, and the slot for its handshake.
     pub(crate) fn acquire(
         &mut self,
         gateway: Option<SocketAddr>,
         from: IpAddr,
-    ) -> Option<(Permit, Place)> {
+    ) -> Option<(Permit, Slot)> {
         let subscriber = BlockSize::SUBSCRIBER.block_of(from);
         let source = self.sources.acquire((gateway, subscriber))?;
 
-        self.handshakes.retain(|_, places| places.taken() > 0);
+        self.handshakes.retain(|_, slots| slots.taken() > 0);
         let total = gateway.map_or(HANDSHAKES_MAX, |_| RELAYED_HANDSHAKES_MAX);
-        let places = self.handshakes.entry(gateway);
-        let places = places.or_insert_with(|| Places::new(SOURCE_CONNECTIONS_MAX, total));
-        Some((source, places.take(subscriber, &CancellationToken::new())?))
+        let slots = self.handshakes.entry(gateway);
+        let slots = slots.or_insert_with(|| Slots::new(SOURCE_CONNECTIONS_MAX, total));
+        Some((source, slots.take(from, &CancellationToken::new())?))
     }
 }
 
-async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, permits: (Permit, Place)) {
+async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, permits: (Permit, Slot)) {
     let (_source, handshake) = permits;
     let admission = admit(&agent.shares, incoming, from, || agent.is_paused());
     let admission = handshake.end().run_until_cancelled(admission);
@@ -108,7 +108,7 @@ async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, permits: (Per
         reason = visit.shared.ended() => refuse(&connection, reason),
         // A close without a reason makes the visitor wait and reconnect.
         () = agent.node_is_down() => connection.close(0u32.into(), b""),
-        () = visit.place.end().cancelled() => connection.close(0u32.into(), b""),
+        () = visit.slot.end().cancelled() => connection.close(0u32.into(), b""),
         () = serve_tcp(&agent, &connection, &visit, &mut tasks), if protocol == Protocol::Tcp => {}
         () = serve_udp(&agent, &connection, &visit), if protocol == Protocol::Udp => {}
         never = log_path_kind(&connection, &visit) => never,
@@ -170,8 +170,8 @@ async fn serve_tcp(
                 return;
             };
             match visit.connect(&node).await {
-                Ok((service, place)) => {
-                    drop(tunnel::splice(service, send, receive, place.end()).await)
+                Ok((service, slot)) => {
+                    drop(tunnel::splice(service, send, receive, slot.end()).await)
                 }
                 Err(error) => {
                     tracing::debug!("cannot connect to {}: {error:#}", visit.shared.share.name);
@@ -206,21 +206,21 @@ async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
 /// The datagrams of one of a visitor's UDP clients.
 struct Flow {
     service: SocketAddr,
-    /// The reader owns the socket, and closes it if another visitor takes its place.
+    /// The reader owns the socket, and closes it if another visitor takes its slot.
     socket: Weak<UdpSocket>,
     _reader: JoinSet<Option<()>>,
 }
 
 impl Flow {
     async fn open(agent: &Agent, visit: &Visit, payloads: Payloads, number: u32) -> Option<Self> {
-        let place = visit.reserve_socket()?;
+        let slot = visit.reserve_socket()?;
         let service = visit.shared.service(&agent.node).await.ok()?;
         let owned = Rc::new(service.bind(visit.source).await.ok()?);
         let socket = Rc::downgrade(&owned);
 
         let read = return_payloads(owned, service.address.port(), payloads, number);
         let mut reader = JoinSet::new();
-        reader.spawn_local(async move { place.end().run_until_cancelled(read).await });
+        reader.spawn_local(async move { slot.end().run_until_cancelled(read).await });
         Some(Self {
             service: service.address,
             socket,

@@ -14,12 +14,12 @@ use std::path::PathBuf;
 use std::rc::{Rc, Weak};
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use ed25519_dalek::SigningKey;
 use quinn::Connection;
 use sdk::durable;
 use serde::{Deserialize, Serialize};
-use share_https::{Place, Places};
+use share_https::{Slot, Slots};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
@@ -68,9 +68,9 @@ pub(crate) struct Shared {
     /// The QUIC connections of the current visits, by their stable IDs.
     connections: RefCell<BTreeMap<usize, Connection>>,
     /// The connected visitors, by subscriber.
-    visitors: Places<IpAddr>,
-    /// The places of browsers, by pseudonym and address. All connections of a browser share one.
-    browsers: RefCell<BTreeMap<(String, IpAddr), Weak<Place>>>,
+    visitors: Slots,
+    /// The slots of browsers, by pseudonym and address. All connections of a browser share one.
+    browsers: RefCell<BTreeMap<(String, IpAddr), Weak<Slot>>>,
     ending: Notify,
 }
 
@@ -161,27 +161,25 @@ impl Shares {
         })
     }
 
-    /// The key for a new share. A link locates the owner while its key is in use, so each private
-    /// share has its own. The directory locates the owner of public shares anyway, so they have one.
-    pub(crate) fn choose_rendezvous(&self, is_public: bool) -> Result<RendezvousKey> {
+    /// The key for a new share. A link locates the owner while its key is in use, so a private
+    /// share gets a new key if the budget for idle traffic allows it. Otherwise it reuses the key
+    /// of the newest private share.
+    pub(crate) fn choose_rendezvous(&self, is_public: bool) -> RendezvousKey {
         let mut siblings = self.all();
         siblings
             .retain(|other| other.end().is_none() && other.share.listing.is_some() == is_public);
-        ensure!(
-            is_public || siblings.len() < PRIVATE_RENDEZVOUS_MAX,
-            "this machine has {PRIVATE_RENDEZVOUS_MAX} private links: end one with \
-             `hopmesh share stop`, or give one link to several people"
-        );
-        let sibling = siblings.last().filter(|_| is_public);
-        Ok(sibling.map_or_else(
+        let ids: BTreeSet<_> = siblings.iter().map(|other| other.rendezvous).collect();
+        let sibling = siblings
+            .last()
+            .filter(|_| is_public || ids.len() >= PRIVATE_RENDEZVOUS_MAX);
+        sibling.map_or_else(
             || RendezvousKey(sdk::random()),
             |sibling| sibling.share.rendezvous,
-        ))
+        )
     }
 
-    /// The keys to register at gateways, first those of the oldest open shares: a gateway with
-    /// version 0.2.0 accepts only eight. The keys of ended shares remain for a while, so that late
-    /// visitors get the reason.
+    /// The keys to register at gateways, first those of open shares. The keys of ended shares
+    /// remain for a while, so that late visitors get the reason.
     pub(crate) fn rendezvous_keys(&self) -> Vec<(RendezvousId, RendezvousKey)> {
         let end = |shared: &Shared| shared.history.borrow().ended_unix.unwrap_or(u64::MAX);
         let mut all = self.all();
@@ -303,7 +301,7 @@ impl Shared {
             is_listed: Cell::new(None),
             tunnel: RefCell::default(),
             connections: RefCell::default(),
-            visitors: Places::new(VISITORS_MAX, VISITORS_MAX),
+            visitors: Slots::new(VISITORS_MAX, VISITORS_MAX),
             browsers: RefCell::default(),
             ending: Notify::new(),
             share,

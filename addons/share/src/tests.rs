@@ -111,9 +111,20 @@ fn a_few_addresses_cannot_keep_a_new_visitor_out() {
     let _handshake = entrance.acquire(None, host(99)).unwrap();
     let visit = admit(99).unwrap();
     let _socket = visit.reserve_socket().unwrap();
-    let displaced = visits.iter().filter(|it| it.place.end().is_cancelled());
+    let displaced = visits.iter().filter(|it| it.slot.end().is_cancelled());
     assert_eq!(displaced.count(), 1);
     assert!(sockets.iter().any(|socket| socket.end().is_cancelled()));
+}
+
+#[test]
+fn one_ipv6_customer_cannot_displace_the_visitors_behind_a_nat() {
+    let (_folder, shares) = shares();
+    let shared = shares.add(share()).unwrap();
+    let admit = |from| shares.admit(&shared, [1; 16], from, PathKind::Direct).ok();
+    let class = [(); 30].map(|()| admit(host(1)).unwrap());
+    let block = |number: u16| IpAddr::from([0x2001, 0xdb8, 0, number << 8, 0, 0, 0, 1]);
+    let _flood = Vec::from_iter((0..256).map(block).map(admit));
+    assert!(class.iter().all(|visit| !visit.slot.end().is_cancelled()));
 }
 
 #[test]
@@ -180,9 +191,11 @@ async fn an_admitted_visitor_counts_only_on_the_current_path_of_its_connection()
 
 #[test]
 fn rendezvous_keys_are_limited_and_end_with_their_shares() {
+    /// The keys that a gateway with version 0.2.0 accepts.
+    const OLD_GATEWAY_MAX: usize = 8;
     let (_folder, shares) = shares();
     let add = || {
-        let rendezvous = shares.choose_rendezvous(false).unwrap();
+        let rendezvous = shares.choose_rendezvous(false);
         shares
             .add(Share {
                 rendezvous,
@@ -190,24 +203,22 @@ fn rendezvous_keys_are_limited_and_end_with_their_shares() {
             })
             .unwrap()
     };
+    let first = add();
     let ended = [(); RENDEZVOUS_MAX].map(|()| {
         let shared = add();
         shares.stop(&shared);
         shared
     });
-    let open = [(); PRIVATE_RENDEZVOUS_MAX].map(|()| add());
-    assert!(shares.choose_rendezvous(false).is_err());
+    let open = [(); 40].map(|()| add());
+    assert!(ended.iter().all(|it| !shares.is_open(it.rendezvous)));
     let ids: Vec<_> = shares.rendezvous_keys().iter().map(|key| key.0).collect();
-    assert_eq!(ids.len(), RENDEZVOUS_MAX);
-    assert!(ids.starts_with(&open.each_ref().map(|shared| shared.rendezvous)));
+    assert_eq!(ids.len(), OLD_GATEWAY_MAX);
+    let mut all = open.iter().chain([&first]);
+    assert!(all.all(|shared| ids.contains(&shared.rendezvous)));
     ended
         .iter()
         .for_each(|shared| shared.history.borrow_mut().ended_unix = Some(0));
     assert_eq!(shares.rendezvous_keys().len(), PRIVATE_RENDEZVOUS_MAX);
-    for shared in open.iter().rev() {
-        shares.stop(shared);
-        assert!(!shares.is_open(shared.rendezvous));
-    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use hyper::service::service_fn;
 use hyper::upgrade::{self, OnUpgrade};
 use hyper::{Method, Request, StatusCode, client, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use sdk::{BlockSize, reverse_proxy};
+use sdk::reverse_proxy;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::TcpStream;
@@ -30,26 +30,23 @@ use crate::limits::{
 };
 use crate::token::{LINK_PATH, Token};
 use crate::tunnel::Tunnel;
-use crate::{Browser, Certificate, Denial, Place, Places, Secret};
-
-/// The address block that one customer of an ISP may have.
-const CUSTOMER: BlockSize = BlockSize::new(32, 48);
+use crate::{Browser, Certificate, Denial, Secret, Slot, Slots};
 
 /// The public side of all shares at one domain.
 pub struct Gateway {
     /// The hash has a random key, so the time of a lookup reveals nothing about a token.
     tunnels: RefCell<HashMap<Token, Tunnel>>,
     /// The connections that have not shown a cookie, and those that have.
-    pub(crate) strangers: Places<IpAddr>,
-    pub(crate) browsers: Places<IpAddr>,
+    pub(crate) strangers: Slots,
+    pub(crate) browsers: Slots,
 }
 
 impl Default for Gateway {
     fn default() -> Self {
         Self {
             tunnels: RefCell::default(),
-            strangers: Places::new(PREFIX_CONNECTIONS_MAX, STRANGERS_MAX),
-            browsers: Places::new(PREFIX_CONNECTIONS_MAX, CONNECTIONS_MAX),
+            strangers: Slots::new(PREFIX_CONNECTIONS_MAX, STRANGERS_MAX),
+            browsers: Slots::new(PREFIX_CONNECTIONS_MAX, CONNECTIONS_MAX),
         }
     }
 }
@@ -92,9 +89,9 @@ impl Gateway {
     ) -> io::Result<()> {
         let address = stream.peer_addr()?.ip().to_canonical();
         let end = CancellationToken::new();
-        let place = self
+        let slot = self
             .strangers
-            .take(CUSTOMER.block_of(address), &end)
+            .take(address, &end)
             .ok_or(io::ErrorKind::QuotaExceeded)?;
         let socket = SockRef::from(&stream);
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(SILENCE_TIMEOUT / 2))?;
@@ -105,7 +102,7 @@ impl Gateway {
             address,
             backend: Cell::default(),
             upgrade: Cell::default(),
-            stranger: Some(place).into(),
+            stranger: Some(slot).into(),
             browser: RefCell::default(),
             end,
         };
@@ -128,10 +125,10 @@ struct Proxy {
     backend: Cell<Option<Backend>>,
     /// Both ends of a WebSocket that the service has accepted.
     upgrade: Cell<Option<[OnUpgrade; 2]>>,
-    /// The connection's place until its first request with a cookie, and its place from then on.
-    stranger: Cell<Option<Place>>,
-    browser: RefCell<Option<Place>>,
-    /// Cancelled when the share ends, or another address takes a place of this connection.
+    /// The connection's slot until its first request with a cookie, and its slot from then on.
+    stranger: Cell<Option<Slot>>,
+    browser: RefCell<Option<Slot>>,
+    /// Cancelled when the share ends, or another address takes a slot of this connection.
     end: CancellationToken,
 }
 
@@ -217,7 +214,7 @@ impl Proxy {
     }
 
     async fn connect(&self, cookie: Cookie, mut tunnel: Tunnel) -> Result<Backend, Denial> {
-        let place = self.take_places(&tunnel).ok_or(Denial::Unavailable)?;
+        let slot = self.take_slots(&tunnel).ok_or(Denial::Unavailable)?;
         let browser = Browser {
             id: cookie.browser.derive(&cookie.share.0).0,
             address: self.address,
@@ -232,7 +229,7 @@ impl Proxy {
         task.spawn_local(async move { drop(connection.with_upgrades().await) });
         task.spawn_local(async move {
             tunnel.closed.cancelled().await;
-            place.end().cancel();
+            slot.end().cancel();
         });
         Ok(Backend {
             cookie,
@@ -241,13 +238,12 @@ impl Proxy {
         })
     }
 
-    /// Moves the connection from the strangers to the browsers, and returns its place in the tunnel.
-    fn take_places(&self, tunnel: &Tunnel) -> Option<Place> {
-        let customer = CUSTOMER.block_of(self.address);
-        let in_tunnel = tunnel.streams.take(customer, &self.end)?;
+    /// Moves the connection from the strangers to the browsers, and returns its slot in the tunnel.
+    fn take_slots(&self, tunnel: &Tunnel) -> Option<Slot> {
+        let in_tunnel = tunnel.streams.take(self.address, &self.end)?;
         if self.browser.borrow().is_none() {
-            let place = self.gateway.browsers.take(customer, &self.end)?;
-            self.browser.replace(Some(place));
+            let slot = self.gateway.browsers.take(self.address, &self.end)?;
+            self.browser.replace(Some(slot));
             self.stranger.take();
         }
         Some(in_tunnel)

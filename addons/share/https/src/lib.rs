@@ -12,7 +12,7 @@
 //!
 //! The gateway stores nothing about shares or browsers, and never opens a connection.
 //!
-//! The agent also uses [`Places`] and [`provider`] for the visitors that come without a browser.
+//! The agent also uses [`Slots`] and [`provider`] for the visitors that come without a browser.
 
 mod certificate;
 #[doc(hidden)]
@@ -22,8 +22,8 @@ mod greeting;
 mod http;
 mod key_exchange;
 mod limits;
-mod places;
 mod revocation;
+mod slots;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -33,6 +33,6 @@ pub use certificate::Certificate;
 pub use gateway::Gateway;
 pub use greeting::{Authorities, receive_secret, send_secret};
 pub use key_exchange::provider;
-pub use places::{Place, Places};
+pub use slots::{Slot, Slots};
 pub use token::Secret;
 pub use tunnel::{Browser, Denial, serve_tunnel};

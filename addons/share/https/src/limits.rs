@@ -35,3 +35,5 @@ pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Bytes of an authority's list of revoked certificates. Public authorities divide theirs into much
 /// smaller parts.
 pub(crate) const REVOCATION_LIST_MAX: usize = 32 << 20;
+/// Time for the download of that list. A user is waiting for a link.
+pub(crate) const REVOCATION_TIMEOUT: Duration = Duration::from_secs(10);

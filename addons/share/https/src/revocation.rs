@@ -7,28 +7,39 @@ use hyper::header::HOST;
 use hyper::{Request, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 use tokio_rustls::rustls::{CertificateError, Error};
+use yasna::models::TaggedDerValue;
+use yasna::tags::TAG_SEQUENCE;
+use yasna::{PCBit, Tag, TagClass};
 
 use crate::Authorities;
-use crate::limits::REVOCATION_LIST_MAX;
+use crate::limits::{REVOCATION_LIST_MAX, REVOCATION_TIMEOUT};
 
 /// The object identifier of the extension `cRLDistributionPoints`, 2.5.29.31.
 const DISTRIBUTION_POINTS: [u8; 3] = [0x55, 0x1d, 0x1f];
 /// The tag of a certificate's extensions.
-const EXTENSIONS: u8 = 0xa3;
+const EXTENSIONS: Tag = Tag {
+    tag_class: TagClass::ContextSpecific,
+    tag_number: 3,
+};
 /// The tag of a name that is a URI.
-const URI: u8 = 0x86;
+const URI: Tag = Tag {
+    tag_class: TagClass::ContextSpecific,
+    tag_number: 6,
+};
 const HTTP_PORT: u16 = 80;
 
 impl Authorities {
-    /// Downloads the list that the certificate of a verified session names, if it names one.
+    /// Downloads the list that the certificate of a verified session names, if it names one. Like
+    /// browsers, accepts the certificate if the download fails: many machines cannot reach port 80.
     ///
     /// # Errors
-    /// If the certificate is revoked, or the list is unavailable or invalid.
+    /// If the certificate is revoked, or the list is invalid.
     pub async fn check_revocation<S>(self, host: &str, session: &TlsStream<S>) -> Result<()> {
         let chain = session.get_ref().1.peer_certificates().unwrap_or_default();
         let (leaf, intermediates) = chain.split_first().context("it has no certificate")?;
@@ -41,7 +52,14 @@ impl Authorities {
                  from {url}"
             )
         };
-        let list = download(&url).await.with_context(unusable)?;
+        let list = timeout(REVOCATION_TIMEOUT, download(&url)).await;
+        let list = match list.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(list) => list,
+            Err(error) => {
+                tracing::warn!("{host} is accepted, but we {}: {error:#}", unusable());
+                return Ok(());
+            }
+        };
         let verifier =
             WebPkiServerVerifier::builder_with_provider(self.roots.into(), crate::provider())
                 .with_crls([list.into()])
@@ -61,40 +79,33 @@ impl Authorities {
 
 /// The first HTTP address among the distribution points of a certificate.
 fn list_url(certificate: &[u8]) -> Option<Uri> {
-    let (_, signed) = elements(certificate).next()?;
-    let (_, fields) = elements(signed).next()?;
-    let (_, extensions) = elements(fields).find(|(tag, _)| *tag == EXTENSIONS)?;
-    let is_wanted = |extension: &&[u8]| contents(extension).next() == Some(&DISTRIBUTION_POINTS);
-    let extension = contents(extensions).flat_map(contents).find(is_wanted)?;
-    let points = contents(contents(extension).last()?).flat_map(contents);
+    let certificate = yasna::parse_der(certificate, |it| it.read_tagged_der()).ok()?;
+    let signed = parts(certificate).next()?;
+    let extensions = parts(signed).find(|field| field.tag() == EXTENSIONS)?;
+    let value = parts(extensions).flat_map(parts).find_map(|extension| {
+        let mut fields = parts(extension);
+        let is_wanted = fields.next()?.value() == DISTRIBUTION_POINTS;
+        fields.next_back().filter(|_| is_wanted)
+    })?;
+    let points = parts(value).flat_map(parts);
     // The first field of a point wraps the list of its names.
-    let names = points.filter_map(|point| contents(point).next());
-    let names = names.flat_map(contents).flat_map(elements);
+    let names = points.filter_map(|point| parts(point).next());
+    let names = names.flat_map(parts).flat_map(parts);
     names
-        .filter(|(tag, _)| *tag == URI)
-        .filter_map(|(_, text)| Uri::try_from(text).ok())
+        .filter(|name| name.tag() == URI)
+        .filter_map(|name| Uri::try_from(name.value()).ok())
         .find(|url| url.scheme_str() == Some("http"))
 }
 
-fn contents(der: &[u8]) -> impl Iterator<Item = &[u8]> {
-    elements(der).map(|(_, content)| content)
-}
-
-/// The tag and the content of each element in DER. A certificate in TLS needs at most two bytes for
-/// a length.
-fn elements(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
-    std::iter::from_fn(move || {
-        let (tag, length, rest) = match der {
-            [tag, length @ 0..=0x7f, rest @ ..] | [tag, 0x81, length, rest @ ..] => {
-                (*tag, u16::from(*length), rest)
-            }
-            [tag, 0x82, high, low, rest @ ..] => (*tag, u16::from_be_bytes([*high, *low]), rest),
-            _ => return None,
-        };
-        let content;
-        (content, der) = rest.split_at_checked(length.into())?;
-        Some((tag, content))
-    })
+/// The elements inside an element, whatever its tag. There are none if its content is not DER.
+fn parts(element: TaggedDerValue) -> std::vec::IntoIter<TaggedDerValue> {
+    let content = element.value().to_vec();
+    let list = TaggedDerValue::from_tag_pc_and_bytes(TAG_SEQUENCE, PCBit::Constructed, content);
+    let list = yasna::construct_der(|writer| writer.write_tagged_der(&list));
+    let parts = yasna::parse_der(&list, |it| {
+        it.collect_sequence_of(|it| it.read_tagged_der())
+    });
+    parts.unwrap_or_default().into_iter()
 }
 
 /// The list is signed, so authorities serve it without TLS.

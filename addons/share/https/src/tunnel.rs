@@ -24,7 +24,7 @@ use tokio::task::spawn_local;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::Places;
+use crate::Slots;
 use crate::limits::{
     OPEN_TIMEOUT, PREFIX_CONNECTIONS_MAX, STREAM_WINDOW, STREAMS_MAX, TUNNEL_PING, TUNNEL_WINDOW,
 };
@@ -155,7 +155,7 @@ pub(crate) struct Tunnel {
     sender: client::conn::http2::SendRequest<Empty<Bytes>>,
     pub(crate) closed: CancellationToken,
     /// The open streams, by the addresses of their browsers.
-    pub(crate) streams: Rc<Places<IpAddr>>,
+    pub(crate) streams: Rc<Slots>,
 }
 
 impl Tunnel {
@@ -176,7 +176,7 @@ impl Tunnel {
         let tunnel = Self {
             sender,
             closed,
-            streams: Places::new(PREFIX_CONNECTIONS_MAX, STREAMS_MAX as usize).into(),
+            streams: Slots::new(PREFIX_CONNECTIONS_MAX, STREAMS_MAX as usize).into(),
         };
         Ok((tunnel, async move { drop((connection.await, open)) }))
     }

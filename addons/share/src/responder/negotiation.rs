@@ -145,18 +145,9 @@ impl Negotiator {
         let theirs = Offer::decode(payload, gateway)
             .filter(|offer| !offer.is_answer && is_genuine(offer))?;
         let subscriber = BlockSize::SUBSCRIBER.block_of(visitor.ip());
-        let is_full = self.held.len() >= HELD_SOCKETS_MAX.into();
-        let displaced = if is_full {
-            Some(self.displaceable(subscriber)?)
-        } else {
-            None
-        };
-        if !self.budget.take_survey(subscriber, now) {
+        let has_room = !self.is_full() || self.displaceable(subscriber).is_some();
+        if !has_room || !self.budget.take_survey(subscriber, now) {
             return None;
-        }
-        if let Some(first) = displaced {
-            self.held.remove(&first);
-            actions.push_back(Action::Close { first, count: 1 });
         }
         let first_socket = self.free_sockets()?;
         let request = Request {
@@ -178,6 +169,21 @@ impl Negotiator {
         self.budget.clone().take_survey([192, 0, 2, 1].into(), now)
     }
 
+    fn is_full(&self) -> bool {
+        self.held.len() >= HELD_SOCKETS_MAX.into()
+    }
+
+    /// Keeps the socket that an attempt has won. Only now does another visitor lose its path.
+    fn hold(&mut self, socket: SocketId, held: Held, actions: &mut Actions) {
+        if self.is_full()
+            && let Some(first) = self.displaceable(held.subscriber)
+        {
+            self.held.remove(&first);
+            actions.push_back(Action::Close { first, count: 1 });
+        }
+        self.held.insert(socket, held);
+    }
+
     /// A socket of the subscriber that holds the most, if that has at least two more than this one.
     fn displaceable(&self, subscriber: IpAddr) -> Option<SocketId> {
         let mut holders = BTreeMap::<_, Vec<_>>::new();
@@ -197,7 +203,7 @@ impl Negotiator {
                 .next()
                 .is_none()
         };
-        (1..=HELD_SOCKETS_MAX)
+        (1..=HELD_SOCKETS_MAX + 1)
             .map(|range| range * ATTEMPT_SOCKETS)
             .find(is_free)
             .map(SocketId)
@@ -231,14 +237,12 @@ impl Negotiator {
                         } = result
                             && socket != SocketId::MAIN
                         {
-                            self.held.insert(
-                                socket,
-                                Held {
-                                    winner,
-                                    subscriber,
-                                    end: now + HELD_SOCKET_TIMEOUT,
-                                },
-                            );
+                            let held = Held {
+                                winner,
+                                subscriber,
+                                end: now + HELD_SOCKET_TIMEOUT,
+                            };
+                            self.hold(socket, held, actions);
                         }
                         Stage::Idle
                     }

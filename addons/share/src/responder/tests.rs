@@ -382,6 +382,11 @@ fn a_subscriber_holds_sockets_only_while_it_uses_them_and_no_other_needs_them() 
     };
     let won = (1..200).take_while(wins).count();
     assert_eq!(won, usize::from(HELD_SOCKETS_MAX));
+    assert!(test.win(public(23), 0));
+    assert!(
+        !test.win(VISITOR, 199),
+        "that visitor has displaced a socket"
+    );
     assert!(test.win(public(22), 200));
     test.now += HELD_SOCKET_TIMEOUT / 2;
     test.ping(VISITOR, 1);

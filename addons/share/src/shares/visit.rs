@@ -10,7 +10,7 @@ use data_encoding::HEXLOWER;
 use quinn::Connection;
 use rustix::process::{Resource, getrlimit};
 use sdk::{BlockSize, Node};
-use share_https::{Place, Places};
+use share_https::{Slot, Slots};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -25,8 +25,8 @@ pub(crate) struct Visit {
     /// The visitor's address as the service sees it. A mesh address would give the visitor this
     /// node's identity.
     pub(crate) source: Ipv4Addr,
-    /// Its place among the visitors of the share.
-    pub(crate) place: Rc<Place>,
+    /// Its slot among the visitors of the share.
+    pub(crate) slot: Rc<Slot>,
     visitor: String,
     address: IpAddr,
     /// The ID of its QUIC connection. A browser has none.
@@ -52,9 +52,9 @@ pub(crate) enum Refusal {
     Unknown,
 }
 
-/// The sockets to services, by share and subscriber. Without a free file descriptor, the agent could
+/// The sockets to services, grouped by share. Without a free file descriptor, the agent could
 /// neither accept nor store a `share stop`.
-pub(super) type Sockets = Places<(String, IpAddr)>;
+pub(super) type Sockets = Slots;
 
 impl Shares {
     /// Admits and logs an authenticated visitor. Equal values of `visitor` count as one use.
@@ -90,7 +90,7 @@ impl Shares {
         if shared.is_used_up_for(visitor) {
             return Err(Refusal::UsedUp);
         }
-        let place = shared.take_place(&name, from, way).ok_or(Refusal::Busy)?;
+        let slot = shared.take_slot(&name, from, way).ok_or(Refusal::Busy)?;
         self.count_use(shared, visitor)?;
         let mut history = shared.history.borrow_mut();
         if !history.visits.iter().any(is_own) {
@@ -115,7 +115,7 @@ impl Shares {
         let visit = Visit {
             shared: shared.clone(),
             source: Ipv4Addr::new(127, 88, pseudonym[0], pseudonym[1]),
-            place,
+            slot,
             visitor: name,
             address: from,
             connection: None,
@@ -151,19 +151,18 @@ impl Shared {
         self.share.uses_max.is_some_and(is_reached) && !users.contains(&visitor)
     }
 
-    fn take_place(&self, pseudonym: &str, from: IpAddr, way: PathKind) -> Option<Rc<Place>> {
-        let subscriber = BlockSize::SUBSCRIBER.block_of(from);
-        let take = || self.visitors.take(subscriber, &CancellationToken::new());
+    fn take_slot(&self, pseudonym: &str, from: IpAddr, way: PathKind) -> Option<Rc<Slot>> {
+        let take = || self.visitors.take(from, &CancellationToken::new());
         if way != PathKind::Browser {
             return take().map(Rc::new);
         }
 
         let mut browsers = self.browsers.borrow_mut();
-        browsers.retain(|_, place| place.strong_count() > 0);
+        browsers.retain(|_, slot| slot.strong_count() > 0);
         let known = browsers.entry((pseudonym.into(), from)).or_default();
-        let place = known.upgrade().or_else(|| take().map(Rc::new))?;
-        *known = Rc::downgrade(&place);
-        Some(place)
+        let slot = known.upgrade().or_else(|| take().map(Rc::new))?;
+        *known = Rc::downgrade(&slot);
+        Some(slot)
     }
 }
 
@@ -198,7 +197,7 @@ pub(crate) fn files_max() -> u64 {
 
 pub(super) fn sockets() -> Sockets {
     let [total, source] = FILE_DIVISORS.map(|divisor| (files_max() / divisor) as usize);
-    Places::new(source, total)
+    Slots::new(source, total)
 }
 
 impl Visit {
@@ -212,19 +211,18 @@ impl Visit {
     }
 
     /// Opens a connection to the shared service.
-    pub(crate) async fn connect(&self, node: &Node) -> Result<(TcpStream, Place)> {
-        let place = self
+    pub(crate) async fn connect(&self, node: &Node) -> Result<(TcpStream, Slot)> {
+        let slot = self
             .reserve_socket()
             .context("visitors have too many connections")?;
-        Ok((self.shared.connect(node, self.source).await?, place))
+        Ok((self.shared.connect(node, self.source).await?, slot))
     }
 
-    /// The place for one socket to the service. It also ends if the visitor is displaced.
-    pub(crate) fn reserve_socket(&self) -> Option<Place> {
-        let subscriber = BlockSize::SUBSCRIBER.block_of(self.address);
-        let end = self.place.end().child_token();
+    /// The slot for one socket to the service. It also ends if the visitor is displaced.
+    pub(crate) fn reserve_socket(&self) -> Option<Slot> {
+        let end = self.slot.end().child_token();
         self.sockets
-            .take((self.shared.share.id(), subscriber), &end)
+            .take_in(&self.shared.share.id(), self.address, &end)
     }
 
     /// Changes the visitor's entry in the log.

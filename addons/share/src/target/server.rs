@@ -11,8 +11,10 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use platform::listeners;
 use sdk::report::Problem;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
-use crate::limits::TARGET_TTL;
+use crate::limits::{TARGET_TIMEOUT, TARGET_TTL};
 use crate::link::Protocol;
 use crate::shares::{Share, Shared};
 
@@ -22,13 +24,25 @@ const LOOPBACK: [IpAddr; 2] = [
 ];
 
 /// The user of a new share: the one that serves the port now, or else `creator`.
-pub(crate) fn choose_user(port: u16, protocol: Protocol, creator: u32) -> Result<u32> {
+pub(crate) async fn choose_user(port: u16, protocol: Protocol, creator: u32) -> Result<u32> {
+    ensure!(
+        protocol == Protocol::Udp || !is_forwarded(port).await,
+        "only a firewall rule forwards port {port}, so the user of its server is unknown: share \
+         the port on which the server itself listens, or put a proxy in front of it"
+    );
     let users = loopback_users(port, protocol);
     ensure!(
         users.len() <= 1,
         "several users listen on port {port}: see `sudo ss -lnpe sport {port}`, and use another port"
     );
     Ok(users.first().copied().unwrap_or(creator))
+}
+
+/// Whether a TCP port accepts connections although no socket listens on it.
+async fn is_forwarded(port: u16) -> bool {
+    let has_no_socket = || loopback_users(port, Protocol::Tcp).is_empty();
+    let connect = timeout(TARGET_TIMEOUT, TcpStream::connect((LOOPBACK[0], port)));
+    has_no_socket() && matches!(connect.await, Ok(Ok(_))) && has_no_socket()
 }
 
 impl Share {

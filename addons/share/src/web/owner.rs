@@ -352,12 +352,12 @@ async fn admit(
         .shares
         .admit(shared, browser.id, browser.address, PathKind::Browser)
         .map_err(denial)?;
-    let (service, place) = visit
+    let (service, slot) = visit
         .connect(&agent.node)
         .await
         .map_err(|_| Denial::Unavailable)?;
     let displaced = async move {
-        place.end().cancelled().await;
+        slot.end().cancelled().await;
         drop(visit);
     };
     Ok((service, displaced))

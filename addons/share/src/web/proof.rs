@@ -31,8 +31,7 @@ pub(super) async fn demand_unrevoked(
     stream: impl AsyncRead + AsyncWrite + Unpin,
 ) -> Result<()> {
     let session = demand(host, stream).await?;
-    let check = Authorities::of_system()?.check_revocation(host, &session);
-    timeout(WEB_TIMEOUT, check)
+    Authorities::of_system()?
+        .check_revocation(host, &session)
         .await
-        .context("its authority does not send the list of revoked certificates: try again")?
 }

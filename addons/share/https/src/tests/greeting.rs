@@ -231,4 +231,8 @@ async fn a_certificate_needs_a_valid_list_that_does_not_revoke_it() {
             other => panic!("{other:?}"),
         }
     }
+
+    drop(server);
+    let unreachable = authority.trusted().check_revocation(DOMAIN, &session);
+    unreachable.await.unwrap();
 }

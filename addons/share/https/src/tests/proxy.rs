@@ -14,7 +14,7 @@ use tokio_rustls::rustls::NamedGroup;
 use super::{Authority, DOMAIN, SECRET};
 use crate::limits::PREFIX_CONNECTIONS_MAX;
 use crate::token::Token;
-use crate::{Browser, Certificate, Denial, Gateway, Places, serve_tunnel};
+use crate::{Browser, Certificate, Denial, Gateway, Slots, serve_tunnel};
 
 struct Site {
     authority: Authority,
@@ -303,7 +303,7 @@ fn one_address_has_a_limited_number_of_connections() {
 fn a_full_gateway_admits_a_new_address_and_strangers_displace_no_browser() {
     run(async {
         let mut gateway = Gateway::default();
-        [gateway.strangers, gateway.browsers] = [(); 2].map(|()| Places::new(4, 4));
+        [gateway.strangers, gateway.browsers] = [(); 2].map(|()| Slots::new(4, 4));
         let mut site = Site::with(gateway, Ok(())).await;
         let mut websockets = vec![];
         for _ in 0..4 {

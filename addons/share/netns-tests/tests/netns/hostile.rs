@@ -365,21 +365,38 @@ fn the_agent_follows_the_bootstrap_nodes_of_its_node() {
         owner.up();
         dht.enter(|| UdpSocket::bind(address)).unwrap()
     };
+    let await_query = |socket: UdpSocket| {
+        socket.set_nonblocking(true).unwrap();
+        wait_until("the agent asks the node's DHT", DEADLINE, || {
+            let mut senders = std::iter::from_fn(|| socket.recv_from(&mut [0]).ok());
+            senders.find(|(_, from)| from.port() == 7000)
+        });
+    };
     let socket = select(6881);
-    socket.set_nonblocking(true).unwrap();
-    let agent = AddOn::start(&owner, &[], &["share", "run", "--port", "7000"]);
+    let _agent = AddOn::start(&owner, &[], &["share", "run", "--port", "7000"]);
     let _creation = owner.launch(&[], &[&["share"], &WEB[..]].concat(), None);
-    wait_until("the agent asks the node's DHT", DEADLINE, || {
-        let mut senders = std::iter::from_fn(|| socket.recv_from(&mut [0]).ok());
-        senders.find(|(_, from)| from.port() == 7000)
-    });
+    await_query(socket);
 
     drop(owner.stop());
-    let _other = select(6882);
-    let ended = agent
-        .process
-        .wait_stderr(DEADLINE, |log| log.find("`[dht] bootstrap` has changed"));
-    assert!(ended.is_some(), "{}", agent.process.stderr());
+    await_query(select(6882));
+}
+
+#[test]
+fn a_port_that_only_a_firewall_rule_forwards_is_refused_with_the_reason() {
+    let internet = Internet::new();
+    let owner = internet.public("owner");
+    owner.up();
+    let _agent = AddOn::start(&owner, &[], &["share", "run"]);
+    let _server = owner
+        .enter(|| std::net::TcpListener::bind("127.0.0.1:81"))
+        .unwrap();
+    let rules = "add table ip forward_port; \
+        add chain ip forward_port out { type nat hook output priority -100; }; \
+        add rule ip forward_port out tcp dport 80 redirect to :81";
+    let added = owner.enter(|| std::process::Command::new("nft").arg(rules).status());
+    assert!(added.unwrap().success());
+    let done = owner.hopmesh(&["share", "web", "--port", "80"]);
+    assert!(done.stderr.contains("only a firewall rule"), "{done:?}");
 }
 
 #[test]
