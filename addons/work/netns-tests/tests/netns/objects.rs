@@ -216,18 +216,21 @@ fn a_change_neither_lends_nor_loses_the_reach_of_an_object() {
     let service = json!({"metadata": {"name": "front"}, "spec": spec});
     create(&a, PODS, &pod("bank", "bank"));
     create(&a, "api/v1/namespaces/default/services", &service);
-    wait_until("b has both", PATIENCE, || {
-        (heads(&b).as_array()?.len() == 3).then(|| manifest_with(&b, "front"))?
+    wait_until("b has all heads", PATIENCE, || {
+        (heads(&b).as_array()?.len() == 3).then_some(())
     });
     let mut changed = service;
     changed["metadata"]["labels"] = json!({"new": "label"});
-    let refusal = send(
-        &b,
-        "PUT",
-        "api/v1/namespaces/default/services/front",
-        &changed,
-    )
-    .stdout;
+    let refusal = wait_until("b has the service", PATIENCE, || {
+        let reply = send(
+            &b,
+            "PUT",
+            "api/v1/namespaces/default/services/front",
+            &changed,
+        );
+        Some(reply.stdout)
+            .filter(|text| text.contains("Forbidden") || text.contains("creationTimestamp"))
+    });
     assert!(
         refusal.contains("may select the workload bank"),
         "{refusal}"
