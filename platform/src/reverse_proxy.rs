@@ -17,6 +17,16 @@ const HOP_BY_HOP: [&str; 6] = [
     "upgrade",
 ];
 
+/// The path and the query of a URL. An empty path becomes `/` (RFC 9112 section 3.2.1).
+#[must_use]
+pub fn origin_form(url: &Uri) -> Uri {
+    let target = match url.query() {
+        Some(query) => format!("{}?{query}", url.path()),
+        None => url.path().to_owned(),
+    };
+    target.parse().unwrap_or_default()
+}
+
 /// Prepares a request that arrived over HTTPS from `address`: replaces the client's claims about
 /// its origin, and removes the headers whose names match `is_reserved`.
 ///
@@ -28,12 +38,7 @@ pub fn prepare_request<B>(
     is_reserved: impl Fn(&str) -> bool,
 ) {
     // A service that is also a proxy would follow an absolute URL, or another `Host`.
-    *request.uri_mut() = request
-        .uri()
-        .path_and_query()
-        .cloned()
-        .map(Uri::from)
-        .unwrap_or_default();
+    *request.uri_mut() = origin_form(request.uri());
 
     let headers = request.headers_mut();
     if let Some(first) = headers.remove(HOST) {

@@ -17,7 +17,7 @@ use hyper::service::service_fn;
 use hyper::upgrade::{self, OnUpgrade};
 use hyper::{Method, Request, Response, StatusCode, Uri, client, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use platform::reverse_proxy::{append, prepare_response, remove_hop_by_hop};
+use platform::reverse_proxy::{append, origin_form, prepare_response, remove_hop_by_hop};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
@@ -54,7 +54,7 @@ pub(super) enum Destination<'a> {
 impl<'a> Destination<'a> {
     /// `None` if the request is not one to a proxy.
     pub(super) fn of(method: &Method, uri: &'a Uri) -> Option<Self> {
-        let host = uri.host()?;
+        let host = uri.host().filter(|host| host.is_ascii())?;
         if method == Method::CONNECT {
             return Some(Self::Tunnel(host, uri.port_u16()?));
         }
@@ -172,14 +172,7 @@ impl Exchange {
 
 /// Turns a request to the proxy into one to the server at `host`.
 pub(super) fn rewrite(request: &mut Request<Incoming>, host: &str, port: Option<u16>) {
-    // Unlike `path_and_query`, `path` turns an empty path into `/` (RFC 9112 section 3.2.1).
-    let path = request.uri().path();
-    let target = match request.uri().query() {
-        Some(query) => format!("{path}?{query}"),
-        None => path.to_owned(),
-    };
-    *request.uri_mut() = target.parse().unwrap_or_default();
-
+    *request.uri_mut() = origin_form(request.uri());
     let headers = request.headers_mut();
     // Clients open WebSockets with CONNECT.
     headers.remove(UPGRADE);
