@@ -13,6 +13,8 @@ use wire::service::Protocol;
 
 use crate::sync::lock;
 
+const ROOT: u32 = 0;
+
 /// A port of this machine.
 pub(crate) type Port = (Protocol, u16);
 /// The user ID for each port at which a server was seen, as it is saved.
@@ -50,18 +52,20 @@ impl Owners {
 
     /// The users who may serve a port.
     pub(crate) fn users(&self, port: Port) -> BTreeSet<u32> {
-        let always = [0, process::effective_uid()];
+        let always = [ROOT, process::effective_uid()];
         always.into_iter().chain(self.owner(port)).collect()
     }
 
     /// Gives a port without an owner to the user of its servers. Of several users, any may be the
-    /// intruder, so none gets it.
+    /// intruder, so root gets it.
     pub(crate) fn note_servers(&self, port: Port, servers: &[ServerSocket]) {
         let users: BTreeSet<u32> = servers.iter().map(|socket| socket.uid).collect();
-        if let Some(owner @ None) = lock(&self.0).get_mut(&port)
-            && users.len() == 1
-        {
-            *owner = users.first().copied();
+        if let Some(owner @ None) = lock(&self.0).get_mut(&port) {
+            *owner = if users.len() > 1 {
+                Some(ROOT)
+            } else {
+                users.first().copied()
+            };
         }
     }
 
@@ -132,11 +136,12 @@ mod tests {
     }
 
     #[test]
-    fn a_port_with_servers_of_two_users_gets_no_owner() {
+    fn a_port_with_servers_of_two_users_goes_to_neither_even_if_one_stops() {
         let owners = Owners::default();
         owners.add(PORT);
         let sockets = [socket("[::1]:3000", THIEF), socket("0.0.0.0:3000", OWNER)];
         owners.note_servers(PORT, &sockets);
-        assert_eq!(owners.owner(PORT), None);
+        owners.note_servers(PORT, &sockets[..1]);
+        assert_eq!(owners.owner(PORT), Some(ROOT));
     }
 }
