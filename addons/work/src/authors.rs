@@ -78,25 +78,30 @@ impl Agent {
         Ok(())
     }
 
-    /// This machine cannot read the labels of workloads that it may not deploy, so all count that
-    /// the object has reached.
+    /// Fails if a change on this machine could drop a workload from an object.
     fn require_old_reach(&self, key: &Key) -> Result<(), Error> {
-        let store = self.store.borrow();
-        for other in store.heads.keys() {
-            if other.kind == Kind::Workload
+        match self.unreadable_workloads(&self.store.borrow(), key).first() {
+            None => Ok(()),
+            Some(workload) => Err(Error::Forbidden(format!(
+                "{} may select the workload {workload}, which this machine may not deploy: change \
+                 it on its author's machine, or delete it first",
+                key.name
+            ))),
+        }
+    }
+
+    /// The workloads that an object reaches, and that this machine may not deploy. It cannot read
+    /// their labels, so the object may select any of them.
+    fn unreadable_workloads<'a>(&self, store: &'a Store, key: &Key) -> Vec<&'a str> {
+        let is_unreadable = |other: &&Key| {
+            other.kind == Kind::Workload
                 && store.exists(other)
                 && Key::split(&other.name).1 == Key::split(&key.name).1
                 && store.reaches(key, &other.name)
                 && !self.access.allows(&self.node.id, DEPLOY, &other.name)
-            {
-                return Err(Error::Forbidden(format!(
-                    "{} may select the workload {}, which this machine may not deploy: change it \
-                     on its author's machine, or delete it first",
-                    key.name, other.name
-                )));
-            }
-        }
-        Ok(())
+        };
+        let workloads = store.heads.keys().filter(is_unreadable);
+        workloads.map(|other| other.name.as_str()).collect()
     }
 
     /// Whether the signature of a node confirms the author of a version.
@@ -173,7 +178,15 @@ impl Agent {
                 && self.connects(&service.name, &key.name)
         };
         let behind = store.versions.iter().filter(is_behind);
-        behind.map(|(key, _)| key.name.as_str()).collect()
+        let mut behind: Vec<&str> = behind.map(|(key, _)| key.name.as_str()).collect();
+
+        // A service from version 0.2 reaches further than the grants of its deployer.
+        if self.access.allows(&self.node.id, DEPLOY, &service.name) {
+            let mut unknown = self.unreadable_workloads(store, service);
+            unknown.retain(|name| !store.versions.contains_key(&workload_key(name)));
+            behind.extend(unknown);
+        }
+        behind
     }
 
     /// The service account that the pods of a workload get if they ask for this one. Other accounts

@@ -17,8 +17,8 @@ pub struct NameReservation {
     pub name: Name,
     /// Whether it names a set of replicas, so that `NAME-0`, `NAME-1` and so on are reserved too.
     pub has_replicas: bool,
-    /// The sets behind a name without replicas. Their hosts may publish under it too. If no current
-    /// request has a list, as with version 0.2, the hosts of all sets may.
+    /// The sets behind a name without replicas. Their hosts may publish under it too. If one publisher
+    /// has no list, as with version 0.2, the hosts of all sets may.
     pub sets: Option<Vec<Name>>,
     /// The node that has signed it.
     pub publisher: NodeId,
@@ -239,14 +239,20 @@ fn latest(
     let by_name = requests.chunk_by(|a, b| a.name == b.name && a.has_replicas == b.has_replicas);
     let mut latest = vec![];
     for group in by_name {
-        let current = group
-            .iter()
-            .filter(|it| !is_deployed || it.generation == group[0].generation);
-        let lists: Vec<_> = current
-            .filter_map(|request| request.sets.as_deref())
-            .collect();
-        latest.push((group[0], (!lists.is_empty()).then(|| lists.concat())));
+        let mut current = group.to_vec();
+        current.retain(|it| !is_deployed || it.generation == group[0].generation);
+        latest.push((group[0], listed_sets(&current)));
     }
     latest.sort_by_key(|(request, _)| (!request.is_deleted, request.has_replicas));
     latest
+}
+
+/// The sets in the lists of these requests. `None` if a publisher lists nothing, as with version 0.2,
+/// because the others may not know its sets.
+fn listed_sets(requests: &[&NameReservation]) -> Option<Vec<Name>> {
+    let with_lists = requests.iter().filter(|it| it.sets.is_some());
+    let listers: BTreeSet<_> = with_lists.map(|it| it.publisher).collect();
+    let is_complete = requests.iter().all(|it| listers.contains(&it.publisher));
+    let sets = requests.iter().flat_map(|it| it.sets.iter().flatten());
+    is_complete.then(|| sets.cloned().collect())
 }

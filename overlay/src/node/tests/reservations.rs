@@ -207,6 +207,7 @@ fn only_the_hosts_of_the_listed_sets_publish_under_a_name_without_replicas() {
         service(2, 9, Some("site")),
     ];
     let reported = [service(1, 2, Some("shop")), service(2, 9, Some("site"))];
+    let mixed = [service(1, 2, Some("shop")), service(2, 2, None)];
 
     show(&mut lab, &[0], std::slice::from_ref(&of_0_2));
     for at in [1, 2] {
@@ -223,6 +224,11 @@ fn only_the_hosts_of_the_listed_sets_publish_under_a_name_without_replicas() {
         publishers(&reported),
         [true, true],
         "no host excludes another"
+    );
+    assert_eq!(
+        publishers(&mixed),
+        [true, true],
+        "a list does not exclude the sets of version 0.2"
     );
 }
 
