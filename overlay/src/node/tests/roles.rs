@@ -218,7 +218,7 @@ fn the_decisions_of_a_demoted_admin_stay_in_force() {
     let change = demote(&mut lab);
     assert_eq!(change.kept_members, [name("kept")]);
     assert!(
-        matches!(&change.warnings[..], [only] if only.to_string().starts_with("browsers ")),
+        matches!(&change.warnings[..], [only] if only.to_string().starts_with("b can sign ")),
         "{change:?}"
     );
     for at in [FOUNDER, ADMIN, MEMBER, kept] {

@@ -167,6 +167,26 @@ fn a_blocked_key_exchange_has_bounded_retries_and_a_packet_of_either_side_restar
 }
 
 #[test]
+fn a_peer_gets_its_secret_although_a_clone_has_initiated_last() {
+    for (at, original) in [(0, 1), (1, 0)] {
+        let mut lab = Lab::with(&["b"]);
+        lab.run(SECOND);
+        lab.lose = Box::new(is_ciphertext);
+        lab.restart(original);
+        lab.run(SECOND);
+
+        let (node, now) = (lab.id(original), lab.now);
+        let peer = lab.machines[at].node.transport.peers.get_mut(&node);
+        let run_of_clone = 7;
+        peer.unwrap().runs.take(run_of_clone, false, now);
+
+        lab.lose = Box::new(|_| false);
+        lost_in(&mut lab, 3 * KEM_GRACE);
+        assert!(is_secret(&lab, 0, 1), "at {at}");
+    }
+}
+
+#[test]
 fn a_peer_that_has_lost_its_secret_gets_no_second_grace() {
     let mut lab = Lab::with(&["b"]);
     assert_eq!(lost_in(&mut lab, SECOND), 0);

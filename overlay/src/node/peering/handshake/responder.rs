@@ -256,7 +256,10 @@ impl Responder {
             return revision;
         }
 
-        let has_session = peer.is_connected() && !peer.paths.is_overdue();
+        // We do not learn the run of a machine that answers our initiation. So this may be the
+        // machine with the session, and the only one that can give it a post-quantum secret.
+        let has_session =
+            peer.is_connected() && !peer.paths.is_overdue() && !peer.secrecy.is_overdue(now);
         match asked.run.map(|run| peer.runs.take(run, has_session, now)) {
             None | Some(Run::Same) => {}
             Some(Run::New) => {
