@@ -160,18 +160,19 @@ fn reply_directly(plan: &ForwardingPlan) -> String {
             .iter()
             .any(|own| family(*own) == family(subnet.addr()))
     };
+    // The replies pass the kill switch of this network, but not that of another.
+    let mark = if plan.has_exit { MARK } else { REPLY_MARK };
     let remember = |subnet: &IpNet| {
         format!(
             "iifname != {{ \"lo\", \"{}\" }} {} saddr {subnet} fib daddr type local ct mark set \
-             {REPLY_MARK:#x}",
+             {mark:#x}",
             plan.interface,
             family(subnet.addr())
         )
     };
 
     // A peer may be nearby too. Its datagrams keep the mark that passes a kill switch.
-    let restore =
-        format!("ct mark {REPLY_MARK:#x} meta mark != {MARK:#x} meta mark set {REPLY_MARK:#x}");
+    let restore = format!("ct mark {mark:#x} meta mark != {MARK:#x} meta mark set {mark:#x}");
     let arriving = plan
         .nearby
         .iter()
@@ -543,6 +544,7 @@ mod tests {
             bridges: vec![],
             container_dns: None,
             marked_port: None,
+            has_exit: false,
             has_refused_routes: false,
             served: offers.iter().map(offer).collect(),
             confined: vec![],

@@ -122,6 +122,7 @@ impl Link {
             bridges: routing.bridges.clone(),
             container_dns: routing.container_dns.clone(),
             marked_port,
+            has_exit: routing.has_exit,
             served: routing.served.clone(),
             has_refused_routes: false,
             confined: routing.confined.clone(),
