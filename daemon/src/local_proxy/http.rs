@@ -54,7 +54,7 @@ pub(super) enum Destination<'a> {
 impl<'a> Destination<'a> {
     /// `None` if the request is not one to a proxy.
     pub(super) fn of(method: &Method, uri: &'a Uri) -> Option<Self> {
-        let host = uri.host().filter(|host| host.is_ascii())?;
+        let host = uri.host().filter(|host| !host.is_empty())?;
         if method == Method::CONNECT {
             return Some(Self::Tunnel(host, uri.port_u16()?));
         }
