@@ -335,6 +335,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-api",
             "hopmesh-sdk",
             "hopmesh-nsm-helper",
+            "hopmesh-platform",
             "hopmesh-work-model",
             "hopmesh-work-runtime",
         ],

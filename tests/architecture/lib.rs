@@ -55,7 +55,8 @@ fn files_below(folder: &Path) -> Vec<PathBuf> {
         let entries =
             std::fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
         for path in entries.map(|entry| entry.expect("the folder is readable").path()) {
-            if path.ends_with("target") || path.ends_with(".git") {
+            let is_of_builds = path.ends_with("target") && !folder.ends_with("src");
+            if is_of_builds || path.ends_with(".git") {
                 continue;
             }
             if path.is_dir() {
