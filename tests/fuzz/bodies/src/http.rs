@@ -36,9 +36,9 @@ pub(crate) fn forward_proxy(bytes: &[u8]) -> bool {
     let Some(sent) = forwarded(bytes, daemon::fuzz::prepare_request) else {
         return false;
     };
-    let names = header_names(&sent);
-    assert_eq!(names.iter().filter(|name| *name == "host").count(), 1);
-    assert!(!names.iter().any(|name| name == "proxy-authorization"));
+    let head = String::from_utf8_lossy(&sent[..head_length(&sent)]).to_lowercase();
+    assert_eq!(head.matches("\nhost:").count(), 1);
+    assert!(!head.contains("\nproxy-authorization:"));
     true
 }
 
