@@ -249,7 +249,9 @@ fn a_member_without_a_trusted_certificate_gets_no_link() {
     let install = format!("certificate {DOMAIN} --chain /etc/trusted.pem --key /etc/key.pem");
     let _ = gateway.share(&install).ok();
     owner.trust(&vps);
-    owner.explains(&named, "cannot check whether its certificate is revoked");
+    // A revocation list that cannot be reached does not prevent a link.
+    owner.url(&named);
+    laptop.json(&["share", "stop", "web"]);
     let _ = gateway.install(DOMAIN, 0).ok();
 
     // The gateway of a link proves its certificate on each connection. Without that, it does not
