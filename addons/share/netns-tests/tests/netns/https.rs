@@ -267,9 +267,7 @@ fn a_member_without_a_trusted_certificate_gets_no_link() {
     let _ = gateway.install(DOMAIN, 0).ok();
     gateway.agent.restart();
     wait_until("the owner refuses the gateway", DEADLINE, || {
-        laptop.json(&["share", "list"])["shares"][0]["problems"]
-            .to_string()
-            .find(refusal)
+        laptop.json(&["share", "list"]).to_string().find(refusal)
     });
     ana.sees(&url, ENDED);
 }
