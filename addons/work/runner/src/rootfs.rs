@@ -18,6 +18,9 @@ use crate::podman::ROOT;
 use crate::task::Task;
 use crate::volumes::reopened;
 
+/// Even with the driver overlay, podman can name a path that is not mounted.
+const MOUNT_ATTEMPTS: usize = 3;
+
 pub(crate) struct Rootfs {
     top: File,
     mount_point: PathBuf,
@@ -27,28 +30,31 @@ impl Rootfs {
     /// Mounts it until the container is removed. The image's device nodes, which may name the
     /// machine's disk, do not open.
     pub(crate) async fn mount(task: &Task) -> Result<Self> {
-        let reply = call(
-            "POST",
-            &format!("containers/{}/mount", task.id()),
-            Value::Null,
-        )
-        .await?;
-        let path = reply
-            .as_ref()
-            .and_then(Value::as_str)
-            .context("podman cannot mount the image")?;
-        match mount_remount(path, MountFlags::BIND | MountFlags::NODEV, "") {
-            // The drivers vfs and btrfs mount nothing, so podman would read the replica's own files.
-            Err(Errno::INVAL) => bail!(
-                "podman's storage driver cannot confine images: set `driver = \"overlay\"` in \
-                 /etc/containers/storage.conf on that machine"
-            ),
-            result => result.context("cannot disable the devices of the image")?,
+        let url = |action| format!("containers/{}/{action}", task.id());
+        for _ in 0..MOUNT_ATTEMPTS {
+            let reply = call("POST", &url("mount"), Value::Null).await?;
+            let path = reply
+                .as_ref()
+                .and_then(Value::as_str)
+                .context("podman cannot mount the image")?;
+            match mount_remount(path, MountFlags::BIND | MountFlags::NODEV, "") {
+                // The path is no mount point.
+                Err(Errno::INVAL) => drop(call("POST", &url("unmount"), Value::Null).await),
+                result => {
+                    result.context("cannot disable the devices of the image")?;
+                    return Ok(Self {
+                        top: File::open(path)?,
+                        mount_point: path.into(),
+                    });
+                }
+            }
         }
-        Ok(Self {
-            top: File::open(path)?,
-            mount_point: path.into(),
-        })
+
+        // The drivers vfs and btrfs mount nothing, so podman would read the replica's own files.
+        bail!(
+            "podman's storage driver cannot confine images: set `driver = \"overlay\"` in \
+             /etc/containers/storage.conf on that machine"
+        )
     }
 
     /// Fails if podman could hang or run out of memory when it reads the accounts.
