@@ -14,7 +14,8 @@
 use ipnet::IpNet;
 
 use super::ForwardingPlan;
-use super::ruleset::{family, zone_matches};
+use super::host_dns::zone_matches;
+use super::ruleset::family;
 use crate::host::SHORT_NAMES_LABEL;
 use crate::linux::nftables::{chain, container_interfaces};
 use crate::underlay::Bridge;

@@ -22,7 +22,10 @@
 //! the end.
 
 mod container_dns;
+mod host_dns;
+mod redirects;
 mod refusal;
+mod router;
 mod ruleset;
 mod servers;
 mod switch;

@@ -1,4 +1,5 @@
-//! Rules that keep the port of a published server for its user. Linux gives a free port to any user.
+//! Rules that keep the port of a published server for its user, because Linux gives a free port to
+//! any user.
 
 use std::net::IpAddr;
 
@@ -56,8 +57,8 @@ fn check_senders(plan: &ForwardingPlan) -> String {
     chain("users", "filter hook output priority filter", rules)
 }
 
-/// Keeps clients from the ports that the node has found in the hands of other users. Datagrams need
-/// no answer to do harm, and a SYN cookie has no user.
+/// Keeps clients from the ports at which the node has found another user. Dropping the answers is
+/// not enough: a datagram needs none, and a SYN cookie has no user.
 fn close_taken(plan: &ForwardingPlan) -> String {
     let mut rules = vec![];
     for own in &plan.own {
