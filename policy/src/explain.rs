@@ -127,10 +127,13 @@ impl Table {
 
         // The first row that allows some of the traffic is the reason; the others are details.
         let is_relevant = |row: &&Row| is_allowed && !row.ports.intersection(&ports).is_empty();
-        let mut origins = self
-            .rows(from, to)
-            .filter(is_relevant)
-            .map(|row| &row.origin);
+        let mut origins = vec![];
+        for row in self.rows(from, to).filter(is_relevant) {
+            if !origins.contains(&&row.origin) {
+                origins.push(&row.origin);
+            }
+        }
+        let mut origins = origins.into_iter();
         let (why, document, line) = match origins.next() {
             _ if from == to => (
                 "this traffic does not enter the mesh".to_owned(),

@@ -6,7 +6,8 @@
 //!   Of broadcasts, only a client's query has replies. They may come from any port.
 //! * **TCP:** this side has sent the SYN. Connections must outlive the daemon, so without that
 //!   memory a segment is also accepted if a rule allows the opposite direction, unless the ports
-//!   or a listening socket show that this side is the server. Such a segment cannot open a connection.
+//!   or a listening socket show that this side is the server. Such a segment cannot open a
+//!   connection.
 //! * **ICMP errors:** they quote a packet that this side has sent or may send.
 //!
 //! Every packet is checked, so a new policy applies to open connections too. A cache of verdicts

@@ -1,5 +1,5 @@
-//! The connections between the programs that serve resources. They are open only between nodes whose
-//! grants need them, such as a publisher and a subscriber of the same topic.
+//! The connections between the programs that serve resources. They are open only between nodes
+//! whose grants need them, such as a publisher and a subscriber of the same topic.
 
 use crate::document::Section;
 use crate::files::RULES;
@@ -9,12 +9,8 @@ use crate::table::Origin;
 use crate::{Grant, RegoResult, Resource, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The nodes that have a grant for any of their users.
-struct Holders {
-    nodes: BTreeSet<usize>,
-    /// The first document that gives the grant, and its line.
-    place: (String, Option<usize>),
-}
+/// A document and its line.
+type Place = (String, Option<usize>);
 
 impl Table {
     /// Opens the links for the grants of rules.
@@ -40,7 +36,7 @@ impl Table {
     }
 
     /// Admins deploy and host without a rule, so the agents of all nodes connect.
-    fn link_agents(&mut self, place: (String, Option<usize>)) {
+    fn link_agents(&mut self, place: Place) {
         let nodes = self.matching(&Selector::Node(None)).to_vec();
         self.add_links([&nodes, &nodes], &AGENTS, &origin(&AGENTS, place));
     }
@@ -51,18 +47,18 @@ impl Table {
 
         // Grants with the same partners share their rows.
         let mut groups = BTreeMap::<_, BTreeSet<usize>>::new();
-        for (grant, holders) in &all {
+        for ((grant, place), holders) in &all {
             let (links, partners): (_, BTreeSet<usize>) = match grant.partners() {
                 None => continue,
                 Some((links, Partners::AllNodes)) => (links, nodes.iter().copied().collect()),
                 Some((links, Partners::Holders(wanted))) => {
-                    let others = all.iter().filter(|(other, _)| other.overlaps(&wanted));
-                    let nodes = others.flat_map(|(_, others)| &others.nodes);
+                    let others = all.iter().filter(|((other, _), _)| other.overlaps(&wanted));
+                    let nodes = others.flat_map(|(_, nodes)| nodes);
                     (links, nodes.copied().collect())
                 }
             };
-            let group = groups.entry((links, holders.place.clone(), partners));
-            group.or_default().extend(&holders.nodes);
+            let group = groups.entry((links, place.clone(), partners));
+            group.or_default().extend(holders);
         }
 
         for ((links, place, partners), holders) in groups {
@@ -71,24 +67,21 @@ impl Table {
         }
     }
 
-    /// A guest uses the program of a node, and gets no more than that node may do.
-    fn holders(&self, nodes: &[usize]) -> BTreeMap<Grant, Holders> {
-        let mut all = BTreeMap::new();
+    /// The nodes that get each grant from each place, for any of their users. Guests do not count:
+    /// a guest uses the program of a node, and gets no more than that node may do.
+    fn holders(&self, nodes: &[usize]) -> BTreeMap<(Grant, Place), BTreeSet<usize>> {
+        let mut all = BTreeMap::<_, BTreeSet<usize>>::new();
         for node in nodes {
             for (grant, cause) in self.held(*node) {
-                let new = || Holders {
-                    nodes: BTreeSet::new(),
-                    place: cause.place(),
-                };
-                let holders = all.entry(Grant { uid: None, ..grant }).or_insert_with(new);
-                holders.nodes.insert(*node);
+                let key = (Grant { uid: None, ..grant }, cause.place());
+                all.entry(key).or_default().insert(*node);
             }
         }
         all
     }
 }
 
-fn origin(links: &'static Links, (document, line): (String, Option<usize>)) -> Origin {
+fn origin(links: &'static Links, (document, line): Place) -> Origin {
     Origin::Links {
         links,
         document,

@@ -36,7 +36,7 @@ pub(crate) const AGENTS: Links = Links {
 
 /// The nodes whose programs must reach those of a grant's holder, and be reached by them.
 pub(crate) enum Partners {
-    /// Those with an overlap of this grant.
+    /// The nodes with a grant that overlaps this one.
     Holders(Grant),
     /// The other end needs no grant.
     AllNodes,

@@ -2,11 +2,14 @@
 
 use super::{can, compile, deny_except, network};
 use crate::files::{self, RULES};
+use crate::filter::tests::{filter_of, request};
 use crate::{
-    AccessChange, Document, Explanation, Inventory, Ports, RegoResult, Resource, Table, compare,
-    split_user,
+    AccessChange, Document, Explanation, Inventory, Ports, RegoResult, Resource, Table, Traffic,
+    compare, split_user,
 };
 use std::sync::Arc;
+use wire::packet::Packet;
+use wire::packet::protocol::TCP;
 
 const GARDEN: [(&str, &str); 3] = [
     ("tag:sensor", "publish:garden/+/t"),
@@ -156,6 +159,66 @@ fn a_link_port_is_open_only_between_nodes_whose_grants_meet() {
     assert_eq!(linked("tcp/7884", "offer:db", "wire:*"), with_ana);
     assert_eq!(linked("tcp/7884", "offer:db", "wire:web"), [false; 4]);
     assert_eq!(linked("tcp/7885", "deploy:web", "wire:db"), [true; 4]);
+}
+
+#[test]
+fn the_filter_the_explanation_and_the_preview_agree_about_link_ports() {
+    let rules = [
+        ("tag:sensor", "publish:a/t"),
+        ("node:ana uid/7", "subscribe:a/#"),
+        ("node:nas", "offer:db"),
+        ("tag:sensor", "wire:*"),
+    ];
+    let after = Arc::new(table(&rules));
+    let filter = filter_of(after.clone(), None);
+    let preview = compare(&table(&[]), &after);
+
+    let all = machines().machines;
+    let pairs = all
+        .iter()
+        .flat_map(|from| all.iter().map(move |to| (from, to)));
+    let mut open = vec![];
+    for (source, destination) in pairs.filter(|(from, to)| from != to) {
+        let [from, to] = [source.label(), destination.label()];
+        for port in [7883, 7884] {
+            let syn = request(source.addresses[0], destination.addresses[0], TCP, port);
+            let passes = filter.accepts(&Packet::parse(&syn).unwrap(), &syn, |_| true);
+            let is_explained = can(&after, &from, &to, &format!("tcp/{port}")).is_allowed;
+            let is_previewed = preview.iter().any(|change| {
+                change.sources.contains(&from)
+                    && change.destinations.contains(&to)
+                    && change.ports.contains(Traffic::new(TCP, port))
+            });
+
+            let case = format!("{from} {to} {port}");
+            assert_eq!([is_explained, is_previewed], [passes; 2], "{case}");
+            open.extend(passes.then_some(case));
+        }
+    }
+    assert_eq!(
+        open,
+        ["ana pi 7883", "pi ana 7883", "pi nas 7884", "nas pi 7884"]
+    );
+}
+
+#[test]
+fn an_open_link_port_is_explained_by_a_rule_for_one_of_its_nodes() {
+    let rules = [
+        ("node:ana", "wire:db"),
+        ("node:pi", "wire:db"),
+        ("node:nas", "offer:db"),
+    ];
+    let line = |from| can(&table(&rules), from, "nas", "tcp/7884").line;
+    assert_eq!(["ana", "pi"].map(line), [Some(2), Some(5)]);
+}
+
+#[test]
+fn an_explanation_does_not_repeat_its_reason() {
+    for (grant, port) in [("topic:#", "tcp/7883"), ("deploy:web", "tcp/7885")] {
+        let explanation = can(&table(&[("*", grant)]), "ana", "pi", port);
+        assert!(explanation.is_allowed);
+        assert_eq!(explanation.details, [""; 0]);
+    }
 }
 
 #[test]
