@@ -73,8 +73,8 @@ impl Network {
         }
     }
 
-    /// Ends the TCP connections between our `own` mesh addresses and machines that are `gone`. Their
-    /// programs would otherwise wait for minutes, or for ever.
+    /// Ends the TCP connections between our `own` mesh addresses and machines that are `gone`.
+    /// Their programs would otherwise wait for minutes, or for ever.
     pub(crate) fn reset_connections(&self, own: &[IpAddr], gone: &[IpNet]) {
         let is_gone = |remote: IpAddr| gone.iter().any(|prefix| prefix.contains(&remote));
         match self {
@@ -260,7 +260,8 @@ impl Datagrams {
     /// Sends a datagram, and returns its length in bytes.
     ///
     /// # Errors
-    /// If it is too long, and `NetworkUnreachable` if it needs a new socket. The kernel also reports here that an earlier datagram was refused.
+    /// If it is too long, and `NetworkUnreachable` if it needs a new socket. The kernel also reports
+    /// here that an earlier datagram was refused.
     pub async fn send(&self, payload: &[u8]) -> io::Result<usize> {
         match self {
             Self::System(socket, diversion) => {
@@ -285,5 +286,20 @@ impl Datagrams {
                 }
             },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use platform::proxy;
+
+    use super::*;
+
+    #[test]
+    fn the_port_of_a_server_on_one_interface_counts_as_a_server_port() {
+        let loopback = proxy::interfaces("lo").into_iter().next().flatten();
+        let server = proxy::listen(([0, 0, 0, 0], 0).into(), loopback.as_deref()).unwrap();
+        let port = server.local_addr().unwrap().port();
+        assert!(Network::System.tcp_server_ports().contains(&port));
     }
 }

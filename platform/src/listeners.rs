@@ -6,7 +6,7 @@ use crate::accounts::Accounts;
 pub use crate::network::listeners::{destinations, incoming, receivers, reset_connections};
 pub use crate::system::listeners::{list, owner};
 
-/// The name of the user who has a socket, or else the user ID, for people.
+/// The name of a user for messages, or else the user ID.
 #[must_use]
 pub fn user_name(uid: u32) -> String {
     let accounts = Accounts::read();
@@ -23,6 +23,9 @@ pub struct ServerSocket {
     pub address: SocketAddr,
     /// The user who has created it.
     pub uid: u32,
+    /// Whether it listens on all addresses of only one interface, which may be any interface. Only
+    /// Linux reports this.
+    pub is_on_one_interface: bool,
 }
 
 /// A TCP connection that a server of this machine has accepted.

@@ -140,6 +140,10 @@ impl StateFiles {
         }
     }
 
+    pub(super) fn port_owners(&self) -> &SavedOwners {
+        &self.port_owners
+    }
+
     /// Saves the users of the published ports, if they have changed.
     pub(super) fn save_port_owners(&mut self, owners: SavedOwners) {
         if owners != self.port_owners {

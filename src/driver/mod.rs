@@ -184,20 +184,21 @@ impl Driver {
             &settings,
         )?;
 
-        let owners = state::load_port_owners(&directory);
+        let files = StateFiles::new(directory);
+        let owners = files.port_owners();
         let mut driver = Self {
             inputs: Inputs::new(from_worker, lookups, &*underlay)?,
             host: HostManager::new(host, node.claims(), params),
             firewall: Firewall::default(),
             shared: Arc::new(shared),
-            services: Services::new(device.name(), network.clone(), snapshots.zone(), &owners),
+            services: Services::new(device.name(), network.clone(), snapshots.zone(), owners),
             lookups: Lookups::default(),
             pings: Pings::default(),
             heartbeat: guest_leases::Heartbeat::default(),
             rotation: KeyRotation::new(&settings, underlay.clone()),
-            discovery: Discovery::start(&settings, underlay.clone(), &directory),
+            discovery: Discovery::start(&settings, underlay.clone(), files.directory()),
             nat64: Nat64Discovery::start(underlay.clone(), device.name()),
-            files: StateFiles::new(directory),
+            files,
             lifecycle: Lifecycle::new(clock::now()),
             events: VecDeque::new(),
             stop: None,

@@ -26,7 +26,7 @@ use self::error::cannot_proxy;
 use crate::error::{CallError, CallErrorKind};
 use crate::health::{Checker, Listener, Listeners, Verdict};
 use crate::net::Network;
-use crate::proxy::{Identity, Owners, SavedOwners, ServiceProxy, UpstreamDialer, identity};
+use crate::proxy::{Identity, SavedOwners, ServiceProxy, UpstreamDialer, identity};
 
 /// The result of withdrawing a service.
 #[derive(Debug, Clone, Copy)]
@@ -51,8 +51,6 @@ pub struct Services {
     health: Checker,
     /// Where the servers of our published services listen.
     listeners: Listeners,
-    /// The users of their ports.
-    owners: Owners,
     /// Proxies for services on other hosts, and for servers on loopback addresses.
     proxy: ServiceProxy,
     /// Published services that the configuration declares.
@@ -80,7 +78,6 @@ impl Services {
         Self {
             health: Checker::new(dialer.clone()),
             listeners: Listeners::new(is_on_stack, dialer.owners.clone()),
-            owners: dialer.owners.clone(),
             proxy: ServiceProxy::new(interface, dialer),
             configured: BTreeSet::new(),
             failed: vec![],
@@ -196,7 +193,7 @@ impl Services {
 
     /// The users of these ports, for the next start.
     pub(super) fn owners(&self) -> SavedOwners {
-        self.owners.to_saved()
+        self.listeners.saved_owners()
     }
 
     /// Publishes the declared services, in addition to those that were published before the

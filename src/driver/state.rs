@@ -448,10 +448,7 @@ pub(super) fn save_invite_urls(
 
 /// The guests' addresses before the restart. Empty if the file is missing or damaged.
 pub(super) fn load_places(directory: &StateDirectory) -> Vec<GuestEndpoint> {
-    let bytes = directory.read(PLACES).ok().flatten();
-    bytes
-        .and_then(|bytes| wire::cbor::decode(&bytes).ok())
-        .unwrap_or_default()
+    load_or_default(directory, PLACES)
 }
 
 /// Saves the guests' addresses.
@@ -464,10 +461,7 @@ pub(super) fn save_places(
 
 /// The users of the published ports. Empty if the file is missing or damaged.
 pub(super) fn load_port_owners(directory: &StateDirectory) -> SavedOwners {
-    let bytes = directory.read(PORT_OWNERS).ok().flatten();
-    bytes
-        .and_then(|bytes| wire::cbor::decode(&bytes).ok())
-        .unwrap_or_default()
+    load_or_default(directory, PORT_OWNERS)
 }
 
 /// Saves the users of the published ports.
@@ -476,6 +470,17 @@ pub(super) fn save_port_owners(
     owners: &SavedOwners,
 ) -> Result<(), StoreError> {
     directory.write_or_defer(PORT_OWNERS, &wire::cbor::encode(owners))
+}
+
+/// Decodes a file, unless it is missing or damaged.
+fn load_or_default<T>(directory: &StateDirectory, file: StateFile) -> T
+where
+    T: for<'a> Decode<'a, ()> + Encode<()> + Default,
+{
+    let bytes = directory.read(file).ok().flatten();
+    bytes
+        .and_then(|bytes| wire::cbor::decode(&bytes).ok())
+        .unwrap_or_default()
 }
 
 /// The DHT contacts before the restart. Empty if the file is missing or damaged.

@@ -14,7 +14,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use wire::service::Protocol;
 
 use super::limits::SCAN_INTERVAL;
-use crate::proxy::{Owners, Port, ServiceProxy};
+use crate::proxy::{Owners, Port, SavedOwners, ServiceProxy};
 
 /// Where a server of this machine listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,10 +39,10 @@ pub(crate) enum Listener {
 #[derive(Debug)]
 pub(crate) struct Listeners {
     found: BTreeMap<Port, Listener>,
-    /// The ports of all servers on this machine, and whether each believes a PROXY header.
+    /// The ports of the published servers on this machine, and whether each expects a PROXY header.
     servers: BTreeMap<Port, bool>,
     owners: Owners,
-    /// The ports at which only another user than their owner listens, with that user.
+    /// The ports at which only an intruder listens, with its user ID.
     taken: BTreeMap<Port, u32>,
     ticks: Interval,
     /// Whether the node is on its own stack, so that members reach no server without the proxy.
@@ -116,10 +116,9 @@ impl Listeners {
                 let gets_clients = classify(&[socket.address.ip()], own) != Listener::Absent;
                 gets_clients && !proxy.occupies(protocol, socket.address)
             });
-            for port in ports.range((protocol, 0)..=(protocol, u16::MAX)) {
-                let mut at_port = sockets.clone();
-                at_port.retain(|socket| socket.address.port() == port.1);
-                self.review(*port, &at_port, own, proxy);
+            for &port in ports.range((protocol, 0)..=(protocol, u16::MAX)) {
+                let at_port = sockets.iter().filter(|it| it.address.port() == port.1);
+                self.review(port, at_port.copied().collect(), own, proxy);
             }
         }
         (self.found.clone(), self.server_ports()) != before
@@ -129,17 +128,25 @@ impl Listeners {
     fn review(
         &mut self,
         port: Port,
-        at_port: &[ServerSocket],
+        sockets: Vec<ServerSocket>,
         own: &[IpAddr],
         proxy: &ServiceProxy,
     ) {
-        self.owners.note_servers(port, at_port);
-        let trusted = self.owners.trusted(port, at_port);
-        if trusted.is_empty()
-            && let Some(intruder) = self.intruder(port, at_port, own)
-        {
-            self.taken.insert(port, intruder);
+        // Members may or may not reach a socket on one interface. So it never counts as the server,
+        // but it can be an intruder.
+        let (on_one_interface, at_port): (Vec<_>, Vec<_>) =
+            sockets.into_iter().partition(|it| it.is_on_one_interface);
+        self.owners.note_servers(port, &at_port);
+        let trusted = self.owners.trusted(port, &at_port);
+
+        if trusted.is_empty() && self.owners.owner(port).is_some() {
+            let users = self.owners.users(port);
+            let mut all = at_port.iter().chain(&on_one_interface);
+            if let Some(intruder) = all.find(|socket| !users.contains(&socket.uid)) {
+                self.taken.insert(port, intruder.uid);
+            }
         }
+
         let Some(listener) = self.found.get_mut(&port) else {
             return;
         };
@@ -172,25 +179,11 @@ impl Listeners {
         }
     }
 
-    /// The user who would receive the clients of a port at which none of its own users listens.
-    fn intruder(&self, port: Port, listed: &[ServerSocket], own: &[IpAddr]) -> Option<u32> {
-        if let Some(socket) = listed.first() {
-            return Some(socket.uid);
-        }
-
-        // The list lacks the sockets that are bound to an interface.
-        self.owners.owner(port)?;
-        let users = self.owners.users(port);
-        let receivers = |ip: &IpAddr| listeners::receivers(port.0, (*ip, port.1).into());
-        let sockets = own.iter().flat_map(receivers).flatten();
-        sockets.map(|it| it.uid).find(|uid| !users.contains(uid))
-    }
-
     /// The ports that the host must keep for their users.
     pub(crate) fn server_ports(&self) -> Vec<ServerPort> {
         let mut ports = vec![];
         for (port, believes_header) in &self.servers {
-            // Until the next scan, the first server may be any user's.
+            // A port without an owner stays open to all users, because any may start its server.
             if self.owners.owner(*port).is_some() {
                 ports.push(ServerPort {
                     protocol: port.0,
@@ -204,7 +197,12 @@ impl Listeners {
         ports
     }
 
-    /// The port of a service's server and the user who has taken it, if that has happened.
+    /// The owners of these ports, for the next start.
+    pub(crate) fn saved_owners(&self) -> SavedOwners {
+        self.owners.to_saved()
+    }
+
+    /// The port of a service's server and the intruder's user ID, if an intruder has taken it.
     pub(crate) fn taken_from(&self, service: &PublishedService) -> Option<(u16, u32)> {
         let port = self.server_port(service)?;
         Some((port.1, *self.taken.get(&port)?))

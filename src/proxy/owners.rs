@@ -20,7 +20,8 @@ pub(crate) type Port = (Protocol, u16);
 /// The user ID for each port at which a server was seen, as it is saved.
 pub(crate) type SavedOwners = Vec<(Protocol, u16, u32)>;
 
-/// The owner of each port of a published server, or `None` before the first server. Clones share them.
+/// The owner of each port of a published server, or `None` before the first server. Clones share
+/// them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Owners(Arc<Mutex<BTreeMap<Port, Option<u32>>>>);
 
@@ -56,8 +57,8 @@ impl Owners {
         always.into_iter().chain(self.owner(port)).collect()
     }
 
-    /// Gives a port without an owner to the user of its servers. Of several users, any may be the
-    /// intruder, so root gets it.
+    /// Gives a port without an owner to the user of its servers. If they have several users, any of
+    /// them may be an intruder, so root gets the port.
     pub(crate) fn note_servers(&self, port: Port, servers: &[ServerSocket]) {
         let users: BTreeSet<u32> = servers.iter().map(|socket| socket.uid).collect();
         if let Some(owner @ None) = lock(&self.0).get_mut(&port) {
@@ -76,14 +77,14 @@ impl Owners {
         trusted.copied().collect()
     }
 
-    /// Whether our socket at `own`, which has just connected to `server`, may carry a client's data.
+    /// Whether our socket at `own` may carry a client's data to `server`. It has just connected.
     pub(super) fn admits(&self, protocol: Protocol, own: SocketAddr, server: SocketAddr) -> bool {
         let port = (protocol, server.port());
         if !server.ip().is_loopback() || !lock(&self.0).contains_key(&port) {
             return true;
         }
         let Ok(receivers) = listeners::receivers(protocol, server) else {
-            // Nobody has a user on such a system.
+            // Without a list of sockets, no port can have an owner.
             return true;
         };
 
@@ -110,7 +111,11 @@ mod tests {
 
     fn socket(address: &str, uid: u32) -> ServerSocket {
         let address = address.parse().unwrap();
-        ServerSocket { address, uid }
+        ServerSocket {
+            address,
+            uid,
+            is_on_one_interface: false,
+        }
     }
 
     #[test]

@@ -60,39 +60,30 @@ const ATTRIBUTES: usize = 88;
 /// `LOCAL_PORT` on.
 const REQUEST_ID: usize = 24;
 
-/// The sockets that wait for clients. A socket that listens on all addresses of one interface is
-/// left out, because that may be any interface: [`receivers`] has it.
+/// The sockets that wait for clients.
 ///
 /// # Errors
 /// If the kernel does not provide the list.
 pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
-    match protocol {
-        Protocol::Tcp => dump(libc::IPPROTO_TCP, STATE_LISTEN, server_socket),
-        Protocol::Udp => dump(libc::IPPROTO_UDP, STATE_UNCONNECTED, server_socket),
-    }
+    dump_servers(protocol, server_socket)
 }
 
-/// The sockets that may receive the clients of `server`, an address of this machine: those with that
-/// address, or else those on all addresses.
+/// The sockets that may receive the clients of `server`, an address of this machine: those with
+/// that address, or else those on all addresses.
 ///
 /// # Errors
 /// If the kernel does not provide the list.
 pub fn receivers(protocol: Protocol, server: SocketAddr) -> io::Result<Vec<ServerSocket>> {
-    let receiver = |message: &[u8]| {
-        let address = address(message, LOCAL_ADDRESS, LOCAL_PORT)?;
-        let is_wildcard = address.port() == server.port()
-            && address.ip().is_unspecified()
-            && has_family(message, address, server);
+    let mut sockets = dump_servers(protocol, |message| {
+        let socket = server_socket(message)?;
+        let is_wildcard = socket.address.port() == server.port()
+            && socket.address.ip().is_unspecified()
+            && has_family(message, socket.address, server);
         let interface = u32::from_ne_bytes(field(message, INTERFACE)?);
         let has_interface = [0, LOOPBACK_INDEX].contains(&interface) || !server.ip().is_loopback();
-        let uid = u32::from_ne_bytes(field(message, UID)?);
-        ((address == server || is_wildcard) && has_interface)
-            .then_some(ServerSocket { address, uid })
-    };
-    let mut sockets = match protocol {
-        Protocol::Tcp => dump(libc::IPPROTO_TCP, STATE_LISTEN, receiver),
-        Protocol::Udp => dump(libc::IPPROTO_UDP, STATE_UNCONNECTED, receiver),
-    }?;
+        ((socket.address == server || is_wildcard) && has_interface).then_some(socket)
+    })?;
+
     if sockets.iter().any(|socket| socket.address == server) {
         sockets.retain(|socket| socket.address == server);
     }
@@ -105,11 +96,11 @@ fn has_family(message: &[u8], local: SocketAddr, other: SocketAddr) -> bool {
         || (local.is_ipv6() && attribute(message, V6_ONLY_ATTRIBUTE) == Some([0]))
 }
 
-/// The addresses of the TCP servers, except for those that carry a mesh.
+/// The addresses of the TCP servers, except for those on one interface and those that carry a mesh.
 pub(super) fn tcp_servers() -> io::Result<Vec<SocketAddr>> {
     dump(libc::IPPROTO_TCP, STATE_LISTEN, |message| {
         let server = server_socket(message)?;
-        (mark(message) != Some(MARK)).then_some(server.address)
+        (!server.is_on_one_interface && mark(message) != Some(MARK)).then_some(server.address)
     })
 }
 
@@ -129,8 +120,8 @@ pub fn incoming() -> io::Result<Vec<IncomingConnection>> {
     })
 }
 
-/// The remote address of each socket that may have sent from `source`. Its port is 0 for a UDP socket
-/// that can send anywhere.
+/// The remote address of each socket that may have sent from `source`. Its port is 0 for a UDP
+/// socket that can send anywhere.
 ///
 /// # Errors
 /// If the kernel does not provide the list.
@@ -145,7 +136,8 @@ pub fn destinations(protocol: Protocol, source: SocketAddr) -> io::Result<Vec<So
         // A UDP socket can send from any loopback address.
         let has_source =
             local == source || (protocol == Protocol::Udp && local.port() == source.port());
-        address(message, REMOTE_ADDRESS, REMOTE_PORT).filter(|_| has_source)
+        let remote = address(message, REMOTE_ADDRESS, REMOTE_PORT)?;
+        has_source.then_some(remote)
     })
 }
 
@@ -158,7 +150,11 @@ pub fn reset_connections(is_gone: impl Fn(IpAddr, IpAddr) -> bool) -> io::Result
     let requests = dump_states(libc::IPPROTO_TCP, STATES_AWAITING_PEER, |message| {
         let local = address(message, LOCAL_ADDRESS, LOCAL_PORT)?;
         let remote = address(message, REMOTE_ADDRESS, REMOTE_PORT)?;
-        is_gone(local.ip(), remote.ip()).then(|| destroy_request(message))?
+        if is_gone(local.ip(), remote.ip()) {
+            destroy_request(message)
+        } else {
+            None
+        }
     })?;
 
     let mut socket = open()?;
@@ -269,6 +265,14 @@ fn tcp_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> 
         .filter(|uid| is_found && (is_open || *uid != 0)))
 }
 
+/// Parses each socket that waits for clients.
+fn dump_servers<T>(protocol: Protocol, parse: impl Fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
+    match protocol {
+        Protocol::Tcp => dump(libc::IPPROTO_TCP, STATE_LISTEN, parse),
+        Protocol::Udp => dump(libc::IPPROTO_UDP, STATE_UNCONNECTED, parse),
+    }
+}
+
 /// Parses each socket of a protocol that is in a state.
 fn dump<T>(protocol: i32, state: u32, parse: impl Fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
     dump_states(protocol, 1 << state, parse)
@@ -341,12 +345,10 @@ fn read_dump(socket: &mut Socket, mut take: impl FnMut(&[u8])) -> io::Result<()>
 
 fn server_socket(message: &[u8]) -> Option<ServerSocket> {
     let address = address(message, LOCAL_ADDRESS, LOCAL_PORT)?;
-    if address.ip().is_unspecified() && field(message, INTERFACE)? != [0; 4] {
-        return None;
-    }
     Some(ServerSocket {
         address,
         uid: u32::from_ne_bytes(field(message, UID)?),
+        is_on_one_interface: address.ip().is_unspecified() && field(message, INTERFACE)? != [0; 4],
     })
 }
 
@@ -465,6 +467,7 @@ mod tests {
         let ours = |address| ServerSocket {
             address,
             uid: crate::process::effective_uid(),
+            is_on_one_interface: false,
         };
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let tcp = TcpListener::bind(address).unwrap();

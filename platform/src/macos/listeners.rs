@@ -22,6 +22,7 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
         .map(|row| ServerSocket {
             address: row.local,
             uid: row.uid,
+            is_on_one_interface: false,
         })
         .collect())
 }

@@ -7,8 +7,8 @@ use wire::service::Protocol;
 
 use crate::listeners::{IncomingConnection, ServerSocket, list};
 
-/// The sockets that may receive the clients of `server`: those with its address, or else those on all
-/// addresses, first of its own family.
+/// The sockets that may receive the clients of `server`: those with its address, or else those on
+/// all addresses. Of these, the sockets of its own family take precedence.
 ///
 /// # Errors
 /// If the system does not provide the list.

@@ -36,6 +36,7 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
         .map(|row| ServerSocket {
             address: row.local,
             uid: user_of(row.pid).unwrap_or(STRANGER),
+            is_on_one_interface: false,
         })
         .collect())
 }

@@ -65,7 +65,8 @@ fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -
         return None;
     }
 
-    let listed = platform::listeners::list(Protocol::Tcp).ok()?;
+    let mut listed = platform::listeners::list(Protocol::Tcp).ok()?;
+    listed.retain(|socket| !socket.is_on_one_interface);
     let mut sockets: Vec<_> = listed.iter().map(|socket| socket.address).collect();
     let redirects = proxy
         .redirects()
