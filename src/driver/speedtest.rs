@@ -8,13 +8,14 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use platform::clock;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
+use wire::limiter::Quota;
 
 use super::Driver;
 use crate::net::Network;
@@ -28,7 +29,8 @@ pub const DURATION_MAX: Duration = Duration::from_secs(60);
 /// Time to connect, and for the server's answer. It includes finding a path.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum number of tests that a server runs at once. The two addresses of a member cannot fill it.
+/// Maximum number of tests that a server runs at once. One member, with its two addresses, can run
+/// only four.
 const TESTS_MAX: usize = 6;
 /// The same for one client address. The end of one test may overlap with the start of the next.
 const TESTS_PER_CLIENT_MAX: usize = 2;
@@ -87,40 +89,19 @@ fn listen(driver: &Driver, address: IpAddr) -> io::Result<TcpListener> {
 }
 
 async fn serve(listener: TcpListener) {
-    let places = Places::default();
+    let quota = Mutex::new(Quota::with_total(TESTS_PER_CLIENT_MAX, TESTS_MAX));
     let accept = |flow: Flow, incoming: Incoming, tests: &mut tokio::task::JoinSet<()>| {
         // A reset after the handshake means "busy". One before it would look like a closed port.
         if let Ok(client) = incoming.accept()
-            && let Some(place) = places.take(flow.source.ip())
+            && let Some(permit) = lock(&quota).acquire(flow.source.ip())
         {
             tests.spawn(async {
                 let _ended = timeout(DURATION_MAX + CONNECT_TIMEOUT, answer(client)).await;
-                drop(place);
+                drop(permit);
             });
         }
     };
     listener.serve_all(accept).await;
-}
-
-/// The client addresses of the running tests.
-#[derive(Default)]
-struct Places(Mutex<Vec<Weak<IpAddr>>>);
-
-impl Places {
-    /// Takes a place until the result is dropped. `None` if there is none for this client.
-    fn take(&self, client: IpAddr) -> Option<Arc<IpAddr>> {
-        let mut taken = lock(&self.0);
-        taken.retain(|place| place.strong_count() > 0);
-        let clients = taken.iter().filter_map(Weak::upgrade);
-        let own = clients.filter(|other| **other == client).count();
-        if taken.len() >= TESTS_MAX || own >= TESTS_PER_CLIENT_MAX {
-            return None;
-        }
-
-        let place = Arc::new(client);
-        taken.push(Arc::downgrade(&place));
-        Some(place)
-    }
 }
 
 async fn answer(mut client: ResetOnDrop) -> io::Result<()> {
