@@ -24,7 +24,7 @@ const PRIVATE_DOMAINS: [&str; 7] = [
     "corp",
 ];
 
-/// The price of the system's store. OpenSSL's issue 30346 has the reason.
+/// The risk of a CA in the system's store. OpenSSL's issue 30346 has the reason.
 const SYSTEM_WARNING: &str = "Warning: the system's store has the CA. OpenSSL does not limit it to \
     this network, so the network's admins can impersonate any site on the internet to curl, Python \
     and Node.js.";
@@ -83,20 +83,19 @@ impl Trust {
         let network = context.network();
         let changes = trust::install(network, &authority.certificate, self.system);
         let undo = context.command_line("trust --remove");
-        let mut summary = vec![format!(
+        let trusted = format!(
             "Browsers now trust the names below {zone}; restart them. To undo this: `{undo}`"
-        )];
-
-        if trust::is_in_system_store(network) {
-            summary.push(SYSTEM_WARNING.to_owned());
+        );
+        let summary = if trust::is_in_system_store(network) {
+            vec![trusted, SYSTEM_WARNING.to_owned()]
         } else if changes.iter().all(|change| change.is_removal) {
-            summary = vec![
+            vec![
                 "This user has no browser.".to_owned(),
                 other_programs(context),
-            ];
+            ]
         } else {
-            summary.push(other_programs(context));
-        }
+            vec![trusted, other_programs(context)]
+        };
         report(&changes, summary, context)
     }
 }

@@ -9,7 +9,7 @@
 
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use data_encoding::BASE64;
 
@@ -21,22 +21,24 @@ use crate::{durable, process};
 /// The copies are called `NETWORK.trusted.crt`.
 const COPY_SUFFIX: &str = ".trusted.crt";
 
-/// Trusts a network's CA for servers, in place of an earlier one. The system's store gets it if
-/// `in_system` is set now, or was set before for the same CA. Otherwise it loses the earlier one.
+/// Trusts a network's CA for servers, in place of an earlier one. The system's store gets it if the
+/// owner `gives_consent` now, or has done so for the same CA. Otherwise it loses the earlier one.
 ///
 /// Under sudo, this changes the browsers of the user who ran sudo.
 #[must_use]
-pub fn install(network: &str, pem: &str, in_system: bool) -> Vec<Change> {
+pub fn install(network: &str, pem: &str, gives_consent: bool) -> Vec<Change> {
     let is_same = installed_authority(network).is_some_and(|it| Some(it) == decode(pem));
-    let in_system = in_system || (is_same && has_consent(network));
+    let in_system = gives_consent || (is_same && has_consent(network));
     let mut changes = stores::install(network, pem, in_system);
-
-    let has_failed = changes.iter().any(|change| change.error.is_some());
-    if process::effective_uid() == 0 {
-        let has_consent = (in_system || has_consent(network)) && is_in_system_store(network);
-        let copy = (!has_failed).then_some(pem);
-        changes.extend(record(network, copy, has_consent).err().map(failure));
+    if process::effective_uid() != 0 {
+        return changes;
     }
+
+    let mut recorded = record_consent(network, gives_consent);
+    if !has_failed(&changes) {
+        recorded = recorded.and_then(|()| write(&copy_of(network), pem));
+    }
+    changes.extend(recorded.err().map(failure));
     changes
 }
 
@@ -44,11 +46,9 @@ pub fn install(network: &str, pem: &str, in_system: bool) -> Vec<Change> {
 #[must_use]
 pub fn remove(network: &str) -> Vec<Change> {
     let mut changes = stores::remove(network);
-    let has_failed = changes.iter().any(|change| change.error.is_some());
-    if process::effective_uid() == 0 && !has_failed {
-        let files = [copy_of(network), consent_of(network)];
-        let mut existing = files.iter().filter(|file| file.exists());
-        changes.extend(existing.try_for_each(fs::remove_file).err().map(failure));
+    if process::effective_uid() == 0 && !has_failed(&changes) {
+        let deleted = delete(&copy_of(network)).and_then(|()| delete(&consent_of(network)));
+        changes.extend(deleted.err().map(failure));
     }
     changes
 }
@@ -89,17 +89,31 @@ pub(crate) fn with_copies() -> Vec<String> {
         .collect()
 }
 
-fn record(network: &str, pem: Option<&str>, has_consent: bool) -> io::Result<()> {
+/// A consent lasts as long as the system's store has a CA of the network.
+fn record_consent(network: &str, is_given: bool) -> io::Result<()> {
+    if !is_in_system_store(network) {
+        delete(&consent_of(network))
+    } else if is_given {
+        write(&consent_of(network), "")
+    } else {
+        Ok(())
+    }
+}
+
+fn write(file: &Path, text: &str) -> io::Result<()> {
     durable::create_directory(&folder(), 0o755)?;
-    if has_consent {
-        durable::write(&consent_of(network), b"", durable::PUBLIC)?;
-    } else if consent_of(network).exists() {
-        fs::remove_file(consent_of(network))?;
+    durable::write(file, text.as_bytes(), durable::PUBLIC)
+}
+
+fn delete(file: &Path) -> io::Result<()> {
+    if file.exists() {
+        fs::remove_file(file)?;
     }
-    match pem {
-        Some(pem) => durable::write(&copy_of(network), pem.as_bytes(), durable::PUBLIC),
-        None => Ok(()),
-    }
+    Ok(())
+}
+
+fn has_failed(changes: &[Change]) -> bool {
+    changes.iter().any(|change| change.error.is_some())
 }
 
 fn failure(error: io::Error) -> Change {
