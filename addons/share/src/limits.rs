@@ -197,8 +197,8 @@ pub(crate) const REGISTER_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) const REGISTER_RETRY: Duration = Duration::from_millis(250);
 /// A registration ends after three lost renewals.
 pub(crate) const REGISTRATION_TTL: Duration = Duration::from_secs(20);
-/// Rendezvous keys of a member: those of private shares, one for all public shares, and some of
-/// ended shares. A gateway with version 0.2.0 accepts no more.
+/// Maximum number of rendezvous keys that a member registers, which is also the limit of a gateway
+/// with version 0.2.0. Its open shares need at most five. Ended shares use the rest.
 pub(crate) const RENDEZVOUS_MAX: usize = 8;
 /// Registrations at a gateway.
 pub(crate) const REGISTRATIONS_MAX: usize = 1024;

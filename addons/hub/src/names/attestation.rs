@@ -22,11 +22,11 @@ const PREFIX: &str = "hub/owner/";
 /// The values of our records, by their names.
 type Own = BTreeMap<String, Vec<u8>>;
 
-/// What speaks for a claim, the weakest first.
+/// The admins' support for a claim, from the weakest to the strongest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Support {
     None,
-    /// The hub of an admin has seen it first.
+    /// The hub of an admin has accepted this claim before any other.
     Attested,
     /// An admin has delegated the service with this name to the machine.
     Delegated,

@@ -56,7 +56,8 @@ pub(crate) const IDENTITY_MAX: usize = HOPS_MAX * 80;
 /// DNS queries and connections in progress for one client. A browser starts a few dozen at once.
 pub(crate) const QUERIES_MAX: usize = 64;
 /// DNS queries in progress for all clients, counted separately for UDP and TCP. Their sockets fit
-/// into the kernel's default of 4,096 descriptors. A machine gets no more than it leaves free.
+/// into the kernel's default of 4,096 descriptors. One machine may use only half of the places that
+/// the others leave.
 pub(crate) const ALL_QUERIES_MAX: usize = 1024;
 /// Time for a reply from one upstream DNS server. Resolvers wait 5 s, so a second server has a
 /// chance.
