@@ -14,8 +14,8 @@ use super::{client, question, root_key, text};
         hopmesh ca show\n  \
         hopmesh ca replace\n  \
         hopmesh ca extend 365\n\n\
-        The machine with the root key issues certificates for a year. While it is off, other admins \
-        issue them for 30 days, and a former admin can do so for as long.")]
+        The machine with the root key issues certificates for a year. While it is off, other \
+        admins issue them for 30 days, and a former admin can do so for as long.")]
 pub(super) enum Ca {
     /// Show the CA's fingerprint, and how long admins may certify
     Show,

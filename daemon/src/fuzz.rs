@@ -14,8 +14,8 @@ use crate::control::{Access, Caller};
 use crate::control_thread::REQUESTS_MAX;
 use crate::grpc::{self, Viewers};
 
-/// Calls the method at `path` for one of three kinds of caller. Returns whether the call would reach
-/// the control thread.
+/// Calls the method at `path` for one of three kinds of caller. Returns whether the call would
+/// reach the control thread.
 pub async fn call(kind: u8, path: &str, root_key: &[u8], message: &[u8]) -> bool {
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
     let frame = [&[0][..], &length.to_be_bytes(), message].concat();

@@ -436,6 +436,11 @@ impl Peer {
         self.sessions.current().map(|held| held.terms.revision)
     }
 
+    /// Whether the revision of the current session has ML-KEM.
+    pub(crate) fn supports_ml_kem(&self) -> bool {
+        self.revision() >= Some(Revision::THIRD)
+    }
+
     /// Whether the keys of the current session depend on an ML-KEM secret; `None` without a
     /// session.
     pub(crate) fn is_post_quantum(&self) -> Option<bool> {

@@ -108,10 +108,10 @@ impl Driver {
     fn dial(&self, to: overlay::StreamAddress) {
         let server = to.server();
         let needs_mesh = |name: &str| {
-            // The only other name is that of the owner's HTTP proxy.
-            let is_members = name == server.host;
+            // The owner has chosen the HTTP proxy, so its name may pass the kill switch.
+            let is_proxy = name != server.host;
             self.host.resolves_through_mesh(name, &self.node)
-                && (!is_members || self.host.may_resolve_locally(name, &self.node))
+                && (is_proxy || self.host.may_resolve_locally(name, &self.node))
                 && !discovery::is_mesh_name(name, &self.settings, &self.node)
         };
         self.reach.dial(to, &self.node, needs_mesh);

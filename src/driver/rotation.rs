@@ -182,7 +182,7 @@ impl KeyRotation {
             Err(error) => {
                 let error = CallError::from(error.context("the keys were not replaced"));
                 tracing::warn!("{error}");
-                // While we asked, the driver took this for the revocation of the old keys.
+                // The driver logs no revocation during a rotation, because it expects one.
                 if node.status().view(clock::now()).is_revoked {
                     events::log(&overlay::Event::SelfRevoked);
                 }

@@ -142,11 +142,12 @@ impl Exit {
         let lan = (self.allows_lan() && interface.is_some()).then(|| self.lan.clone());
         let is_allowed = |gateway: &IpNet| lan.iter().flatten().any(|it| it.contains(gateway));
         let gateways = self.gateways.iter().filter(|gateway| !is_allowed(gateway));
+        let gateways = gateways.map(IpNet::addr).collect();
         self.is_closed().then(|| KillSwitch {
-            gateways: gateways.map(IpNet::addr).collect(),
             name: self.name.clone(),
             interface: interface.map(str::to_owned),
-            lan: lan.clone(),
+            lan,
+            gateways,
             bridges: self.bridges.clone(),
         })
     }

@@ -62,8 +62,8 @@ impl Callers {
             .collect()
     }
 
-    /// Whether another program also sends from `source`, so that a server which does not name its own
-    /// address and protocol may be asking about that program.
+    /// Whether another program also sends from `source`. A server that omits its address or its
+    /// protocol may then be asking about that program.
     #[must_use]
     pub fn is_shared(
         &self,

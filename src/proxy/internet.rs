@@ -28,7 +28,7 @@ use wire::offload::{OFFLOAD_LENGTH, Offload};
 
 use super::destination::Destination;
 use super::gateway::ServedRoutes;
-use super::limits::{ASSOCIATION_IDLE, TRANSLATOR_KEPT};
+use super::limits::{ASSOCIATION_IDLE, NAT64_CACHE_TIME};
 use super::listening::Thread;
 use super::{DialError, ServiceProxy, UpstreamDialer};
 use crate::net::{Connection, Datagrams, Network};
@@ -65,7 +65,7 @@ impl InternetGateway {
             routes: ServedRoutes::default(),
             surroundings,
             own: ArcSwap::default(),
-            translator: None.into(),
+            nat64_cache: None.into(),
         });
         internet.routes.set(stack.serve_everything(GUEST_MTU));
 
@@ -124,7 +124,7 @@ pub(super) struct Internet {
     /// This machine's addresses as the internet sees them.
     own: ArcSwap<Vec<IpAddr>>,
     /// The addresses of [`DISCOVERY_NAME`], and when they expire.
-    translator: tokio::sync::Mutex<Option<(Instant, Vec<IpAddr>)>>,
+    nat64_cache: tokio::sync::Mutex<Option<(Instant, Vec<IpAddr>)>>,
 }
 
 impl Internet {
@@ -161,14 +161,14 @@ impl Internet {
         if destination.is_ipv4() {
             return Ok(());
         }
-        let mut translator = self.translator.lock().await;
-        translator.take_if(|(until, _)| *until <= platform::clock::now());
-        let (_, discovered) = match &mut *translator {
+        let mut nat64_cache = self.nat64_cache.lock().await;
+        nat64_cache.take_if(|(until, _)| *until <= platform::clock::now());
+        let (_, discovered) = match &mut *nat64_cache {
             Some(known) => known,
             unknown => {
                 let answer = resolve(&format!("{DISCOVERY_NAME}:0")).await;
                 let addresses = answer.iter().map(SocketAddr::ip).collect();
-                unknown.insert((platform::clock::now() + TRANSLATOR_KEPT, addresses))
+                unknown.insert((platform::clock::now() + NAT64_CACHE_TIME, addresses))
             }
         };
         (unmask(discovered, destination) == destination)

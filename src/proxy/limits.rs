@@ -80,9 +80,9 @@ pub(super) const HEAD_LENGTH_MAX: usize = 64 << 10;
 /// How long a UDP client may be idle before it no longer receives responses (RFC 4787 REQ-5: at
 /// least two minutes).
 pub(super) const ASSOCIATION_IDLE: Duration = Duration::from_secs(120);
-/// Time for which the way of guests to the internet remembers the site's NAT64 prefix. It is short,
-/// because the machine may move to another site.
-pub(super) const TRANSLATOR_KEPT: Duration = Duration::from_secs(10);
+/// How long the internet gateway of guests caches the site's NAT64 prefix. It is short, because the
+/// machine may move to another site.
+pub(super) const NAT64_CACHE_TIME: Duration = Duration::from_secs(10);
 /// Datagrams per client that wait until the target's name is resolved.
 pub(super) const WAITING_MAX: usize = 16;
 /// Bytes of all waiting datagrams, so that a resolver that does not respond cannot exhaust memory.

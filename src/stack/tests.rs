@@ -133,7 +133,9 @@ async fn echo((mut client, mut server): (TcpStream, TcpStream), length: usize) {
 }
 
 async fn until(is_done: impl Fn() -> bool) {
+    let deadline = clock::now() + Duration::from_secs(60);
     while !is_done() {
+        assert!(clock::now() < deadline, "the condition must become true");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
@@ -306,9 +308,7 @@ async fn a_delivery_reports_an_upload_that_was_lost_before_it() {
     client.write_all(&upload).await.unwrap();
     drop(client);
     server.reset();
-    while !pair.a.lock().tcp.is_empty() {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    until(|| pair.a.lock().tcp.is_empty()).await;
 
     let error = pair.a.deliver(Duration::from_secs(60)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ConnectionReset);

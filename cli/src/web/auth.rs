@@ -124,7 +124,7 @@ impl Auth {
         (auth, url)
     }
 
-    /// The page at `address`, with the secrets `token`, `cookie` and `key`, which a fuzzer can find.
+    /// The page at `address`, with the secrets `token`, `cookie` and `key`, for the fuzzer.
     pub(super) fn with_known_secrets(address: SocketAddr) -> Self {
         let secret = |text: &str| Secret(text.to_owned());
         Self {

@@ -1,4 +1,5 @@
-//! The body of the fuzz target `console` (`tests/fuzz`). It is here because the parsers are private.
+//! The body of the fuzz target `console` (`tests/fuzz`). It is here because the parsers are
+//! private.
 
 use hyper::Method;
 use hyper::header::{COOKIE, HOST};

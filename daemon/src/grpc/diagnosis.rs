@@ -68,18 +68,12 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
 
     async fn netcheck(&self, _: Request<api::NetcheckRequest>) -> Reply<api::NetcheckReply> {
         let reply = self.run(|driver| {
-            let mut reply = netcheck::netcheck(
+            let bootstrap = driver.settings().dht.bootstrap.as_deref();
+            Ok(netcheck::netcheck(
                 &driver.node.status().netcheck(clock::now()),
                 &driver.report().reachability,
-            );
-            if let Some((dht, hosts)) = reply
-                .dht
-                .as_mut()
-                .zip(driver.settings().dht.bootstrap.as_ref())
-            {
-                dht.bootstrap = convert::texts(hosts);
-            }
-            Ok(reply)
+                bootstrap.unwrap_or_default(),
+            ))
         });
         reply.await.map(Response::new)
     }

@@ -8,8 +8,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use anyhow::anyhow;
-use hopmesh::engine::Connection;
-use hopmesh::engine::relay;
+use hopmesh::engine::{Connection, relay};
 use http_body_util::{Either, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{HOST, UPGRADE};
@@ -45,9 +44,9 @@ struct Exchange {
 
 /// The host and the port that a request is for.
 pub(super) enum Destination<'a> {
-    /// That of CONNECT.
+    /// The target of a CONNECT request.
     Tunnel(&'a str, u16),
-    /// That of an `http:` URL.
+    /// The server of an `http:` URL.
     Url(&'a str, Option<u16>),
 }
 

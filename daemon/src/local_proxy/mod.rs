@@ -137,7 +137,7 @@ impl LocalProxy {
         self.port.as_ref()?.listener.local_addr().ok()
     }
 
-    /// Why the proxy does not run although it should, or not where programs expect it.
+    /// Why the proxy does not run although it should, or does not have its usual port.
     pub(crate) fn problem(&self) -> Option<Problem> {
         self.problem.clone().or_else(|| self.usual_port_problem())
     }

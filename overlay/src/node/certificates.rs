@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Browsers know no revocation, so a key can certify until its intermediate ends. That is why only
-//! the root key makes long certificates. An admin's certificate serves until the root key's arrives.
+//! the root key makes long certificates. An admin's short one is used until a long one arrives.
 //!
 //! `requesting` asks for what is missing or old, `issuing` answers, `store` verifies and keeps the
 //! answers, and `status` explains what is missing. Only public keys are ever sent.

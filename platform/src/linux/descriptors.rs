@@ -3,9 +3,9 @@
 //! Each descriptor travels with one byte of the next write, as in Go's grpcfd. So it arrives before
 //! any message that was written after it, whatever protocol runs on the stream.
 //!
-//! A descriptor from another user is a weapon: closing a file of its FUSE server, or a socket with
-//! `SO_LINGER`, blocks for as long as that user likes. So a server refuses descriptors until it knows
-//! its client.
+//! A descriptor from another user is dangerous: closing a file of its FUSE server, or a socket with
+//! `SO_LINGER`, blocks for as long as that user likes. So a server refuses descriptors until it has
+//! authorized its client.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice, IoSliceMut};
@@ -47,8 +47,9 @@ pub struct DescriptorStream {
     stream: UnixStream,
     descriptors: Descriptors,
     received_max: usize,
-    /// Whether the other end has written something, and therefore knows who we are.
-    is_known: bool,
+    /// Whether the other end has written something. It has then decided whether to accept our
+    /// descriptors.
+    has_answered: bool,
 }
 
 /// The descriptors of one stream. Each direction numbers them from 0. They are closed with the
@@ -105,7 +106,7 @@ impl DescriptorStream {
             stream,
             descriptors: Descriptors::default(),
             received_max,
-            is_known: false,
+            has_answered: false,
         }
     }
 
@@ -186,7 +187,7 @@ impl AsyncRead for DescriptorStream {
             }) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => {
-                    self.is_known = true;
+                    self.has_answered = true;
                     return Poll::Ready(result.map(|length| buffer.advance(length)));
                 }
             }
@@ -205,9 +206,11 @@ impl AsyncWrite for DescriptorStream {
             match self.stream.try_io(Interest::WRITABLE, || self.send(bytes)) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 // The server may accept our descriptor once it has accepted the connection.
-                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !self.is_known => {
+                Err(error)
+                    if error.kind() == io::ErrorKind::PermissionDenied && !self.has_answered =>
+                {
                     ready!(self.stream.poll_read_ready(context))?;
-                    self.is_known = true;
+                    self.has_answered = true;
                 }
                 result => return Poll::Ready(result),
             }

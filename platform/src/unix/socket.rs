@@ -99,9 +99,9 @@ impl Socket {
         })
     }
 
-    /// Lets every client pass descriptors from its first byte on. Otherwise that takes
-    /// [`Connection::into_stream`]. The server must cope with descriptors that block when they are
-    /// closed.
+    /// Lets every client pass descriptors at once, instead of only after
+    /// [`Connection::into_stream`]. The server must then cope with descriptors that block when they
+    /// are closed.
     pub fn accept_descriptors(&self) {
         descriptors::set_accepted(&self.listener, true);
     }

@@ -6,13 +6,18 @@ use std::time::Duration;
 use hopmesh::engine::Reachability;
 use overlay::{MeshNode, MeshView, Netcheck, PortMappingView, Why, WhyAttempt, describe_nat};
 use problem::Problem;
-use wire::{Dependence, NatProfile, NodeId, Ports};
+use wire::{Dependence, HostPort, NatProfile, NodeId, Ports};
 
 use super::status::path;
 use crate::grpc::convert::{milliseconds, notice, notices, texts};
 
-/// The NAT, the addresses and the reachability of this node.
-pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::NetcheckReply {
+/// The NAT, the addresses and the reachability of this node. `bootstrap` has the configured DHT
+/// nodes.
+pub(super) fn netcheck(
+    view: &Netcheck,
+    reachability: &Reachability,
+    bootstrap: &[HostPort],
+) -> api::NetcheckReply {
     let problems = problems(view, reachability);
     api::NetcheckReply {
         nat: Some(nat(&view.profile)),
@@ -46,8 +51,7 @@ pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::Net
             nodes: dht.nodes,
             bootstrapped: dht.is_bootstrapped,
             last_published_s: dht.last_published.map(|ago| ago.as_secs_f64()),
-            // It comes from the settings, which no view has.
-            bootstrap: vec![],
+            bootstrap: texts(bootstrap),
         }),
         keepalive_s: view.keepalive.map(|interval| interval.as_secs_f64()),
         problems: texts(&problems),

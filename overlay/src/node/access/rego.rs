@@ -91,7 +91,7 @@ impl RegoCache {
             .filter(|(from, to)| from != to)
             .take(REGO_PAIRS_MAX);
 
-        // A grant to any machine opens the links between all hubs.
+        // The link ports of a node depend on the grants of all others too.
         let grantees = if files::may_grant(&self.documents) {
             REGO_PAIRS_MAX
         } else {

@@ -152,9 +152,11 @@ impl Certificates {
         context: &Context<'_>,
     ) -> Option<(Signed, Signed)> {
         let zone = &self.store.zone;
-        // Any admin can make an ephemeral member with any name, and the log would not show it.
-        let root = context.root.filter(|_| !requester.roles.is_ephemeral);
-        let (by, intermediate) = if let Some(root) = root {
+        // An ephemeral member gets no long certificate, because any admin can make one with any
+        // name, and the log would not show it.
+        let (by, intermediate) = if let Some(root) = context.root
+            && !requester.roles.is_ephemeral
+        {
             let generation = x509::generation_of(self.store.saved.authority.as_ref()?);
             let by = Key::of_issuer(root, zone, generation);
             let signed = self.sign_intermediate(by.public(), INTERMEDIATE_LIFE_DAYS, context)?;

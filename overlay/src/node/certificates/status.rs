@@ -1,8 +1,7 @@
 //! Finds missing and expiring certificates, and the reasons.
 
 use super::{Certificates, Context};
-use crate::limits::CERTIFICATE_WARNING_DAYS;
-use crate::limits::ROOT_KEY_WARNING_DAYS;
+use crate::limits::{CERTIFICATE_WARNING_DAYS, ROOT_KEY_WARNING_DAYS};
 use problem::{CertificateError, Problem};
 use wire::Name;
 use wire::certificate::Refusal;

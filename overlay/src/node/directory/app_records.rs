@@ -201,7 +201,7 @@ impl Directory {
     /// record of ours from before our state was lost.
     pub(crate) fn publish_app_records(&mut self, context: &Context<'_>, now: Instant) {
         let kinds = [Kind::AppRecord, Kind::Reservation].into_iter();
-        let mut published = BTreeSet::new();
+        let mut names = BTreeSet::new();
         let mut of_former_kind = vec![];
         for record in kinds.flat_map(|kind| self.registry.of_owner(kind, self.own)) {
             let Ok(name) = record.body().name.parse() else {
@@ -210,17 +210,16 @@ impl Directory {
             if !record.is_tombstone() && record.key() != key_of_app_record(self.own, &name, false) {
                 of_former_kind.push(record.key());
             }
-            published.insert(name);
+            names.insert(name);
         }
         // Version 0.2 has signed reservations as ordinary records.
-        for key in of_former_kind.iter().filter(|_| !context.is_revoked) {
-            self.withdraw(key, context, now);
+        if !context.is_revoked {
+            for key in &of_former_kind {
+                self.withdraw(key, context, now);
+            }
         }
 
-        let names: BTreeSet<AppRecordName> = published
-            .into_iter()
-            .chain(self.applications.own.keys().cloned())
-            .collect();
+        names.extend(self.applications.own.keys().cloned());
         names
             .iter()
             .for_each(|name| self.publish_app_record(name, context, now));

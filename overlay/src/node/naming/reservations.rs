@@ -17,8 +17,8 @@ pub struct NameReservation {
     pub name: Name,
     /// Whether it names a set of replicas, so that `NAME-0`, `NAME-1` and so on are reserved too.
     pub has_replicas: bool,
-    /// The sets behind a name without replicas. Their hosts may publish under it too. If one publisher
-    /// has no list, as with version 0.2, the hosts of all sets may.
+    /// The sets behind a name without replicas. Their hosts may publish under it too. If one
+    /// publisher has no list, as with version 0.2, the hosts of all sets may.
     pub sets: Option<Vec<Name>>,
     /// The node that has signed it.
     pub publisher: NodeId,
@@ -186,36 +186,28 @@ fn reserved_names(
     });
 
     // Later entries replace earlier ones.
-    let all =
-        [(reported, false), (deployed, true)]
-            .into_iter()
-            .flat_map(|(requests, is_deployed)| {
-                latest(requests, is_deployed)
-                    .into_iter()
-                    .map(move |(request, sets)| (request, sets, is_deployed))
-            });
-    for (request, sets, is_deployed) in
-        all.filter(|(request, ..)| !request.is_deleted || in_rules.contains(&request.name))
-    {
-        let hosts = grants
-            .0
-            .keys()
-            .filter(|node| grants.may_host(node, request, sets.as_deref()))
-            .copied()
-            .collect();
-        let name = ReservedName {
-            publisher: request.publisher,
-            is_deployed,
-            has_replicas: request.has_replicas,
-            hosts,
-        };
+    for (requests, is_deployed) in [(reported, false), (deployed, true)] {
+        for (request, sets) in latest(requests, is_deployed) {
+            if request.is_deleted && !in_rules.contains(&request.name) {
+                continue;
+            }
 
-        if request.has_replicas
-            && let Some(private) = policy::private_set(&request.name)
-        {
-            names.insert(private, name.clone());
+            let nodes = grants.0.keys().copied();
+            let hosts = nodes.filter(|node| grants.may_host(node, request, sets.as_deref()));
+            let name = ReservedName {
+                publisher: request.publisher,
+                is_deployed,
+                has_replicas: request.has_replicas,
+                hosts: hosts.collect(),
+            };
+
+            if request.has_replicas
+                && let Some(private) = policy::private_set(&request.name)
+            {
+                names.insert(private, name.clone());
+            }
+            names.insert(request.name.clone(), name);
         }
-        names.insert(request.name.clone(), name);
     }
 
     names
@@ -247,8 +239,8 @@ fn latest(
     latest
 }
 
-/// The sets in the lists of these requests. `None` if a publisher lists nothing, as with version 0.2,
-/// because the others may not know its sets.
+/// The sets in the lists of these requests. `None` if a publisher lists nothing, as with version
+/// 0.2, because the others may not know its sets.
 fn listed_sets(requests: &[&NameReservation]) -> Option<Vec<Name>> {
     let with_lists = requests.iter().filter(|it| it.sets.is_some());
     let listers: BTreeSet<_> = with_lists.map(|it| it.publisher).collect();

@@ -19,13 +19,6 @@ use wire::{Candidate, NodeId, StreamUrl};
 
 /// The addresses of this machine.
 impl PeeringCommands<'_> {
-    /// Sets whether every packet needs a session with an ML-KEM secret. Otherwise the first seconds
-    /// with a peer need none, and neither do peers that are too old for it.
-    pub fn require_post_quantum(&mut self, is_required: bool) {
-        self.node.transport.requires_post_quantum = is_required;
-        self.node.tables.outdate();
-    }
-
     /// Updates the addresses of this machine's interfaces. Call it whenever they may have changed.
     pub fn handle_candidates(&mut self, candidates: Vec<Candidate>, now: Instant) {
         self.node.with_peering(
@@ -371,6 +364,13 @@ impl PeeringQueries<'_> {
 
 /// Counters and settings.
 impl PeeringCommands<'_> {
+    /// Sets whether every packet needs a session with an ML-KEM secret. Otherwise the first seconds
+    /// with a peer need none, and neither do peers that are too old for it.
+    pub fn require_post_quantum(&mut self, is_required: bool) {
+        self.node.transport.requires_post_quantum = is_required;
+        self.node.tables.outdate();
+    }
+
     /// Applies the settings of shaping, which is off until then. The caller must run a
     /// [`crate::fastpath::Shaper`].
     pub fn handle_shaping(&mut self, params: ShapingParams) {

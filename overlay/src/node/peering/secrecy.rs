@@ -21,26 +21,21 @@ use crate::drops::DropReason;
 use crate::limits::KEM_RESTART;
 use crate::peer::{ConnectState, Peer, TimedSession};
 use std::time::{Duration, Instant};
+use wire::NodeId;
 use wire::control::Message;
-use wire::{NodeId, Revision};
 
 /// Whether we may send packets in the current session with a peer. Unless a secret `is_required`,
 /// the first seconds need none, and neither does a peer that is too old for ML-KEM.
 pub(super) fn may_carry_packets(peer: &Peer, is_required: bool) -> bool {
-    let is_excused = !is_capable(peer) || peer.secrecy.grace_end().is_some();
+    let is_excused = !peer.supports_ml_kem() || peer.secrecy.grace_end().is_some();
     peer.is_post_quantum()
         .is_some_and(|has_secret| has_secret || (is_excused && !is_required))
-}
-
-/// Whether the revision of the current session has ML-KEM.
-fn is_capable(peer: &Peer) -> bool {
-    peer.revision() >= Some(Revision::THIRD)
 }
 
 /// Notes that a new session encrypts.
 pub(super) fn handle_session(peer: &mut Peer, now: Instant) {
     peer.secrecy.renew();
-    if is_capable(peer) {
+    if peer.supports_ml_kem() {
         let is_post_quantum = peer.is_post_quantum() == Some(true);
         peer.secrecy.note_session(is_post_quantum, now);
     }
@@ -51,7 +46,7 @@ pub(super) fn handle_session(peer: &mut Peer, now: Instant) {
 pub(super) fn handle_waiting_packet(peer: &mut Peer, now: Instant) {
     peer.mark_used(now);
     let is_old = |held: &TimedSession| now >= held.created_at + KEM_RESTART;
-    if is_capable(peer) && peer.sessions.current().is_some_and(is_old) {
+    if peer.supports_ml_kem() && peer.sessions.current().is_some_and(is_old) {
         peer.retry_now(now);
     }
 }

@@ -188,11 +188,13 @@ impl Transport {
             // Just after a change of the path, packets are still shaped over the former one.
             let others = peer.shaping.alternatives.iter().chain(&peer.shaping.paths);
             let session = peer.sessions.current();
-            let may_carry_packets = secrecy::may_carry_packets(peer, self.requires_post_quantum);
+            let for_packets = if secrecy::may_carry_packets(peer, self.requires_post_quantum) {
+                session
+            } else {
+                None
+            };
             Some(PeerRow {
-                session: session
-                    .filter(|_| may_carry_packets)
-                    .map(|held| held.session.clone()),
+                session: for_packets.map(|held| held.session.clone()),
                 remote: session.and(peer.paths.primary()),
                 way: peer
                     .paths

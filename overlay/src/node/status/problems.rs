@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::credential::CLOCK_SKEW_S;
 use wire::handshake::HandshakeRefusal;
-use wire::{NodeId, Revision, Revisions};
+use wire::{NodeId, Revisions};
 
 impl StatusQueries<'_> {
     /// All problems. `peers` must be from the same view.
@@ -78,7 +78,7 @@ impl StatusQueries<'_> {
             if !transport.awaits_secret(peer) {
                 continue;
             }
-            if peer.revision() < Some(Revision::THIRD) {
+            if !peer.supports_ml_kem() {
                 too_old.push(self.name(peer));
             } else if peer.secrecy.is_overdue(now) {
                 blocked.push(self.name(peer));

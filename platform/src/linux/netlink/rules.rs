@@ -193,8 +193,8 @@ pub(super) fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage>
 }
 
 /// Rules that reject packets to the gateways of one address family. Their routes must stay: with
-/// `rp_filter`, Linux answers ARP requests only from addresses that it can route to. That lookup has
-/// no protocol, so it passes these rules.
+/// `rp_filter`, Linux answers ARP requests only from addresses that it can route to. That lookup
+/// has no protocol, so it passes these rules.
 pub(super) fn gateway_rules(
     family: AddressFamily,
     gateways: &[IpAddr],

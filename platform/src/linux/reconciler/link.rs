@@ -108,7 +108,11 @@ impl Link {
         // A kill switch leaves unmarked packets no route to the gateway, which may be a peer.
         let needs_marks =
             forwarding::is_strict() || (routing.has_exit && forwarding::checks_sources());
-        let marked_port = routing.underlay_port.filter(|_| needs_marks);
+        let marked_port = if needs_marks {
+            routing.underlay_port
+        } else {
+            None
+        };
 
         let plan = ForwardingPlan {
             network: routing.network.clone(),

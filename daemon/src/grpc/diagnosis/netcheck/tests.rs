@@ -71,7 +71,7 @@ fn the_netcheck_reply_has_all_fields_of_the_view() {
         }),
         streams: [(7, address("203.0.113.5:443").into())].into(),
     };
-    let reply = netcheck(&view(), &reachability);
+    let reply = netcheck(&view(), &reachability, &[]);
     let nat = reply.nat.clone().unwrap();
     assert_eq!(
         (nat.ports(), nat.port_first, nat.port_last),

@@ -48,6 +48,27 @@ fn made_up_use(lab: &Lab, invite: &Invite, chain: &Chain) -> Decision {
     }))
 }
 
+/// The claims of a chain, with the keys of a joiner.
+fn claims_like(chain: &Chain, joiner: &Identity) -> wire::Claims {
+    wire::Claims {
+        node: joiner.node(),
+        noise_key: joiner.noise_key(),
+        ..chain.claims().clone()
+    }
+}
+
+/// An acceptance with an encoded chain and a false network secret.
+fn accepted(chain: Vec<u8>) -> Answer {
+    Answer::Accepted {
+        network_name: name("home"),
+        chain: chain.into(),
+        epoch: 1,
+        secret: [6; 32].into(),
+        contacts: vec![],
+        policy_number: None,
+    }
+}
+
 /// Answers a joiner in place of the hostile member, faster than any other. Returns the number of
 /// requests.
 fn intercept(
@@ -248,14 +269,7 @@ fn a_hostile_responder_cannot_keep_a_joiner_from_an_honest_one() {
                     record: None,
                     contacts: vec![],
                 }),
-                ("credential", Some(chain)) => Some(Answer::Accepted {
-                    network_name: name("home"),
-                    chain,
-                    epoch: 1,
-                    secret: [6; 32].into(),
-                    contacts: vec![],
-                    policy_number: None,
-                }),
+                ("credential", Some(chain)) => Some(accepted(chain.into())),
                 _ => Some(Answer::Offered {
                     offer: offer.clone(),
                 }),
@@ -499,26 +513,14 @@ fn a_new_admin_believes_only_the_issuer() {
     let joiner = lab.identity_of(applicant);
     // A member finds this chain in the records once the issuer has signed it.
     let founder = &lab.machines[0].node.members().network;
-    let claims = founder.chain.claims().clone();
-    let claims = wire::Claims {
-        node: joiner.node(),
-        noise_key: joiner.noise_key(),
-        ..claims
-    };
+    let claims = claims_like(&founder.chain, &joiner);
     let chain = Chain::of_root(
         claims,
         joiner.binding(&invite.network),
         founder.root.as_ref().unwrap(),
     );
     let requests = intercept(&mut lab, &invite, applicant, |_| {
-        Some(Answer::Accepted {
-            network_name: name("home"),
-            chain: chain.encode().into(),
-            epoch: 1,
-            secret: [6; 32].into(),
-            contacts: vec![],
-            policy_number: None,
-        })
+        Some(accepted(chain.encode()))
     });
     assert!(requests > 0 && chain_of(&lab, applicant).is_none());
 }
@@ -534,11 +536,7 @@ fn another_holder_of_the_invite_cannot_pose_as_its_issuer() {
 
     // The issuer has signed this credential, but its answer was dropped.
     let issuer = &lab.machines[0];
-    let claims = wire::Claims {
-        node: joiner.node(),
-        noise_key: joiner.noise_key(),
-        ..lab.machines[2].network().chain.claims().clone()
-    };
+    let claims = claims_like(&lab.machines[2].network().chain, &joiner);
     let binding = joiner.binding(&invite.network);
     let signed = issuer
         .network()
@@ -547,14 +545,7 @@ fn another_holder_of_the_invite_cannot_pose_as_its_issuer() {
     let chain = signed.unwrap();
 
     let requests = respond(&mut lab, &invite, applicant, (invite.psk(), b""), |_| {
-        Some(Answer::Accepted {
-            network_name: name("home"),
-            chain: chain.encode().into(),
-            epoch: 1,
-            secret: [6; 32].into(),
-            contacts: vec![],
-            policy_number: None,
-        })
+        Some(accepted(chain.encode()))
     });
     assert!(requests > 0 && chain_of(&lab, applicant).is_none());
 }
