@@ -2,7 +2,8 @@
 //! debootstrap has created.
 
 use std::ffi::OsString;
-use std::fs;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -83,10 +84,13 @@ impl Booted {
 
     /// Starts to boot from layers, the top one first. The machine ends with the calling thread.
     ///
+    /// One that `runs_containers` gets the controllers of cgroups. Its `/var/lib/private` is a
+    /// folder of the host, because an overlay cannot hold the changes of another one.
+    ///
     /// # Panics
     /// If the machine's folder cannot be written.
     #[must_use]
-    pub fn launch(machine: &Machine, layers: &[&Path], has_controllers: bool) -> Self {
+    pub fn launch(machine: &Machine, layers: &[&Path], runs_containers: bool) -> Self {
         let tree = machine.folder().join("root");
         let etc = machine.folder().join("root.upper/etc");
         let named =
@@ -118,16 +122,21 @@ impl Booted {
         ]
         .map(OsString::from);
         let controllers = ["sh", "-ec", CONTROLLERS, machine.namespace()].map(OsString::from);
-        let controllers = if has_controllers {
-            &controllers[..]
+        let private = machine.folder().join("private");
+        let bind = [format!("--bind={}:/var/lib/private", private.display()).into()];
+        let (controllers, bind) = if runs_containers {
+            let created = DirBuilder::new().mode(0o700).create(&private);
+            created.expect("the lab's folder is ours");
+            (&controllers[..], &bind[..])
         } else {
-            &[]
+            (&[][..], &[][..])
         };
         let words = [
             controllers,
             &layered,
             &[tree.clone().into(), layers],
             &words,
+            bind,
         ]
         .concat();
         Self {

@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -22,9 +22,9 @@ use crate::limits::{
     FREE_SPACE_INTERVAL, IMAGE_LOGINS_MAX, MANIFEST_TIMEOUT, PREFETCH_KEPT, PULL_TIMEOUT,
     REPOSITORIES_MAX,
 };
-use crate::name::{PRIVATE, entries};
+use crate::name::entries;
 use crate::offer::{self, FreeSpace};
-use crate::{podman, proxy, registry};
+use crate::{podman, proxy, registry, storage};
 
 /// Begins the line of a login in a [`Record`].
 const LOGIN: &str = "login ";
@@ -78,7 +78,7 @@ async fn find(network: &str, reference: &str, logins: &[String]) -> Result<Optio
     };
     let own = registry::logins(registry::repository(reference), logins);
     let own: Vec<_> = own.iter().map(|login| fingerprint(login)).collect();
-    let networks = entries(Path::new(PRIVATE).join("hopmesh-work-runner"));
+    let networks = storage::networks();
     let records = networks
         .iter()
         .filter_map(|network| Record::read(network, id));
@@ -193,7 +193,7 @@ fn fingerprint(login: &str) -> String {
 /// Makes room during a pull, and fails if that takes too much time or space.
 async fn watch(network: &str, has_answered: &Cell<bool>) -> Result<()> {
     let room = offer::require_room(network)?;
-    let free = FreeSpace::now();
+    let free = FreeSpace::now(network);
     let began = Instant::now();
     while began.elapsed() < PULL_TIMEOUT {
         ensure!(
@@ -346,5 +346,5 @@ impl Record {
 }
 
 fn records(network: &str) -> PathBuf {
-    Path::new(PRIVATE).join(format!("hopmesh-work-runner/{network}/images"))
+    storage::directory(network).join("images")
 }

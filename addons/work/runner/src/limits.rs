@@ -30,8 +30,8 @@ pub(crate) const DEPTH_MAX: usize = 128;
 /// Volumes that an image may declare whatever its size. podman fills them before the disk use is
 /// measured, but ordinary ones are nearly empty.
 pub(crate) const IMAGE_VOLUMES_UNCHECKED: u64 = 4;
-/// Bytes of an image's `/etc/passwd` or `/etc/group`: some thousand accounts. A copy stays in
-/// `/run`.
+/// Bytes of an image's `/etc/passwd` or `/etc/group`: some thousand accounts. podman reads them
+/// for each command.
 pub(crate) const ACCOUNTS_BYTES_MAX: u64 = 256 << 10;
 /// Connections of podman to registries. A pull has about six.
 pub(crate) const PROXIED_MAX: usize = 256;
@@ -48,7 +48,8 @@ pub(crate) const REPOSITORIES_MAX: usize = 16;
 pub(crate) const FILES_SHARE: u64 = 4;
 /// The files of pods leave this much of `/run` free. systemd cannot reload with less than 16 MiB.
 pub(crate) const RUN_RESERVE_BYTES: u64 = 32 << 20;
-/// An offer without a disk size leaves this much free, or a tenth of a smaller space.
+/// Replicas leave this much of a file system free, or a tenth of a smaller one, if it is reserved
+/// or their offer has no size. A new reservation leaves as much of the machine's disk.
 pub(crate) const DISK_RESERVE_BYTES: u64 = 1 << 30;
 /// After some replicas have exceeded the offer, the others may grow by 1/N of it.
 pub(crate) const ALLOWANCE_SHARE: u64 = 10;

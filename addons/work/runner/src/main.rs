@@ -1,9 +1,9 @@
 //! `hopmesh-work-runner`: runs the pods of `hopmesh-work`, as root.
 //!
 //! ```text
-//! server ─▶ check ─▶ pods ─▶ network, fence, offer (disk), volumes
+//! server ─▶ check ─▶ pods ─▶ network, fence, offer (disk), storage, volumes
 //!    └─▶ attach       └─▶ supervisor ─▶ health (the rules), probe (dialogue)
-//!                              └─ runtime ─▶ systemd (sandbox, launch), podman (specification, images, registry, proxy, libpod)
+//!                              └─ runtime ─▶ systemd (sandbox, launch), podman (specification, layer, images, registry, proxy, libpod)
 //! ```
 //!
 //! Must never: trust a request, or open a path that a pod can change.
@@ -15,6 +15,7 @@ mod fence;
 mod health;
 mod images;
 mod launch;
+mod layer;
 mod libpod;
 mod limits;
 mod name;
@@ -32,6 +33,7 @@ mod sandbox;
 mod seed;
 mod server;
 mod specification;
+mod storage;
 mod stream;
 mod supervisor;
 mod systemd;

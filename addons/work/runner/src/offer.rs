@@ -1,8 +1,9 @@
 //! Keeps the replicas of a network within the owner's offer.
 //!
-//! The kernel limits their memory and CPU time, and the size of each file. Few file systems have a
-//! quota for directories, so the total disk space is measured, as Kubernetes does it. While it
-//! exceeds the offer, the replicas that `disk.rs` names do not start, and are killed if they grow.
+//! The kernel limits their memory and CPU time, the size of each file, and their total disk space
+//! if that is reserved (`storage.rs`). The disk use is also measured, as Kubernetes does it. While
+//! it exceeds the offer, the replicas that `disk.rs` names do not start, and are killed if they
+//! grow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,7 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use rustix::fs::{statfs, statvfs};
+use rustix::fs::statfs;
 use rustix::process::{Resource, getrlimit};
 use sdk::durable;
 use serde::Serialize;
@@ -29,17 +30,18 @@ use crate::limits::{
 };
 use crate::name::{self, Name, PODS, PRIVATE, SLICE, entries};
 use crate::pods::Pods;
+use crate::storage::free_bytes;
 use crate::systemd::{self, Bus};
 use crate::task::{claims, tasks, users};
-use crate::{images, podman};
+use crate::{images, storage};
 
 /// The files of a network, next to its pods: the [`Offer`] and the last [`Disk`].
 const OFFER: &str = ".offer";
 const DISK: &str = ".disk";
 /// The bytes of memory that the files of a pod occupy.
 const FILES: &str = "started/.files";
-/// Replicas write only below these paths: volumes, temporary files, and podman's layers.
-const WRITABLE_PATHS: [&str; 4] = [PRIVATE, "/tmp", "/var/tmp", "/var/lib/containers"];
+/// podman stores the images below this path.
+const IMAGES: &str = "/var/lib/containers";
 /// TMPFS_MAGIC (statfs(2)). Files in a tmpfs count as memory.
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
@@ -52,6 +54,7 @@ pub(crate) struct ProcessLimits {
 /// Applies a new offer.
 pub(crate) async fn set(pods: &Pods, network: &str, offer: &Offer) -> Result<()> {
     fs::create_dir_all(Path::new(PODS).join(network))?;
+    storage::create_directory(network)?;
     write(network, OFFER, offer)?;
     // Weights apply among siblings, so they belong on the top slice, next to the system and user
     // slices.
@@ -149,12 +152,12 @@ pub(crate) async fn enforce(pods: Rc<Pods>) {
     let mut reviews = BTreeMap::<String, PreviousUsage>::new();
     while changes.wait_for(|all| !all.is_empty()).await.is_ok() {
         let began = Instant::now();
-        let free = FreeSpace::now();
-        let mut room = u64::MAX;
+        let mut rooms = vec![];
         for network in entries(PODS) {
             let Some(offer) = read::<Offer>(&network, OFFER) else {
                 continue;
             };
+            let free = FreeSpace::now(&network);
             if let Err(error) = reviews
                 .entry(network.clone())
                 .or_default()
@@ -163,21 +166,22 @@ pub(crate) async fn enforce(pods: Rc<Pods>) {
             {
                 tracing::warn!("cannot enforce the offer for {network}: {error:#}");
             }
-            room = room.min(if is_exceeded(&network) {
+            let room = if is_exceeded(&network) {
                 0
             } else {
                 require_room(&network).unwrap_or(0)
-            });
+            };
+            rooms.push((free, room));
         }
         let due = Instant::now()
-            + if room == 0 {
+            + if rooms.iter().any(|(_, room)| *room == 0) {
                 MEASURE_INTERVAL_FULL
             } else {
                 MEASURE_INTERVAL
             };
         sleep(began.elapsed().max(FREE_SPACE_INTERVAL)).await;
         while Instant::now() < due
-            && free.consumed() <= room
+            && rooms.iter().all(|(free, room)| free.consumed() <= *room)
             && changes.has_changed().is_ok_and(|is_new| !is_new)
         {
             sleep(FREE_SPACE_INTERVAL).await;
@@ -202,11 +206,7 @@ impl PreviousUsage {
         let usage = tokio::task::spawn_blocking(move || measure(&directories)).await??;
         let before = std::mem::replace(&mut self.usage, usage);
         let of_pods: u64 = self.usage.values().sum();
-        // An offer that predates `--disk` must not stop the databases that already run.
-        let limit_bytes = match offer.disk_bytes {
-            0 => without_reserve(of_pods + images::bytes(network) + free_bytes("/var/lib")),
-            bytes => bytes,
-        };
+        let limit_bytes = limit_bytes(network, offer, of_pods + images::bytes(network));
         // An image that was pulled from the allowance is about to be used.
         let age_min = if is_exceeded(network) {
             PREFETCH_KEPT
@@ -258,7 +258,19 @@ pub(crate) async fn volume_use(network: &str) -> Result<Vec<VolumeUse>> {
     Ok(usage.into_iter().map(describe).collect())
 }
 
-/// The part of the available disk space that an offer without a size gives to replicas.
+/// The disk use above which replicas are stopped.
+fn limit_bytes(network: &str, offer: &Offer, used_bytes: u64) -> u64 {
+    let available = without_reserve(used_bytes + free_bytes(storage::directory(network)));
+    match offer.disk_bytes {
+        // An offer that predates `--disk` must not stop the databases that already run.
+        0 => available,
+        // The replica that grows must stop before the others find the file system full.
+        bytes if storage::reserved_bytes(network).is_some() => bytes.min(available),
+        bytes => bytes,
+    }
+}
+
+/// The part of the available disk space that replicas may use.
 fn without_reserve(bytes: u64) -> u64 {
     bytes - DISK_RESERVE_BYTES.min(bytes / 10)
 }
@@ -267,13 +279,6 @@ fn without_reserve(bytes: u64) -> u64 {
 fn directories(network: &str) -> BTreeMap<PathBuf, Name> {
     let mut directories = volumes(network, true);
     directories.extend(volumes(network, false));
-    for task in name::pods(network).iter().flat_map(tasks) {
-        let paths = match task.container.image {
-            Some(_) => podman::directories(&task),
-            None => systemd::directories(&task),
-        };
-        directories.extend(paths.into_iter().map(|path| (path, task.name.clone())));
-    }
     directories
 }
 
@@ -298,29 +303,21 @@ fn write(network: &str, file: &str, value: &impl Serialize) -> Result<()> {
     )?)
 }
 
-/// The free bytes of each file system that replicas write to, at one moment. Reading it is cheap.
-pub(crate) struct FreeSpace([u64; WRITABLE_PATHS.len()]);
+/// The free bytes for the replicas and the images of a network, at one moment. Reading it is cheap.
+pub(crate) struct FreeSpace([(PathBuf, u64); 2]);
 
 impl FreeSpace {
-    pub(crate) fn now() -> Self {
-        Self(WRITABLE_PATHS.map(free_bytes))
+    pub(crate) fn now(network: &str) -> Self {
+        let paths = [storage::directory(network), IMAGES.into()];
+        Self(paths.map(|path| (path.clone(), free_bytes(path))))
     }
 
-    /// The largest drop in free space on any file system since this reading, whichever program
+    /// The largest drop in free space on either file system since this reading, whichever program
     /// caused it.
     pub(crate) fn consumed(&self) -> u64 {
-        self.0
-            .iter()
-            .zip(Self::now().0)
-            .map(|(before, now)| before.saturating_sub(now))
-            .max()
-            .unwrap_or(0)
+        let drop = |(path, before): &(PathBuf, u64)| before.saturating_sub(free_bytes(path));
+        self.0.iter().map(drop).max().unwrap_or(0)
     }
-}
-
-/// The free bytes of the file system at `path`, or 0 if the path does not exist.
-fn free_bytes(path: &str) -> u64 {
-    statvfs(path).map_or(0, |space| space.f_bavail * space.f_frsize)
 }
 
 /// The disk use of each pod in bytes: its directories, and the deleted files that it keeps open.

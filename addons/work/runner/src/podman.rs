@@ -4,7 +4,7 @@
 //! offer and the fence need.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use tokio::time::{sleep, timeout};
 use work_model::{Frame, Input, Pull};
 
 use crate::launch::NOT_FOUND;
+use crate::layer::Layer;
 use crate::libpod::{SILENT, attach, call, call_slow, connect};
 use crate::limits::{
     CALL_TIMEOUT, COMMAND_TURN, EXIT_CODE_S, KILLED, PROGRESS_INTERVAL, SETTINGS_TIMEOUT,
@@ -75,7 +76,8 @@ impl Runtime for Podman {
     }
 
     async fn stop(&self, task: &Task) -> Result<()> {
-        remove(&task.id()).await
+        remove(&task.id()).await?;
+        volumes::remove_scratch(task).await
     }
 
     async fn state(&self, task: &Task) -> Result<State> {
@@ -316,32 +318,23 @@ async fn copy_output(
 }
 
 async fn start_created(task: &Task) -> Result<()> {
-    let created = call("GET", &format!("containers/{}/json", task.id()), Null)
-        .await?
-        .context(GONE)?;
+    let request = async |method, action| {
+        let url = format!("containers/{}/{action}", task.id());
+        call(method, &url, Null).await?.context(GONE)
+    };
+    let created = request("GET", "json").await?;
     vetting::container(&created)?;
-    record_directories(task, &created)?;
-    let root = Rootfs::mount(task).await?;
-    root.create_directory(task.container.directory.as_deref().unwrap_or("/"))?;
-    root.check_accounts()?;
-    // This fills the image's volumes and gives the container its own mounts, but runs nothing yet.
-    call("POST", &format!("containers/{}/init", task.id()), Null).await?;
-    root.leave_only_accounts(task)?;
-    for volume in image_volumes(&created) {
-        volumes::remove_devices(volume.as_ref()).await?;
-    }
-    call("POST", &format!("containers/{}/start", task.id()), Null)
-        .await?
-        .context(GONE)
-        .map(drop)
-}
+    let image = Rootfs::mount(task).await?;
+    image.check_accounts()?;
 
-/// Records where the container writes outside the pod's volumes: its layer, and the volumes that
-/// its image declares.
-fn record_directories(task: &Task, reply: &Value) -> Result<()> {
-    let mut paths = image_volumes(reply);
-    paths.extend(reply["GraphDriver"]["Data"]["UpperDir"].as_str());
-    Ok(fs::write(task.file(".directories"), paths.join("\n"))?)
+    let layer = Layer::cover(task, &image, &image_volumes(&created))?;
+    let directory = task.container.directory.as_deref().unwrap_or("/");
+    layer.root.create_directory(directory)?;
+    // This fills the image's volumes and gives the container its own mounts, but runs nothing yet.
+    request("POST", "init").await?;
+    let pid = request("GET", "json").await?["State"]["Pid"].as_i64();
+    layer.hand_over(pid.context(GONE)?).await?;
+    request("POST", "start").await.map(drop)
 }
 
 /// The host paths of the volumes that the image of a container declares.
@@ -350,15 +343,6 @@ fn image_volumes(container: &Value) -> Vec<&str> {
     let volumes = mounts.filter(|mount| mount["Type"] == "volume");
     volumes
         .filter_map(|volume| volume["Source"].as_str())
-        .collect()
-}
-
-/// The result of [`record_directories`].
-pub(crate) fn directories(task: &Task) -> Vec<PathBuf> {
-    fs::read_to_string(task.file(".directories"))
-        .unwrap_or_default()
-        .lines()
-        .map(PathBuf::from)
         .collect()
 }
 

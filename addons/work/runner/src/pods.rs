@@ -23,7 +23,7 @@ use crate::name::{self, Name, PODS, PRIVATE, SLICE, entries, remove};
 use crate::runtime::Runtime;
 use crate::systemd::{self, Bus};
 use crate::task::{CONTAINERS, INSTANCE, SETTINGS, Task, claims, tasks, users};
-use crate::{fence, network, offer, podman, sandbox, supervisor, volumes};
+use crate::{fence, network, offer, podman, sandbox, storage, supervisor, volumes};
 
 /// The files of a pod that last from its start to its stop.
 const RESTARTS: &str = "started/.restarts";
@@ -97,7 +97,8 @@ impl Pods {
         if podman::require_installed().is_ok() {
             results.push(podman::remove_dead(is_wanted).await);
         }
-        for network in entries(Path::new(PRIVATE).join("hopmesh-work-runner")) {
+        for network in storage::networks() {
+            results.push(self.mount_storage(&network).await);
             let pods = entries(Path::new(PRIVATE).join(name::volumes(&network, false)));
             for name in pods.iter().filter_map(|pod| Name::new(&network, pod).ok()) {
                 let _locked = self.lock(&name).await;
@@ -129,6 +130,35 @@ impl Pods {
     /// Changes of one pod happen in the order of their requests.
     pub(crate) async fn lock(&self, name: &Name) -> OwnedMutexGuard<()> {
         self.mutex(name).lock_owned().await
+    }
+
+    /// Waits until the volumes of a network are in their place.
+    pub(crate) async fn mount_storage(&self, network: &str) -> Result<()> {
+        let _locked = self.lock_storage(network).await;
+        storage::mount(network).await
+    }
+
+    /// See [`work_runtime::Request::Reserve`].
+    pub(crate) async fn reserve(&self, network: &str, bytes: Option<u64>) -> Result<()> {
+        let _locked = self.lock_storage(network).await;
+        if bytes == storage::reserved_bytes(network) {
+            return Ok(());
+        }
+        ensure!(
+            name::pods(network).is_empty(),
+            "this moves the volumes, so no replica may run here: first run \
+             `hopmesh work offer --withdraw`, and let them stop"
+        );
+        storage::reserve(network, bytes).await
+    }
+
+    /// No pod has an empty name.
+    async fn lock_storage(&self, network: &str) -> OwnedMutexGuard<()> {
+        let name = Name {
+            network: network.into(),
+            pod: String::new(),
+        };
+        self.lock(&name).await
     }
 
     pub(crate) fn add(&self, name: &Name) -> Result<()> {
@@ -421,8 +451,11 @@ pub(crate) async fn stop_all() -> Result<()> {
         stops.spawn_local(async move { pods.stop_pod(&name, SHUTDOWN_GRACE_MAX).await });
     }
     let stopped = stops.join_all().await.into_iter().collect();
+    let networks = storage::networks();
+    let unmounted = networks.iter().try_for_each(|name| storage::unmount(name));
     let _not_mounted = unmount(PODS, UnmountFlags::DETACH);
-    pods.bus.stop(&format!("{SLICE}.slice")).await.and(stopped)
+    pods.bus.stop(&format!("{SLICE}.slice")).await?;
+    unmounted.and(stopped)
 }
 
 pub(crate) fn require_runnable(containers: &[Container]) -> Result<()> {

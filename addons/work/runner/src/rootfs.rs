@@ -2,13 +2,12 @@
 //! namespace.
 
 use std::fs::{self, File};
-use std::os::unix::fs::lchown;
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::io::Errno;
-use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount, unmount};
 use serde_json::Value;
 use work_runtime::check::ACCOUNTS;
 
@@ -18,67 +17,43 @@ use crate::podman::ROOT;
 use crate::task::Task;
 use crate::volumes::reopened;
 
-/// Even with the driver overlay, podman can name a path that is not mounted.
-const MOUNT_ATTEMPTS: usize = 3;
-
 pub(crate) struct Rootfs {
     top: File,
-    mount_point: PathBuf,
+    pub(crate) mount_point: PathBuf,
 }
 
 impl Rootfs {
-    /// Mounts it until the container is removed. The image's device nodes, which may name the
-    /// machine's disk, do not open.
+    /// Lets podman mount the image, until the container is removed.
     pub(crate) async fn mount(task: &Task) -> Result<Self> {
-        let url = |action| format!("containers/{}/{action}", task.id());
-        for _ in 0..MOUNT_ATTEMPTS {
-            let reply = call("POST", &url("mount"), Value::Null).await?;
-            let path = reply
-                .as_ref()
-                .and_then(Value::as_str)
-                .context("podman cannot mount the image")?;
-            match mount_remount(path, MountFlags::BIND | MountFlags::NODEV, "") {
-                // The path is no mount point.
-                Err(Errno::INVAL) => drop(call("POST", &url("unmount"), Value::Null).await),
-                result => {
-                    result.context("cannot disable the devices of the image")?;
-                    return Ok(Self {
-                        top: File::open(path)?,
-                        mount_point: path.into(),
-                    });
-                }
-            }
-        }
+        let url = format!("containers/{}/mount", task.id());
+        let reply = call("POST", &url, Value::Null).await?.unwrap_or_default();
+        let path = reply.as_str().context("podman cannot mount the image")?;
+        Self::open(path.as_ref())
+    }
 
-        // The drivers vfs and btrfs mount nothing, so podman would read the replica's own files.
-        bail!(
-            "podman's storage driver cannot confine images: set `driver = \"overlay\"` in \
-             /etc/containers/storage.conf on that machine"
-        )
+    pub(crate) fn open(mount_point: &Path) -> Result<Self> {
+        Ok(Self {
+            top: File::open(mount_point)?,
+            mount_point: mount_point.into(),
+        })
+    }
+
+    /// Whether `path` leads to its top directory.
+    pub(crate) fn is_at(&self, path: &Path) -> bool {
+        let identity = |path: &Path| path.metadata().map(|it| (it.dev(), it.ino())).ok();
+        identity(path) == identity(&reopened(&self.top))
     }
 
     /// Fails if podman could hang or run out of memory when it reads the accounts.
     pub(crate) fn check_accounts(&self) -> Result<()> {
         ACCOUNTS
             .into_iter()
-            .try_for_each(|path| self.read_accounts(path).map(drop))
-    }
-
-    /// Replaces podman's mount with a copy of the accounts, once the container has its own mount.
-    /// podman reads them for each command, and the replica could turn the originals into FIFOs.
-    pub(crate) fn leave_only_accounts(self, task: &Task) -> Result<()> {
-        let copy = task.file(".accounts");
-        fs::create_dir_all(format!("{copy}/etc"))?;
-        for path in ACCOUNTS {
-            fs::write(format!("{copy}{path}"), self.read_accounts(path)?)?;
-        }
-        unmount(&self.mount_point, UnmountFlags::DETACH)?;
-        Ok(mount_bind(copy, &self.mount_point)?)
+            .try_for_each(|path| self.check_file(path))
     }
 
     /// Opens a directory, if it exists. No link leads out of the container.
     pub(crate) fn directory(&self, path: &Path) -> Result<Option<File>> {
-        match self.open(path, OFlags::DIRECTORY, ResolveFlags::NO_MAGICLINKS) {
+        match self.handle(path, OFlags::DIRECTORY, ResolveFlags::NO_MAGICLINKS) {
             Err(Errno::NOENT | Errno::NOTDIR) => Ok(None),
             opened => Ok(Some(opened?)),
         }
@@ -100,34 +75,30 @@ impl Rootfs {
         Ok(())
     }
 
-    /// A missing file is empty. A link must lead to a file, because podman would also follow one
+    /// The file may be missing. A link must lead to a file, because podman would also follow one
     /// such as `missing/../fifo`.
-    fn read_accounts(&self, path: &str) -> Result<Vec<u8>> {
-        let open = |links| self.open(path.as_ref(), OFlags::empty(), links);
+    fn check_file(&self, path: &str) -> Result<()> {
+        let open = |links| self.handle(path.as_ref(), OFlags::empty(), links);
         if matches!(
             open(ResolveFlags::NO_SYMLINKS),
             Err(Errno::NOENT | Errno::NOTDIR)
         ) {
-            return Ok(vec![]);
+            return Ok(());
         }
-        let is_small = |file: &File| {
+        let is_small = |file: File| {
             file.metadata()
                 .is_ok_and(|it| it.is_file() && it.len() <= ACCOUNTS_BYTES_MAX)
         };
-        let file = open(ResolveFlags::NO_MAGICLINKS)
-            .ok()
-            .filter(is_small)
-            .with_context(|| {
-                format!(
-                    "the {path} of its image must be a file of up to {} KiB",
-                    ACCOUNTS_BYTES_MAX >> 10
-                )
-            })?;
-        Ok(fs::read(reopened(&file))?)
+        ensure!(
+            open(ResolveFlags::NO_MAGICLINKS).is_ok_and(is_small),
+            "the {path} of its image must be a file of up to {} KiB",
+            ACCOUNTS_BYTES_MAX >> 10
+        );
+        Ok(())
     }
 
     /// A handle that opens nothing, so it also suits a FIFO or a device.
-    fn open(&self, path: &Path, flags: OFlags, links: ResolveFlags) -> Result<File, Errno> {
+    fn handle(&self, path: &Path, flags: OFlags, links: ResolveFlags) -> Result<File, Errno> {
         let flags = flags | OFlags::PATH | OFlags::CLOEXEC;
         openat2(
             &self.top,

@@ -38,6 +38,8 @@ const LINKS: [(&str, &str); 6] = [
     ("/etc/passwd", launch::ACCOUNTS[0]),
     ("/etc/group", launch::ACCOUNTS[1]),
 ];
+/// The directories for temporary files. systemd's own would lie outside the network's directory.
+const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 /// OVERLAYFS_SUPER_MAGIC (statfs(2)).
 const OVERLAY: rustix::fs::FsWord = 0x794c_7630;
 /// `DynamicUser` implies a read-only root, a private `/tmp`, `NoNewPrivileges` and
@@ -126,6 +128,29 @@ pub(crate) fn create(task: &Task) -> Result<()> {
         .try_for_each(|(path, target)| symlink(target, task.file(path)))?)
 }
 
+/// Creates the directories for temporary files, before each start.
+pub(crate) fn create_temporary(task: &Task) -> Result<()> {
+    for (_, source) in temporary(task) {
+        fs::create_dir_all(&source)?;
+        fs::set_permissions(source, fs::Permissions::from_mode(0o1777))?;
+    }
+    Ok(())
+}
+
+/// The path of each such directory in the container and on the host, unless it is a volume.
+fn temporary(task: &Task) -> impl Iterator<Item = (&'static str, PathBuf)> {
+    let is_volume = |path: &Path| {
+        task.container
+            .volumes
+            .keys()
+            .any(|own| path == Path::new(own))
+    };
+    let paths = TEMPORARY
+        .into_iter()
+        .filter(move |path| !is_volume(path.as_ref()));
+    paths.map(|path| (path, volumes::scratch(task).join(&path[1..])))
+}
+
 /// Mounts the shared directories that are missing in the root directory.
 pub(crate) fn mount_shared(task: &Task) -> Result<()> {
     // An overlay without an upper layer needs two lower ones.
@@ -168,7 +193,11 @@ pub(crate) fn properties(task: &Task) -> Properties {
         .chain(task.container.files.keys())
         .filter(is_covered);
     read_only.extend(covered.map(|path| bind(task.file(path), path, false)));
-    let mut writable = vec![];
+    // A container that an older runner has started has systemd's directories instead.
+    let mut writable: Vec<_> = temporary(task)
+        .filter(|(_, source)| source.exists())
+        .map(|(path, source)| bind(source.display().to_string(), path, false))
+        .collect();
     for (path, volume, source) in volumes::sources(task) {
         let list = if volume.is_read_only {
             &mut read_only

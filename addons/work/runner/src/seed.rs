@@ -41,7 +41,7 @@ pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
         // The offer's measurement stops only running replicas, and each volume can be a copy of the
         // whole image.
         let room = offer::require_room(&task.name.network)?;
-        let free = FreeSpace::now();
+        let free = FreeSpace::now(&task.name.network);
         for (path, _, top) in new {
             copy(&root, path, &top, &task.id(), || free.consumed() <= room)
                 .await

@@ -55,7 +55,11 @@ async fn answer(pods: &Rc<Pods>, mut stream: UnixStream) -> Result<()> {
             Ok(both) => both,
             Err(error) => return reply::<()>(stream, Err(error)).await,
         };
+    if let Err(error) = pods.mount_storage(&network).await {
+        return reply::<()>(stream, Err(error)).await;
+    }
     match request {
+        Request::Reserve(bytes) => reply(stream, pods.reserve(&network, bytes).await).await,
         Request::Limit(offer) => reply(stream, offer::set(pods, &network, &offer).await).await,
         Request::Check(containers) => reply(stream, require_runnable(&containers)).await,
         Request::Pull {

@@ -130,6 +130,7 @@ pub(crate) fn conclude(pods: &Pods, task: &Task, code: u8, cause: Option<String>
 
 async fn run(pods: &Rc<Pods>, task: &Rc<Task>) -> Result<End> {
     if pods.state(task).await? == State::Absent && !pods.health(task).is_running() {
+        pods.mount_storage(&task.name.network).await?;
         offer::require_share(&task.name)?;
         podman::prepare(task).await?;
         let _locked = pods.lock(&task.name).await;

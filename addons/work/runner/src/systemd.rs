@@ -1,8 +1,6 @@
 //! Calls systemd, and runs a program of the machine as a transient service.
 
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -19,7 +17,6 @@ use zbus::wire::{OwnedObjectPath, OwnedVariant, Variant};
 use zbus::{Connection, DynamicType, Message};
 
 use crate::limits::{CALL_TIMEOUT, CALLS_MAX, KILLED, PROGRESS_INTERVAL};
-use crate::name::entries;
 use crate::runtime::{Runtime, State, wait, wait_at_most};
 use crate::stream::Client;
 use crate::task::Task;
@@ -36,6 +33,8 @@ const SYSTEMD: &str = "org.freedesktop.systemd1";
 impl Runtime for Bus {
     async fn start(&self, task: &Task) -> Result<()> {
         volumes::prepare(task).await?;
+        volumes::remove_scratch(task).await?;
+        sandbox::create_temporary(task)?;
         // Earlier mounts may still show the programs from before an upgrade.
         sandbox::unmount_shared(task);
         sandbox::mount_shared(task)?;
@@ -55,7 +54,7 @@ impl Runtime for Bus {
     async fn stop(&self, task: &Task) -> Result<()> {
         self.stop(&unit(task)).await?;
         sandbox::unmount_shared(task);
-        Ok(())
+        volumes::remove_scratch(task).await
     }
 
     async fn state(&self, task: &Task) -> Result<State> {
@@ -163,28 +162,6 @@ async fn start_command(
     )
     .await?;
     Ok(unit)
-}
-
-/// The host paths of a container's `/tmp` and `/var/tmp`.
-pub(crate) fn directories(task: &Task) -> Vec<PathBuf> {
-    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    let prefix = format!(
-        "systemd-private-{}-{}-",
-        boot.trim().replace('-', ""),
-        unit(task)
-    );
-    let all = ["/tmp", "/var/tmp"].into_iter().flat_map(|parent| {
-        let own = entries(parent)
-            .into_iter()
-            .filter(|entry| entry.starts_with(&prefix));
-        own.map(move |entry| Path::new(parent).join(entry))
-    });
-    // Any user can create a directory with such a name, so check the owner.
-    all.filter(|path| {
-        path.symlink_metadata()
-            .is_ok_and(|directory| directory.uid() == 0)
-    })
-    .collect()
 }
 
 async fn state(bus: &Bus, unit: &str) -> Result<State> {

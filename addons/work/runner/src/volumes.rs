@@ -54,6 +54,18 @@ pub(crate) fn sources(task: &Task) -> impl Iterator<Item = (&str, &Volume, PathB
         })
 }
 
+/// The directory for all that a container writes outside its volumes, during one run. No volume's
+/// name begins with a dot.
+pub(crate) fn scratch(task: &Task) -> PathBuf {
+    Path::new(PRIVATE)
+        .join(task.name.volumes(false))
+        .join(format!(".scratch.{}", task.container.name))
+}
+
+pub(crate) async fn remove_scratch(task: &Task) -> Result<()> {
+    name::remove(scratch(task)).await
+}
+
 /// Fails if a start would take the files of a claim away from another pod's user.
 pub(crate) fn require_same_owner(task: &Task) -> Result<()> {
     let owner = |task: &Task| task.container.image.is_none().then(|| task.user.clone());

@@ -170,6 +170,9 @@ pub struct Route {
 pub enum Request {
     /// Limits all pods together, until the next boot.
     Limit(Offer),
+    /// Moves the volumes into a file system of this many bytes, which caps all that pods write.
+    /// `None` moves them back. A change fails while the network has a pod.
+    Reserve(Option<u64>),
     /// Checks that this machine can run these containers. The error names the reason, such as a
     /// missing program.
     Check(Vec<Container>),

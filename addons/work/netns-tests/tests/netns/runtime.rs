@@ -5,6 +5,7 @@
 mod life;
 mod long;
 mod neighbours;
+mod reservation;
 mod volumes;
 
 use std::io::{Read, Write};
@@ -105,7 +106,7 @@ fn container_images_run_as_confined_pods() {
         the_offer_limits_all_pods(ada, Some("localhost/box"));
         ada.shell("systemctl stop hopmesh-work-runner && hopmesh-work-runner stop");
         assert_eq!(ada.shell("podman ps --all --quiet"), "");
-        neighbours::a_storage_driver_without_mounts_is_refused(ada);
+        neighbours::other_storage_works_and_is_confined(ada);
     });
 }
 

@@ -42,28 +42,28 @@ pub(super) fn a_full_volume_stops_only_its_replica(ada: &Booted, image: Option<&
 
 /// The registry at 127.0.0.1:5000 is listed.
 pub(super) fn no_replica_makes_podman_hang_for_others(ada: &Booted) {
-    podman_reads_no_accounts_that_a_replica_can_change(ada);
+    podman_reads_no_accounts_that_a_replica_can_change(ada, "overlay");
     an_image_with_hostile_accounts_is_refused(ada);
     a_stalled_command_delays_no_other_replica(ada);
 }
 
-/// podman would read the replica's own accounts. No pod may exist.
-pub(super) fn a_storage_driver_without_mounts_is_refused(ada: &Booted) {
+/// podman's driver vfs mounts nothing, and the machine's root cannot hold the changes of an
+/// overlay. No pod may exist.
+pub(super) fn other_storage_works_and_is_confined(ada: &Booted) {
     ada.shell(
-        r#"set -e; systemctl stop hopmesh-work-podman.service; rm -rf /run/libpod/alive
-        printf '[storage]\ndriver="vfs"\ngraphroot="/var/lib/containers/vfs"\nrunroot="/run/vfs"' >/etc/containers/storage.conf
-        tar c -C /root/image . | podman import - localhost/plain"#,
+        r#"set -e; systemctl stop hopmesh-work-podman.service; rm -rf /run/libpod/alive; umount /var/lib/private
+        printf '[storage]\ndriver="vfs"\ngraphroot="/var/lib/containers/vfs"\nrunroot="/run/vfs"' >/etc/containers/storage.conf"#,
     );
     super::limit(ada, 1 << 30);
-    start(ada, "plain", container(Some("localhost/plain"), IDLE), None).unwrap();
-    await_problem(ada, "storage driver");
+    podman_reads_no_accounts_that_a_replica_can_change(ada, "vfs");
 }
 
-fn podman_reads_no_accounts_that_a_replica_can_change(ada: &Booted) {
-    let accounts = "echo ada:x:7:8::/:/bin/sh >etc/passwd; chmod 777 etc";
-    let mut main = container(Some(&variant(ada, "accounts", accounts)), IDLE);
+fn podman_reads_no_accounts_that_a_replica_can_change(ada: &Booted, driver: &str) {
+    let accounts = "echo ada:x:7:8::/:/bin/sh >etc/passwd; chmod 777 etc; mknod zero c 1 5";
+    let mut main = container(Some(&variant(ada, driver, accounts)), IDLE);
     main["security"] = json!({"account": "ada"});
     start(ada, "web-0", main.clone(), None).unwrap();
+    assert_ne!(finish(exec(ada, "head -c1 /zero", false)).1, 0);
     assert_eq!(finish(exec(ada, FIFOS, false)).1, 0);
     assert_eq!(
         finish(exec(ada, "stat -Lc %u:%g /proc/self", false)).0,
@@ -71,7 +71,7 @@ fn podman_reads_no_accounts_that_a_replica_can_change(ada: &Booted) {
     );
     act(ada, "web-0", json!("kill")).unwrap();
     assert_eq!(
-        ada.shell("podman ps --all --external --quiet; ! grep merged /proc/1/mounts"),
+        ada.shell("podman ps --all --external --quiet; ! grep -E 'merged|scratch' /proc/1/mounts"),
         ""
     );
 

@@ -227,6 +227,15 @@ fn a_claim_gets_and_keeps_the_files_of_an_image(ada: &Booted) {
         run(None, false, "cat /db/first; ls /db/data"),
         "seed\ntable\n"
     );
+
+    // Version 0.2.0 has copied device nodes into claims. This one is the kernel's log.
+    ada.shell(
+        "mknod -m 666 /var/lib/private/hopmesh-work-runner/home/persistent/db/claim/old c 1 11",
+    );
+    for image in [None, BOX] {
+        let opened = run(image, false, "(: >>/db/old) 2>/dev/null && echo opened");
+        assert_eq!(opened, "", "{image:?}");
+    }
 }
 
 fn the_security_settings_apply(ada: &Booted) {

@@ -1,0 +1,91 @@
+//! The file system of `work offer --reserve-disk`.
+
+use netns_tests::Booted;
+use serde_json::json;
+use work_netns_tests::Work;
+
+use super::{
+    IDLE, IMAGE, act, await_sleepers, call, container, exec, finish, limit, start, with_machine,
+};
+
+/// systemd-nspawn creates no loop devices.
+const LOOP_DEVICES: &str =
+    "mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done";
+const WITH_VOLUME: &str =
+    "tar c -C /root/image . | podman import --change 'VOLUME /own' - localhost/own";
+const RESERVATION: &str = "/var/lib/private/hopmesh-work-runner/home.ext4";
+const DATA: &str = "cat /srv/data/note; wc -c </srv/data/table; readlink /srv/data/link";
+
+#[test]
+fn a_reserved_disk_caps_all_writes_and_loses_no_volume() {
+    with_machine(|ada| {
+        ada.shell(IMAGE);
+        ada.shell(WITH_VOLUME);
+        limit(ada, 1 << 30);
+        start(ada, "web-0", container(None, IDLE), None).unwrap();
+        let write = "cd /srv/data; echo kept >note; yes | head -c 9999999 >table; ln -s /etc link";
+        assert_eq!(finish(exec(ada, write, false)).1, 0);
+        assert_refused(ada, 64, "--withdraw");
+        act(ada, "web-0", json!("kill")).unwrap();
+        assert_refused(ada, 64, "cannot mount a file");
+        ada.shell(LOOP_DEVICES);
+        assert_refused(ada, 1 << 30, "can reserve");
+
+        reserve(ada, Some(64)).unwrap();
+        let allocated = ada.shell(&format!("du --block-size=1M {RESERVATION} | cut -f1"));
+        assert!(allocated.trim().parse::<u64>().unwrap() >= 64);
+        writes_are_capped(ada, None, "srv/data cache tmp var/tmp");
+        writes_are_capped(ada, Some("localhost/own"), "srv/data cache tmp own .");
+        assert_refused(ada, 8, "do not fit");
+        reserve(ada, Some(128)).unwrap();
+
+        volumes_never_look_empty(ada);
+        reserve(ada, None).unwrap();
+        let files = ada.shell("ls /var/lib/private/hopmesh-work-runner");
+        assert_eq!(files, "home\n");
+        assert_data_is_kept(ada);
+    });
+}
+
+/// The runner is stopped meanwhile, so only the kernel can refuse a write.
+fn writes_are_capped(ada: &Booted, image: Option<&str>, places: &str) {
+    start(ada, "web-0", container(image, IDLE), None).unwrap();
+    let pid = await_sleepers(ada, "7777", 1);
+    Work::signal(ada, "hopmesh-work-runner.service", "STOP");
+    let uncapped = ada.shell(&format!(
+        "cd /proc/{pid}/root; for place in {places}; do
+            head -c 70M /dev/zero 2>&1 >$place/large | grep -q 'No space' || echo $place
+            rm $place/large
+        done"
+    ));
+    Work::signal(ada, "hopmesh-work-runner.service", "CONT");
+    assert_eq!(uncapped, "");
+    act(ada, "web-0", json!("kill")).unwrap();
+}
+
+/// The machine boots without loop devices.
+fn volumes_never_look_empty(ada: &mut Booted) {
+    ada.power_off();
+    ada.power_on();
+    ada.shell("systemctl start hopmesh-work-runner.socket");
+    let refusal = call(ada, json!("volumes")).unwrap_err();
+    assert!(refusal.contains("cannot mount"), "{refusal}");
+
+    ada.shell(LOOP_DEVICES);
+    assert_data_is_kept(ada);
+}
+
+fn assert_data_is_kept(ada: &Booted) {
+    start(ada, "web-0", container(None, IDLE), None).unwrap();
+    assert_eq!(finish(exec(ada, DATA, false)).0, "kept\n9999999\n/etc\n");
+    act(ada, "web-0", json!("kill")).unwrap();
+}
+
+fn assert_refused(ada: &Booted, mib: u64, reason: &str) {
+    let refusal = reserve(ada, Some(mib)).unwrap_err();
+    assert!(refusal.contains(reason), "{refusal}");
+}
+
+fn reserve(ada: &Booted, mib: Option<u64>) -> Result<(), String> {
+    call(ada, json!({"reserve": mib.map(|mib| mib << 20)})).map(drop)
+}

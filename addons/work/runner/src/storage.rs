@@ -1,0 +1,205 @@
+//! The directory of a network, below which lies everything that its replicas can write to disk.
+//!
+//! Linux can cap a directory only if it is a file system. A *reservation* is one: ext4 in a file
+//! whose space is allocated at once. A sparse file would lose writes when the machine's disk is
+//! full.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use rustix::fs::{FallocateFlags, fallocate, statvfs, syncfs};
+use rustix::mount::UnmountFlags;
+use sdk::durable;
+use tokio::process::Command;
+use tokio::task::spawn_blocking;
+
+use crate::limits::DISK_RESERVE_BYTES;
+use crate::name::{self, PRIVATE, entries};
+
+/// The networks that have a directory.
+pub(crate) fn networks() -> Vec<String> {
+    let mut names = entries(directory(""));
+    names.retain(|name| work_runtime::check::label(name).is_ok());
+    names
+}
+
+pub(crate) fn directory(network: &str) -> PathBuf {
+    [PRIVATE, "hopmesh-work-runner", network].iter().collect()
+}
+
+pub(crate) fn create_directory(network: &str) -> Result<()> {
+    // Only root may enter the outer directory, and systemd expects the usual mode inside it.
+    durable::create_directory(PRIVATE.as_ref(), 0o700)?;
+    Ok(fs::create_dir_all(directory(network))?)
+}
+
+/// The free bytes of the file system at `path`, or 0 if the path does not exist.
+pub(crate) fn free_bytes(path: impl AsRef<Path>) -> u64 {
+    statvfs(path.as_ref()).map_or(0, |space| space.f_bavail * space.f_frsize)
+}
+
+/// The size of a network's reservation, if it has one.
+pub(crate) fn reserved_bytes(network: &str) -> Option<u64> {
+    Some(reservation(network).metadata().ok()?.len())
+}
+
+/// Mounts the reservation, if there is one. Until that succeeds, its volumes would look empty.
+pub(crate) async fn mount(network: &str) -> Result<()> {
+    let file = reservation(network);
+    if !file.exists() || is_mounted(&directory(network)) {
+        return Ok(());
+    }
+    let mounted = mount_file(&file, &directory(network)).await;
+    mounted.with_context(|| format!("cannot mount {}: check it with e2fsck", file.display()))
+}
+
+/// Unmounts the reservation, if there is one.
+pub(crate) fn unmount(network: &str) -> Result<()> {
+    if reservation(network).exists() {
+        detach(&directory(network))?;
+    }
+    Ok(())
+}
+
+/// Moves a network's files into a new reservation, or back to the machine's disk. No replica may
+/// run meanwhile. After an error or a power failure, the files are complete in one of the places.
+pub(crate) async fn reserve(network: &str, bytes: Option<u64>) -> Result<()> {
+    create_directory(network)?;
+    let home = directory(network);
+    ensure!(
+        reservation(network).exists() || !is_mounted(&home),
+        "{} is a file system already, which caps the replicas: omit --reserve-disk",
+        home.display()
+    );
+
+    let transfer = Transfer::new(network);
+    transfer.discard().await?;
+    let moved = async {
+        transfer.fill(&home, bytes).await?;
+        unmount(network)?;
+        transfer.publish(network).await
+    };
+    let moved = moved.await;
+    moved
+        .and(mount(network).await)
+        .and(transfer.discard().await)
+}
+
+/// The files of a network on their way to another place.
+struct Transfer {
+    directory: PathBuf,
+    /// The new reservation, unless the files return to the machine's disk.
+    file: PathBuf,
+}
+
+impl Transfer {
+    fn new(network: &str) -> Self {
+        Self {
+            directory: directory(&format!("{network}.new")),
+            file: directory(&format!("{network}.new.ext4")),
+        }
+    }
+
+    async fn fill(&self, source: &Path, reserved_bytes: Option<u64>) -> Result<()> {
+        fs::create_dir(&self.directory)?;
+        if let Some(bytes) = reserved_bytes {
+            create_file_system(&self.file, bytes).await?;
+            mount_file(&self.file, &self.directory)
+                .await
+                .context("this machine cannot mount a file: omit --reserve-disk")?;
+        }
+
+        let mut cp = Command::new("cp");
+        cp.args(["--archive", "--no-target-directory"]);
+        run(cp.arg(source).arg(&self.directory))
+            .await
+            .context("the volumes do not fit: offer more disk, or delete some")?;
+        let copied = File::open(&self.directory)?;
+        spawn_blocking(move || syncfs(copied)).await??;
+        detach(&self.directory)
+    }
+
+    /// The files are in the reservation for as long as that exists, so one step switches over.
+    async fn publish(&self, network: &str) -> Result<()> {
+        let home = directory(network);
+        if self.file.exists() {
+            durable::rename(&self.file, &reservation(network))?;
+            name::remove(home.clone()).await?;
+            return create_directory(network);
+        }
+        name::remove(home.clone()).await?;
+        durable::rename(&self.directory, &home)?;
+        fs::remove_file(reservation(network))?;
+        Ok(durable::sync_directory(&directory(""))?)
+    }
+
+    async fn discard(&self) -> Result<()> {
+        detach(&self.directory)?;
+        let _never_created = fs::remove_file(&self.file);
+        name::remove(self.directory.clone()).await
+    }
+}
+
+async fn create_file_system(path: &Path, bytes: u64) -> Result<()> {
+    let room = free_bytes(directory("")).saturating_sub(DISK_RESERVE_BYTES);
+    ensure!(
+        bytes <= room,
+        "this machine can reserve {} MiB of disk now: offer less, or free some",
+        room >> 20
+    );
+
+    let mut options = File::options();
+    let options = options.write(true).create_new(true);
+    let file = options.mode(durable::PRIVATE).open(path)?;
+    file.set_len(bytes)?;
+    // One per cent is left for root, so that the runner can still work when replicas have filled it.
+    run(Command::new("mkfs.ext4").args(["-q", "-m1"]).arg(path))
+        .await
+        .context("cannot create a file system; is e2fsprogs installed?")?;
+
+    // This comes last, because mkfs.ext4 frees the space of the file.
+    let allocated = spawn_blocking(move || {
+        fallocate(&file, FallocateFlags::empty(), 0, bytes)?;
+        file.sync_all()
+    });
+    allocated.await?.context("cannot allocate the disk space")
+}
+
+async fn mount_file(file: &Path, directory: &Path) -> Result<()> {
+    fs::create_dir_all(directory)?;
+    let mut mount = Command::new("mount");
+    mount.args(["--types", "ext4", "--options", "loop,nodev,nosuid"]);
+    run(mount.arg(file).arg(directory)).await
+}
+
+/// Leaves nothing mounted there, so that deleting the directory is safe.
+fn detach(directory: &Path) -> Result<()> {
+    while is_mounted(directory) {
+        rustix::mount::unmount(directory, UnmountFlags::DETACH)
+            .with_context(|| format!("cannot unmount {}", directory.display()))?;
+    }
+    Ok(())
+}
+
+fn is_mounted(directory: &Path) -> bool {
+    let device = |path: &Path| path.metadata().map(|it| it.dev()).ok();
+    device(directory) != device(&directory.join(".."))
+}
+
+fn reservation(network: &str) -> PathBuf {
+    directory(&format!("{network}.ext4"))
+}
+
+/// Runs a program. An error is the first line of its complaint.
+async fn run(command: &mut Command) -> Result<()> {
+    let output = command.kill_on_drop(true).output().await?;
+    let complaint = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success(),
+        "{}",
+        complaint.lines().next().unwrap_or_default()
+    );
+    Ok(())
+}
