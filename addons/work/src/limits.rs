@@ -12,6 +12,8 @@ pub(crate) const ETCD_MEMBERS_DEFAULT: u32 = 3;
 pub(crate) const MEMORY_DEFAULT: u64 = 32 << 20;
 /// CPU time that is reserved for a container that requests none. Most programs are idle.
 pub(crate) const MILLICPUS_DEFAULT: u32 = 10;
+/// The disk space of a first offer: some images and their data.
+pub(crate) const DISK_DEFAULT: u64 = 10 << 30;
 /// The additional replicas during a rollout, as in Kubernetes.
 pub(crate) const SURGE_DEFAULT: work_model::Amount = work_model::Amount::Percent(25);
 
@@ -35,8 +37,9 @@ pub(crate) const IMPORTED_MAX: usize = 4 << 20;
 pub(crate) const PORTS_MAX: usize = 32;
 /// Bytes of a manifest. kubectl stores up to three copies of a config map of 1 MiB.
 pub(crate) const MANIFEST_MAX: usize = 4 << 20;
-/// Bytes of all manifests, which are also in memory.
-pub(crate) const STORE_MAX: usize = 64 << 20;
+/// Bytes of all manifests, which are also in memory. A deployer with limited grants gets at most
+/// half, which is all that version 0.2.0 has stored.
+pub(crate) const STORE_MAX: usize = 128 << 20;
 /// Names that a machine remembers, including deleted ones. They fill a file of 4 MB.
 pub(crate) const OBJECTS_MAX: usize = 20_000;
 /// A generation may exceed the Unix time in milliseconds by this much, so no author can exhaust an

@@ -24,6 +24,8 @@ use crate::reach::Reach;
 use crate::store::{self, Version, digest};
 use crate::{records, validation};
 
+const NO_ROOM: &str = "the objects of its deployer take too much space: delete some";
+
 /// The nodes that publish each head, and may deploy its object.
 pub(crate) type Signers = BTreeMap<(Key, Head), BTreeSet<NodeId>>;
 
@@ -199,6 +201,9 @@ impl Agent {
         version
             .needed_grants()
             .try_for_each(|(action, name)| self.access.require(&self.node.id, action, name))?;
+        if !store.has_room(&self.access.reach(&self.node.id), key, version.text.len()) {
+            return Err(Error::Invalid(NO_ROOM.into()));
+        }
         Ok((head, Some(version)))
     }
 
@@ -476,6 +481,12 @@ impl Agent {
                 "its author lacks {action}:{name}"
             );
         }
+        let name = Reach(Some([key.name.clone()].into()));
+        let grants = signers.iter().map(|node| self.access.reach(node));
+        let grants = grants.fold(name, |all, one| all.union(&one));
+        let bytes = version.text.len();
+        ensure!(self.store.borrow().has_room(&grants, key, bytes), NO_ROOM);
+
         version.is_unconfirmed = true;
         version.reach = Reach::NOTHING;
         self.confirm(key, &mut version, &signers);

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use work_model::{Content, Key, Manifest, Workload};
 use work_placement::Head;
 
-use crate::access::{DEPLOY, SUBSCRIBE};
+use crate::access::{DEPLOY, SUBSCRIBE, scope};
 use crate::limits::{MANIFEST_MAX, OBJECTS_MAX, STORE_MAX};
 use crate::reach::Reach;
 use crate::validation;
@@ -192,6 +192,24 @@ impl Store {
         key.name == name || self.versions.get(key).is_some_and(reaches)
     }
 
+    /// Whether a deployer with these grants may add a manifest. The objects that it may deploy must
+    /// leave as much free as they take, so it cannot lock the other deployers out. This is the
+    /// dynamic threshold of shared buffers (Choudhury and Hahne, 1998).
+    pub(crate) fn has_room(&self, grants: &Reach, key: &Key, bytes: usize) -> bool {
+        let others = self.versions.iter().filter(|(other, _)| *other != key);
+        let mut all = bytes;
+        let mut own = bytes;
+        for (other, version) in others {
+            all += version.text.len();
+            if grants.contains(scope(other)) {
+                own += version.text.len();
+            }
+        }
+
+        let grows = |old: &Rc<Version>| bytes > old.text.len();
+        grants.is_all() || !self.versions.get(key).is_none_or(grows) || all + own <= STORE_MAX
+    }
+
     /// Erases the manifests of these objects, and returns the new store.
     pub(crate) fn without(&self, keys: &[Key]) -> Result<Self> {
         let mut next = self.clone();
@@ -301,4 +319,58 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     durable::write(path, bytes, durable::PRIVATE)
         .with_context(|| format!("cannot write {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use work_model::Kind;
+
+    use super::*;
+
+    /// Adds large objects for a deployer of 100 names, as far as they fit. Returns their MiB.
+    fn fill(store: &mut Store, prefix: &str) -> usize {
+        let names: BTreeSet<_> = (0..100).map(|n| format!("{prefix}-{n}")).collect();
+        let grants = Reach(Some(names.clone()));
+        let version = Rc::new(Version {
+            head: Head::default(),
+            manifest: Manifest {
+                content: Content::Data(BTreeMap::new()),
+                kubernetes: None,
+                reach: None,
+            },
+            text: " ".repeat(MANIFEST_MAX),
+            is_unconfirmed: false,
+            reach: Reach::default(),
+            is_borrowed: false,
+        });
+
+        let mut bytes = 0;
+        for key in names.iter().map(|name| secret(name)) {
+            if store.has_room(&grants, &key, MANIFEST_MAX) {
+                store.versions.insert(key, version.clone());
+                bytes += MANIFEST_MAX;
+            }
+        }
+        bytes >> 20
+    }
+
+    fn secret(name: &str) -> Key {
+        Key {
+            kind: Kind::Secret,
+            name: name.into(),
+        }
+    }
+
+    #[test]
+    fn each_deployer_leaves_room_for_the_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut store = Store::open(directory.path()).unwrap();
+        let taken = ["a", "b", "c"].map(|prefix| fill(&mut store, prefix));
+        assert_eq!(taken, [64, 32, 16]);
+
+        let first = Reach(Some((0..100).map(|n| format!("a-{n}")).collect()));
+        let is_replaceable = store.has_room(&first, &secret("a-0"), MANIFEST_MAX);
+        assert!(is_replaceable, "an object that does not grow always fits");
+        assert!(store.has_room(&Reach(None), &secret("admin"), MANIFEST_MAX));
+    }
 }
