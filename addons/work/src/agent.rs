@@ -68,6 +68,8 @@ pub(crate) struct Agent {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Settings {
     pub(crate) offer: Option<Offer>,
+    /// The last offer that has ended. The next one keeps its limits.
+    pub(crate) withdrawn_offer: Option<Offer>,
     /// [`work_placement::Offer::disk`].
     pub(crate) disk: u64,
     pub(crate) kube_port: u16,

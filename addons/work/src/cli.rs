@@ -2,11 +2,11 @@
 
 mod attach;
 mod definition;
+mod offer;
 mod quantity;
 
 use anyhow::Result;
 use sdk::{Options, control, print_line};
-use work_model::{Internet, Offer};
 
 use crate::commands::{Report, Request};
 use crate::project::{Selection, Volumes};
@@ -98,26 +98,7 @@ enum Command {
         name: String,
     },
     /// Let workloads use a share of this machine
-    Offer {
-        /// Memory for all replicas together, such as 4G
-        #[arg(long, value_name = "SIZE", value_parser = quantity::bytes, required_unless_present = "withdraw")]
-        memory: Option<u64>,
-        /// Cores for all replicas together, such as 1.5
-        #[arg(long, value_parser = quantity::millicpus, required_unless_present = "withdraw")]
-        cpus: Option<u32>,
-        /// Disk space for all replicas together: volumes, temporary files and pulled images
-        #[arg(long, value_name = "SIZE", value_parser = quantity::bytes, default_value = "10G")]
-        disk: u64,
-        /// A label that workloads can require
-        #[arg(long, value_name = "KEY=VALUE", value_parser = quantity::pair)]
-        label: Vec<(String, String)>,
-        /// Keep the replicas from the internet
-        #[arg(long)]
-        no_internet: bool,
-        /// End the offer, and stop the replicas on this machine
-        #[arg(long, conflicts_with_all = ["memory", "cpus", "disk", "label", "no_internet"])]
-        withdraw: bool,
-    },
+    Offer(offer::Arguments),
     /// Print a configuration for kubectl
     Kubeconfig,
     /// Run the agent in the foreground, as its service does
@@ -162,29 +143,7 @@ impl WorkCommand {
                 is_drained: !undo,
             },
             Command::Why { name } => Request::Why(name, options.screen()),
-            Command::Offer {
-                memory,
-                cpus,
-                disk,
-                label,
-                no_internet,
-                ..
-            } => {
-                let internet = if no_internet {
-                    Internet::Denied
-                } else {
-                    Internet::Direct
-                };
-                let labels = label.into_iter().collect();
-                let offer = |(memory_bytes, millicpus)| Offer {
-                    memory_bytes,
-                    millicpus,
-                    disk_bytes: disk,
-                    labels,
-                    internet,
-                };
-                Request::Offer(memory.zip(cpus).map(offer))
-            }
+            Command::Offer(arguments) => Request::Offer(arguments.terms()),
             Command::Kubeconfig => Request::Kubeconfig,
         };
         let (Report { text, json }, _) = control::call(options, PROGRAM, &request).await?;

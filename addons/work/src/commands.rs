@@ -18,9 +18,11 @@ use work_placement::{Head, Obstacle, Verdict};
 
 use crate::access::{DEPLOY, HOST};
 use crate::agent::Agent;
+use crate::authors::unprotected_workloads;
 use crate::calls::{self, Call};
 use crate::objects::{Change, workload_key};
-use crate::{project, validation, volumes};
+use crate::terms::Terms;
+use crate::{project, volumes};
 
 /// The annotation of `kubectl rollout restart`.
 const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
@@ -44,7 +46,7 @@ pub(crate) enum Request {
         is_drained: bool,
     },
     Why(String, Screen),
-    Offer(Option<Offer>),
+    Offer(Option<Terms>),
     Kubeconfig,
     /// Lists the reachable replicas of `WORKLOAD` or `ORDINAL.WORKLOAD`.
     Find(String),
@@ -77,7 +79,7 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
         }
         Request::Drain { node, is_drained } => drain(agent, &node, is_drained).await,
         Request::Why(name, screen) => why(agent, &name, screen).await,
-        Request::Offer(share) => offer(agent, share).await,
+        Request::Offer(terms) => offer(agent, terms).await,
         Request::Kubeconfig => Ok(kubeconfig(agent)),
         Request::Find(name) => find(agent, &name),
         Request::Attach(replica, request) => match agent.attach(&replica, request).await {
@@ -247,33 +249,30 @@ async fn submit(
     })
 }
 
-async fn offer(agent: &Agent, offer: Option<Offer>) -> Result<Report> {
-    let mut text = format!("This machine offers {}.", share(offer.as_ref()));
-    if let Some(offer) = &offer {
-        ensure!(
-            !offer.labels.contains_key("node"),
-            "the label `node` is always the machine's name: choose another"
+async fn offer(agent: &Agent, terms: Option<Terms>) -> Result<Report> {
+    let Some(terms) = terms else {
+        agent.withdraw_offer()?;
+        return Ok(Report {
+            text: "This machine offers nothing.".into(),
+            json: json!({"offer": null}),
+        });
+    };
+
+    let offer = agent.make_offer(terms).await?;
+    let mut text = format!("This machine offers {}.", share(Some(&offer)));
+    if !agent.access.has_any(&agent.node.id, &[HOST]) {
+        let name = agent.mirror.borrow().node_name.clone();
+        text += &format!(
+            "\nIt runs nothing until an admin adds this rule with \
+             `hopmesh policy edit`:\n[[allow]]\nfrom = \"node:{name}\"\nto = \"host:*\""
         );
-        validation::check_labels(&offer.labels)?;
-        agent
-            .runner
-            .call::<()>(work_runtime::Request::Limit(offer.clone()))
-            .await?;
-        if !agent.access.has_any(&agent.node.id, &[HOST]) {
-            let name = agent.mirror.borrow().node_name.clone();
-            text += &format!(
-                "\nIt runs nothing until an admin adds this rule with \
-                 `hopmesh policy edit`:\n[[allow]]\nfrom = \"node:{name}\"\nto = \"host:*\""
-            );
-        }
-        if let Err(error) = agent.reserve_addresses().await {
-            text += &format!(
-                "\nIts replicas cannot get addresses yet: {}",
-                error_text(&error)
-            );
-        }
     }
-    agent.change_settings(|settings| settings.offer.clone_from(&offer))?;
+    if let Err(error) = agent.reserve_addresses().await {
+        text += &format!(
+            "\nIts replicas cannot get addresses yet: {}",
+            error_text(&error)
+        );
+    }
     Ok(Report {
         text,
         json: json!({"offer": offer}),
@@ -372,11 +371,19 @@ fn list(agent: &Agent, screen: Screen) -> Report {
     }
 }
 
-/// The workloads whose last version this machine lacks.
+/// The workloads whose last version this machine lacks, or that a network policy fails to protect.
 fn problems(agent: &Agent) -> BTreeMap<String, String> {
     let store = agent.store.borrow();
     let state = agent.state.borrow();
     let mut problems = BTreeMap::new();
+    for (workload, policy) in unprotected_workloads(&store) {
+        let text = format!(
+            "the NetworkPolicy {policy} selects it without effect, because the policy's author \
+             could not deploy it: delete the policy, and create it on a machine that may deploy both"
+        );
+        problems.insert(workload.to_owned(), text);
+    }
+
     let is_shown = |(key, head): &(&Key, &Head)| {
         key.kind == Kind::Workload && !head.is_gone() && agent.may_read(&agent.node.id, key)
     };
@@ -434,6 +441,9 @@ fn share(offer: Option<&Offer>) -> String {
     );
     if offer.disk_bytes > 0 {
         amounts += &format!(", {} MiB of disk", offer.disk_bytes >> 20);
+    }
+    if offer.is_disk_reserved {
+        amounts += " (reserved)";
     }
     match offer.internet {
         Internet::Direct => amounts += ", internet",

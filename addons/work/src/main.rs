@@ -41,6 +41,7 @@ mod schedule;
 mod services;
 mod state;
 mod store;
+mod terms;
 mod validation;
 mod view;
 mod volumes;

@@ -172,6 +172,10 @@ pub struct Offer {
     /// other machines.
     #[serde(default)]
     pub disk_bytes: u64,
+    /// Whether that space is a file system of its own, so that the kernel caps it. The value is not
+    /// published either.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_disk_reserved: bool,
     /// The labels that the selectors of workloads match.
     pub labels: Labels,
     /// How replicas reach the internet. The value is not published, so other machines have the

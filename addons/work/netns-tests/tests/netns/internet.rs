@@ -319,7 +319,12 @@ impl World<'_> {
 
     /// The host is still an exit.
     fn a_closed_offer_reaches_nothing(&self, resolver: &Process) {
-        Work::offer(self.host, "--memory 1G --cpus 2 --no-internet");
+        Work::offer(self.host, "--memory 1G --cpus 2 --disk 3G --no-internet");
+        let repeated = self.host.shell("hopmesh work offer --memory 2G --cpus 2");
+        assert!(
+            repeated.contains("3072 MiB of disk, no internet"),
+            "{repeated}"
+        );
         wait_until("the running replica loses the internet", PATIENCE, || {
             (self.reached("open", &self.site()) == 0).then_some(())
         });
@@ -332,7 +337,7 @@ impl World<'_> {
         self.nothing_leaves("closed");
 
         self.host.shell(
-            r#"set -e; hopmesh exit withdraw; hopmesh work offer --memory 1G --cpus 2; systemctl stop hopmesh-work@home
+            r#"set -e; hopmesh exit withdraw; hopmesh work offer --memory 1G --cpus 2 --internet; systemctl stop hopmesh-work@home
             sed -i 's/,"internet":"direct"//' /var/lib/hopmesh-work/home/settings.json; systemctl start hopmesh-work@home"#,
         );
         let runs = || {

@@ -1,0 +1,73 @@
+//! Changes this machine's offer at its owner's command.
+
+use anyhow::{Result, ensure};
+use serde::{Deserialize, Serialize};
+use work_model::{Internet, Labels, Offer};
+use work_runtime::Request;
+
+use crate::agent::Agent;
+use crate::limits::DISK_DEFAULT;
+use crate::validation;
+
+/// An [`Offer`] as its owner states it. An omitted limit stays as it was, so that a change of the
+/// memory does not open the internet.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Terms {
+    pub(crate) memory_bytes: u64,
+    pub(crate) millicpus: u32,
+    pub(crate) labels: Labels,
+    pub(crate) disk_bytes: Option<u64>,
+    pub(crate) is_disk_reserved: Option<bool>,
+    pub(crate) internet: Option<Internet>,
+}
+
+impl Terms {
+    fn complete(self, last: &Offer) -> Offer {
+        let disk_bytes = match last.disk_bytes {
+            0 => DISK_DEFAULT,
+            bytes => bytes,
+        };
+        let internet = match last.internet {
+            Internet::Denied => Internet::Denied,
+            Internet::Direct | Internet::ThroughExit => Internet::Direct,
+        };
+        Offer {
+            memory_bytes: self.memory_bytes,
+            millicpus: self.millicpus,
+            labels: self.labels,
+            disk_bytes: self.disk_bytes.unwrap_or(disk_bytes),
+            is_disk_reserved: self.is_disk_reserved.unwrap_or(last.is_disk_reserved),
+            internet: self.internet.unwrap_or(internet),
+        }
+    }
+}
+
+impl Agent {
+    /// Lets the runner enforce a new offer, and saves it.
+    pub(crate) async fn make_offer(&self, terms: Terms) -> Result<Offer> {
+        ensure!(
+            !terms.labels.contains_key("node"),
+            "the label `node` is always the machine's name: choose another"
+        );
+        validation::check_labels(&terms.labels)?;
+        let settings = self.settings.borrow().clone();
+        let last = settings.offer.or(settings.withdrawn_offer);
+        let offer = terms.complete(&last.unwrap_or_default());
+
+        let reserved = offer.is_disk_reserved.then_some(offer.disk_bytes);
+        self.runner.call::<()>(Request::Reserve(reserved)).await?;
+        self.runner
+            .call::<()>(Request::Limit(offer.clone()))
+            .await?;
+        self.change_settings(|settings| settings.offer = Some(offer.clone()))?;
+        Ok(offer)
+    }
+
+    pub(crate) fn withdraw_offer(&self) -> Result<()> {
+        self.change_settings(|settings| {
+            if let Some(offer) = settings.offer.take() {
+                settings.withdrawn_offer = Some(offer);
+            }
+        })
+    }
+}
