@@ -2,6 +2,7 @@
 //! test. An old program cannot join through a new admin, so most machines join with the old one.
 
 mod apt;
+mod grants;
 mod upgrade;
 
 use hub_netns_tests::Hub;
@@ -134,10 +135,7 @@ fn the_add_ons_of_both_versions_work_together() {
     let _agents = [&old, &new].map(|machine| add_on(machine, "work agent"));
     for (from, to) in [(&old, &new), (&new, &old)] {
         let name = format!("from-{}", from.name());
-        let _ = from
-            .hopmesh(&["topic", "publish", "--retain", &name, "hello"])
-            .ok();
-        await_output(to, &format!("topic subscribe --count 1 {name}"), "hello");
+        send_message(from, to, &name);
 
         let session = format!("mosquitto_sub -c -i logger -q 2 -t log/{name}");
         let _ = to.run(&words(&format!("{session} -E"))).ok();
@@ -150,17 +148,7 @@ fn the_add_ons_of_both_versions_work_together() {
         from.json(&["work", "run", &name, "--", "/bin/true"]);
         await_output(to, "work list", &name);
 
-        let [server, client] =
-            ["s", "c"].map(|role| from.container(&format!("{role}{}", from.name())));
-        let inside =
-            |container: &Machine| format!("{name} --foreground --netns {}", container.namespace());
-        let _offer = add_on(
-            from,
-            &format!("wire offer {} --addresses 10.9.0.0/24", inside(&server)),
-        );
-        await_output(to, "nsm status", &name);
-        let _wire = add_on(to, &format!("wire connect {}", inside(&client)));
-        client.await_ping([10, 9, 0, 1].into(), DEADLINE);
+        connect_wire(from, to, &name);
 
         let (agent, _echo) = (Share::start(from, &[], &[]), Echo::start(from, 8000));
         Visitor::adopt(
@@ -232,6 +220,27 @@ fn links_for_browsers_work_between_both_versions() {
         }
         .clicks(&url, "port 8080");
     }
+}
+
+/// Publishes a retained message on one machine, and receives it on another.
+fn send_message(from: &Machine, to: &Machine, topic: &str) {
+    let publish = ["topic", "publish", "--retain", topic, "hello"];
+    let _ = from.hopmesh(&publish).ok();
+    await_output(to, &format!("topic subscribe --count 1 {topic}"), "hello");
+}
+
+/// Offers a network service on one machine, and pings it through a wire from another.
+fn connect_wire(provider: &Machine, user: &Machine, service: &str) {
+    let [server, client] =
+        ["s", "c"].map(|role| provider.container(&format!("{role}{}", provider.name())));
+    let inside =
+        |container: &Machine| format!("{service} --foreground --netns {}", container.namespace());
+    let offer = format!("wire offer {} --addresses 10.9.0.0/24", inside(&server));
+    let _offer = add_on(provider, &offer);
+    await_output(user, "nsm status", service);
+
+    let _wire = add_on(user, &format!("wire connect {}", inside(&client)));
+    client.await_ping([10, 9, 0, 1].into(), DEADLINE);
 }
 
 fn add_on<'m>(machine: &'m Machine, line: &str) -> AddOn<'m> {
