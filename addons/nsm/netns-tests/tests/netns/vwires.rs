@@ -271,11 +271,18 @@ fn an_agent_waits_until_a_slow_manager_has_closed_its_wire() {
     );
     let mut agent = a.launch(&[], &words(&line), None);
     until("the wire is up", || agent.stdout().contains('}'));
+    let server = a.container("server");
+    let line = format!("wire offer db --foreground --netns {}", server.namespace());
+    let mut offer = AddOn::start(&a, &[], &words(&line));
 
+    // An offer ends with its agent, so that one gives up on the manager. The other must not.
     nsm.manager.process.signal(Signal::STOP);
     agent.signal(Signal::TERM);
-    // The delay is the fault that this test injects.
-    std::thread::sleep(std::time::Duration::from_secs(4));
+    until("the agent is closing its wire", || {
+        !agent.runs() || has_waiting_call(&a, &nsm)
+    });
+    offer.process.signal(Signal::TERM);
+    until("the offer has given up", || !offer.process.runs());
     assert!(
         agent.runs(),
         "a purge would now stop the manager, and leave the wire"
@@ -283,6 +290,13 @@ fn an_agent_waits_until_a_slow_manager_has_closed_its_wire() {
     nsm.manager.process.signal(Signal::CONT);
     let _ = agent.done(DEADLINE).ok();
     until("the wire has ended", || links(&client) == 0);
+}
+
+/// Whether a connection waits for the manager to accept it.
+fn has_waiting_call(machine: &Machine, nsm: &Nsm<'_>) -> bool {
+    let sockets = format!("ss -Hxl src {}", nsm.socket.display());
+    let listener = machine.shell(&sockets);
+    listener.split_whitespace().nth(2) != Some("0")
 }
 
 #[test]
