@@ -11,7 +11,7 @@ use std::rc::Rc;
 use anyhow::{Result, ensure};
 use futures_util::future::join_all;
 use tokio::time::sleep;
-use work_model::{Content, Error, Key, Kind, Manifest, NodeId, Workload};
+use work_model::{Content, Error, Key, Kind, Labels, Manifest, NodeId, Workload};
 
 use crate::access::{ALL, DEPLOY, SUBSCRIBE};
 use crate::agent::Agent;
@@ -170,15 +170,8 @@ impl Agent {
         let Some(Content::Service { selector, .. }) = content else {
             return vec![];
         };
-        let is_behind = |(key, version): &(&Key, &Rc<Version>)| {
-            let is_selected =
-                |workload: &Workload| may_select(selector, &key.name, &workload.template.labels);
-            version.workload().is_some_and(is_selected)
-                && Key::split(&key.name).1 == Key::split(&service.name).1
-                && self.connects(&service.name, &key.name)
-        };
-        let behind = store.versions.iter().filter(is_behind);
-        let mut behind: Vec<&str> = behind.map(|(key, _)| key.name.as_str()).collect();
+        let mut behind = selected_workloads(store, service, selector);
+        behind.retain(|workload| !selector.is_empty() && self.connects(&service.name, workload));
 
         // A service from version 0.2 reaches further than the grants of its deployer.
         if self.access.allows(&self.node.id, DEPLOY, &service.name) {
@@ -249,6 +242,32 @@ pub(crate) async fn take_over_after_rotation(agent: Rc<Agent>) {
         };
         join_all(next().into_iter().map(submit)).await;
     }
+}
+
+/// Pairs of a workload and a network policy that selects it, but does not reach it.
+pub(crate) fn unprotected_workloads(store: &Store) -> Vec<(&str, &str)> {
+    let mut pairs = vec![];
+    for (key, version) in &store.versions {
+        if let Content::Policy { selector, .. } = &version.manifest.content {
+            let mut workloads = selected_workloads(store, key, selector);
+            workloads.retain(|workload| !store.reaches(key, workload));
+            pairs.extend(workloads.into_iter().map(|name| (name, key.name.as_str())));
+        }
+    }
+    pairs
+}
+
+/// The readable workloads in the namespace of an object that match its selector, whatever its
+/// reach.
+fn selected_workloads<'a>(store: &'a Store, object: &Key, selector: &Labels) -> Vec<&'a str> {
+    let is_selected = |(key, version): &(&Key, &Rc<Version>)| {
+        let matches =
+            |workload: &Workload| may_select(selector, &key.name, &workload.template.labels);
+        Key::split(&key.name).1 == Key::split(&object.name).1
+            && version.workload().is_some_and(matches)
+    };
+    let selected = store.versions.iter().filter(is_selected);
+    selected.map(|(key, _)| key.name.as_str()).collect()
 }
 
 /// The author of a version, unless that is a mere claim.

@@ -251,7 +251,7 @@ async fn submit(
 
 async fn offer(agent: &Agent, terms: Option<Terms>) -> Result<Report> {
     let Some(terms) = terms else {
-        agent.withdraw_offer()?;
+        agent.withdraw_offer().await?;
         return Ok(Report {
             text: "This machine offers nothing.".into(),
             json: json!({"offer": null}),
@@ -379,7 +379,8 @@ fn problems(agent: &Agent) -> BTreeMap<String, String> {
     for (workload, policy) in unprotected_workloads(&store) {
         let text = format!(
             "the NetworkPolicy {policy} selects it without effect, because the policy's author \
-             could not deploy it: delete the policy, and create it on a machine that may deploy both"
+             could not deploy it: delete the policy, and create it on a machine that may deploy \
+             both"
         );
         problems.insert(workload.to_owned(), text);
     }

@@ -144,7 +144,7 @@ pub(crate) fn is_selected(context: &Context, name: &str, selector: &Labels) -> b
     !is_etcd && Key::split(name).1 == Key::split(workload).1 && selector.iter().all(has_label)
 }
 
-/// Whether the selector of a service matches some pod of a workload with these labels.
+/// Whether a selector matches some pod of a workload with these labels. An empty one matches all.
 pub(crate) fn may_select(selector: &Labels, workload: &str, labels: &Labels) -> bool {
     let has_label = |(label, value): (&String, &String)| match label.as_str() {
         POD_NAME_LABEL => value
@@ -153,7 +153,7 @@ pub(crate) fn may_select(selector: &Labels, workload: &str, labels: &Labels) -> 
         POD_INDEX_LABEL => true,
         _ => labels.get(label) == Some(value),
     };
-    !selector.is_empty() && selector.iter().all(has_label)
+    selector.iter().all(has_label)
 }
 
 fn instance(
