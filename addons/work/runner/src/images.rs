@@ -157,7 +157,12 @@ async fn pull(network: &str, reference: &str, logins: &[String]) -> Result<Image
         record.sources.insert(0, prefix + &digest);
         record.sources.truncate(REPOSITORIES_MAX);
         record.add_login(login);
-        record.write(network, &id)?;
+        let written = record.write(network, &id);
+        // Without a record, it would count as the owner's image.
+        if written.is_err() && is_new {
+            call("DELETE", &format!("images/{id}"), Null).await?;
+        }
+        written?;
     }
     Ok(Image {
         id,
@@ -345,6 +350,7 @@ impl Record {
     }
 }
 
-fn records(network: &str) -> PathBuf {
-    storage::directory(network).join("images")
+/// It lies beside the network's directory, which replicas can fill.
+pub(crate) fn records(network: &str) -> PathBuf {
+    storage::directory(&format!("{network}.images"))
 }

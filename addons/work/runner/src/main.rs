@@ -38,6 +38,7 @@ mod stream;
 mod supervisor;
 mod systemd;
 mod task;
+mod version_0_2;
 mod vetting;
 mod volumes;
 mod wires;

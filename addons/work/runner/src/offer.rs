@@ -33,7 +33,7 @@ use crate::pods::Pods;
 use crate::storage::free_bytes;
 use crate::systemd::{self, Bus};
 use crate::task::{claims, tasks, users};
-use crate::{images, storage};
+use crate::{images, storage, version_0_2};
 
 /// The files of a network, next to its pods: the [`Offer`] and the last [`Disk`].
 const OFFER: &str = ".offer";
@@ -242,7 +242,7 @@ impl PreviousUsage {
                 pods.evict(&name, reason.clone()).await?;
             }
         }
-        Ok(())
+        storage::keep_allocated(network).await
     }
 }
 
@@ -279,6 +279,10 @@ fn without_reserve(bytes: u64) -> u64 {
 fn directories(network: &str) -> BTreeMap<PathBuf, Name> {
     let mut directories = volumes(network, true);
     directories.extend(volumes(network, false));
+    for task in name::pods(network).iter().flat_map(tasks) {
+        let paths = version_0_2::directories(&task).into_iter();
+        directories.extend(paths.map(|path| (path, task.name.clone())));
+    }
     directories
 }
 

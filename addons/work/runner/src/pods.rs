@@ -152,7 +152,8 @@ impl Pods {
         storage::reserve(network, bytes).await
     }
 
-    /// No pod has an empty name.
+    /// Held while the volumes of a network are mounted or moved. It is the lock of the empty name,
+    /// which no pod has.
     async fn lock_storage(&self, network: &str) -> OwnedMutexGuard<()> {
         let name = Name {
             network: network.into(),

@@ -20,7 +20,7 @@ use crate::limits::{CALL_TIMEOUT, PROGRESS_INTERVAL, REQUESTS_MAX, STREAMS_MAX};
 use crate::name::{self, Name, PRIVATE};
 use crate::pods::{Pods, require_runnable};
 use crate::stream::Client;
-use crate::{attach, fence, images, network, offer, probe, proxy};
+use crate::{attach, fence, images, network, offer, probe, proxy, version_0_2};
 
 pub(crate) async fn serve() -> Result<()> {
     let input = std::io::stdin();
@@ -29,6 +29,7 @@ pub(crate) async fn serve() -> Result<()> {
     let listener = std::os::unix::net::UnixListener::from(input.as_fd().try_clone_to_owned()?);
     listener.set_nonblocking(true)?;
     let listener = UnixListener::from_std(listener)?;
+    version_0_2::move_image_records()?;
     proxy::start().await?;
     let pods = Pods::adopt().await?;
     tokio::task::spawn_local(offer::enforce(Rc::clone(&pods)));

@@ -76,7 +76,7 @@ pub(crate) fn specification(task: &Task, image: &Value) -> Result<Value> {
             // terminals again.
             "devices": [{"allow": false, "access": "rwm"}],
         },
-        "r_limits": [rlimit("fsize", limits.file_bytes), rlimit("nofile", limits.open_files), rlimit("nproc", processes)],
+        "r_limits": [rlimit("fsize", limits.file_bytes), rlimit("nofile", limits.open_files), rlimit("nproc", processes), rlimit("core", 0)],
         "stop_timeout": grace.as_secs(),
         // At shutdown, systemd stops the container's scope without podman.
         "annotations": {"org.systemd.property.TimeoutStopUSec": format!("uint64 {}", grace.as_micros())},

@@ -15,7 +15,7 @@ use sdk::durable;
 use tokio::process::Command;
 use tokio::task::spawn_blocking;
 
-use crate::limits::DISK_RESERVE_BYTES;
+use crate::limits::{DISK_RESERVE_BYTES, INODE_BYTES};
 use crate::name::{self, PRIVATE, entries};
 
 /// The networks that have a directory.
@@ -45,14 +45,29 @@ pub(crate) fn reserved_bytes(network: &str) -> Option<u64> {
     Some(reservation(network).metadata().ok()?.len())
 }
 
-/// Mounts the reservation, if there is one. Until that succeeds, its volumes would look empty.
+/// Mounts the reservation, if there is one. Until that succeeds, its volumes would look empty. Also
+/// deletes the copy that [`reserve`] has left behind, so the two must not run at once.
 pub(crate) async fn mount(network: &str) -> Result<()> {
-    let file = reservation(network);
-    if !file.exists() || is_mounted(&directory(network)) {
-        return Ok(());
+    let (file, home) = (reservation(network), directory(network));
+    let transfer = Transfer::new(network);
+    if file.exists() && !is_mounted(&home) {
+        if transfer.directory.exists() {
+            name::remove(home.clone()).await?;
+        }
+        mount_file(&file, &home)
+            .await
+            .with_context(|| format!("cannot mount {}: check it with e2fsck", file.display()))?;
     }
-    let mounted = mount_file(&file, &directory(network)).await;
-    mounted.with_context(|| format!("cannot mount {}: check it with e2fsck", file.display()))
+    transfer.discard().await
+}
+
+/// Allocates the parts of the reservation again that `fstrim` has freed.
+pub(crate) async fn keep_allocated(network: &str) -> Result<()> {
+    let file = reservation(network);
+    match file.metadata() {
+        Ok(size) if size.blocks() * 512 < size.len() => allocate(&file).await,
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 /// Unmounts the reservation, if there is one.
@@ -75,16 +90,12 @@ pub(crate) async fn reserve(network: &str, bytes: Option<u64>) -> Result<()> {
     );
 
     let transfer = Transfer::new(network);
-    transfer.discard().await?;
     let moved = async {
         transfer.fill(&home, bytes).await?;
         unmount(network)?;
         transfer.publish(network).await
     };
-    let moved = moved.await;
-    moved
-        .and(mount(network).await)
-        .and(transfer.discard().await)
+    moved.await.and(mount(network).await)
 }
 
 /// The files of a network on their way to another place.
@@ -113,9 +124,9 @@ impl Transfer {
 
         let mut cp = Command::new("cp");
         cp.args(["--archive", "--no-target-directory"]);
-        run(cp.arg(source).arg(&self.directory))
-            .await
-            .context("the volumes do not fit: offer more disk, or delete some")?;
+        run(cp.arg(source).arg(&self.directory)).await.context(
+            "cannot copy the volumes; if they do not fit, offer more disk or delete some",
+        )?;
         let copied = File::open(&self.directory)?;
         spawn_blocking(move || syncfs(copied)).await??;
         detach(&self.directory)
@@ -123,12 +134,10 @@ impl Transfer {
 
     /// The files are in the reservation for as long as that exists, so one step switches over.
     async fn publish(&self, network: &str) -> Result<()> {
-        let home = directory(network);
         if self.file.exists() {
-            durable::rename(&self.file, &reservation(network))?;
-            name::remove(home.clone()).await?;
-            return create_directory(network);
+            return Ok(durable::rename(&self.file, &reservation(network))?);
         }
+        let home = directory(network);
         name::remove(home.clone()).await?;
         durable::rename(&self.directory, &home)?;
         fs::remove_file(reservation(network))?;
@@ -136,6 +145,9 @@ impl Transfer {
     }
 
     async fn discard(&self) -> Result<()> {
+        if !self.directory.exists() {
+            return Ok(());
+        }
         detach(&self.directory)?;
         let _never_created = fs::remove_file(&self.file);
         name::remove(self.directory.clone()).await
@@ -152,16 +164,22 @@ async fn create_file_system(path: &Path, bytes: u64) -> Result<()> {
 
     let mut options = File::options();
     let options = options.write(true).create_new(true);
-    let file = options.mode(durable::PRIVATE).open(path)?;
-    file.set_len(bytes)?;
-    // One per cent is left for root, so that the runner can still work when replicas have filled it.
-    run(Command::new("mkfs.ext4").args(["-q", "-m1"]).arg(path))
+    options.mode(durable::PRIVATE).open(path)?.set_len(bytes)?;
+    // With an inode for each size that a file is charged, the offer runs out before the inodes.
+    let mut mkfs = Command::new("mkfs.ext4");
+    mkfs.args(["-q", "-m0", &format!("-i{INODE_BYTES}")]);
+    run(mkfs.arg(path))
         .await
         .context("cannot create a file system; is e2fsprogs installed?")?;
 
     // This comes last, because mkfs.ext4 frees the space of the file.
+    allocate(path).await
+}
+
+async fn allocate(path: &Path) -> Result<()> {
+    let file = File::options().write(true).open(path)?;
     let allocated = spawn_blocking(move || {
-        fallocate(&file, FallocateFlags::empty(), 0, bytes)?;
+        fallocate(&file, FallocateFlags::empty(), 0, file.metadata()?.len())?;
         file.sync_all()
     });
     allocated.await?.context("cannot allocate the disk space")

@@ -204,7 +204,7 @@ fn descriptors(terminal: bool) -> Result<([OwnedFd; 3], [OwnedFd; 3])> {
     Ok((ours, theirs))
 }
 
-fn unit(task: &Task) -> String {
+pub(crate) fn unit(task: &Task) -> String {
     format!("{}.service", task.id())
 }
 

@@ -515,7 +515,7 @@ fn a_local_registry_must_be_listed(ada: &Booted) {
     await_sleepers(ada, "7777", 1);
     act(ada, "lost", json!("kill")).unwrap();
     assert_ne!(
-        ada.shell("ls /var/lib/private/hopmesh-work-runner/home/images"),
+        ada.shell("ls /var/lib/private/hopmesh-work-runner/home.images"),
         ""
     );
 }
@@ -543,12 +543,12 @@ fn the_offer_limits_files_and_disk(ada: &Booted, image: Option<&str>) {
     let mut restarts = await_run(0);
     let limits = finish(exec(
         ada,
-        "grep -E 'open files|Max file size' /proc/self/limits",
+        "grep -E 'open files|Max file size' /proc/self/limits; ulimit -Hc",
         false,
     ))
     .0;
     assert!(
-        limits.contains(" 2048 ") && limits.contains(" 8388608 "),
+        limits.contains(" 2048 ") && limits.contains(" 8388608 ") && limits.ends_with("\n0\n"),
         "{limits}"
     );
     let fill = "head -c 5000000 /dev/zero";

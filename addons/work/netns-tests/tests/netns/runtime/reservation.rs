@@ -1,11 +1,12 @@
 //! The file system of `work offer --reserve-disk`.
 
-use netns_tests::Booted;
+use netns_tests::{Booted, wait_until};
 use serde_json::json;
 use work_netns_tests::Work;
 
 use super::{
-    IDLE, IMAGE, act, await_sleepers, call, container, exec, finish, limit, start, with_machine,
+    IDLE, IMAGE, PATIENCE, act, await_sleepers, call, container, exec, finish, limit, start,
+    with_machine,
 };
 
 /// systemd-nspawn creates no loop devices.
@@ -32,8 +33,9 @@ fn a_reserved_disk_caps_all_writes_and_loses_no_volume() {
         assert_refused(ada, 1 << 30, "can reserve");
 
         reserve(ada, Some(64)).unwrap();
-        let allocated = ada.shell(&format!("du --block-size=1M {RESERVATION} | cut -f1"));
-        assert!(allocated.trim().parse::<u64>().unwrap() >= 64);
+        assert!(allocated_mib(ada) >= 64);
+        ada.shell("fstrim /var/lib/private/hopmesh-work-runner/home");
+        assert!(allocated_mib(ada) < 64);
         writes_are_capped(ada, None, "srv/data cache tmp var/tmp");
         writes_are_capped(ada, Some("localhost/own"), "srv/data cache tmp own .");
         assert_refused(ada, 8, "do not fit");
@@ -51,6 +53,9 @@ fn a_reserved_disk_caps_all_writes_and_loses_no_volume() {
 fn writes_are_capped(ada: &Booted, image: Option<&str>, places: &str) {
     start(ada, "web-0", container(image, IDLE), None).unwrap();
     let pid = await_sleepers(ada, "7777", 1);
+    wait_until("the space is allocated again", PATIENCE, || {
+        (allocated_mib(ada) >= 64).then_some(())
+    });
     Work::signal(ada, "hopmesh-work-runner.service", "STOP");
     let uncapped = ada.shell(&format!(
         "cd /proc/{pid}/root; for place in {places}; do
@@ -63,8 +68,9 @@ fn writes_are_capped(ada: &Booted, image: Option<&str>, places: &str) {
     act(ada, "web-0", json!("kill")).unwrap();
 }
 
-/// The machine boots without loop devices.
+/// The power fails during a change of the size, and the machine boots without loop devices.
 fn volumes_never_look_empty(ada: &mut Booted) {
+    ada.shell("cd /var/lib/private/hopmesh-work-runner; mkdir home.new; touch home.new.ext4");
     ada.power_off();
     ada.power_on();
     ada.shell("systemctl start hopmesh-work-runner.socket");
@@ -79,6 +85,11 @@ fn assert_data_is_kept(ada: &Booted) {
     start(ada, "web-0", container(None, IDLE), None).unwrap();
     assert_eq!(finish(exec(ada, DATA, false)).0, "kept\n9999999\n/etc\n");
     act(ada, "web-0", json!("kill")).unwrap();
+}
+
+fn allocated_mib(ada: &Booted) -> u64 {
+    let size = ada.shell(&format!("du --block-size=1M {RESERVATION} | cut -f1"));
+    size.trim().parse().unwrap()
 }
 
 fn assert_refused(ada: &Booted, mib: u64, reason: &str) {
