@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use work_model::{Content, Error, Key, Kind, Labels, Manifest, NodeId};
 use work_placement::Head;
 
-use crate::access::{DEPLOY, HOST, scope};
+use crate::access::{ALL, DEPLOY, HOST, scope};
 use crate::agent::Agent;
 use crate::calls::{Call, unavailable};
 use crate::limits::{
@@ -23,8 +23,6 @@ use crate::limits::{
 use crate::reach::Reach;
 use crate::store::{self, Version, digest};
 use crate::{records, validation};
-
-const NO_ROOM: &str = "the objects of its deployer take too much space: delete some";
 
 /// The nodes that publish each head, and may deploy its object.
 pub(crate) type Signers = BTreeMap<(Key, Head), BTreeSet<NodeId>>;
@@ -201,10 +199,25 @@ impl Agent {
         version
             .needed_grants()
             .try_for_each(|(action, name)| self.access.require(&self.node.id, action, name))?;
-        if !store.has_room(&self.access.reach(&self.node.id), key, version.text.len()) {
-            return Err(Error::Invalid(NO_ROOM.into()));
-        }
+        self.require_room(key, &version, &[self.node.id.clone()].into())
+            .map_err(invalid)?;
         Ok((head, Some(version)))
+    }
+
+    /// Fails if the objects that the signers of a version may deploy would exceed their share of
+    /// the store. A version whose signers have withdrawn could be anybody's, so all objects count.
+    fn require_room(&self, key: &Key, version: &Version, signers: &BTreeSet<NodeId>) -> Result<()> {
+        let may_deploy = |name: &str| {
+            let allows = |node: &NodeId| self.access.allows(node, DEPLOY, name);
+            signers.iter().any(allows)
+        };
+        let is_own = |other: &Key| signers.is_empty() || may_deploy(scope(other));
+        let store = self.store.borrow();
+        ensure!(
+            may_deploy(ALL) || store.has_room(key, version.text.len(), is_own),
+            "the objects of its deployer take too much space: delete some"
+        );
+        Ok(())
     }
 
     pub(crate) fn save(
@@ -481,12 +494,7 @@ impl Agent {
                 "its author lacks {action}:{name}"
             );
         }
-        let name = Reach(Some([key.name.clone()].into()));
-        let grants = signers.iter().map(|node| self.access.reach(node));
-        let grants = grants.fold(name, |all, one| all.union(&one));
-        let bytes = version.text.len();
-        ensure!(self.store.borrow().has_room(&grants, key, bytes), NO_ROOM);
-
+        self.require_room(key, &version, &signers)?;
         version.is_unconfirmed = true;
         version.reach = Reach::NOTHING;
         self.confirm(key, &mut version, &signers);

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use work_model::{Content, Key, Manifest, Workload};
 use work_placement::Head;
 
-use crate::access::{DEPLOY, SUBSCRIBE, scope};
+use crate::access::{DEPLOY, SUBSCRIBE};
 use crate::limits::{MANIFEST_MAX, OBJECTS_MAX, STORE_MAX};
 use crate::reach::Reach;
 use crate::validation;
@@ -192,22 +192,22 @@ impl Store {
         key.name == name || self.versions.get(key).is_some_and(reaches)
     }
 
-    /// Whether a deployer with these grants may add a manifest. The objects that it may deploy must
-    /// leave as much free as they take, so it cannot lock the other deployers out. This is the
-    /// dynamic threshold of shared buffers (Choudhury and Hahne, 1998).
-    pub(crate) fn has_room(&self, grants: &Reach, key: &Key, bytes: usize) -> bool {
+    /// Whether a deployer may add a manifest. Its objects must leave as much free as they take, so
+    /// it cannot lock the other deployers out. This is the dynamic threshold of shared buffers
+    /// (Choudhury and Hahne, 1998).
+    pub(crate) fn has_room(&self, key: &Key, bytes: usize, is_own: impl Fn(&Key) -> bool) -> bool {
         let others = self.versions.iter().filter(|(other, _)| *other != key);
         let mut all = bytes;
         let mut own = bytes;
         for (other, version) in others {
             all += version.text.len();
-            if grants.contains(scope(other)) {
+            if is_own(other) {
                 own += version.text.len();
             }
         }
 
-        let grows = |old: &Rc<Version>| bytes > old.text.len();
-        grants.is_all() || !self.versions.get(key).is_none_or(grows) || all + own <= STORE_MAX
+        let old_bytes = self.versions.get(key).map_or(0, |old| old.text.len());
+        bytes <= old_bytes || all + own <= STORE_MAX
     }
 
     /// Erases the manifests of these objects, and returns the new store.
@@ -330,7 +330,6 @@ mod tests {
     /// Adds large objects for a deployer of 100 names, as far as they fit. Returns their MiB.
     fn fill(store: &mut Store, prefix: &str) -> usize {
         let names: BTreeSet<_> = (0..100).map(|n| format!("{prefix}-{n}")).collect();
-        let grants = Reach(Some(names.clone()));
         let version = Rc::new(Version {
             head: Head::default(),
             manifest: Manifest {
@@ -346,7 +345,7 @@ mod tests {
 
         let mut bytes = 0;
         for key in names.iter().map(|name| secret(name)) {
-            if store.has_room(&grants, &key, MANIFEST_MAX) {
+            if store.has_room(&key, MANIFEST_MAX, |other| names.contains(&other.name)) {
                 store.versions.insert(key, version.clone());
                 bytes += MANIFEST_MAX;
             }
@@ -368,9 +367,7 @@ mod tests {
         let taken = ["a", "b", "c"].map(|prefix| fill(&mut store, prefix));
         assert_eq!(taken, [64, 32, 16]);
 
-        let first = Reach(Some((0..100).map(|n| format!("a-{n}")).collect()));
-        let is_replaceable = store.has_room(&first, &secret("a-0"), MANIFEST_MAX);
+        let is_replaceable = store.has_room(&secret("a-0"), MANIFEST_MAX, |_| true);
         assert!(is_replaceable, "an object that does not grow always fits");
-        assert!(store.has_room(&Reach(None), &secret("admin"), MANIFEST_MAX));
     }
 }
