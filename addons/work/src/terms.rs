@@ -2,12 +2,16 @@
 
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
 use work_model::{Internet, Labels, Offer};
 use work_runtime::Request;
 
 use crate::agent::Agent;
 use crate::limits::DISK_DEFAULT;
 use crate::validation;
+
+/// Held during a change, which can take minutes, so that a later one wins.
+static CHANGING: Mutex<()> = Mutex::const_new(());
 
 /// An [`Offer`] as its owner states it. An omitted limit stays as it was, so that a change of the
 /// memory does not open the internet.
@@ -50,6 +54,8 @@ impl Agent {
             "the label `node` is always the machine's name: choose another"
         );
         validation::check_labels(&terms.labels)?;
+
+        let _changing = CHANGING.lock().await;
         let settings = self.settings.borrow().clone();
         let last = settings.offer.or(settings.withdrawn_offer);
         let offer = terms.complete(&last.unwrap_or_default());
@@ -63,7 +69,8 @@ impl Agent {
         Ok(offer)
     }
 
-    pub(crate) fn withdraw_offer(&self) -> Result<()> {
+    pub(crate) async fn withdraw_offer(&self) -> Result<()> {
+        let _changing = CHANGING.lock().await;
         self.change_settings(|settings| {
             if let Some(offer) = settings.offer.take() {
                 settings.withdrawn_offer = Some(offer);
