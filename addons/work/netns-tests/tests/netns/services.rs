@@ -36,6 +36,7 @@ fn pods_reach_services_by_the_names_and_addresses_of_kubernetes() {
     a_namespace_has_its_own_short_names(a);
     a_cluster_address_leads_to_the_current_endpoints(a);
     a_node_port_answers_only_on_the_mesh(a, b, &machines[0]);
+    a_refused_name_is_published_when_its_reservation_allows_it(a, b);
     names_outlast_the_agents(a, b);
     b.power_off();
     the_replicas_of_a_dead_machine_leave_dns(a);
@@ -233,6 +234,30 @@ fn a_node_port_answers_only_on_the_mesh(a: &Booted, b: &Booted, network: &Machin
             ""
         );
     }
+}
+
+/// The reservation that lists a workload may arrive after the service.
+fn a_refused_name_is_published_when_its_reservation_allows_it(a: &Booted, b: &Booted) {
+    let policy = "default = 'allow'
+        [[allow]]\nfrom = 'node:a'\nto = ['deploy:*', 'host:*']
+        [[allow]]\nfrom = 'node:b'\nto = 'host:store'";
+    a.shell(&format!("echo \"{policy}\" | hopmesh policy set --yes -"));
+    let record = "replicas/reserve/test/0";
+    let without_workloads = json!({"name": "late", "generation": u32::MAX});
+    a.shell(&format!(
+        "hopmesh record put {record} '{without_workloads}'"
+    ));
+    let publish = "hopmesh publish late --port 80 --health none && hopmesh unpublish late";
+    prints(b, publish, "may not host");
+
+    let spec = json!({"selector": only_pod(0), "ports": [{"port": 8080}]});
+    create_service(a, "late", spec);
+    let log = "journalctl --unit hopmesh-work@home";
+    prints(b, log, "cannot publish the service late yet");
+
+    a.shell(&format!("hopmesh record delete {record}"));
+    let request = format!("{CURL} late.home.internal:8080");
+    prints(a, &request, "from store-0");
 }
 
 fn names_outlast_the_agents(a: &Booted, b: &Booted) {
