@@ -402,6 +402,30 @@ fn revoking_the_author_of_the_only_policy_opens_nothing() {
 }
 
 #[test]
+fn a_joiner_does_not_wait_for_a_policy_that_has_become_void() {
+    let mut lab = Lab::with_two_admins();
+    let inviter = lab.enrol_admin("d");
+    lab.run(5 * SECOND);
+    isolate(&mut lab, 0);
+    publish(&mut lab, 1, &only(&[])).unwrap();
+    let invite = lab.invite(inviter, &any_member());
+    let applicant = lab.apply(&invite, "e");
+    lab.run(SECOND);
+
+    // The joiner knows only the number of the version, and starts after the end of its author.
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    heal(&mut lab);
+    let joiner = lab.move_in(applicant);
+    assert_eq!(lab.machines[joiner].node.access.required(), Some(1));
+    lab.run(30 * SECOND);
+    assert!(!lab.machines[joiner].node.access().policy().is_outdated);
+
+    lab.command(0, |node, now| node.dismiss(&[], now)).unwrap();
+    lab.run(5 * SECOND);
+    assert!(reaches(&mut lab, 2, joiner));
+}
+
+#[test]
 fn a_rename_during_a_partition_does_not_bring_a_tag_back() {
     let mut lab = Lab::with_two_admins();
     lab.command(0, |node, now| {
