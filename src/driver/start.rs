@@ -231,6 +231,9 @@ impl<D: Device> Opened<D> {
                     // conflict.
                     reached = Reached::default();
                 }
+                if !is_userspace {
+                    consent::add_stopped_networks(&mut reached, directory.path(), &invite.network);
+                }
 
                 let lan = match params.settings.lan.enabled {
                     true => MulticastClient::new(&underlay.lan_interfaces().await?),

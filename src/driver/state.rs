@@ -27,6 +27,9 @@ const OFFERS: StateFile = StateFile::precious("offers");
 /// Prefixes that this machine accepted before they needed consent, one on each line.
 const INHERITED: StateFile = StateFile::rebuildable("inherited");
 
+/// The [`Footprint`] of this network: its zone in the first line, and then a subnet on each.
+const FOOTPRINT: StateFile = StateFile::rebuildable("footprint");
+
 /// The URLs of the invite with which this machine has joined, one on each line.
 const INVITE_URLS: StateFile = StateFile::rebuildable("invite-urls");
 
@@ -418,6 +421,41 @@ pub(crate) fn save_inherited(directory: &StateDirectory, subnets: &[IpNet]) {
     if let Err(error) = directory.write_or_defer(INHERITED, lines.join("\n").as_bytes()) {
         tracing::warn!("{error}");
     }
+}
+
+/// What a network has on the machine besides its range. The nodes of other networks read it,
+/// because the system shows it only while this node runs.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Footprint {
+    /// The zone, if the machine's resolver asks this node for it.
+    pub(crate) zone: Option<String>,
+    pub(crate) subnets: Vec<IpNet>,
+}
+
+/// The footprint in a state directory that another process may have open. Empty if it cannot be
+/// read.
+pub(crate) fn peek_footprint(directory: &Path) -> Footprint {
+    let bytes = FOOTPRINT.peek(directory).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let mut lines = text.lines();
+    Footprint {
+        zone: lines.next().filter(|it| !it.is_empty()).map(str::to_owned),
+        subnets: lines.filter_map(|line| line.parse().ok()).collect(),
+    }
+}
+
+/// Saves the footprint of this network.
+pub(crate) fn save_footprint(directory: &StateDirectory, footprint: &Footprint) {
+    let mut lines = vec![footprint.zone.clone().unwrap_or_default()];
+    lines.extend(footprint.subnets.iter().map(ToString::to_string));
+    if let Err(error) = directory.write_or_defer(FOOTPRINT, lines.join("\n").as_bytes()) {
+        tracing::warn!("{error}");
+    }
+}
+
+/// Whether the node of another state directory last ran in userspace.
+pub(crate) fn peek_is_userspace(directory: &Path) -> bool {
+    USERSPACE.peek(directory).is_some()
 }
 
 /// The URLs of the invite. Empty if the file is missing or damaged.

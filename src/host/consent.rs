@@ -1,6 +1,6 @@
 //! The owner's consent to a network: the checks before joining, and the inbound filter.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use config::{DnsHost, Inbound, Settings};
@@ -10,7 +10,7 @@ use policy::Ports;
 use wire::address::ipv6_prefix;
 use wire::{Claims, Invite, NetworkId};
 
-use crate::driver::state::peek_network;
+use crate::driver::state::{Footprint, peek_footprint, peek_is_userspace, peek_network};
 use platform::host::table_number;
 use platform::underlay::Reached;
 
@@ -129,10 +129,34 @@ pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetwor
     }
 }
 
-/// The ranges of the networks that have invited this machine and keep their state beside
-/// `state_dir`. The kernel shows them only while their nodes run, and a stranger's network must not
-/// receive their packets in between.
-pub(super) fn invited_ranges(state_dir: &Path) -> Vec<IpNet> {
+/// The ranges and subnets of the networks that have invited this machine. A stranger's network must
+/// not receive their packets while their nodes are stopped.
+pub(super) fn invited_prefixes(state_dir: &Path) -> Vec<IpNet> {
+    let prefixes = |(directory, claims): (PathBuf, Claims)| {
+        let subnets = peek_footprint(&directory).subnets;
+        subnets.into_iter().chain([claims.ipv4.trunc().into()])
+    };
+    invited_networks(state_dir).flat_map(prefixes).collect()
+}
+
+/// Adds what the other networks that have invited this machine have while their nodes run, so that
+/// joining `network` does not depend on whether they do.
+pub(crate) fn add_stopped_networks(reached: &mut Reached, state_dir: &Path, network: &NetworkId) {
+    for (directory, claims) in invited_networks(state_dir) {
+        if claims.network == *network || peek_is_userspace(&directory) {
+            continue;
+        }
+        let Footprint { zone, subnets } = peek_footprint(&directory);
+        reached.attached.extend(claims.network_prefixes());
+        reached.attached.extend(subnets);
+        reached.mesh_addresses.push(claims.ipv6().into());
+        reached.search_domains.extend(zone);
+    }
+}
+
+/// The state directories beside `state_dir` whose networks have invited this machine, with its
+/// claims there.
+fn invited_networks(state_dir: &Path) -> impl Iterator<Item = (PathBuf, Claims)> {
     let is_protected = |parent: &&Path| {
         parent
             .metadata()
@@ -142,13 +166,12 @@ pub(super) fn invited_ranges(state_dir: &Path) -> Vec<IpNet> {
         .parent()
         .filter(is_protected)
         .and_then(|parent| parent.read_dir().ok());
-    let range = |directory: &Path| {
-        let network = peek_network(directory)?;
-        let claims = network.chain.claims();
-        (!claims.roles.is_public()).then(|| IpNet::V4(claims.ipv4.trunc()))
+    let invited = |directory: PathBuf| {
+        let claims = peek_network(&directory)?.chain.claims().clone();
+        (!claims.roles.is_public()).then_some((directory, claims))
     };
     let entries = entries.into_iter().flatten().flatten().take(NEIGHBOURS_MAX);
-    entries.filter_map(|entry| range(&entry.path())).collect()
+    entries.map(|entry| entry.path()).filter_map(invited)
 }
 
 /// The inbound filter of a configuration, if it sets one.
@@ -242,6 +265,44 @@ mod tests {
             "{error}"
         );
         assert_eq!(host_networks(reached, &network).name_servers, [other]);
+    }
+
+    #[test]
+    fn a_stopped_network_keeps_its_zone_and_its_routing_table() {
+        use crate::driver::state::{save_footprint, store_file};
+        use overlay::state::StateFile;
+
+        let parent = tempfile::tempdir().unwrap();
+        let directory = crate::store::StateDirectory::open(&parent.path().join("home")).unwrap();
+        let identity = overlay::Identity::generate([1; 32]);
+        let [name, node] = ["home", "a"].map(|name| name.parse().unwrap());
+        let range = "10.7.0.0/16".parse().unwrap();
+        let home = overlay::found(name, node, range, &identity, 0, [2; 32]);
+        directory
+            .write(store_file(StateFile::Identity), &identity.encode())
+            .unwrap();
+        directory
+            .write(store_file(StateFile::Network), &home.encode())
+            .unwrap();
+        let settings = Settings::default();
+        let footprint = Footprint {
+            zone: Some(settings.dns.zone("home")),
+            subnets: vec![],
+        };
+        save_footprint(&directory, &footprint);
+
+        let may_join = |network, name: &str| {
+            let link = wire::open::link(network, name.parse().unwrap(), identity.node(), vec![]);
+            let mut reached = Reached::default();
+            add_stopped_networks(&mut reached, &parent.path().join("new"), &network);
+            check_network(&link, &reached, &settings).is_ok()
+        };
+        let own = home.chain.claims().network;
+        let [mut similar, mut other] = [own; 2];
+        similar.0[15] ^= 1;
+        other.0[0] ^= 1;
+        assert!(may_join(other, "garden") && may_join(own, "home"));
+        assert!(!may_join(other, "home") && !may_join(similar, "garden"));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use wire::record::AdvertisedRoute;
 use wire::{Claims, NodeId};
 
 use super::RequestError;
-use super::consent::{host_networks, ignore_own_network, invited_ranges};
+use super::consent::{host_networks, ignore_own_network, invited_prefixes};
 use super::desired::{Desired, MeshInterface, Stage};
 use super::dns_entries::underlay_hosts;
 use super::exit::Choice;
@@ -69,6 +69,8 @@ pub struct HostManager {
     /// Whether the Node was told that IPv6 is switched off on this machine.
     is_ipv4_only: bool,
     redirects_ports: bool,
+    /// The footprint that was last saved.
+    footprint: state::Footprint,
     /// The routes that this machine advertises.
     pub offers: Offers,
     /// Subnet routes of other members are accepted within these prefixes, if the configuration sets
@@ -116,6 +118,7 @@ impl HostManager {
             has_new_dns_entries: true,
             is_ipv4_only: false,
             redirects_ports: false,
+            footprint: state::Footprint::default(),
             offers: Offers(offers),
             accept: settings.routes.accept.clone(),
             exit_change: None,
@@ -133,6 +136,7 @@ impl HostManager {
     ) -> Result<(), HostError> {
         // The label of the interface decides which of the machine's other meshes count.
         self.set_up_interface(directory).await?;
+        self.footprint = state::peek_footprint(directory.path());
         let saved = state::load_inherited(directory);
         let inherited = node.naming_mut().inherit_subnets(saved.clone());
         if saved.is_none() {
@@ -183,7 +187,7 @@ impl HostManager {
         }
         let mut networks = host_networks(reached, &node.claims().network);
         if node.claims().roles.is_public() {
-            networks.routed.extend(invited_ranges(directory.path()));
+            networks.routed.extend(invited_prefixes(directory.path()));
         }
 
         node.naming_mut()
@@ -195,6 +199,24 @@ impl HostManager {
     /// and of routes via a gateway are not reported.
     pub(crate) fn polls_networks(&self, node: &Node) -> bool {
         node.claims().roles.is_public() || self.desired.exit.allows_lan()
+    }
+
+    /// Saves the zone and the subnets of this network, if they have changed.
+    fn save_footprint(&mut self, node: &Node, directory: &StateDirectory) {
+        let dns = &self.desired.names.settings;
+        let is_resolved = dns.enabled && dns.host == config::DnsHost::Auto;
+        let HostRoutes { taken, blocked, .. } = &self.desired.routes.wanted;
+        let mut subnets = [&taken[..], blocked].concat();
+        // A subnet moves between the two lists when its router comes and goes.
+        subnets.sort_unstable();
+        let footprint = state::Footprint {
+            zone: is_resolved.then(|| dns.zone(node.naming().zone().network.as_str())),
+            subnets,
+        };
+        if footprint != self.footprint {
+            state::save_footprint(directory, &footprint);
+            self.footprint = footprint;
+        }
     }
 
     pub(crate) fn handle_routes(&mut self, routes: HostRoutes) {

@@ -116,6 +116,44 @@ fn strangers_join_with_one_link_and_reach_only_published_ports() {
 }
 
 #[test]
+fn no_range_takes_the_subnets_of_a_stopped_network() {
+    const SUBNET: &str = "10.99.200.0/24";
+    const PRINTER: &str = "10.99.200.9";
+    let lab = Lab::new();
+    let [router, member, stranger, office] = ["r", "m", "s", "o"].map(|name| lab.machine(name));
+    router.configure("[network]\nipv4_range = '10.98.0.0/16'\n");
+    router.up();
+    member.join(&router.invite(&[]));
+    router.json(&["route", "advertise", SUBNET]);
+    router.json(&["route", "approve", "r", SUBNET]);
+    let into_mesh = |address: &str| {
+        member
+            .run(&["ip", "route", "get", address])
+            .stdout
+            .find("dev hm-")
+    };
+    wait_until("the subnet is in the mesh", DEADLINE, || into_mesh(PRINTER));
+    member.stop();
+
+    for founder in [&stranger, &office] {
+        founder.configure("[network]\nipv4_range = '10.99.0.0/16'\n");
+    }
+    let (up, link) = found(&stranger);
+    let (_, open) = member.run_node_in("garden", &["join", &link, "--node-name", "m"]);
+    wait_until("the range is in the mesh", DEADLINE, || {
+        into_mesh(&up.v4.to_string())
+    });
+    assert_eq!(into_mesh(PRINTER), None);
+    drop(open);
+
+    office.run_node(&["up", "--network", "office", "--node-name", "o"]);
+    let joining = member.launch_in("office", &["join", &office.invite(&[]), "--node-name", "m"]);
+    let refusal = joining.done(DEADLINE);
+    let said = refusal.stdout + &refusal.stderr;
+    assert!(said.contains(&format!("overlaps with {SUBNET}")), "{said}");
+}
+
+#[test]
 fn a_private_network_cannot_be_opened() {
     let lab = Lab::new();
     let a = lab.machine("a");

@@ -54,6 +54,9 @@ impl HostManager {
         }
         if self.is_outdated {
             self.reconcile(node, directory).await;
+            if !self.desired.names.is_userspace() {
+                self.save_footprint(node, directory);
+            }
         }
 
         let addresses =
