@@ -318,6 +318,18 @@ impl Tables {
         &self.routes.own
     }
 
+    /// The owners of all addresses.
+    #[must_use]
+    pub fn routes(&self) -> Arc<Routes> {
+        self.routes.clone()
+    }
+
+    /// The access policy; `None` if everything is allowed.
+    #[must_use]
+    pub fn policy_filter(&self) -> Option<Arc<Filter>> {
+        self.local_filter.clone()
+    }
+
     /// The port behind which an address is; `None` if it is not on this machine.
     #[must_use]
     pub fn port(&self, address: IpAddr) -> Option<Port> {

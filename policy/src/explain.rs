@@ -190,7 +190,7 @@ impl Table {
                     Some(line),
                 )
             }
-            Origin::Rule { line, to } => {
+            Origin::Rule { line, to, .. } => {
                 let rule = self.document.rules().find(|rule| rule.line == *line);
                 let source = rule
                     .and_then(|rule| self.source_in(rule, from))

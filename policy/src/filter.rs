@@ -24,9 +24,10 @@ pub use inbound::InboundFilter;
 
 use crate::{Party, Table, Traffic};
 use flow::{Flow, Role};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tracker::Tracker;
+use wire::Name;
 use wire::packet::Packet;
 use wire::packet::protocol::{TCP, UDP};
 
@@ -37,6 +38,8 @@ pub struct Filter {
     table: Arc<Table>,
     /// The internet behind this node, or behind the exit that it uses.
     internet: Option<usize>,
+    /// The addresses that this node has on the internet behind it.
+    exit_addresses: Vec<IpAddr>,
     tracker: Tracker,
 }
 
@@ -53,8 +56,17 @@ impl Filter {
         Self {
             table,
             internet,
+            exit_addresses: vec![],
             tracker: Tracker::new(flows, keys),
         }
+    }
+
+    /// Names this exit's own addresses on the internet. Packets from the mesh get there past the
+    /// firewalls that protect it from the internet, so they also need a rule for the machine.
+    #[must_use]
+    pub fn with_exit_addresses(mut self, addresses: Vec<IpAddr>) -> Self {
+        self.exit_addresses = addresses;
+        self
     }
 
     /// Whether a packet may be delivered. The caller has verified its source; `is_senders` tells
@@ -78,14 +90,14 @@ impl Filter {
 
     /// Whether a machine may see a broadcast of this side, because a rule allows it or the request
     /// that it may answer. Records a query, so that replies are accepted. The destination in `copy`
-    /// must be that machine.
+    /// must be that machine. Ask about the first fragment for all others.
     #[must_use]
     pub fn release_broadcast(&self, copy: &Packet, bytes: &[u8]) -> bool {
         let Some((flow, role)) = Flow::of(copy, bytes) else {
             return false;
         };
         if role == Role::LaterFragment {
-            return self.allows_any(&flow) || self.allows_any(&flow.reversed());
+            return false;
         }
         if self.allows(&flow) {
             if flow.is_query() {
@@ -94,6 +106,17 @@ impl Filter {
             return true;
         }
         role == Role::Either && self.allows(&flow.reversed())
+    }
+
+    /// Whether a client may use the service with this name at a TCP port of this node. Services can
+    /// share a port, and packets do not show for which one they are.
+    #[must_use]
+    pub fn allows_service(&self, client: IpAddr, server: SocketAddr, name: &Name) -> bool {
+        let traffic = Traffic::new(TCP, server.port());
+        let parties = self.party_at(client).zip(self.party_at(server.ip()));
+        client == server.ip()
+            || self.is_open(server.ip())
+            || parties.is_some_and(|(from, to)| self.table.allows_service(from, to, traffic, name))
     }
 
     /// Lets idle flows expire. Call it every [`crate::limits::FLOW_AGE_INTERVAL`].
@@ -189,7 +212,18 @@ impl Filter {
         let parties = self
             .party_at(flow.source)
             .zip(self.party_at(flow.destination));
-        parties.is_some_and(|(from, to)| self.table.allows(from, to, traffic))
+        parties.is_some_and(|(from, to)| {
+            let allows = |to| self.table.allows(from, to, traffic);
+            allows(to) && self.exit_at(to, flow.destination).is_none_or(allows)
+        })
+    }
+
+    /// The exit itself, if an address of the party `to` is one of its own.
+    fn exit_at(&self, to: usize, address: IpAddr) -> Option<usize> {
+        let Party::Internet(exit) = self.table.parties[to] else {
+            return None;
+        };
+        self.exit_addresses.contains(&address).then_some(exit)
     }
 
     /// With the default `allow`, a filter exists only to protect private replicas.

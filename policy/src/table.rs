@@ -16,8 +16,8 @@ use routing::RouteTable;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use wire::NodeId;
 use wire::packet::protocol::{TCP, UDP};
+use wire::{Name, NodeId};
 
 const DNS_PORT: u16 = 53;
 
@@ -51,6 +51,8 @@ pub(crate) enum Origin {
     Rule {
         line: usize,
         to: String,
+        /// The service, if the destination names a single one.
+        service: Option<Name>,
     },
     /// Guests resolve names at their host.
     GuestDns,
@@ -212,9 +214,15 @@ impl Table {
     }
 
     fn add_rule(&mut self, sources: &[usize], to: &Destination, line: usize) {
+        let service = if let Selector::Service(name) = &to.selector {
+            name.as_ref()
+        } else {
+            None
+        };
         let origin = || Origin::Rule {
             line,
             to: to.text.clone(),
+            service: service.cloned(),
         };
 
         for (ports, destinations) in self.resolve(to) {
@@ -237,8 +245,7 @@ impl Table {
             self.add_row(sources, &exits, &dns(), origin());
         }
 
-        if matches!(&to.selector, Selector::Service(Some(name)) if self.inventory.unknown_services.contains(name))
-        {
+        if service.is_some_and(|name| self.inventory.unknown_services.contains(name)) {
             sources
                 .iter()
                 .for_each(|source| self.has_unknown_service[*source] = true);
@@ -340,6 +347,19 @@ impl Table {
     #[must_use]
     pub fn allows(&self, from: usize, to: usize, traffic: Traffic) -> bool {
         self.rows(from, to).any(|row| row.ports.contains(traffic))
+    }
+
+    /// Like [`Table::allows`], without the rules for other services.
+    pub(crate) fn allows_service(
+        &self,
+        from: usize,
+        to: usize,
+        traffic: Traffic,
+        name: &Name,
+    ) -> bool {
+        let is_for_other = |row: &Row| matches!(&row.origin, Origin::Rule { service: Some(other), .. } if other != name);
+        self.rows(from, to)
+            .any(|row| row.ports.contains(traffic) && !is_for_other(row))
     }
 
     /// Whether a rule allows one party to send everything to another.

@@ -43,14 +43,61 @@ pub(super) struct Broadcasts {
     copies: Window,
     /// Packets that some peers have not got yet, oldest first.
     staged: VecDeque<Staged>,
+    /// The latest first fragments, oldest first.
+    first_fragments: VecDeque<Head>,
+}
+
+/// The packet by which the policy judges a broadcast: itself, or its first fragment, because only
+/// that has the ports.
+#[derive(Clone)]
+struct Head {
+    packet: Packet,
+    bytes: Vec<u8>,
 }
 
 /// A packet, and the peers for whose sessions it waits.
 struct Staged {
-    packet: Packet,
+    head: Head,
     bytes: Vec<u8>,
     receivers: Vec<NodeId>,
     until: Instant,
+}
+
+impl Broadcasts {
+    /// Finds the head of a packet, and remembers a first fragment for the later ones.
+    fn head_of(&mut self, packet: Packet, bytes: &[u8]) -> Head {
+        let own = Head {
+            packet,
+            bytes: bytes.to_vec(),
+        };
+        if packet.later_fragment {
+            let mut latest = self.first_fragments.iter().rev();
+            let first = latest.find(|first| first.reassembly_key() == own.reassembly_key());
+            return first.cloned().unwrap_or(own);
+        }
+
+        if packet.is_fragment {
+            if self.first_fragments.len() == BROADCASTS_STAGED_MAX {
+                self.first_fragments.pop_front();
+            }
+            self.first_fragments.push_back(own.clone());
+        }
+        own
+    }
+}
+
+impl Head {
+    /// The addresses and the identification, which the fragments of one packet share (RFC 791, RFC
+    /// 8200 section 4.5).
+    fn reassembly_key(&self) -> (IpAddr, IpAddr, &[u8]) {
+        let Self { packet, bytes } = self;
+        let identification = match packet.source {
+            IpAddr::V4(_) => &bytes[4..6],
+            // It ends the fragment header, which comes last.
+            IpAddr::V6(_) => &bytes[packet.payload_offset - 4..packet.payload_offset],
+        };
+        (packet.source, packet.destination, identification)
+    }
 }
 
 impl BroadcastCommands<'_> {
@@ -88,6 +135,7 @@ impl BroadcastCommands<'_> {
         let Ok(packet) = Packet::parse(&bytes) else {
             return;
         };
+        let head = self.node.broadcasts.head_of(packet, &bytes);
         let may_dial = !self.node.broadcast().is_broadcast_partial();
         let is_reachable = |peer: &&Peer| match peer.state(now) {
             PeerState::Connected => true,
@@ -100,8 +148,7 @@ impl BroadcastCommands<'_> {
         let members = members
             .filter(is_reachable)
             .filter(|peer| !self.node.broadcast().predates_broadcast(peer));
-        let allowed =
-            members.filter(|peer| self.node.broadcast().release_copy(packet, &bytes, peer));
+        let allowed = members.filter(|peer| self.node.broadcast().release_copy(&head, peer));
         let receivers: Vec<NodeId> = allowed.map(|peer| peer.node).collect();
 
         // With this minimum cost, the same budget also limits the number of packets.
@@ -131,7 +178,7 @@ impl BroadcastCommands<'_> {
         // Every packet is staged, but stays only for the receivers without a session. The limit
         // therefore applies after sending.
         self.node.broadcasts.staged.push_back(Staged {
-            packet,
+            head,
             bytes,
             receivers,
             until: now + STAGED_LIFE,
@@ -156,7 +203,7 @@ impl BroadcastCommands<'_> {
         let mut all = std::mem::take(&mut self.node.broadcasts.staged);
         all.retain(|staged| now < staged.until);
         for Staged {
-            packet,
+            head,
             bytes,
             receivers,
             ..
@@ -173,8 +220,7 @@ impl BroadcastCommands<'_> {
                 .filter_map(|node| peers.get(&node));
             let current = ready.filter(|peer| peer.revision() >= Some(Revision::SEVENTH));
             // The policy may have changed while the packet waited.
-            let allowed =
-                current.filter(|peer| self.node.broadcast().release_copy(*packet, bytes, peer));
+            let allowed = current.filter(|peer| self.node.broadcast().release_copy(head, peer));
             let peers: Vec<usize> = allowed.map(|peer| peer.position).collect();
 
             if !peers.is_empty() {
@@ -231,7 +277,8 @@ impl BroadcastQueries<'_> {
     ///
     /// Unlike for unicast, the sender asks the policy too: no program has chosen this receiver,
     /// which may ignore the rules.
-    fn release_copy(self, mut copy: Packet, bytes: &[u8], peer: &Peer) -> bool {
+    fn release_copy(self, head: &Head, peer: &Peer) -> bool {
+        let (mut copy, bytes) = (head.packet, &head.bytes[..]);
         let routes = self.node.routes_in_use();
         let Some(addresses) = routes.broadcast_peers.get(&peer.position) else {
             return false;

@@ -326,3 +326,29 @@ fn the_inbound_filter_accepts_only_open_ports_and_replies() {
         assert!(!gets(&filter, 17, 53, CLIENT_PORT, 0));
     }
 }
+
+#[test]
+fn a_rule_for_a_service_opens_no_other_one_at_its_port() {
+    let inventory = network(&["nas app=443 wiki=443", "ana"]);
+    let [nas, ana] = [0, 1].map(|at| inventory.machines[at].addresses[0]);
+    for (to, expected) in [
+        ("service:wiki", [false, true]),
+        ("service:*", [true, true]),
+        ("node:nas tcp/443", [true, true]),
+        ("node:nas tcp/22", [false, false]),
+    ] {
+        let table = compile(&deny_except(&[("node:ana", to)]), &inventory);
+        let filter = filter_of(Arc::new(table), None);
+        let allowed_to = |client| {
+            ["app", "wiki"].map(|name| {
+                filter.allows_service(client, (nas, 443).into(), &name.parse().unwrap())
+            })
+        };
+        assert_eq!(allowed_to(ana), expected, "{to}");
+        assert_eq!(
+            allowed_to(nas),
+            [true, true],
+            "the machine itself needs no rule"
+        );
+    }
+}

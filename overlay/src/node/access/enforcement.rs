@@ -12,6 +12,7 @@ use problem::Problem;
 use registry::Zone;
 use routing::RouteTable;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use wire::packet::protocol::{TCP, UDP};
 use wire::policy::PolicyFiles;
@@ -134,6 +135,8 @@ pub(crate) struct Placement {
     pub(crate) own: NodeId,
     /// The exit that this node uses, or the node itself.
     pub(crate) exit: NodeId,
+    /// This node's own addresses on the internet, if it is an exit.
+    pub(crate) exit_addresses: Vec<IpAddr>,
     /// The approved routers of each subnet.
     pub(crate) routers: BTreeMap<ipnet::IpNet, Vec<NodeId>>,
     /// Whether this node hosts a private replica, which needs a filter whatever the default is.
@@ -170,8 +173,9 @@ impl Enforcement {
         );
         let internet = table.internet_behind(placement.exit);
         let keys = std::array::from_fn(|_| random.u64());
+        let filter = Filter::new(table.clone(), internet, flows.clone(), keys);
         Self {
-            filter: Arc::new(Filter::new(table.clone(), internet, flows.clone(), keys)),
+            filter: Arc::new(filter.with_exit_addresses(placement.exit_addresses.clone())),
             unrestricted: unrestricted(&table, &placement),
             problems: problems(&table),
             document,

@@ -97,12 +97,17 @@ impl Node {
                 .for_each(|name| add_service(&mut inventory, zone, name));
 
             let exit = self.naming().exit().map_or(own, |exit| exit.node);
+            let local = self.naming.consent().local_addresses().iter().copied();
+            let exit_addresses = local
+                .filter(|it| tables.routes.is_exit_traffic(*it))
+                .collect();
             let routers = self.members().routers();
             self.access.handle_inventory(
                 Placement {
                     inventory,
                     own,
                     exit,
+                    exit_addresses,
                     routers,
                     has_private_replica,
                 },

@@ -252,6 +252,42 @@ fn both_ends_apply_the_policy_and_replies_may_come_from_any_port() {
     );
 }
 
+/// The first or the second fragment of a query to a port.
+fn fragment(source: IpAddr, group: &str, port: u16, is_first: bool) -> Vec<u8> {
+    const FRAGMENT_HEADER: u8 = 44;
+    // Each port has its own identification.
+    let [high, low] = port.to_be_bytes();
+    let payload = [40_000, port, 16, 0].map(u16::to_be_bytes).concat();
+    if source.is_ipv4() {
+        let mut bytes = of_protocol(source, ip(group), UDP, &payload);
+        let place = if is_first { [0x20, 0] } else { [0, 1] };
+        bytes[4..8].copy_from_slice(&[high, low, place[0], place[1]]);
+        return bytes;
+    }
+    let header = [UDP, 0, 0, if is_first { 1 } else { 8 }, 0, 0, high, low];
+    of_protocol(
+        source,
+        ip(group),
+        FRAGMENT_HEADER,
+        &[&header, &payload[..]].concat(),
+    )
+}
+
+#[test]
+fn later_fragments_go_only_to_the_receivers_of_the_first() {
+    let mut lab = switched_on(&["b", "c"]);
+    let rules = "default = 'deny'\n[[allow]]\nfrom = 'node:a'\n\
+        to = ['node:b udp/1900', 'node:c udp/1901']\n";
+    policy::publish(&mut lab, 0, rules).unwrap();
+    for (source, group) in lab.mesh(0).into_iter().zip([SSDP, "ff02::c"]) {
+        let mut send = |port, is_first| send(&mut lab, 0, &fragment(source, group, port, is_first));
+        assert_eq!(send(1900, false), NOBODY);
+        for is_first in [true, false] {
+            assert_eq!([send(1900, is_first), send(1901, is_first)], [[1], [2]]);
+        }
+    }
+}
+
 #[test]
 fn the_owner_filters_or_refuses_it() {
     let mut lab = switched_on(&["b", "c"]);

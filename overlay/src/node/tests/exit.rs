@@ -2,8 +2,9 @@
 //! another.
 
 use super::lab::{Lab, packet};
+use super::policy;
 use crate::fastpath::Outbound;
-use crate::{ByFamily, CommandError, DropReason, ExitState};
+use crate::{ByFamily, CommandError, DropReason, ExitState, HostNetworks};
 use ipnet::IpNet;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -261,4 +262,30 @@ fn only_an_advertised_exit_can_be_selected() {
         "a family that the exit lacks must not be sent"
     );
     assert_eq!(came_by(&mut lab, 2, SITES[1]), Some(1));
+}
+
+#[test]
+fn a_rule_for_an_exit_does_not_open_its_own_public_addresses() {
+    let mut lab = Lab::with(&["b", "c"]);
+    offer(&mut lab, 1, &["0.0.0.0/0", "::/0"]);
+    choose(&mut lab, 2, Some(1));
+    let allow = |lab: &mut Lab, to: &str| {
+        let rules = format!("default = 'deny'\n[[allow]]\nfrom = 'node:c'\nto = [{to}]\n");
+        policy::publish(lab, 0, &rules).unwrap();
+    };
+    let reached = |lab: &mut Lab, sites: [&str; 2]| sites.map(|site| came_by(lab, 2, site));
+    allow(&mut lab, "'exit:b'");
+    let own = ["21.9.9.9", "2a00:9::9"];
+    let networks = HostNetworks {
+        local_addresses: own.map(ip).to_vec(),
+        ..HostNetworks::default()
+    };
+    lab.command(1, |node, _| {
+        node.naming_mut().handle_host_networks(networks, None)
+    });
+    assert_eq!(reached(&mut lab, SITES), [Some(1); 2]);
+    assert_eq!(reached(&mut lab, own), [None; 2]);
+
+    allow(&mut lab, "'exit:b', 'node:b proto/253'");
+    assert_eq!(reached(&mut lab, own), [Some(1); 2]);
 }

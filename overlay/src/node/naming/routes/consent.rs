@@ -142,6 +142,11 @@ impl Consent {
         })
     }
 
+    /// The machine's addresses in its local networks.
+    pub(crate) fn local_addresses(&self) -> &[IpAddr] {
+        &self.networks.local_addresses
+    }
+
     /// Whether a prefix within the network's own may lead into the mesh.
     pub(crate) fn grants(&self, prefix: &IpNet) -> bool {
         self.ceded
