@@ -45,6 +45,7 @@ impl Driver {
                 Output::Publish(tables) => {
                     let server_ports = || self.network.tcp_server_ports();
                     self.node.access().note_server_ports(server_ports);
+                    self.services.handle_tables(&tables);
                     self.shared.tables.store(tables);
                     self.events.push_back(Event::Tables);
                     self.host.handle_new_names();

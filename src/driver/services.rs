@@ -452,6 +452,11 @@ impl Services {
             .filter(|guest| !self.guests.contains_key(*guest))
     }
 
+    /// Passes a new snapshot to the proxies.
+    pub(super) fn handle_tables(&self, tables: &overlay::Tables) {
+        self.proxy.handle_tables(tables);
+    }
+
     /// Updates proxies and health checks after services, addresses or certificates have changed.
     pub(super) fn refresh(&mut self, node: &mut Node) {
         let with_https = node

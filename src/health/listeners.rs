@@ -14,7 +14,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use wire::service::Protocol;
 
 use super::limits::SCAN_INTERVAL;
-use crate::proxy::{Owners, Port, SavedOwners, ServiceProxy};
+use crate::proxy::{LocalTargets, Owners, Port, SavedOwners, ServiceProxy};
 
 /// Where a server of this machine listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +41,9 @@ pub(crate) struct Listeners {
     found: BTreeMap<Port, Listener>,
     /// The ports of the published servers on this machine, and whether each expects a PROXY header.
     servers: BTreeMap<Port, bool>,
+    /// Our services. Whether the target of one is on this machine can change at any time.
+    services: Vec<PublishedService>,
+    local_targets: LocalTargets,
     owners: Owners,
     /// The ports at which only an intruder listens, with its user ID.
     taken: BTreeMap<Port, u32>,
@@ -59,6 +62,8 @@ impl Listeners {
         Self {
             found: BTreeMap::new(),
             servers: BTreeMap::new(),
+            services: vec![],
+            local_targets: LocalTargets::new(),
             owners,
             taken: BTreeMap::new(),
             ticks,
@@ -69,29 +74,43 @@ impl Listeners {
 
     /// Selects the ports to follow. Call [`Listeners::scan`] next.
     pub(crate) fn keep<'a>(&mut self, services: impl Iterator<Item = &'a PublishedService>) {
-        let services: Vec<_> = services.collect();
-        let followed = services.iter().filter(|ours| follows_server(ours));
+        self.services = services.cloned().collect();
+        let followed = self.services.iter().filter(|ours| follows_server(ours));
         self.found = followed
             .map(|ours| ((ours.protocol, ours.port), self.at_port_of(ours)))
             .collect();
 
+        self.find_servers();
+        for port in self.owned_ports() {
+            self.owners.add(port);
+        }
+    }
+
+    fn find_servers(&mut self) {
         self.servers.clear();
-        for ours in services {
+        for ours in &self.services {
             if let Some(port) = self.server_port(ours) {
                 *self.servers.entry(port).or_default() |= ours.sends_proxy_header;
-                self.owners.add(port);
             }
         }
     }
 
+    /// The ports that can have an owner. Any target may turn out to be on this machine.
+    fn owned_ports(&self) -> BTreeSet<Port> {
+        let of_target =
+            |ours: &PublishedService| Some((ours.protocol, ours.target.as_ref()?.port()));
+        let targets = self.services.iter().filter_map(of_target);
+        targets.chain(self.servers.keys().copied()).collect()
+    }
+
     /// Forgets the owners of the ports that are no longer published.
     pub(crate) fn release_ports(&self) {
-        self.owners.keep(&self.servers.keys().copied().collect());
+        self.owners.keep(&self.owned_ports());
     }
 
     /// Waits until the next scan is due. Cancel-safe.
     pub(crate) async fn due(&mut self) {
-        if self.servers.is_empty() && self.found.is_empty() {
+        if self.found.is_empty() && self.owned_ports().is_empty() {
             std::future::pending::<()>().await;
         }
         self.ticks.tick().await;
@@ -101,6 +120,8 @@ impl Listeners {
     /// listener, or the user at a port, has changed.
     pub(crate) fn scan(&mut self, own: &[IpAddr], proxy: &ServiceProxy) -> bool {
         let before = (self.found.clone(), self.server_ports());
+        self.local_targets = proxy.local_targets();
+        self.find_servers();
         let ports: BTreeSet<Port> = self
             .servers
             .keys()
@@ -113,7 +134,9 @@ impl Listeners {
         for protocol in protocols {
             let mut sockets = self.list(protocol);
             sockets.retain(|socket| {
-                let gets_clients = classify(&[socket.address.ip()], own) != Listener::Absent;
+                let mut targets = self.local_targets.values().flatten();
+                let gets_clients = classify(&[socket.address.ip()], own) != Listener::Absent
+                    || targets.any(|target| *target == socket.address);
                 gets_clients && !proxy.occupies(protocol, socket.address)
             });
             for &port in ports.range((protocol, 0)..=(protocol, u16::MAX)) {
@@ -215,10 +238,11 @@ impl Listeners {
             let runs_here = service.guest().is_none() && !is_embedded;
             return runs_here.then_some((service.protocol, service.port));
         };
-        let is_local = match target.host() {
+        let is_loopback = match target.host() {
             Host::Address(address) => address.is_loopback(),
             Host::Name(name) => name == "localhost",
         };
+        let is_local = is_loopback || self.local_targets.contains_key(&target.to_string());
         is_local.then_some((service.protocol, target.port()))
     }
 

@@ -1,65 +1,87 @@
 //! Limits the connections or UDP clients of one service and of the whole node.
 
 use std::net::IpAddr;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
+use arc_swap::ArcSwap;
+use overlay::Routes;
 use wire::limiter::{self, Quota};
 
 use super::limits::ClientLimits;
 use crate::sync::lock;
 
-/// A quota per source address that the proxy's thread shares with the control thread.
+/// The limit of one service, which a single source may use up.
 #[derive(Debug)]
-pub(super) struct ConnectionLimit {
-    quota: Mutex<Quota<IpAddr>>,
-    /// The total, if a source may take only half of what the others leave of it.
-    shared: Option<usize>,
+pub(super) struct ConnectionLimit(Mutex<Quota<()>>);
+
+/// The limit of the node. Each [`Sender`] may take only half of what the others leave.
+#[derive(Debug)]
+pub(super) struct NodeLimit {
+    addresses: Mutex<Quota<IpAddr>>,
+    senders: Mutex<Quota<Sender>>,
+    total: usize,
+    routes: ArcSwap<Routes>,
 }
 
-/// The permits of the service and of the node.
-pub(super) type Permit = [limiter::Permit; 2];
+/// The party that answers for a source address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Sender {
+    /// The peer at this position. It can send from many addresses: those of its guests and subnets.
+    Peer(usize),
+    /// This machine, or one of its own guests.
+    Local(IpAddr),
+}
+
+/// The permits of the service, the source address and its sender.
+pub(super) type Permit = [limiter::Permit; 3];
 
 impl ConnectionLimit {
-    /// The limit of the node.
-    pub(super) fn new(
-        &ClientLimits {
-            total, per_source, ..
-        }: &ClientLimits,
-    ) -> Self {
-        let quota = Mutex::new(Quota::with_total(per_source.unwrap_or(total), total));
-        Self {
-            quota,
-            shared: per_source.is_none().then_some(total),
-        }
-    }
-
-    /// A limit that a single source may use up.
     pub(super) fn total(total_max: usize) -> Self {
-        Self {
-            quota: Mutex::new(Quota::with_total(total_max, total_max)),
-            shared: None,
-        }
+        Self(Mutex::new(Quota::new(total_max)))
     }
 
     /// Number of permits in use.
     pub(super) fn taken(&self) -> usize {
-        lock(&self.quota).taken()
+        lock(&self.0).taken()
     }
 
-    /// Takes a permit that counts against both this limit and `outer`.
-    pub(super) fn take_within(&self, outer: &Self, source: IpAddr) -> Option<Permit> {
-        Some([self.take(source)?, outer.take(source)?])
+    /// Takes a permit that counts against both this limit and that of the node.
+    pub(super) fn take_within(&self, node: &NodeLimit, source: IpAddr) -> Option<Permit> {
+        let of_service = lock(&self.0).acquire(())?;
+        let of_address = lock(&node.addresses).acquire(source)?;
+        Some([of_service, of_address, node.take_share(source)?])
+    }
+}
+
+impl NodeLimit {
+    pub(super) fn new(limits: &ClientLimits) -> Self {
+        let total = limits.total;
+        Self {
+            addresses: Mutex::new(Quota::with_total(limits.per_source.unwrap_or(total), total)),
+            senders: Mutex::new(Quota::with_total(total, total)),
+            total,
+            routes: ArcSwap::default(),
+        }
     }
 
-    fn take(&self, source: IpAddr) -> Option<limiter::Permit> {
-        let quota = lock(&self.quota);
-        if self
-            .shared
-            .is_some_and(|total| quota.taken_by(&source) + quota.taken() >= total)
-        {
+    /// Replaces the owners of addresses.
+    pub(super) fn set_routes(&self, routes: Arc<Routes>) {
+        self.routes.store(routes);
+    }
+
+    /// Number of permits in use.
+    pub(super) fn taken(&self) -> usize {
+        lock(&self.senders).taken()
+    }
+
+    fn take_share(&self, source: IpAddr) -> Option<limiter::Permit> {
+        let peer = self.routes.load().next(source);
+        let sender = peer.map_or(Sender::Local(source), Sender::Peer);
+        let senders = lock(&self.senders);
+        if senders.taken_by(&sender) + senders.taken() >= self.total {
             return None;
         }
-        quota.acquire(source)
+        senders.acquire(sender)
     }
 }
 
@@ -67,22 +89,39 @@ impl ConnectionLimit {
 mod tests {
     use super::*;
 
-    #[test]
-    fn each_greedy_source_leaves_half_of_the_rest() {
-        let node = ConnectionLimit::new(&ClientLimits {
+    /// The permits that each of these sources gets, one after the other, if the peer at position 0
+    /// has 10.77.1.0/24.
+    fn taken_by_greedy<const N: usize>(sources: [[u8; 4]; N]) -> [usize; N] {
+        let node = NodeLimit::new(&ClientLimits {
             total: 16,
             per_service: 16,
             per_source: None,
         });
-        let take_all =
-            |last| std::iter::from_fn(|| node.take([10, 77, 0, last].into())).collect::<Vec<_>>();
-        let permits = [1, 2, 3, 4].map(take_all);
-        assert_eq!(permits.each_ref().map(Vec::len), [8, 4, 2, 1]);
+        let mut routes = Routes::default();
+        routes.table.insert("10.77.1.0/24".parse().unwrap(), 0);
+        node.set_routes(routes.into());
+        let service = ConnectionLimit::total(16);
+        let take_all = |source: [u8; 4]| {
+            std::iter::from_fn(|| service.take_within(&node, source.into())).collect::<Vec<_>>()
+        };
+        sources.map(take_all).each_ref().map(Vec::len)
+    }
+
+    #[test]
+    fn each_greedy_source_leaves_half_of_the_rest() {
+        let sources = [1, 2, 3, 4].map(|last| [10, 77, 0, last]);
+        assert_eq!(taken_by_greedy(sources), [8, 4, 2, 1]);
+    }
+
+    #[test]
+    fn a_member_gains_no_connections_with_more_addresses() {
+        let sources = [[10, 77, 1, 1], [10, 77, 1, 2], [10, 77, 0, 1]];
+        assert_eq!(taken_by_greedy(sources), [8, 0, 4]);
     }
 
     #[test]
     fn connections_are_limited_per_node_service_and_source() {
-        let node = ConnectionLimit::new(&ClientLimits {
+        let node = NodeLimit::new(&ClientLimits {
             total: 4,
             per_service: 3,
             per_source: Some(2),

@@ -1,6 +1,8 @@
 //! HTTPS: accepts TLS connections for the services that share a port, and selects the service by
 //! the name that the client requests (SNI). `exchange` forwards the requests, and `caller` says who
 //! sent them.
+//!
+//! The packet filter opens the whole port, so the access policy is asked again here, for the name.
 
 mod caller;
 mod exchange;
@@ -11,6 +13,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use overlay::Certificate;
+use policy::Filter;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
@@ -37,11 +40,14 @@ pub(super) struct Sites {
     certificates: Mutex<BTreeMap<String, (Name, Arc<ServerConfig>)>>,
     /// Connections that have not named a service yet.
     handshakes: ConnectionLimit,
+    /// The access policy; `None` if everything is allowed.
+    policy: watch::Sender<Option<Arc<Filter>>>,
     common: Arc<Common>,
 }
 
 #[derive(Debug, Clone)]
 struct Site {
+    name: Name,
     upstream: Arc<Upstream>,
     /// Closes when the service is withdrawn.
     open: watch::Receiver<()>,
@@ -69,6 +75,7 @@ impl Sites {
             sites: Mutex::default(),
             certificates: Mutex::default(),
             handshakes,
+            policy: watch::Sender::new(None),
             common,
         }
     }
@@ -84,7 +91,11 @@ impl Sites {
         let (sender, open) = watch::channel(());
         match lock(&self.sites).entry(key.clone()) {
             Entry::Occupied(_) => return Err(ProxyError::OtherVersion(name.clone(), port)),
-            Entry::Vacant(entry) => entry.insert(Site { upstream, open }),
+            Entry::Vacant(entry) => entry.insert(Site {
+                name: name.clone(),
+                upstream,
+                open,
+            }),
         };
         Ok(Registration {
             sites: self.clone(),
@@ -103,6 +114,24 @@ impl Sites {
             }
         }
         *lock(&self.certificates) = usable;
+    }
+
+    /// Replaces the access policy. The connections that it forbids end.
+    pub(super) fn set_policy(&self, filter: Option<Arc<Filter>>) {
+        let identity = |filter: &Option<Arc<Filter>>| filter.as_ref().map(Arc::as_ptr);
+        if identity(&self.policy.borrow()) != identity(&filter) {
+            self.policy.send_replace(filter);
+        }
+    }
+
+    /// Waits until the access policy forbids a client to use a service.
+    async fn forbidden(&self, flow: Flow, name: &Name) {
+        let allows =
+            |filter: &Arc<Filter>| filter.allows_service(flow.source.ip(), flow.destination, name);
+        let mut policy = self.policy.subscribe();
+        let _never_closed = policy
+            .wait_for(|filter| !filter.as_ref().is_none_or(allows))
+            .await;
     }
 
     pub(super) fn has_certificate(&self, name: &Name) -> bool {
@@ -201,10 +230,19 @@ async fn serve_connection(
         return Err(io::ErrorKind::QuotaExceeded.into());
     };
 
-    let stream = timeout(HANDSHAKE_TIMEOUT, start.into_stream(settings)).await??;
-    let exchange = Exchange::new(site.upstream, domain, flow);
+    let serving = async {
+        let stream = timeout(HANDSHAKE_TIMEOUT, start.into_stream(settings)).await??;
+        let exchange = Exchange::new(site.upstream.clone(), domain, flow);
+        exchange.run(stream).await.map_err(io::Error::other)
+    };
     tokio::select! {
-        outcome = exchange.run(stream) => outcome.map_err(io::Error::other),
+        // A forbidden client must not get a single step further.
+        biased;
+        () = sites.forbidden(flow, &site.name) => {
+            site.upstream.count(|counters| counters.refused += 1);
+            Err(io::ErrorKind::PermissionDenied.into())
+        }
         _withdrawn = site.open.changed() => Ok(()),
+        outcome = serving => outcome,
     }
 }

@@ -19,8 +19,8 @@ pub(super) struct ClientLimits {
     pub(super) total: usize,
     /// Of one service or the gateway, so that none uses all of them.
     pub(super) per_service: usize,
-    /// Of one source address, so that one member cannot lock out others. `None`: half of what the
-    /// others leave.
+    /// Of one source address. Besides, all addresses of a peer together get only half of what the
+    /// others leave, so that one member cannot lock out others.
     pub(super) per_source: Option<usize>,
 }
 

@@ -52,7 +52,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use overlay::{Certificate, PublishedService, Target};
+use overlay::{Certificate, PublishedService, Tables, Target};
 use platform::doctor::advice::{NO_REDIRECT, list_port_users};
 use platform::host::ServiceRedirect;
 use problem::Problem;
@@ -63,7 +63,7 @@ use wire::service::{Protocol, Version};
 
 use crate::net::Network;
 use crate::sync::{Task, lock};
-use connection_limit::ConnectionLimit;
+use connection_limit::NodeLimit;
 use destination::{Destination, Upstream};
 use gateway::ServedRoutes;
 use https::Sites;
@@ -75,7 +75,7 @@ pub use https::prepare_for_fuzzer as prepare_https_request;
 pub(crate) use internet::InternetGateway;
 pub(crate) use owners::{Owners, Port, SavedOwners};
 pub use tcp::relay;
-pub(crate) use upstream::{DialError, UpstreamDialer};
+pub(crate) use upstream::{DialError, LocalTargets, UpstreamDialer};
 
 /// Identifies a service: its name and version are unique on a node.
 pub(crate) type Identity = (Name, Option<Version>);
@@ -171,8 +171,8 @@ struct Common {
     dialer: UpstreamDialer,
     callers: Callers,
     limits: &'static Limits,
-    connections: ConnectionLimit,
-    associations: ConnectionLimit,
+    connections: NodeLimit,
+    associations: NodeLimit,
     /// Limits the bytes of all datagrams that wait for a name to be resolved.
     waiting: Arc<Semaphore>,
     counters: Mutex<Counters>,
@@ -224,8 +224,8 @@ impl ServiceProxy {
             dialer,
             callers: Callers::default(),
             limits,
-            connections: ConnectionLimit::new(&limits.connections),
-            associations: ConnectionLimit::new(&limits.associations),
+            connections: NodeLimit::new(&limits.connections),
+            associations: NodeLimit::new(&limits.associations),
             waiting: Arc::new(Semaphore::new(WAITING_LENGTH_MAX)),
             counters: Mutex::default(),
             idle,
@@ -294,6 +294,13 @@ impl ServiceProxy {
             .running
             .get_mut(&identity)
             .expect("the entry was inserted above if it was missing");
+        if !is_running {
+            // A server on this machine needs its protection before the first client.
+            let (dialer, target) = (self.common.dialer.clone(), target.clone());
+            thread
+                .runtime
+                .spawn(async move { dialer.locate(&target).await });
+        }
 
         if self.common.is_on_stack() {
             // One socket serves all addresses, and only the mesh reaches it.
@@ -354,6 +361,18 @@ impl ServiceProxy {
             }
             proxied.problem = problem;
         }
+
+        let is_used = |target: &String| {
+            self.running
+                .values()
+                .any(|it| it.target.to_string() == *target)
+        };
+        lock(&self.common.dialer.local_targets).retain(|target, _| is_used(target));
+    }
+
+    /// The targets that have turned out to be on this machine.
+    pub(crate) fn local_targets(&self) -> LocalTargets {
+        lock(&self.common.dialer.local_targets).clone()
     }
 
     /// Makes a node on its own stack a router for exactly these routes. With a TUN device, the
@@ -427,6 +446,13 @@ impl ServiceProxy {
     /// Replaces the certificates of the HTTPS services. Open connections continue.
     pub fn set_certificates(&mut self, certificates: impl Iterator<Item = (Name, Certificate)>) {
         self.sites.set_certificates(certificates);
+    }
+
+    /// Takes the access policy and the owners of addresses from a new snapshot.
+    pub(crate) fn handle_tables(&self, tables: &Tables) {
+        self.sites.set_policy(tables.policy_filter());
+        self.common.connections.set_routes(tables.routes());
+        self.common.associations.set_routes(tables.routes());
     }
 
     /// The status of each proxied service, ordered by name.

@@ -11,6 +11,7 @@ use platform::listeners::{self, ServerSocket};
 use platform::process;
 use wire::service::Protocol;
 
+use super::gateway::is_own;
 use crate::sync::lock;
 
 const ROOT: u32 = 0;
@@ -80,7 +81,7 @@ impl Owners {
     /// Whether our socket at `own` may carry a client's data to `server`. It has just connected.
     pub(super) fn admits(&self, protocol: Protocol, own: SocketAddr, server: SocketAddr) -> bool {
         let port = (protocol, server.port());
-        if !server.ip().is_loopback() || !lock(&self.0).contains_key(&port) {
+        if !lock(&self.0).contains_key(&port) || matches!(is_own(server), Ok(false)) {
             return true;
         }
         let Ok(receivers) = listeners::receivers(protocol, server) else {

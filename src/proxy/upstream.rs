@@ -1,9 +1,10 @@
 //! Connects to targets: resolves their names, checks the addresses and uses the first one that
 //! responds.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use overlay::{Host, Target, Zone, machine_address};
@@ -12,8 +13,13 @@ use tokio::time::timeout;
 use wire::service::Protocol;
 
 use super::Owners;
+use super::gateway::is_own;
 use super::limits::{ADDRESSES_MAX, CONNECT_TIMEOUT, RESOLVE_TIMEOUT};
 use crate::net::{Connection, Datagrams, Network};
+use crate::sync::lock;
+
+/// The targets that have last led to this machine, as text, with their addresses there.
+pub(crate) type LocalTargets = BTreeMap<String, Vec<SocketAddr>>;
 
 /// Why a target cannot be reached.
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +33,7 @@ pub enum DialError {
     /// The gateway does not forward to the address.
     #[error("{0} is this machine, or is not in a subnet that it serves")]
     NotRouted(IpAddr),
-    /// The server at a loopback address is not that of the published service.
+    /// The server on this machine is not that of the published service.
     #[error("{0} has no server of the user who had it first")]
     OtherUser(SocketAddr),
     /// The name has no usable address.
@@ -55,6 +61,7 @@ pub struct UpstreamDialer {
     own: Arc<ArcSwap<Vec<IpAddr>>>,
     /// The users whose servers on this machine it may connect to.
     pub(crate) owners: Owners,
+    pub(super) local_targets: Arc<Mutex<LocalTargets>>,
 }
 
 impl UpstreamDialer {
@@ -66,6 +73,7 @@ impl UpstreamDialer {
             zone,
             own: Arc::default(),
             owners: Owners::default(),
+            local_targets: Arc::default(),
         }
     }
 
@@ -90,6 +98,21 @@ impl UpstreamDialer {
             Host::Address(address) => self.check_address(*address).map(drop),
             Host::Name(_) => Ok(()),
         }
+    }
+
+    /// Like [`Self::addresses`], and notes those that belong to this machine.
+    pub(super) async fn locate(&self, target: &Target) -> Result<Vec<SocketAddr>, DialError> {
+        let addresses = self.addresses(target).await?;
+        let mut local = addresses.clone();
+        local.retain(|address| matches!(is_own(*address), Ok(true)));
+
+        let mut targets = lock(&self.local_targets);
+        if local.is_empty() {
+            targets.remove(&target.to_string());
+        } else {
+            targets.insert(target.to_string(), local);
+        }
+        Ok(addresses)
     }
 
     /// The allowed addresses of a target, at least one. A name is resolved with the host's resolver
@@ -144,7 +167,7 @@ impl UpstreamDialer {
     /// [`DialError`] of the last address.
     pub async fn connect(&self, target: &Target) -> Result<Connection, DialError> {
         let mut last = None;
-        for address in self.addresses(target).await? {
+        for address in self.locate(target).await? {
             last = Some(
                 match timeout(CONNECT_TIMEOUT, self.network.connect(address)).await {
                     Ok(Ok(stream))
@@ -170,7 +193,7 @@ impl UpstreamDialer {
     /// [`DialError`] of the last address.
     pub(super) async fn associate(&self, target: &Target) -> Result<Datagrams, DialError> {
         let mut last = None;
-        for address in self.addresses(target).await? {
+        for address in self.locate(target).await? {
             match self.network.connect_udp(address).await {
                 Ok(Datagrams::System(socket, _))
                     if !self

@@ -39,6 +39,30 @@ fn patiently(machine: &Machine, words: &str) -> Value {
         .expect("the output is JSON")
 }
 
+/// Allows only `wiki`, and then `app` too.
+fn assert_each_service_needs_its_rule(admin: &Machine, desktop: &Desktop<'_>) {
+    let allow = |services: &str| {
+        let file = admin.folder().join("access.toml");
+        let rules = format!("default = 'deny'\n[[allow]]\nfrom = 'node:c'\nto = [{services}]\n");
+        std::fs::write(&file, rules).unwrap();
+        admin.json(&["policy", "set", file.to_str().unwrap(), "--yes"]);
+    };
+    let stream = desktop.start(&["curl", "-sSN", &format!("{APP}/stream")]);
+    await_output(&stream, "first event");
+
+    allow("'service:wiki'");
+    wait_until("app is closed", DEADLINE, || {
+        (desktop.curl(APP).code != Some(0)).then_some(())
+    });
+    assert_ne!(stream.done(DEADLINE).code, Some(0));
+    let _ = desktop.curl("https://wiki.home.internal").ok();
+
+    allow("'service:wiki', 'service:app'");
+    wait_until("app is open", DEADLINE, || {
+        (desktop.curl(APP).code == Some(0)).then_some(())
+    });
+}
+
 #[test]
 #[expect(clippy::too_many_lines, reason = "the steps share one network")]
 fn a_service_gets_https_and_no_client_can_forge_its_caller() {
@@ -133,6 +157,8 @@ fn a_service_gets_https_and_no_client_can_forge_its_caller() {
             .ok()
             .contains("port 3001")
     );
+
+    assert_each_service_needs_its_rule(&a, &desktop);
 
     a.stop();
     b.stop();

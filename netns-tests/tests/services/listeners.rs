@@ -260,6 +260,33 @@ fn another_user_gets_no_client_beside_a_server_that_has_only_ipv6() {
 }
 
 #[test]
+fn a_target_is_protected_at_any_address_or_name_of_this_machine() {
+    let lab = Lab::new();
+    let (a, up, b, _) = lab.pair();
+    b.await_ping(up.v4.into(), DEADLINE);
+    let lan = a.underlay4().unwrap().to_string();
+    // The second host is a name, which glibc resolves without a name server.
+    for (host, address) in [(&*lan, &*lan), ("0x7f000001", "127.0.0.1")] {
+        let server = a.enter(|| TcpListener::bind((address, 3000))).unwrap();
+        let publish =
+            format!("publish to --port 80 --to {host}:3000 --proxy-protocol --health none");
+        a.json(&publish.split(' ').collect::<Vec<_>>());
+        let script = format!("import socket; socket.create_connection(('{address}', 3000), 1)");
+        let forger = [&as_nobody()[..], &["/usr/bin/python3", "-c", &script]].concat();
+        wait_until("other users cannot send a header", DEADLINE, || {
+            (a.run(&forger).code != Some(0)).then_some(())
+        });
+        drop(server);
+
+        let thief = thief(&a, address);
+        send_secret(&b, up.v4.into(), 80);
+        await_health(&a, "to", false);
+        assert!(!thief.stdout().contains("PROXY"), "at {host}");
+        a.json(&["unpublish", "to"]);
+    }
+}
+
+#[test]
 fn a_server_at_an_unrelated_address_does_not_get_a_published_port() {
     let lab = Lab::new();
     let (a, up, b, _) = lab.pair();
