@@ -117,11 +117,11 @@ fn strangers_join_with_one_link_and_reach_only_published_ports() {
 
 #[test]
 fn no_range_takes_the_subnets_of_a_stopped_network() {
-    const SUBNET: &str = "10.99.200.0/24";
-    const PRINTER: &str = "10.99.200.9";
+    const SUBNET: &str = "10.96.200.0/24";
+    const PRINTER: &str = "10.96.200.9";
     let lab = Lab::new();
     let [router, member, stranger, office] = ["r", "m", "s", "o"].map(|name| lab.machine(name));
-    router.configure("[network]\nipv4_range = '10.98.0.0/16'\n");
+    router.configure("[network]\nipv4_range = '10.88.0.0/16'\n");
     router.up();
     member.join(&router.invite(&[]));
     router.json(&["route", "advertise", SUBNET]);
@@ -136,7 +136,7 @@ fn no_range_takes_the_subnets_of_a_stopped_network() {
     member.stop();
 
     for founder in [&stranger, &office] {
-        founder.configure("[network]\nipv4_range = '10.99.0.0/16'\n");
+        founder.configure("[network]\nipv4_range = '10.96.0.0/16'\n");
     }
     let (up, link) = found(&stranger);
     let (_, open) = member.run_node_in("garden", &["join", &link, "--node-name", "m"]);
