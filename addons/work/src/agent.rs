@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use anyhow::{Context, Result};
@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::spawn_local;
 use work_kube::PodApi;
-use work_model::{NodeId, Offer, State};
+use work_model::{Key, Kind, NodeId, Offer, State};
 use work_runtime::Runner;
 
 use crate::access::Access;
@@ -80,6 +80,9 @@ pub(crate) struct Settings {
     /// [`work_placement::Machine::claims`].
     #[serde(default)]
     pub(crate) claims: BTreeMap<u64, u64>,
+    /// The services and workloads that existed when this machine was upgraded from version 0.2.0.
+    /// `None` only in the file of that version.
+    pub(crate) names_at_upgrade: Option<BTreeSet<String>>,
 }
 
 pub(crate) async fn run(options: &Options) -> Result<()> {
@@ -128,16 +131,14 @@ impl Agent {
     async fn open(options: &Options) -> Result<Self> {
         let directory = options.create_directory(PROGRAM)?;
         let node = Node::connect(options).await?;
-        let new = Settings {
-            disk: u64::from_be_bytes(sdk::random()),
-            ..Settings::default()
-        };
+        let store = Store::open(&directory)?;
+        let settings = Settings::open(&directory.join(SETTINGS), &store)?;
         let state = watch::Sender::default();
         let kube_store = Rc::new(work_kube::Store::new(state.subscribe()));
 
         Ok(Self {
             options: options.clone(),
-            settings: watch::Sender::new(store::read(&directory.join(SETTINGS))?.unwrap_or(new)),
+            settings: watch::Sender::new(settings),
             records: node.records(&format!("{PROGRAM}/")).await?,
             replica_records: node.records("replicas/").await?,
             mirror: watch::Sender::default(),
@@ -147,7 +148,7 @@ impl Agent {
                 network: options.network.clone(),
             },
             services: Services::new(),
-            store: watch::Sender::new(Store::open(&directory)?),
+            store: watch::Sender::new(store),
             survey: watch::Sender::default(),
             pods: RefCell::default(),
             fallbacks: Fallbacks::open(&directory)?.into(),
@@ -198,6 +199,28 @@ impl Agent {
     }
 }
 
+impl Settings {
+    fn open(path: &Path, store: &Store) -> Result<Self> {
+        let mut settings = store::read(path)?.unwrap_or_else(|| Self {
+            disk: u64::from_be_bytes(sdk::random()),
+            ..Self::default()
+        });
+        if settings.names_at_upgrade.is_none() {
+            let has_hosts = |key: &&Key| {
+                [Kind::Service, Kind::Workload].contains(&key.kind) && store.exists(key)
+            };
+            let names = store
+                .heads
+                .keys()
+                .filter(has_hosts)
+                .map(|key| key.name.clone());
+            settings.names_at_upgrade = Some(names.collect());
+            let _saved_with_the_next_change = store::write(path, &serde_json::to_vec(&settings)?);
+        }
+        Ok(settings)
+    }
+}
+
 /// Sets the value, and wakes the receivers only if it has changed. Returns whether it has changed.
 pub(crate) fn update<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
     sender.send_if_modified(|current| std::mem::replace(current, value) != *current)
@@ -205,8 +228,6 @@ pub(crate) fn update<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool 
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     #[test]

@@ -173,10 +173,19 @@ impl Agent {
         let mut behind = selected_workloads(store, service, selector);
         behind.retain(|workload| !selector.is_empty() && self.connects(&service.name, workload));
 
-        // A service from version 0.2 reaches further than the grants of its deployer.
-        if self.access.allows(&self.node.id, DEPLOY, &service.name) {
+        // A service from version 0.2 may select workloads that its deployer cannot read. A later
+        // workload is listed by its own deployer, or else any deployer could add its hosts.
+        let settings = self.settings.borrow();
+        let is_old = |name: &str| {
+            settings
+                .names_at_upgrade
+                .iter()
+                .any(|all| all.contains(name))
+        };
+        if is_old(&service.name) && self.access.allows(&self.node.id, DEPLOY, &service.name) {
             let mut unknown = self.unreadable_workloads(store, service);
-            unknown.retain(|name| !store.versions.contains_key(&workload_key(name)));
+            unknown
+                .retain(|name| is_old(name) && !store.versions.contains_key(&workload_key(name)));
             behind.extend(unknown);
         }
         behind

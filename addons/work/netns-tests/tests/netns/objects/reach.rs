@@ -65,7 +65,10 @@ fn only_the_hosts_of_its_workloads_publish_under_the_name_of_a_service() {
 
 #[test]
 fn a_service_from_version_0_2_keeps_the_hosts_of_another_deployers_workload() {
-    let [a, b] = pair(&[("a", "deploy:bank host:bank"), ("b", "deploy:front")]);
+    let [a, b] = pair(&[
+        ("a", "deploy:bank host:bank deploy:late"),
+        ("b", "deploy:front deploy:back"),
+    ]);
     let [_host, mut tenant] = agents([&a, &b]);
     create(&a, PODS, &pod("bank", "bank"));
     create(&b, SERVICES, &service("front", "bank"));
@@ -73,10 +76,38 @@ fn a_service_from_version_0_2_keeps_the_hosts_of_another_deployers_workload() {
     await_output(&a, reservation, "front");
     await_publishing(&a, false);
 
-    // Version 0.2 has stored no reach.
-    forge_text(&mut tenant, &b, "front", r#","reach":["front"]"#, "");
+    // Version 0.2 has stored no reach, and no list of its names.
+    await_head(&b, "bank");
+    b.shell(&format!(
+        "sed -i s/names_at_upgrade/unknown/ {}/work/settings.json",
+        b.state_dir().display()
+    ));
+    forge_text(&mut tenant, &b, "front", r#","reach":["back","front"]"#, "");
     await_output(&a, reservation, "bank");
     await_publishing(&a, true);
+
+    // The second service shows that the reservations were updated since then.
+    create(&a, PODS, &pod("late", "other"));
+    await_head(&b, "late");
+    create(&b, SERVICES, &service("back", "none"));
+    await_output(&b, &reservation.replace("/0", "/1"), "back");
+    let listed = b.hopmesh(&words(reservation)).ok();
+    assert!(
+        listed.contains("bank") && !listed.contains("late"),
+        "{listed}"
+    );
+}
+
+fn await_head(machine: &Machine, name: &str) {
+    wait_until(
+        &format!("{} knows {name}", machine.name()),
+        PATIENCE,
+        || {
+            heads(machine)
+                .to_string()
+                .find(&format!(r#""name":"{name}""#))
+        },
+    );
 }
 
 #[test]
