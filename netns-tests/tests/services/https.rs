@@ -44,8 +44,8 @@ fn assert_each_service_needs_its_rule(admin: &Machine, desktop: &Desktop<'_>) {
     let allow = |services: &str| {
         let file = admin.folder().join("access.toml");
         let rules = format!("default = 'deny'\n[[allow]]\nfrom = 'node:c'\nto = [{services}]\n");
-        std::fs::write(&file, rules).unwrap();
-        admin.json(&["policy", "set", file.to_str().unwrap(), "--yes"]);
+        std::fs::write(&file, rules).expect("the test's folder must be writable");
+        admin.json(&["policy", "set", &file.to_string_lossy(), "--yes"]);
     };
     let stream = desktop.start(&["curl", "-sSN", &format!("{APP}/stream")]);
     await_output(&stream, "first event");
