@@ -21,6 +21,7 @@ use problem::Problem;
 use wire::NodeId;
 
 use super::RequestError;
+use super::routes::Bypass;
 use crate::store::{StateDirectory, StateFile, StoreError};
 
 /// The file is precious: the choice cannot be recovered from elsewhere, and without it, a reboot
@@ -152,16 +153,17 @@ impl Exit {
         })
     }
 
-    /// The prefixes that keep their routes, or `None` if the kill switch is open. They include the
-    /// gateways, although the kill switch blocks them: with `rp_filter`, Linux answers ARP requests
-    /// only from addresses that it can route to.
-    pub(super) fn bypass(&self) -> Option<Vec<IpNet>> {
+    /// The exceptions from the exit, or `None` if the kill switch is open.
+    pub(super) fn bypass(&self) -> Option<Bypass> {
         let lan = if self.allows_lan() {
             &self.lan[..]
         } else {
             &[]
         };
-        self.is_closed().then(|| [lan, &self.gateways].concat())
+        self.is_closed().then(|| Bypass {
+            prefixes: [lan, &self.gateways].concat(),
+            allows_lan: self.allows_lan(),
+        })
     }
 
     /// Saves a choice, and then closes the kill switch. `state` is the rest of the desired state.

@@ -26,6 +26,16 @@ const GROUPS: [IpNet; 2] = [
     IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(224, 0, 0, 0)), 4),
 ];
 
+/// The traffic that does not use the exit.
+pub(super) struct Bypass {
+    /// The prefixes that keep their routes. They include the gateways, although the kill switch
+    /// blocks them: with `rp_filter`, Linux answers ARP requests only from addresses that it can
+    /// route to.
+    pub(super) prefixes: Vec<IpNet>,
+    /// Whether the user has chosen `--allow-lan`.
+    pub(super) allows_lan: bool,
+}
+
 /// The routes that this machine advertises, as chosen by the user.
 pub struct Offers(pub(super) Vec<AdvertisedRoute>);
 
@@ -116,8 +126,8 @@ pub(super) struct Routes {
     port: u16,
     /// The Node's routes.
     pub(super) wanted: HostRoutes,
-    /// With `Some`, all traffic is routed into the mesh, except to these prefixes.
-    pub(super) exit_bypass: Option<Vec<IpNet>>,
+    /// With `Some`, all traffic is routed into the mesh, with these exceptions.
+    pub(super) exit_bypass: Option<Bypass>,
     /// Whether the machine routes [`GROUPS`] into the mesh while that carries them.
     pub(super) takes_groups: bool,
     /// Redirects to our DNS server, for this machine and for `dns_clients`.
@@ -141,7 +151,8 @@ impl Routes {
     pub(super) fn desired(&self, container_dns: Option<ContainerDns>) -> Routing {
         let wanted = &self.wanted;
         let routes_outside_mesh = !wanted.taken.is_empty() || self.exit_bypass.is_some();
-        let mut table = content(wanted, self.exit_bypass.as_deref(), &self.bridges);
+        let bypass = self.exit_bypass.as_ref();
+        let mut table = content(wanted, bypass.map(|it| &it.prefixes[..]), &self.bridges);
         if self.takes_groups && wanted.carries_broadcast {
             table.through.extend(GROUPS);
         }
@@ -153,7 +164,8 @@ impl Routes {
             nearby: wanted.nearby.clone(),
             served: wanted.served.clone(),
             underlay_port: routes_outside_mesh.then_some(self.port),
-            has_exit: self.exit_bypass.is_some(),
+            has_exit: bypass.is_some(),
+            allows_lan: bypass.is_some_and(|it| it.allows_lan),
             port_redirects: self.port_redirects.clone(),
             dns_clients: self.dns_clients.clone(),
             service_redirects: self.service_redirects.clone(),

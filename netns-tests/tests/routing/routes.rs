@@ -331,6 +331,11 @@ fn a_member_in_one_vlan_of_an_approved_subnet_reaches_the_others_and_answers_the
         source_seen(&server, &desk, desk_address.into()),
         server_address
     );
+    desk.json(&["exit", "use", "r"]);
+    let listener = desk.enter(|| TcpListener::bind((desk_address, 0)).unwrap());
+    let target = listener.local_addr().unwrap();
+    let connected = server.enter(|| TcpStream::connect_timeout(&target, Duration::from_secs(1)));
+    connected.expect_err("without --allow-lan, no reply may pass the kill switch");
     desk.json(&["exit", "use", "none"]);
 
     desk.configure("[routes]\naccept = []\n");

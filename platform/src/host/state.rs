@@ -77,6 +77,8 @@ pub struct Routing {
     pub underlay_port: Option<u16>,
     /// Whether all traffic is routed into the mesh, behind a kill switch.
     pub has_exit: bool,
+    /// Whether the replies to `nearby` hosts pass that kill switch.
+    pub allows_lan: bool,
     /// DNS addresses whose port may belong to another program.
     pub port_redirects: Vec<PortRedirect>,
     /// Mesh addresses whose DNS queries are redirected, in addition to this machine's own.

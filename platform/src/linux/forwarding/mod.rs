@@ -84,8 +84,8 @@ pub(super) struct ForwardingPlan {
     /// kernel checks source addresses and the route to some of these sources otherwise leads into
     /// the mesh.
     pub(super) marked_port: Option<u16>,
-    /// Whether this network has closed a kill switch.
-    pub(super) has_exit: bool,
+    /// Whether this network has a kill switch that admits the LAN.
+    pub(super) allows_lan: bool,
     /// The subnets to forward packets to.
     pub(super) served: Vec<AdvertisedRoute>,
     /// Whether subnets were left out of `served`, although peers accept their addresses from us.

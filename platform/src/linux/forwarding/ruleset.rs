@@ -117,8 +117,8 @@ fn reply_directly(plan: &ForwardingPlan) -> String {
             .iter()
             .any(|own| family(*own) == family(subnet.addr()))
     };
-    // The replies pass the kill switch of this network, but not that of another.
-    let mark = if plan.has_exit { MARK } else { REPLY_MARK };
+    // The replies pass no kill switch, except that of this network with `--allow-lan`.
+    let mark = if plan.allows_lan { MARK } else { REPLY_MARK };
     let remember = |subnet: &IpNet| {
         format!(
             "iifname != {{ \"lo\", \"{}\" }} {} saddr {subnet} fib daddr type local ct mark set \
@@ -175,7 +175,7 @@ mod tests {
             bridges: vec![],
             container_dns: None,
             marked_port: None,
-            has_exit: false,
+            allows_lan: false,
             has_refused_routes: false,
             served: offers.iter().map(offer).collect(),
             confined: vec![],

@@ -126,7 +126,7 @@ impl Link {
             bridges: routing.bridges.clone(),
             container_dns: routing.container_dns.clone(),
             marked_port,
-            has_exit: routing.has_exit,
+            allows_lan: routing.allows_lan,
             served: routing.served.clone(),
             has_refused_routes: false,
             confined: routing.confined.clone(),
