@@ -348,11 +348,12 @@ impl Services {
     /// other members.
     pub(super) fn problems(&self, node: &Node) -> Vec<Problem> {
         let taken = node.naming().published_services().filter_map(|ours| {
-            let (port, uid) = self.listeners.taken_from(ours)?;
+            let (port, uids) = self.listeners.taken_from(ours)?;
+            let users: Vec<_> = uids.iter().copied().map(user_name).collect();
             Some(Problem::ServicePortTaken {
                 service: ours.name.to_string(),
                 port,
-                user: user_name(uid),
+                user: users.join(" or "),
             })
         });
         let failed = self.failed.iter().map(|(_, problem)| problem.clone());

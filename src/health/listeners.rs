@@ -45,8 +45,8 @@ pub(crate) struct Listeners {
     services: Vec<PublishedService>,
     local_targets: LocalTargets,
     owners: Owners,
-    /// The ports at which only an intruder listens, with its user ID.
-    taken: BTreeMap<Port, u32>,
+    /// The ports whose clients an intruder would get, with the user IDs of all intruders.
+    taken: BTreeMap<Port, BTreeSet<u32>>,
     ticks: Interval,
     /// Whether the node is on its own stack, so that members reach no server without the proxy.
     is_on_stack: bool,
@@ -162,12 +162,17 @@ impl Listeners {
         self.owners.note_servers(port, &at_port);
         let trusted = self.owners.trusted(port, &at_port);
 
-        if trusted.is_empty() && self.owners.owner(port).is_some() {
-            let users = self.owners.users(port);
-            let mut all = at_port.iter().chain(&on_one_interface);
-            if let Some(intruder) = all.find(|socket| !users.contains(&socket.uid)) {
-                self.taken.insert(port, intruder.uid);
-            }
+        let users = self.owners.users(port);
+        let gets_clients = |other: &&ServerSocket| {
+            let is_beside =
+                |server: &ServerSocket| intercepts(other.address.ip(), server.address.ip(), own);
+            trusted.is_empty() || port.0 == Protocol::Udp && trusted.iter().any(is_beside)
+        };
+        let all = at_port.iter().chain(&on_one_interface);
+        let others = all.filter(|socket| !users.contains(&socket.uid));
+        let intruders: BTreeSet<_> = others.filter(gets_clients).map(|it| it.uid).collect();
+        if !intruders.is_empty() && self.owners.owner(port).is_some() {
+            self.taken.insert(port, intruders);
         }
 
         let Some(listener) = self.found.get_mut(&port) else {
@@ -225,10 +230,10 @@ impl Listeners {
         self.owners.to_saved()
     }
 
-    /// The port of a service's server and the intruder's user ID, if an intruder has taken it.
-    pub(crate) fn taken_from(&self, service: &PublishedService) -> Option<(u16, u32)> {
+    /// The port of a service's server and the intruders' user IDs, if they have taken it.
+    pub(crate) fn taken_from(&self, service: &PublishedService) -> Option<(u16, &BTreeSet<u32>)> {
         let port = self.server_port(service)?;
-        Some((port.1, *self.taken.get(&port)?))
+        Some((port.1, self.taken.get(&port)?))
     }
 
     /// The port of a service's server, if that is another program on this machine.
@@ -362,6 +367,14 @@ impl Listeners {
 fn follows_server(service: &PublishedService) -> bool {
     let runs_here = service.target.is_none() && service.guest().is_none();
     runs_here && (service.proxies_loopback || service.health == HealthCheck::Listening)
+}
+
+/// Whether a UDP socket at `intruder` can get the datagrams that members send to `server`.
+/// `SO_REUSEADDR` lets any user bind it.
+fn intercepts(intruder: IpAddr, server: IpAddr, mesh: &[IpAddr]) -> bool {
+    let is_reachable = intruder.is_unspecified() || mesh.contains(&intruder);
+    let covers_family = server.is_unspecified() && (server.is_ipv6() || intruder.is_ipv4());
+    is_reachable && (server == intruder || covers_family)
 }
 
 /// The listener of a port that has sockets at the addresses `bound`.

@@ -245,6 +245,36 @@ fn another_user_gets_no_client_while_the_server_is_down() {
     });
 }
 
+/// Binds UDP port 3000 at the address in its argument, beside other sockets.
+const SHARED_UDP: &str = "import signal, socket, sys
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+server.bind((sys.argv[1], 3000)); print('ready', flush=True); signal.pause()";
+
+#[test]
+fn a_udp_port_closes_if_another_user_binds_it_beside_its_server() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let own = a.up().v4.to_string();
+    let words = |address| ["/usr/bin/python3", "-c", SHARED_UDP, address];
+    let server = a.start(&words(""));
+    assert!(
+        server
+            .wait_stdout(DEADLINE, |text| text.find("ready"))
+            .is_some()
+    );
+    a.json(&["publish", "game", "--port", "3000", "--protocol", "udp"]);
+
+    let _thief = a.start(&[&as_nobody()[..], &words(&own)].concat());
+    wait_until("status names the user", DEADLINE, || {
+        let problems = a.status()["problems"].to_string();
+        problems.find("user nobody listens on port 3000")
+    });
+    wait_until("the port is closed", DEADLINE, || {
+        a.shell("nft list ruleset").find("udp dport 3000 drop")
+    });
+}
+
 #[test]
 fn another_user_gets_no_client_beside_a_server_that_has_only_ipv6() {
     let lab = Lab::new();
