@@ -7,6 +7,10 @@ use netns_tests::debian::{self, debian};
 use netns_tests::{Booted, Machine, package, wait_until};
 use serde_json::Value;
 
+/// Creates the loop devices that systemd-nspawn omits.
+pub const LOOP_DEVICES: &str =
+    "mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done";
+
 /// Time until an agent answers, on a busy machine.
 const READY: Duration = Duration::from_secs(90);
 /// The access policy. Without it, only the admin may deploy and host.

@@ -77,7 +77,8 @@ fn cover_root(image: &Path, changes: &Path) -> Result<Cover> {
         // then count as memory of the container.
         Err(error) if error.downcast_ref() == Some(&Errno::INVAL) => {
             mount("tmpfs", changes, "tmpfs", MountFlags::empty(), None)?;
-            let _memory = Cover(changes.into());
+            // The overlay keeps the tmpfs alive.
+            let _unmounted_on_return = Cover(changes.into());
             mount_overlay(image, changes)
         }
         result => result,

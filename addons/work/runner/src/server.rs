@@ -29,7 +29,7 @@ pub(crate) async fn serve() -> Result<()> {
     let listener = std::os::unix::net::UnixListener::from(input.as_fd().try_clone_to_owned()?);
     listener.set_nonblocking(true)?;
     let listener = UnixListener::from_std(listener)?;
-    version_0_2::move_image_records()?;
+    version_0_2::move_image_records();
     proxy::start().await?;
     let pods = Pods::adopt().await?;
     tokio::task::spawn_local(offer::enforce(Rc::clone(&pods)));

@@ -37,7 +37,16 @@ pub(crate) fn create_directory(network: &str) -> Result<()> {
 
 /// The free bytes of the file system at `path`, or 0 if the path does not exist.
 pub(crate) fn free_bytes(path: impl AsRef<Path>) -> u64 {
-    statvfs(path.as_ref()).map_or(0, |space| space.f_bavail * space.f_frsize)
+    let Ok(space) = statvfs(path.as_ref()) else {
+        return 0;
+    };
+    let free = space.f_bavail * space.f_frsize;
+    // A reservation has an inode for each `INODE_BYTES`, so that empty files count here too.
+    if space.f_files.saturating_mul(INODE_BYTES) >= space.f_blocks * space.f_frsize {
+        free.min(space.f_favail.saturating_mul(INODE_BYTES))
+    } else {
+        free
+    }
 }
 
 /// The size of a network's reservation, if it has one.
@@ -50,7 +59,8 @@ pub(crate) fn reserved_bytes(network: &str) -> Option<u64> {
 pub(crate) async fn mount(network: &str) -> Result<()> {
     let (file, home) = (reservation(network), directory(network));
     let transfer = Transfer::new(network);
-    if file.exists() && !is_mounted(&home) {
+    if file.try_exists()? && !is_mounted(&home) {
+        // After a transfer, the mount point may contain a copy of the reservation's files.
         if transfer.directory.exists() {
             name::remove(home.clone()).await?;
         }
@@ -81,6 +91,7 @@ pub(crate) fn unmount(network: &str) -> Result<()> {
 /// Moves a network's files into a new reservation, or back to the machine's disk. No replica may
 /// run meanwhile. After an error or a power failure, the files are complete in one of the places.
 pub(crate) async fn reserve(network: &str, bytes: Option<u64>) -> Result<()> {
+    mount(network).await?;
     create_directory(network)?;
     let home = directory(network);
     ensure!(
@@ -93,53 +104,57 @@ pub(crate) async fn reserve(network: &str, bytes: Option<u64>) -> Result<()> {
     let moved = async {
         transfer.fill(&home, bytes).await?;
         unmount(network)?;
-        transfer.publish(network).await
+        transfer.publish(network, bytes.is_some()).await
     };
     moved.await.and(mount(network).await)
 }
 
 /// The files of a network on their way to another place.
 struct Transfer {
+    /// Contains the other two, and exists until the transfer is cleaned up.
     directory: PathBuf,
-    /// The new reservation, unless the files return to the machine's disk.
-    file: PathBuf,
+    /// The copy of the files. A new reservation is mounted here meanwhile.
+    copy: PathBuf,
+    reservation: PathBuf,
 }
 
 impl Transfer {
     fn new(network: &str) -> Self {
+        let directory = directory(&format!("{network}.new"));
         Self {
-            directory: directory(&format!("{network}.new")),
-            file: directory(&format!("{network}.new.ext4")),
+            copy: directory.join("copy"),
+            reservation: directory.join("reservation"),
+            directory,
         }
     }
 
     async fn fill(&self, source: &Path, reserved_bytes: Option<u64>) -> Result<()> {
-        fs::create_dir(&self.directory)?;
+        durable::create_directory(&self.copy, 0o700)?;
         if let Some(bytes) = reserved_bytes {
-            create_file_system(&self.file, bytes).await?;
-            mount_file(&self.file, &self.directory)
+            create_file_system(&self.reservation, bytes).await?;
+            mount_file(&self.reservation, &self.copy)
                 .await
                 .context("this machine cannot mount a file: omit --reserve-disk")?;
         }
 
         let mut cp = Command::new("cp");
         cp.args(["--archive", "--no-target-directory"]);
-        run(cp.arg(source).arg(&self.directory)).await.context(
+        run(cp.arg(source).arg(&self.copy)).await.context(
             "cannot copy the volumes; if they do not fit, offer more disk or delete some",
         )?;
-        let copied = File::open(&self.directory)?;
+        let copied = File::open(&self.copy)?;
         spawn_blocking(move || syncfs(copied)).await??;
-        detach(&self.directory)
+        detach(&self.copy)
     }
 
     /// The files are in the reservation for as long as that exists, so one step switches over.
-    async fn publish(&self, network: &str) -> Result<()> {
-        if self.file.exists() {
-            return Ok(durable::rename(&self.file, &reservation(network))?);
+    async fn publish(&self, network: &str, is_reserved: bool) -> Result<()> {
+        if is_reserved {
+            return Ok(durable::rename(&self.reservation, &reservation(network))?);
         }
         let home = directory(network);
         name::remove(home.clone()).await?;
-        durable::rename(&self.directory, &home)?;
+        durable::rename(&self.copy, &home)?;
         fs::remove_file(reservation(network))?;
         Ok(durable::sync_directory(&directory(""))?)
     }
@@ -148,8 +163,7 @@ impl Transfer {
         if !self.directory.exists() {
             return Ok(());
         }
-        detach(&self.directory)?;
-        let _never_created = fs::remove_file(&self.file);
+        detach(&self.copy)?;
         name::remove(self.directory.clone()).await
     }
 }
@@ -189,7 +203,12 @@ async fn mount_file(file: &Path, directory: &Path) -> Result<()> {
     fs::create_dir_all(directory)?;
     let mut mount = Command::new("mount");
     mount.args(["--types", "ext4", "--options", "loop,nodev,nosuid"]);
-    run(mount.arg(file).arg(directory)).await
+    run(mount.arg(file).arg(directory)).await?;
+
+    // Without direct I/O, all data is cached twice, and large writes take four times as long.
+    let script = r#"losetup --direct-io=on "$(findmnt --noheadings --output SOURCE "$0")""#;
+    let _not_supported = run(Command::new("sh").args(["-c", script]).arg(directory)).await;
+    Ok(())
 }
 
 /// Leaves nothing mounted there, so that deleting the directory is safe.

@@ -12,12 +12,22 @@ use crate::task::Task;
 use crate::{images, storage, systemd, volumes};
 
 /// Moves the records of images out of the directories that replicas can fill.
-pub(crate) fn move_image_records() -> Result<()> {
+pub(crate) fn move_image_records() {
     for network in storage::networks() {
-        let old = storage::directory(&network).join("images");
-        if old.exists() && !images::records(&network).exists() {
-            durable::rename(&old, &images::records(&network))?;
+        if let Err(error) = move_records_of(&network) {
+            tracing::warn!("cannot move the records of images; check the disk: {error:#}");
         }
+    }
+}
+
+/// The network's directory may be a file system of its own.
+fn move_records_of(network: &str) -> Result<()> {
+    let old = storage::directory(network).join("images");
+    let new = images::records(network);
+    for id in entries(&old) {
+        fs::create_dir_all(&new)?;
+        durable::write(&new.join(&id), &fs::read(old.join(&id))?, durable::PRIVATE)?;
+        fs::remove_file(old.join(&id))?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use netns_tests::{Booted, Internet, Machine, NatKind};
 use serde_json::{Value, json};
-use work_netns_tests::Work;
+use work_netns_tests::{LOOP_DEVICES, Work};
 
 const NAMES: [&str; 5] = ["laptop", "desk", "a", "b", "c"];
 /// Time for one step on a busy machine.
@@ -61,6 +61,7 @@ fn workloads_outlive_their_submitter_and_their_machines() {
     let host = server(&ready(desk, "web", 3)[0]);
     the_policy_limits_deployment_and_traffic(&admin, desk, host);
     stop_and_withdrawal_leave_nothing(desk, host);
+    a_reservation_outlasts_a_withdrawal(host);
 }
 
 fn mistakes_are_explained(machine: &Booted) {
@@ -318,6 +319,20 @@ fn stop_and_withdrawal_leave_nothing(desk: &Booted, host: &Booted) {
         replicas(desk).is_empty().then_some(())
     });
     prints(desk, &format!("{CURL} web.home.internal:8080"), "000");
+}
+
+fn a_reservation_outlasts_a_withdrawal(host: &Booted) {
+    let offer =
+        |options: &str| format!("hopmesh work offer --memory 1G --cpus 1 {options} || true");
+    let reserved = "64 MiB of disk (reserved)";
+    host.shell(LOOP_DEVICES);
+    prints(host, &offer("--disk 64M --reserve-disk"), reserved);
+    host.shell("hopmesh work offer --withdraw");
+    prints(host, &offer(""), reserved);
+    host.shell("mountpoint /var/lib/private/hopmesh-work-runner/home");
+
+    prints(host, &offer("--no-reserve-disk"), "64 MiB of disk, ");
+    host.shell("! mountpoint /var/lib/private/hopmesh-work-runner/home");
 }
 
 fn name(machine: &Booted) -> String {

@@ -514,10 +514,16 @@ fn a_local_registry_must_be_listed(ada: &Booted) {
     .unwrap();
     await_sleepers(ada, "7777", 1);
     act(ada, "lost", json!("kill")).unwrap();
-    assert_ne!(
-        ada.shell("ls /var/lib/private/hopmesh-work-runner/home.images"),
-        ""
+
+    // Version 0.2.0 has kept the records of images in the network's directory.
+    let records = "ls /var/lib/private/hopmesh-work-runner/home.images";
+    let recorded = ada.shell(records);
+    ada.shell(
+        "cd /var/lib/private/hopmesh-work-runner; mv home.images home/images
+        systemctl restart hopmesh-work-runner",
     );
+    call(ada, json!("list")).unwrap();
+    assert!(!recorded.is_empty() && ada.shell(records) == recorded);
 }
 
 fn the_offer_limits_files_and_disk(ada: &Booted, image: Option<&str>) {

@@ -2,16 +2,13 @@
 
 use netns_tests::{Booted, wait_until};
 use serde_json::json;
-use work_netns_tests::Work;
+use work_netns_tests::{LOOP_DEVICES, Work};
 
 use super::{
-    IDLE, IMAGE, PATIENCE, act, await_sleepers, call, container, exec, finish, limit, start,
-    with_machine,
+    IDLE, IMAGE, PATIENCE, act, await_problem, await_sleepers, call, container, exec, finish,
+    limit, start, with_machine,
 };
 
-/// systemd-nspawn creates no loop devices.
-const LOOP_DEVICES: &str =
-    "mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done";
 const WITH_VOLUME: &str =
     "tar c -C /root/image . | podman import --change 'VOLUME /own' - localhost/own";
 const RESERVATION: &str = "/var/lib/private/hopmesh-work-runner/home.ext4";
@@ -34,8 +31,11 @@ fn a_reserved_disk_caps_all_writes_and_loses_no_volume() {
 
         reserve(ada, Some(64)).unwrap();
         assert!(allocated_mib(ada) >= 64);
+        let device = format!("losetup --noheadings --output DIO --associated {RESERVATION}");
+        assert_eq!(ada.shell(&device).trim(), "1");
         ada.shell("fstrim /var/lib/private/hopmesh-work-runner/home");
         assert!(allocated_mib(ada) < 64);
+        empty_files_stop_a_replica_before_the_inodes_run_out(ada);
         writes_are_capped(ada, None, "srv/data cache tmp var/tmp");
         writes_are_capped(ada, Some("localhost/own"), "srv/data cache tmp own .");
         assert_refused(ada, 8, "do not fit");
@@ -47,6 +47,18 @@ fn a_reserved_disk_caps_all_writes_and_loses_no_volume() {
         assert_eq!(files, "home\n");
         assert_data_is_kept(ada);
     });
+}
+
+/// The reservation has 16,384 inodes.
+fn empty_files_stop_a_replica_before_the_inodes_run_out(ada: &Booted) {
+    let offer =
+        json!({"memory_bytes": 1 << 30, "millicpus": 1500, "disk_bytes": 64 << 20, "labels": {}});
+    call(ada, json!({"limit": offer})).unwrap();
+    let script = "cd /cache; seq 15000 | xargs touch; sleep 6666";
+    start(ada, "web-0", container(None, script), None).unwrap();
+    await_problem(ada, "MiB of disk");
+    act(ada, "web-0", json!("kill")).unwrap();
+    limit(ada, 1 << 30);
 }
 
 /// The runner is stopped meanwhile, so only the kernel can refuse a write.
@@ -70,7 +82,9 @@ fn writes_are_capped(ada: &Booted, image: Option<&str>, places: &str) {
 
 /// The power fails during a change of the size, and the machine boots without loop devices.
 fn volumes_never_look_empty(ada: &mut Booted) {
-    ada.shell("cd /var/lib/private/hopmesh-work-runner; mkdir home.new; touch home.new.ext4");
+    ada.shell(
+        "cd /var/lib/private/hopmesh-work-runner; mkdir home.new; touch home.new/reservation",
+    );
     ada.power_off();
     ada.power_on();
     ada.shell("systemctl start hopmesh-work-runner.socket");
