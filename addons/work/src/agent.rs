@@ -82,7 +82,7 @@ pub(crate) struct Settings {
     pub(crate) claims: BTreeMap<u64, u64>,
     /// The services and workloads that existed when this machine was upgraded from version 0.2.0.
     /// `None` only in the file of that version.
-    pub(crate) names_at_upgrade: Option<BTreeSet<String>>,
+    pub(crate) names_at_upgrade: Option<BTreeSet<Key>>,
 }
 
 pub(crate) async fn run(options: &Options) -> Result<()> {
@@ -209,12 +209,8 @@ impl Settings {
             let has_hosts = |key: &&Key| {
                 [Kind::Service, Kind::Workload].contains(&key.kind) && store.exists(key)
             };
-            let names = store
-                .heads
-                .keys()
-                .filter(has_hosts)
-                .map(|key| key.name.clone());
-            settings.names_at_upgrade = Some(names.collect());
+            let keys = store.heads.keys().filter(has_hosts).cloned();
+            settings.names_at_upgrade = Some(keys.collect());
             let _saved_with_the_next_change = store::write(path, &serde_json::to_vec(&settings)?);
         }
         Ok(settings)

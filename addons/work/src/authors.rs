@@ -176,16 +176,18 @@ impl Agent {
         // A service from version 0.2 may select workloads that its deployer cannot read. A later
         // workload is listed by its own deployer, or else any deployer could add its hosts.
         let settings = self.settings.borrow();
-        let is_old = |name: &str| {
+        let is_old = |key: &Key| {
             settings
                 .names_at_upgrade
                 .iter()
-                .any(|all| all.contains(name))
+                .any(|all| all.contains(key))
         };
-        if is_old(&service.name) && self.access.allows(&self.node.id, DEPLOY, &service.name) {
+        if is_old(service) && self.access.allows(&self.node.id, DEPLOY, &service.name) {
             let mut unknown = self.unreadable_workloads(store, service);
-            unknown
-                .retain(|name| is_old(name) && !store.versions.contains_key(&workload_key(name)));
+            unknown.retain(|name| {
+                let key = workload_key(name);
+                is_old(&key) && !store.versions.contains_key(&key)
+            });
             behind.extend(unknown);
         }
         behind
