@@ -10,7 +10,8 @@ use std::sync::Arc;
 use wire::{Name, NodeId};
 
 /// One node's request to reserve a name for the nodes with the grant `host:NAME`. It counts only if
-/// its publisher has the grant `deploy:NAME`, or is such a host.
+/// its publisher has the grant `deploy:NAME` or `host:NAME`. For a name without replicas, the host
+/// of any set counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameReservation {
     /// The name in DNS.
@@ -180,10 +181,9 @@ fn reserved_names(
     let (deployed, mut reported): (Vec<_>, Vec<_>) = requests
         .iter()
         .partition(|request| grants.may_deploy(&request.publisher, request));
-    // Hosts repeat the requests whose deployers are gone.
-    reported.retain(|request| {
-        !request.is_deleted && grants.may_host(&request.publisher, request, request.sets.as_deref())
-    });
+    // Hosts repeat the requests whose deployers are gone. Every host's report counts, even if it
+    // hosts none of the listed sets.
+    reported.retain(|it| !it.is_deleted && grants.may_host(&it.publisher, it, None));
 
     // Later entries replace earlier ones.
     for (requests, is_deployed) in [(reported, false), (deployed, true)] {

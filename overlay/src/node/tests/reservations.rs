@@ -208,6 +208,7 @@ fn only_the_hosts_of_the_listed_sets_publish_under_a_name_without_replicas() {
     ];
     let reported = [service(1, 2, Some("shop")), service(2, 9, Some("site"))];
     let mixed = [service(1, 2, Some("shop")), service(2, 2, None)];
+    let by_bystander = [service(2, 2, Some("shop")), service(2, 2, None)];
 
     show(&mut lab, &[0], std::slice::from_ref(&of_0_2));
     for at in [1, 2] {
@@ -220,6 +221,7 @@ fn only_the_hosts_of_the_listed_sets_publish_under_a_name_without_replicas() {
     };
     assert_eq!(publishers(&[of_0_2]), [true, true]);
     assert_eq!(publishers(&current), [true, false]);
+    assert_eq!(publishers(&by_bystander), [true, false]);
     assert_eq!(
         publishers(&reported),
         [true, true],
