@@ -1,7 +1,7 @@
 //! Subnet routes: an office with a printer that does not know the mesh.
 
 use std::io::{Read, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use netns_tests::{
@@ -277,6 +277,24 @@ fn difference(before: &str, after: &str) -> String {
     lines(before, after, "-") + &lines(after, before, "+")
 }
 
+/// Receives two packets in a row from `peer`, on a socket with the node's mark.
+fn receive_twice_with_mark(node: &Machine, peer: &Machine) -> std::io::Result<()> {
+    let bind = || UdpSocket::bind("0.0.0.0:0");
+    let (own, remote) = (node.enter(bind)?, peer.enter(bind)?);
+    platform::mark::mark(&own)?;
+    for socket in [&own, &remote] {
+        socket.set_read_timeout(Some(DEADLINE))?;
+    }
+    let address = peer.underlay4().expect("the peer has IPv4");
+    own.send_to(b"?", (address, remote.local_addr()?.port()))?;
+    let (_, source) = remote.recv_from(&mut [0])?;
+    for _ in 0..2 {
+        remote.send_to(b"!", source)?;
+        own.recv(&mut [0])?;
+    }
+    Ok(())
+}
+
 #[test]
 fn a_member_in_one_vlan_of_an_approved_subnet_reaches_the_others_and_answers_them() {
     let lab = Lab::new();
@@ -336,6 +354,7 @@ fn a_member_in_one_vlan_of_an_approved_subnet_reaches_the_others_and_answers_the
     let target = listener.local_addr().unwrap();
     let connected = server.enter(|| TcpStream::connect_timeout(&target, Duration::from_secs(1)));
     connected.expect_err("without --allow-lan, no reply may pass the kill switch");
+    receive_twice_with_mark(&desk, &server).expect("the connection must keep its mark");
     desk.json(&["exit", "use", "none"]);
 
     desk.configure("[routes]\naccept = []\n");

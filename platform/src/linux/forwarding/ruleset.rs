@@ -130,11 +130,11 @@ fn reply_directly(plan: &ForwardingPlan) -> String {
 
     // A peer may be nearby too. Its datagrams keep the mark that passes a kill switch.
     let restore = format!("ct mark {mark:#x} meta mark != {MARK:#x} meta mark set {mark:#x}");
-    let arriving = plan
-        .nearby
-        .iter()
-        .filter(has_own)
-        .map(remember)
+    // So do the connections that the node itself has opened.
+    let skip_own = format!("meta mark {MARK:#x} ct direction reply accept");
+    let arriving = [skip_own]
+        .into_iter()
+        .chain(plan.nearby.iter().filter(has_own).map(remember))
         .chain([restore.clone()]);
 
     chain(
