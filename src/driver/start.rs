@@ -231,9 +231,10 @@ impl<D: Device> Opened<D> {
                     // conflict.
                     reached = Reached::default();
                 }
-                if !is_userspace {
-                    consent::add_stopped_networks(&mut reached, directory.path(), &invite.network);
-                }
+                let others = match is_userspace {
+                    true => vec![],
+                    false => consent::other_networks(directory.path(), &invite.network),
+                };
 
                 let lan = match params.settings.lan.enabled {
                     true => MulticastClient::new(&underlay.lan_interfaces().await?),
@@ -266,7 +267,8 @@ impl<D: Device> Opened<D> {
                     &params,
                     invite,
                     transports,
-                    reached,
+                    &reached,
+                    &others,
                     on_progress,
                 )
                 .await?;
@@ -521,10 +523,13 @@ async fn join(
     params: &StartParams,
     invite: Invite,
     transports: Transports<'_>,
-    reached: Reached,
+    reached: &Reached,
+    others: &[consent::OtherNetwork],
     on_progress: impl FnMut(&Progress),
 ) -> Result<(Loaded, Option<Udp>)> {
-    consent::check_network(&invite, &reached, &params.settings)?;
+    consent::check_beside(reached, others, |it| {
+        consent::check_network(&invite, it, &params.settings)
+    })?;
     let (name, requires_name) = node_name(params)?;
     let identity = identity_of(directory)?;
 
@@ -546,7 +551,9 @@ async fn join(
     .await
     .context("cannot join")?;
 
-    consent::check_range(network.chain.claims(), reached, &params.settings)?;
+    consent::check_beside(reached, others, |it| {
+        consent::check_range(network.chain.claims(), it, &params.settings)
+    })?;
     // Otherwise, this would look like an upgrade, and the prefixes in the new credentials would be
     // accepted.
     state::save_inherited(directory, &[]);

@@ -453,11 +453,6 @@ pub(crate) fn save_footprint(directory: &StateDirectory, footprint: &Footprint) 
     }
 }
 
-/// Whether the node of another state directory last ran in userspace.
-pub(crate) fn peek_is_userspace(directory: &Path) -> bool {
-    USERSPACE.peek(directory).is_some()
-}
-
 /// The URLs of the invite. Empty if the file is missing or damaged.
 fn load_invite_urls(directory: &StateDirectory) -> Vec<StreamUrl> {
     let bytes = directory

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use config::{DnsHost, Inbound, Settings};
 use ipnet::IpNet;
 use overlay::{Consent, Exposure, HostNetworks};
@@ -10,7 +10,8 @@ use policy::Ports;
 use wire::address::ipv6_prefix;
 use wire::{Claims, Invite, NetworkId};
 
-use crate::driver::state::{Footprint, peek_footprint, peek_is_userspace, peek_network};
+use crate::driver::state::{Footprint, peek_footprint, peek_network};
+use crate::driver::was_userspace;
 use platform::host::table_number;
 use platform::underlay::Reached;
 
@@ -49,9 +50,9 @@ pub(crate) fn check_network(invite: &Invite, reached: &Reached, settings: &Setti
 }
 
 /// Refuses a range that is public or in use on this machine, unless the configuration names it.
-pub(crate) fn check_range(own: &Claims, reached: Reached, settings: &Settings) -> Result<()> {
+pub(crate) fn check_range(own: &Claims, reached: &Reached, settings: &Settings) -> Result<()> {
     match Consent::new(
-        host_networks(reached, &own.network),
+        host_networks(reached.clone(), &own.network),
         settings.routes.accept.clone(),
         own,
     )
@@ -139,19 +140,54 @@ pub(super) fn invited_prefixes(state_dir: &Path) -> Vec<IpNet> {
     invited_networks(state_dir).flat_map(prefixes).collect()
 }
 
-/// Adds what the other networks that have invited this machine have while their nodes run, so that
-/// joining `network` does not depend on whether they do.
-pub(crate) fn add_stopped_networks(reached: &mut Reached, state_dir: &Path, network: &NetworkId) {
-    for (directory, claims) in invited_networks(state_dir) {
-        if claims.network == *network || peek_is_userspace(&directory) {
-            continue;
+/// Another network that has invited this machine. The system does not show its addresses and names
+/// while its node is stopped.
+pub(crate) struct OtherNetwork {
+    /// The name of its state directory, which `--network` selects.
+    name: String,
+    /// What the system shows while its node runs.
+    reached: Reached,
+}
+
+/// The networks beside `state_dir` that use a TUN device, except for `network`.
+pub(crate) fn other_networks(state_dir: &Path, network: &NetworkId) -> Vec<OtherNetwork> {
+    let describe = |(directory, claims): (PathBuf, Claims)| {
+        if claims.network == *network || was_userspace(&directory) {
+            return None;
         }
         let Footprint { zone, subnets } = peek_footprint(&directory);
-        reached.attached.extend(claims.network_prefixes());
-        reached.attached.extend(subnets);
-        reached.mesh_addresses.push(claims.ipv6().into());
-        reached.search_domains.extend(zone);
+        let reached = Reached {
+            attached: claims
+                .network_prefixes()
+                .into_iter()
+                .chain(subnets)
+                .collect(),
+            mesh_addresses: vec![claims.ipv6().into()],
+            search_domains: Vec::from_iter(zone),
+            ..Reached::default()
+        };
+        let name = directory.file_name()?.to_string_lossy().into_owned();
+        Some(OtherNetwork { name, reached })
+    };
+    invited_networks(state_dir).filter_map(describe).collect()
+}
+
+/// Runs a check against the machine as it is, and then as if each stopped network were running.
+pub(crate) fn check_beside(
+    reached: &Reached,
+    others: &[OtherNetwork],
+    check: impl Fn(&Reached) -> Result<()>,
+) -> Result<()> {
+    check(reached)?;
+    for OtherNetwork { name, reached } in others {
+        check(reached).with_context(|| {
+            format!(
+                "this machine is still a member of the stopped network {name}. Unless you run \
+                 `hopmesh --network {name} leave`, it counts as running"
+            )
+        })?;
     }
+    Ok(())
 }
 
 /// The state directories beside `state_dir` whose networks have invited this machine, with its
@@ -291,18 +327,22 @@ mod tests {
         };
         save_footprint(&directory, &footprint);
 
-        let may_join = |network, name: &str| {
+        let join = |network, name: &str| {
             let link = wire::open::link(network, name.parse().unwrap(), identity.node(), vec![]);
-            let mut reached = Reached::default();
-            add_stopped_networks(&mut reached, &parent.path().join("new"), &network);
-            check_network(&link, &reached, &settings).is_ok()
+            let others = other_networks(&parent.path().join("new"), &network);
+            check_beside(&Reached::default(), &others, |it| {
+                check_network(&link, it, &settings)
+            })
         };
         let own = home.chain.claims().network;
         let [mut similar, mut other] = [own; 2];
         similar.0[15] ^= 1;
         other.0[0] ^= 1;
-        assert!(may_join(other, "garden") && may_join(own, "home"));
-        assert!(!may_join(other, "home") && !may_join(similar, "garden"));
+        assert!(join(other, "garden").is_ok() && join(own, "home").is_ok());
+        for refusal in [join(other, "home"), join(similar, "garden")] {
+            let message = refusal.unwrap_err().to_string();
+            assert!(message.contains("--network home leave"), "{message}");
+        }
     }
 
     #[test]

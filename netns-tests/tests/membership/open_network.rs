@@ -151,6 +151,7 @@ fn no_range_takes_the_subnets_of_a_stopped_network() {
     let refusal = joining.done(DEADLINE);
     let said = refusal.stdout + &refusal.stderr;
     assert!(said.contains(&format!("overlaps with {SUBNET}")), "{said}");
+    assert!(said.contains("stopped network"), "{said}");
 }
 
 #[test]
