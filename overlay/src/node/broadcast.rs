@@ -93,7 +93,7 @@ impl Head {
         let Self { packet, bytes } = self;
         let identification = match packet.source {
             IpAddr::V4(_) => &bytes[4..6],
-            // It ends the fragment header, which comes last.
+            // It ends the fragment header. If more headers follow that, no later fragment crosses.
             IpAddr::V6(_) => &bytes[packet.payload_offset - 4..packet.payload_offset],
         };
         (packet.source, packet.destination, identification)
