@@ -78,7 +78,9 @@ pub use secrets::Secrets;
 pub use sent::{Counter, Handshakes, TrafficStats};
 pub use service::PublishedService;
 pub use stream_address::StreamAddress;
-pub use tables::{ByFamily, PeerRow, PeerShared, Port, Routes, ShapingFigures, Tables};
+pub use tables::{
+    ByFamily, PeerRow, PeerShared, Port, Routes, ServicePolicy, ShapingFigures, Tables,
+};
 pub use vwire::{VwireEnd, VwirePath};
 pub use wire::service::Sharing;
 pub use wire::service::{

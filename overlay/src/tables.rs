@@ -299,6 +299,8 @@ pub struct Tables {
     pub(crate) vwires: BTreeMap<NodeId, VwireRoute>,
     /// The access policy between our own ports; `None` if everything is allowed.
     pub(crate) local_filter: Option<Arc<Filter>>,
+    /// Whether the filters have all answers of the Rego documents.
+    pub(crate) is_policy_complete: bool,
     /// The owner's filter for packets of peers; `None` if everything is open.
     pub(crate) inbound_filter: Option<Arc<InboundFilter>>,
     pub(crate) mac1_keys: Arc<Mac1Keys>,
@@ -309,6 +311,15 @@ pub struct Tables {
     pub(crate) address_records: Arc<AddressRecordLimiter>,
     /// Invites with which an enrolment may start, and their MAC keys.
     pub(crate) invites: Arc<Vec<(InviteId, [u8; 32])>>,
+}
+
+/// The access policy for the clients of services that share a port.
+#[derive(Debug, Clone)]
+pub struct ServicePolicy {
+    /// The rules, and the answers of Rego documents that have arrived.
+    pub filter: Arc<Filter>,
+    /// Whether all answers have arrived. Until then, a denial may be temporary.
+    pub is_complete: bool,
 }
 
 impl Tables {
@@ -326,8 +337,11 @@ impl Tables {
 
     /// The access policy; `None` if everything is allowed.
     #[must_use]
-    pub fn policy_filter(&self) -> Option<Arc<Filter>> {
-        self.local_filter.clone()
+    pub fn service_policy(&self) -> Option<ServicePolicy> {
+        Some(ServicePolicy {
+            filter: self.local_filter.clone()?,
+            is_complete: self.is_policy_complete,
+        })
     }
 
     /// The port behind which an address is; `None` if it is not on this machine.

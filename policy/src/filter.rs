@@ -90,7 +90,7 @@ impl Filter {
 
     /// Whether a machine may see a broadcast of this side, because a rule allows it or the request
     /// that it may answer. Records a query, so that replies are accepted. The destination in `copy`
-    /// must be that machine. Ask about the first fragment for all others.
+    /// must be that machine. For a later fragment, pass the first one.
     #[must_use]
     pub fn release_broadcast(&self, copy: &Packet, bytes: &[u8]) -> bool {
         let Some((flow, role)) = Flow::of(copy, bytes) else {
@@ -213,8 +213,9 @@ impl Filter {
             .party_at(flow.source)
             .zip(self.party_at(flow.destination));
         parties.is_some_and(|(from, to)| {
-            let allows = |to| self.table.allows(from, to, traffic);
-            allows(to) && self.exit_at(to, flow.destination).is_none_or(allows)
+            let exit = self.exit_at(to, flow.destination);
+            self.table.allows(from, to, traffic)
+                && exit.is_none_or(|exit| self.table.allows_explicitly(from, exit, traffic))
         })
     }
 

@@ -41,6 +41,8 @@ pub type RegoResults = BTreeMap<(Machine, Machine), RegoResult>;
 pub(crate) struct Row {
     pub(crate) ports: Ports,
     pub(crate) origin: Origin,
+    /// Whether it only serves other rows or features, so that no rule names its traffic.
+    is_implied: bool,
 }
 
 /// Why a row exists.
@@ -242,7 +244,11 @@ impl Table {
                 }
             };
             let exits: Vec<usize> = destinations.iter().filter_map(exit).collect();
+            let first = self.rows.len();
             self.add_row(sources, &exits, &dns(), origin());
+            if let Some(row) = self.rows.get_mut(first) {
+                row.is_implied = true;
+            }
         }
 
         if service.is_some_and(|name| self.inventory.unknown_services.contains(name)) {
@@ -287,6 +293,7 @@ impl Table {
             self.rows.push(Row {
                 ports: Traffic::new(TCP, links.port).into(),
                 origin: origin.clone(),
+                is_implied: true,
             });
         }
     }
@@ -312,6 +319,7 @@ impl Table {
         }
         self.rows.push(Row {
             ports: ports.union(&Traffic::PING.into()),
+            is_implied: matches!(origin, Origin::GuestDns | Origin::Replicas),
             origin,
         });
     }
@@ -347,6 +355,12 @@ impl Table {
     #[must_use]
     pub fn allows(&self, from: usize, to: usize, traffic: Traffic) -> bool {
         self.rows(from, to).any(|row| row.ports.contains(traffic))
+    }
+
+    /// Like [`Table::allows`], without the traffic that no rule names, such as DNS at an exit.
+    pub(crate) fn allows_explicitly(&self, from: usize, to: usize, traffic: Traffic) -> bool {
+        self.rows(from, to)
+            .any(|row| !row.is_implied && row.ports.contains(traffic))
     }
 
     /// Like [`Table::allows`], without the rules for other services.

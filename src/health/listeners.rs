@@ -144,6 +144,7 @@ impl Listeners {
                 self.review(port, at_port.copied().collect(), own, proxy);
             }
         }
+        proxy.set_taken(self.taken.keys().copied().collect());
         (self.found.clone(), self.server_ports()) != before
     }
 
@@ -155,20 +156,19 @@ impl Listeners {
         own: &[IpAddr],
         proxy: &ServiceProxy,
     ) {
-        // Members may or may not reach a socket on one interface. So it never counts as the server,
-        // but it can be an intruder.
-        let (on_one_interface, at_port): (Vec<_>, Vec<_>) =
-            sockets.into_iter().partition(|it| it.is_on_one_interface);
+        // Members may or may not reach a restricted socket. So it never counts as the server, but
+        // it can be an intruder.
+        let (restricted, at_port): (Vec<_>, Vec<_>) =
+            sockets.into_iter().partition(|it| it.is_restricted);
         self.owners.note_servers(port, &at_port);
         let trusted = self.owners.trusted(port, &at_port);
 
         let users = self.owners.users(port);
         let gets_clients = |other: &&ServerSocket| {
-            let is_beside =
-                |server: &ServerSocket| intercepts(other.address.ip(), server.address.ip(), own);
+            let is_beside = |server: &ServerSocket| intercepts(other, server, own);
             trusted.is_empty() || port.0 == Protocol::Udp && trusted.iter().any(is_beside)
         };
-        let all = at_port.iter().chain(&on_one_interface);
+        let all = at_port.iter().chain(&restricted);
         let others = all.filter(|socket| !users.contains(&socket.uid));
         let intruders: BTreeSet<_> = others.filter(gets_clients).map(|it| it.uid).collect();
         if !intruders.is_empty() && self.owners.owner(port).is_some() {
@@ -349,7 +349,7 @@ impl Listeners {
     }
 
     fn list(&mut self, protocol: Protocol) -> Vec<ServerSocket> {
-        let listed = listeners::list(protocol);
+        let listed = listeners::bound(protocol);
         let could_list = std::mem::replace(&mut self.can_list, listed.is_ok());
         listed.unwrap_or_else(|error| {
             if could_list && !self.is_on_stack {
@@ -369,12 +369,14 @@ fn follows_server(service: &PublishedService) -> bool {
     runs_here && (service.proxies_loopback || service.health == HealthCheck::Listening)
 }
 
-/// Whether a UDP socket at `intruder` can get the datagrams that members send to `server`.
-/// `SO_REUSEADDR` lets any user bind it.
-fn intercepts(intruder: IpAddr, server: IpAddr, mesh: &[IpAddr]) -> bool {
-    let is_reachable = intruder.is_unspecified() || mesh.contains(&intruder);
-    let covers_family = server.is_unspecified() && (server.is_ipv6() || intruder.is_ipv4());
-    is_reachable && (server == intruder || covers_family)
+/// Whether a UDP socket can get datagrams that are meant for `server`, because their addresses
+/// overlap. Only a server with `SO_REUSEADDR` lets another user bind such a socket.
+fn intercepts(intruder: &ServerSocket, server: &ServerSocket, mesh: &[IpAddr]) -> bool {
+    let overlaps = intruder.covers(server.address.ip()) || server.covers(intruder.address.ip());
+    // Members send to both mesh addresses of a server at `::`, even if it has only IPv6.
+    let is_advertised = server.address.ip() == Ipv6Addr::UNSPECIFIED
+        && mesh.iter().any(|own| intruder.covers(*own));
+    overlaps || is_advertised
 }
 
 /// The listener of a port that has sockets at the addresses `bound`.
@@ -431,6 +433,28 @@ mod tests {
             None,
             "localhost must stay closed"
         );
+    }
+
+    #[test]
+    fn only_a_socket_that_can_get_the_datagrams_of_a_server_is_an_intruder() {
+        // `*` stands for all addresses of both families.
+        let socket = |ip: &str| ServerSocket {
+            address: SocketAddr::new(ip.replace('*', "::").parse().unwrap(), 3000),
+            uid: 0,
+            is_restricted: false,
+            is_dual_stack: ip == "*",
+        };
+        let mesh = ["10.7.0.1", "fd12::1"].map(|ip| ip.parse().unwrap());
+        for (server, intruders, harmless) in [
+            ("0.0.0.0", "* 0.0.0.0 10.7.0.1 127.0.0.1", ":: fd12::1"),
+            ("127.0.0.1", "* 127.0.0.1", ":: ::1 10.7.0.1"),
+            ("*", ":: 0.0.0.0 127.0.0.1 fd12::1", ""),
+            ("::", "* 0.0.0.0 10.7.0.1 ::1", "127.0.0.1"),
+        ] {
+            let is_intruder = |ip| intercepts(&socket(ip), &socket(server), &mesh);
+            assert!(intruders.split_whitespace().all(is_intruder), "{server}");
+            assert!(!harmless.split_whitespace().any(is_intruder), "{server}");
+        }
     }
 
     #[test]

@@ -10,20 +10,24 @@ use wire::limiter::{self, Quota};
 use super::limits::ClientLimits;
 use crate::sync::lock;
 
-/// The limit of one service, which a single source may use up.
+/// Permits of which no [`Sender`] can take the last ones.
 #[derive(Debug)]
-pub(super) struct ConnectionLimit(Mutex<Quota<()>>);
+pub(super) struct ConnectionLimit {
+    senders: Mutex<Quota<Sender>>,
+    total: usize,
+    /// How many permits a sender may hold for each one that is still free.
+    held_per_free: usize,
+}
 
 /// The limit of the node. Each [`Sender`] may take only half of what the others leave.
 #[derive(Debug)]
 pub(super) struct NodeLimit {
     addresses: Mutex<Quota<IpAddr>>,
-    senders: Mutex<Quota<Sender>>,
-    total: usize,
+    shares: ConnectionLimit,
     routes: ArcSwap<Routes>,
 }
 
-/// The party that answers for a source address.
+/// The party that owns a source address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Sender {
     /// The peer at this position. It can send from many addresses: those of its guests and subnets.
@@ -36,20 +40,41 @@ enum Sender {
 pub(super) type Permit = [limiter::Permit; 3];
 
 impl ConnectionLimit {
-    pub(super) fn total(total_max: usize) -> Self {
-        Self(Mutex::new(Quota::new(total_max)))
+    /// The limit of one service. Each [`Sender`] may take only two thirds of what the others leave,
+    /// so that a subnet router can use its whole share of the node for one service.
+    pub(super) fn of_service(limits: &ClientLimits) -> Self {
+        Self::new(limits.per_service, 2)
+    }
+
+    fn new(total: usize, held_per_free: usize) -> Self {
+        Self {
+            senders: Mutex::new(Quota::with_total(total, total)),
+            total,
+            held_per_free,
+        }
     }
 
     /// Number of permits in use.
     pub(super) fn taken(&self) -> usize {
-        lock(&self.0).taken()
+        lock(&self.senders).taken()
     }
 
     /// Takes a permit that counts against both this limit and that of the node.
     pub(super) fn take_within(&self, node: &NodeLimit, source: IpAddr) -> Option<Permit> {
-        let of_service = lock(&self.0).acquire(())?;
+        let peer = node.routes.load().next(source);
+        let sender = peer.map_or(Sender::Local(source), Sender::Peer);
+        let of_service = self.take(sender)?;
         let of_address = lock(&node.addresses).acquire(source)?;
-        Some([of_service, of_address, node.take_share(source)?])
+        Some([of_service, of_address, node.shares.take(sender)?])
+    }
+
+    fn take(&self, sender: Sender) -> Option<limiter::Permit> {
+        let senders = lock(&self.senders);
+        let free = self.total - senders.taken();
+        if senders.taken_by(&sender) >= self.held_per_free * free {
+            return None;
+        }
+        senders.acquire(sender)
     }
 }
 
@@ -58,8 +83,7 @@ impl NodeLimit {
         let total = limits.total;
         Self {
             addresses: Mutex::new(Quota::with_total(limits.per_source.unwrap_or(total), total)),
-            senders: Mutex::new(Quota::with_total(total, total)),
-            total,
+            shares: ConnectionLimit::new(total, 1),
             routes: ArcSwap::default(),
         }
     }
@@ -71,62 +95,70 @@ impl NodeLimit {
 
     /// Number of permits in use.
     pub(super) fn taken(&self) -> usize {
-        lock(&self.senders).taken()
-    }
-
-    fn take_share(&self, source: IpAddr) -> Option<limiter::Permit> {
-        let peer = self.routes.load().next(source);
-        let sender = peer.map_or(Sender::Local(source), Sender::Peer);
-        let senders = lock(&self.senders);
-        if senders.taken_by(&sender) + senders.taken() >= self.total {
-            return None;
-        }
-        senders.acquire(sender)
+        self.shares.taken()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::proxy::limits::{ON_STACK, WITH_TUN};
 
-    /// The permits that each of these sources gets, one after the other, if the peer at position 0
-    /// has 10.77.1.0/24.
-    fn taken_by_greedy<const N: usize>(sources: [[u8; 4]; N]) -> [usize; N] {
-        let node = NodeLimit::new(&ClientLimits {
-            total: 16,
-            per_service: 16,
-            per_source: None,
-        });
+    /// The permits for one service that each of these networks gets, one after the other, with all
+    /// of its addresses. The peer at position 0 has 10.77.1.0/24, and the next one 10.77.2.0/24.
+    fn taken_by_greedy<const N: usize>(limits: &ClientLimits, networks: [&str; N]) -> [usize; N] {
+        let node = NodeLimit::new(limits);
         let mut routes = Routes::default();
         routes.table.insert("10.77.1.0/24".parse().unwrap(), 0);
+        routes.table.insert("10.77.2.0/24".parse().unwrap(), 1);
         node.set_routes(routes.into());
-        let service = ConnectionLimit::total(16);
-        let take_all = |source: [u8; 4]| {
-            std::iter::from_fn(|| service.take_within(&node, source.into())).collect::<Vec<_>>()
+        let service = &ConnectionLimit::of_service(limits);
+        let node = &node;
+        let take_all = |network: &str| {
+            let sources = network.parse::<ipnet::IpNet>().unwrap().hosts();
+            let take = |source| std::iter::from_fn(move || service.take_within(node, source));
+            sources.flat_map(take).collect::<Vec<_>>()
         };
-        sources.map(take_all).each_ref().map(Vec::len)
+        networks.map(take_all).each_ref().map(Vec::len)
     }
 
     #[test]
     fn each_greedy_source_leaves_half_of_the_rest() {
-        let sources = [1, 2, 3, 4].map(|last| [10, 77, 0, last]);
-        assert_eq!(taken_by_greedy(sources), [8, 4, 2, 1]);
+        let limits = ClientLimits {
+            total: 16,
+            per_service: 16,
+            per_source: None,
+        };
+        let sources = ["10.77.0.1/32", "10.77.0.2/32", "10.77.0.3/32"];
+        assert_eq!(taken_by_greedy(&limits, sources), [8, 4, 2]);
     }
 
     #[test]
     fn a_member_gains_no_connections_with_more_addresses() {
-        let sources = [[10, 77, 1, 1], [10, 77, 1, 2], [10, 77, 0, 1]];
-        assert_eq!(taken_by_greedy(sources), [8, 0, 4]);
+        let networks = [
+            "10.77.1.0/25",
+            "10.77.1.128/25",
+            "10.77.2.0/24",
+            "10.77.0.1/32",
+        ];
+        for limits in [&WITH_TUN, &ON_STACK] {
+            for limits in [&limits.connections, &limits.associations] {
+                let [first, again, second, last] = taken_by_greedy(limits, networks);
+                assert_eq!([first, again], [limits.total / 2, 0], "{limits:?}");
+                assert!(second > 0 && last > 0, "the service is full: {limits:?}");
+            }
+        }
     }
 
     #[test]
     fn connections_are_limited_per_node_service_and_source() {
-        let node = NodeLimit::new(&ClientLimits {
+        let limits = ClientLimits {
             total: 4,
             per_service: 3,
             per_source: Some(2),
-        });
-        let proxied_services = [ConnectionLimit::total(3), ConnectionLimit::total(3)];
+        };
+        let node = NodeLimit::new(&limits);
+        let proxied_services = [&limits; 2].map(ConnectionLimit::of_service);
         let [a, b, c, d] = [1, 2, 3, 4].map(|last| IpAddr::from([10, 77, 0, last]));
         let first = proxied_services[0].take_within(&node, a).unwrap();
         let _second = proxied_services[0].take_within(&node, a).unwrap();

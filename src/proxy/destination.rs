@@ -45,9 +45,9 @@ pub(super) struct Upstream {
 
 impl Upstream {
     pub(super) fn new(protocol: Protocol, destination: Destination, common: Arc<Common>) -> Self {
-        let permits = ConnectionLimit::total(match protocol {
-            Protocol::Tcp => common.limits.connections.per_service,
-            Protocol::Udp => common.limits.associations.per_service,
+        let permits = ConnectionLimit::of_service(match protocol {
+            Protocol::Tcp => &common.limits.connections,
+            Protocol::Udp => &common.limits.associations,
         });
         Self {
             protocol,
@@ -112,7 +112,8 @@ impl Upstream {
     /// Whether a client that has a UDP socket may send another datagram.
     pub(super) fn still_permits(&self, client: Flow) -> bool {
         match &self.destination {
-            Destination::Server { .. } | Destination::Routed(_) => true,
+            Destination::Server { target, .. } => !self.common.dialer.is_taken(target),
+            Destination::Routed(_) => true,
             Destination::Internet(internet) => internet.still_permits(client.destination.ip()),
         }
     }

@@ -109,6 +109,9 @@ fn is_special(ip: IpAddr) -> bool {
 /// Whether an address belongs to this machine. Unlike a list of its addresses, the answer is never
 /// out of date.
 pub(super) fn is_own(address: SocketAddr) -> io::Result<bool> {
+    if address.ip().is_loopback() {
+        return Ok(true);
+    }
     // Linux receives at some IPv6 addresses that no socket can be bound to.
     if address.is_ipv6() && Surroundings::open(0).is_ok_and(|it| it.is_local(address.ip())) {
         return Ok(true);

@@ -10,9 +10,10 @@ mod exchange;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-use overlay::Certificate;
+use overlay::{Certificate, ServicePolicy};
 use policy::Filter;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -41,7 +42,7 @@ pub(super) struct Sites {
     /// Connections that have not named a service yet.
     handshakes: ConnectionLimit,
     /// The access policy; `None` if everything is allowed.
-    policy: watch::Sender<Option<Arc<Filter>>>,
+    policy: watch::Sender<Option<ServicePolicy>>,
     common: Arc<Common>,
 }
 
@@ -70,7 +71,7 @@ impl Drop for Registration {
 
 impl Sites {
     pub(super) fn new(common: Arc<Common>) -> Self {
-        let handshakes = ConnectionLimit::total(common.limits.connections.per_service);
+        let handshakes = ConnectionLimit::of_service(&common.limits.connections);
         Self {
             sites: Mutex::default(),
             certificates: Mutex::default(),
@@ -117,21 +118,11 @@ impl Sites {
     }
 
     /// Replaces the access policy. The connections that it forbids end.
-    pub(super) fn set_policy(&self, filter: Option<Arc<Filter>>) {
-        let identity = |filter: &Option<Arc<Filter>>| filter.as_ref().map(Arc::as_ptr);
-        if identity(&self.policy.borrow()) != identity(&filter) {
-            self.policy.send_replace(filter);
+    pub(super) fn set_policy(&self, policy: Option<ServicePolicy>) {
+        let identity = |it: &ServicePolicy| (Arc::as_ptr(&it.filter), it.is_complete);
+        if self.policy.borrow().as_ref().map(identity) != policy.as_ref().map(identity) {
+            self.policy.send_replace(policy);
         }
-    }
-
-    /// Waits until the access policy forbids a client to use a service.
-    async fn forbidden(&self, flow: Flow, name: &Name) {
-        let allows =
-            |filter: &Arc<Filter>| filter.allows_service(flow.source.ip(), flow.destination, name);
-        let mut policy = self.policy.subscribe();
-        let _never_closed = policy
-            .wait_for(|filter| !filter.as_ref().is_none_or(allows))
-            .await;
     }
 
     pub(super) fn has_certificate(&self, name: &Name) -> bool {
@@ -235,14 +226,71 @@ async fn serve_connection(
         let exchange = Exchange::new(site.upstream.clone(), domain, flow);
         exchange.run(stream).await.map_err(io::Error::other)
     };
+    let allows =
+        |filter: &Filter| filter.allows_service(flow.source.ip(), flow.destination, &site.name);
     tokio::select! {
-        // A forbidden client must not get a single step further.
         biased;
-        () = sites.forbidden(flow, &site.name) => {
-            site.upstream.count(|counters| counters.refused += 1);
-            Err(io::ErrorKind::PermissionDenied.into())
-        }
         _withdrawn = site.open.changed() => Ok(()),
-        outcome = serving => outcome,
+        outcome = while_allowed(sites.policy.subscribe(), allows, serving) => {
+            outcome.unwrap_or_else(|| {
+                site.upstream.count(|counters| counters.refused += 1);
+                Err(io::ErrorKind::PermissionDenied.into())
+            })
+        }
+    }
+}
+
+/// Runs `serving` only while the policy allows it. Like a packet, it waits for missing answers of
+/// Rego documents. Returns `None` if it is forbidden.
+async fn while_allowed<T>(
+    mut policy: watch::Receiver<Option<ServicePolicy>>,
+    allows: impl Fn(&Filter) -> bool,
+    serving: impl Future<Output = T>,
+) -> Option<T> {
+    let mut serving = pin!(serving);
+    loop {
+        let is_allowed = match &*policy.borrow_and_update() {
+            Some(policy) if allows(&policy.filter) => true,
+            Some(policy) if policy.is_complete => return None,
+            Some(_) => false,
+            None => true,
+        };
+        tokio::select! {
+            // A forbidden client must not get a single step further.
+            biased;
+            changed = policy.changed() => changed.ok()?,
+            outcome = &mut serving, if is_allowed => return Some(outcome),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Poll, Waker};
+
+    use policy::{FlowTable, Inventory, Table};
+
+    use super::*;
+
+    #[test]
+    fn a_connection_pauses_until_the_policy_is_complete() {
+        let table = Table::compile(Arc::default(), Inventory::default(), &[]);
+        let flows = Arc::new(FlowTable::new([1, 2]));
+        let filter = Arc::new(Filter::new(table.into(), None, flows, [1; 6]));
+        let denying = |is_complete| {
+            let filter = filter.clone();
+            Some(ServicePolicy {
+                filter,
+                is_complete,
+            })
+        };
+        let mut context = Context::from_waker(Waker::noop());
+        for (next, outcome) in [(None, Some(())), (denying(true), None)] {
+            let (sender, policy) = watch::channel(denying(false));
+            let mut connection = pin!(while_allowed(policy, |_| false, async {}));
+            assert_eq!(connection.as_mut().poll(&mut context), Poll::Pending);
+            sender.send_replace(next);
+            assert_eq!(connection.poll(&mut context), Poll::Ready(outcome));
+        }
     }
 }

@@ -17,9 +17,10 @@ pub(super) struct Limits {
 #[derive(Debug)]
 pub(super) struct ClientLimits {
     pub(super) total: usize,
-    /// Of one service or the gateway, so that none uses all of them.
+    /// Of one service or the gateway, so that none uses all of them. It is at least three quarters
+    /// of `total`, so that a subnet router can use its whole share for one service.
     pub(super) per_service: usize,
-    /// Of one source address. Besides, all addresses of a peer together get only half of what the
+    /// Of one source address. Besides, all addresses of a peer together get only a part of what the
     /// others leave, so that one member cannot lock out others.
     pub(super) per_source: Option<usize>,
 }
@@ -31,12 +32,12 @@ pub(super) const WITH_TUN: Limits = Limits {
     services: 32,
     connections: ClientLimits {
         total: 256,
-        per_service: 128,
+        per_service: 192,
         per_source: Some(CONNECTIONS_PER_SOURCE_MAX),
     },
     associations: ClientLimits {
         total: 128,
-        per_service: 64,
+        per_service: 96,
         per_source: Some(ASSOCIATIONS_PER_SOURCE_MAX),
     },
 };

@@ -46,7 +46,7 @@ mod tests;
 mod udp;
 mod upstream;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -375,6 +375,12 @@ impl ServiceProxy {
         lock(&self.common.dialer.local_targets).clone()
     }
 
+    /// Replaces the ports of this machine at which an intruder would get datagrams. Their UDP
+    /// clients are dropped.
+    pub(crate) fn set_taken(&self, ports: BTreeSet<Port>) {
+        self.common.dialer.taken.store(ports.into());
+    }
+
     /// Makes a node on its own stack a router for exactly these routes. With a TUN device, the
     /// system forwards instead.
     pub(crate) fn serve_routes(&mut self, routes: &[AdvertisedRoute]) {
@@ -450,7 +456,7 @@ impl ServiceProxy {
 
     /// Takes the access policy and the owners of addresses from a new snapshot.
     pub(crate) fn handle_tables(&self, tables: &Tables) {
-        self.sites.set_policy(tables.policy_filter());
+        self.sites.set_policy(tables.service_policy());
         self.common.connections.set_routes(tables.routes());
         self.common.associations.set_routes(tables.routes());
     }

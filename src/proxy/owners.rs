@@ -115,7 +115,8 @@ mod tests {
         ServerSocket {
             address,
             uid,
-            is_on_one_interface: false,
+            is_restricted: false,
+            is_dual_stack: false,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Connects to targets: resolves their names, checks the addresses and uses the first one that
 //! responds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -12,9 +12,9 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 use wire::service::Protocol;
 
-use super::Owners;
 use super::gateway::is_own;
 use super::limits::{ADDRESSES_MAX, CONNECT_TIMEOUT, RESOLVE_TIMEOUT};
+use super::{Owners, Port};
 use crate::net::{Connection, Datagrams, Network};
 use crate::sync::lock;
 
@@ -62,6 +62,8 @@ pub struct UpstreamDialer {
     /// The users whose servers on this machine it may connect to.
     pub(crate) owners: Owners,
     pub(super) local_targets: Arc<Mutex<LocalTargets>>,
+    /// The ports of this machine at which the last scan has found an intruder.
+    pub(super) taken: Arc<ArcSwap<BTreeSet<Port>>>,
 }
 
 impl UpstreamDialer {
@@ -74,6 +76,7 @@ impl UpstreamDialer {
             own: Arc::default(),
             owners: Owners::default(),
             local_targets: Arc::default(),
+            taken: Arc::default(),
         }
     }
 
@@ -104,15 +107,25 @@ impl UpstreamDialer {
     pub(super) async fn locate(&self, target: &Target) -> Result<Vec<SocketAddr>, DialError> {
         let addresses = self.addresses(target).await?;
         let mut local = addresses.clone();
-        local.retain(|address| matches!(is_own(*address), Ok(true)));
+        let key = target.to_string();
+        let before = lock(&self.local_targets).get(&key).cloned();
+        let before = before.unwrap_or_default();
+        // Any user can cause an error, by occupying all ephemeral ports.
+        local.retain(|address| is_own(*address).unwrap_or(before.contains(address)));
 
         let mut targets = lock(&self.local_targets);
         if local.is_empty() {
-            targets.remove(&target.to_string());
+            targets.remove(&key);
         } else {
-            targets.insert(target.to_string(), local);
+            targets.insert(key, local);
         }
         Ok(addresses)
+    }
+
+    /// Whether an intruder on this machine may get the datagrams for a target.
+    pub(super) fn is_taken(&self, target: &Target) -> bool {
+        self.taken.load().contains(&(Protocol::Udp, target.port()))
+            && lock(&self.local_targets).contains_key(&target.to_string())
     }
 
     /// The allowed addresses of a target, at least one. A name is resolved with the host's resolver

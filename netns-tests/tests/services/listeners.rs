@@ -245,34 +245,69 @@ fn another_user_gets_no_client_while_the_server_is_down() {
     });
 }
 
-/// Binds UDP port 3000 at the address in its argument, beside other sockets.
-const SHARED_UDP: &str = "import signal, socket, sys
-server = socket.socket(type=socket.SOCK_DGRAM)
+/// Binds UDP port 3000 at `argv[1]`, which is `ADDRESS[%INTERFACE]`, beside other sockets, and
+/// prints each datagram. With `argv[2]`, it receives only from that host.
+const SHARED_UDP: &str = "import socket, sys
+address, _, interface = sys.argv[1].partition('%')
+server = socket.socket(socket.AF_INET6 if ':' in address else socket.AF_INET, socket.SOCK_DGRAM)
 server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-server.bind((sys.argv[1], 3000)); print('ready', flush=True); signal.pause()";
+server.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, interface.encode())
+server.bind((address, 3000))
+if sys.argv[2:]: server.connect((sys.argv[2], 0))
+print('ready', flush=True)
+while True: print(server.recv(99), flush=True)";
+
+/// Starts [`SHARED_UDP`] after the words in `prefix`.
+fn share_udp(machine: &Machine, prefix: &[&str], arguments: &[&str]) -> Process {
+    let words = ["/usr/bin/python3", "-c", SHARED_UDP];
+    let process = machine.start(&[prefix, &words, arguments].concat());
+    let is_ready = process.wait_stdout(DEADLINE, |text| text.find("ready"));
+    assert!(is_ready.is_some(), "{}", process.stderr());
+    process
+}
 
 #[test]
 fn a_udp_port_closes_if_another_user_binds_it_beside_its_server() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let own = a.up().v4.to_string();
-    let words = |address| ["/usr/bin/python3", "-c", SHARED_UDP, address];
-    let server = a.start(&words(""));
-    assert!(
-        server
-            .wait_stdout(DEADLINE, |text| text.find("ready"))
-            .is_some()
-    );
-    a.json(&["publish", "game", "--port", "3000", "--protocol", "udp"]);
+    let server = share_udp(&a, &[], &[""]);
+    for publish in [
+        "game --port 3000",
+        "to --port 80 --to 127.0.0.1:3000 --health none",
+    ] {
+        let words = format!("publish {publish} --protocol udp");
+        a.json(&words.split(' ').collect::<Vec<_>>());
+    }
+    let client = a.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
+    let send = |text: &str| client.send_to(text.as_bytes(), (&*own, 80)).unwrap();
+    let await_closed = |is_closed: bool| {
+        wait_until(&format!("closed is {is_closed}"), DEADLINE, || {
+            let problems = a.status()["problems"].to_string();
+            let is_named = problems.contains("user nobody listens on port 3000");
+            let is_dropped = a.shell("nft list ruleset").contains("udp dport 3000 drop");
+            ([is_named, is_dropped] == [is_closed; 2]).then_some(())
+        });
+    };
 
-    let _thief = a.start(&[&as_nobody()[..], &words(&own)].concat());
-    wait_until("status names the user", DEADLINE, || {
-        let problems = a.status()["problems"].to_string();
-        problems.find("user nobody listens on port 3000")
-    });
-    wait_until("the port is closed", DEADLINE, || {
-        a.shell("nft list ruleset").find("udp dport 3000 drop")
-    });
+    let connected = [&*own, "127.0.0.1"];
+    for arguments in [&[&*own][..], &connected, &["::%hm-home"], &["127.0.0.1"]] {
+        // The proxy has a client before the thief arrives.
+        let round = format!("before {}.", arguments.join(" "));
+        wait_until("the server gets datagrams", DEADLINE, || {
+            send(&round);
+            server.stdout().find(&round)
+        });
+        let thief = share_udp(&a, &as_nobody(), arguments);
+        await_closed(true);
+        send("secret");
+        wait_until("the proxy drops its client", DEADLINE, || {
+            (a.status()["proxied_services"][0]["connections"] == 0).then_some(())
+        });
+        assert!(!thief.stdout().contains("secret"), "at {arguments:?}");
+        drop(thief);
+        await_closed(false);
+    }
 }
 
 #[test]
@@ -306,6 +341,11 @@ fn a_target_is_protected_at_any_address_or_name_of_this_machine() {
         wait_until("other users cannot send a header", DEADLINE, || {
             (a.run(&forger).code != Some(0)).then_some(())
         });
+        // Without a free UDP port, the node cannot ask whether the target is on this machine.
+        a.shell("echo 61000 61015 >/proc/sys/net/ipv4/ip_local_port_range");
+        let occupy = |port: u16| UdpSocket::bind(("0.0.0.0", port));
+        let _occupied: Vec<_> = a.enter(|| (61000..=61015).map(occupy).collect());
+        send_secret(&b, up.v4.into(), 80);
         drop(server);
 
         let thief = thief(&a, address);

@@ -312,6 +312,11 @@ impl Access {
         (!enforcement.unrestricted.contains(node)).then(|| enforcement.filter.clone())
     }
 
+    /// Whether the filters have all answers of the Rego documents.
+    pub(super) fn is_complete(&self) -> bool {
+        self.rego.is_complete()
+    }
+
     /// Notes a rejected packet, and returns whether its sender gets an answer. It gets none while
     /// the rejection may be temporary, so that it retransmits instead of giving up.
     pub(super) fn handle_rejection(

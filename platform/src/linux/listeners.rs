@@ -47,6 +47,7 @@ const SSH_PORT: u16 = 22;
 // Offsets in a message, which is an `nlmsghdr` and an `inet_diag_msg`.
 const TYPE: usize = 4;
 const FAMILY: usize = 16;
+const STATE: usize = 17;
 const LOCAL_PORT: usize = 20;
 const REMOTE_PORT: usize = 22;
 const LOCAL_ADDRESS: usize = 24;
@@ -68,6 +69,18 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
     dump_servers(protocol, server_socket)
 }
 
+/// Like [`list`], with the connected UDP sockets: they too get datagrams that were meant for a
+/// server at their port.
+///
+/// # Errors
+/// If the kernel does not provide the list.
+pub fn bound(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
+    match protocol {
+        Protocol::Tcp => list(protocol),
+        Protocol::Udp => dump_states(libc::IPPROTO_UDP, u32::MAX, server_socket),
+    }
+}
+
 /// The sockets that may receive the clients of `server`, an address of this machine: those with
 /// that address, or else those on all addresses.
 ///
@@ -76,12 +89,10 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
 pub fn receivers(protocol: Protocol, server: SocketAddr) -> io::Result<Vec<ServerSocket>> {
     let mut sockets = dump_servers(protocol, |message| {
         let socket = server_socket(message)?;
-        let is_wildcard = socket.address.port() == server.port()
-            && socket.address.ip().is_unspecified()
-            && has_family(message, socket.address, server);
+        let has_address = socket.address.port() == server.port() && socket.covers(server.ip());
         let interface = u32::from_ne_bytes(field(message, INTERFACE)?);
         let has_interface = [0, LOOPBACK_INDEX].contains(&interface) || !server.ip().is_loopback();
-        ((socket.address == server || is_wildcard) && has_interface).then_some(socket)
+        (has_address && has_interface).then_some(socket)
     })?;
 
     if sockets.iter().any(|socket| socket.address == server) {
@@ -100,7 +111,7 @@ fn has_family(message: &[u8], local: SocketAddr, other: SocketAddr) -> bool {
 pub(super) fn tcp_servers() -> io::Result<Vec<SocketAddr>> {
     dump(libc::IPPROTO_TCP, STATE_LISTEN, |message| {
         let server = server_socket(message)?;
-        (!server.is_on_one_interface && mark(message) != Some(MARK)).then_some(server.address)
+        (!server.is_restricted && mark(message) != Some(MARK)).then_some(server.address)
     })
 }
 
@@ -345,10 +356,15 @@ fn read_dump(socket: &mut Socket, mut take: impl FnMut(&[u8])) -> io::Result<()>
 
 fn server_socket(message: &[u8]) -> Option<ServerSocket> {
     let address = address(message, LOCAL_ADDRESS, LOCAL_PORT)?;
+    let is_wildcard = address.ip().is_unspecified();
+    let is_on_one_interface = is_wildcard && field(message, INTERFACE)? != [0; 4];
+    let is_connected = u32::from(*message.get(STATE)?) == STATE_ESTABLISHED;
+    let has_ipv4 = attribute(message, V6_ONLY_ATTRIBUTE) == Some([0]);
     Some(ServerSocket {
         address,
         uid: u32::from_ne_bytes(field(message, UID)?),
-        is_on_one_interface: address.ip().is_unspecified() && field(message, INTERFACE)? != [0; 4],
+        is_restricted: is_on_one_interface || is_connected,
+        is_dual_stack: is_wildcard && address.is_ipv6() && has_ipv4,
     })
 }
 
@@ -467,7 +483,8 @@ mod tests {
         let ours = |address| ServerSocket {
             address,
             uid: crate::process::effective_uid(),
-            is_on_one_interface: false,
+            is_restricted: false,
+            is_dual_stack: false,
         };
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let tcp = TcpListener::bind(address).unwrap();

@@ -22,7 +22,8 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
         .map(|row| ServerSocket {
             address: row.local,
             uid: row.uid,
-            is_on_one_interface: false,
+            is_restricted: false,
+            is_dual_stack: false,
         })
         .collect())
 }

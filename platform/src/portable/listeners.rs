@@ -7,6 +7,14 @@ use wire::service::Protocol;
 
 use crate::listeners::{IncomingConnection, ServerSocket, list};
 
+/// The same as [`list`].
+///
+/// # Errors
+/// If the system does not provide the list.
+pub fn bound(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
+    list(protocol)
+}
+
 /// The sockets that may receive the clients of `server`: those with its address, or else those on
 /// all addresses. Of these, the sockets of its own family take precedence.
 ///

@@ -36,7 +36,8 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
         .map(|row| ServerSocket {
             address: row.local,
             uid: user_of(row.pid).unwrap_or(STRANGER),
-            is_on_one_interface: false,
+            is_restricted: false,
+            is_dual_stack: false,
         })
         .collect())
 }

@@ -352,3 +352,22 @@ fn a_rule_for_a_service_opens_no_other_one_at_its_port() {
         );
     }
 }
+
+#[test]
+fn the_users_of_an_exit_resolve_names_only_at_its_mesh_address() {
+    let mut inventory = network(&["gateway", "ana"]);
+    inventory.machines[0].is_exit = true;
+    let [gateway, ana] = [0, 1].map(|at| inventory.machines[at].addresses[0]);
+    let [public, other] = [9, 10].map(|last| IpAddr::from([21, 9, 9, last]));
+    let table = compile(&deny_except(&[("node:ana", "exit:gateway")]), &inventory);
+    let internet = table.internet_behind(inventory.machines[0].node);
+    let filter = filter_of(Arc::new(table), internet).with_exit_addresses(vec![public]);
+    let resolves_at = |server| {
+        let query = request(ana, server, 17, 53);
+        filter.accepts(&Packet::parse(&query).unwrap(), &query, |_| false)
+    };
+    assert_eq!(
+        [gateway, other, public].map(resolves_at),
+        [true, true, false]
+    );
+}

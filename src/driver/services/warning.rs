@@ -66,7 +66,7 @@ fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -
     }
 
     let mut listed = platform::listeners::list(Protocol::Tcp).ok()?;
-    listed.retain(|socket| !socket.is_on_one_interface);
+    listed.retain(|socket| !socket.is_restricted);
     let mut sockets: Vec<_> = listed.iter().map(|socket| socket.address).collect();
     let redirects = proxy
         .redirects()

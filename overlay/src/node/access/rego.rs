@@ -142,6 +142,11 @@ impl RegoCache {
         self.results.retain(|_, result| result.ports.is_ok());
     }
 
+    /// Whether no answer is missing.
+    pub(super) fn is_complete(&self) -> bool {
+        self.pending.is_empty()
+    }
+
     /// Whether an answer about a peer is missing.
     pub(super) fn is_pending(&self, peer: &NodeId) -> bool {
         let is_new = !self.documents.is_empty()

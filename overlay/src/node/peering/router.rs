@@ -72,6 +72,7 @@ impl Peering {
         Tables {
             routes,
             local_filter: None,
+            is_policy_complete: true,
             inbound_filter: None,
             vwires: self.vwires.routes(own.claims().node, &transport.peers),
             peers,

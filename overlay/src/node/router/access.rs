@@ -97,7 +97,7 @@ impl Node {
                 .for_each(|name| add_service(&mut inventory, zone, name));
 
             let exit = self.naming().exit().map_or(own, |exit| exit.node);
-            let local = self.naming.consent().local_addresses().iter().copied();
+            let local = self.naming.consent().receiving_addresses();
             let exit_addresses = local
                 .filter(|it| tables.routes.is_exit_traffic(*it))
                 .collect();
@@ -125,6 +125,7 @@ impl Node {
         });
 
         tables.local_filter = self.access.filter_for(&own);
+        tables.is_policy_complete = self.access.is_complete();
         for (row, node) in tables.peers.iter_mut().zip(peers.positions()) {
             if let (Some(row), Some(node)) = (row, node) {
                 row.filter = self.access.filter_for(node);

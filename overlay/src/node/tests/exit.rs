@@ -278,6 +278,9 @@ fn a_rule_for_an_exit_does_not_open_its_own_public_addresses() {
     let own = ["21.9.9.9", "2a00:9::9"];
     let networks = HostNetworks {
         local_addresses: own.map(ip).to_vec(),
+        local: ["21.9.9.0/24", "2a00:9::/64"]
+            .map(|it| it.parse().unwrap())
+            .to_vec(),
         ..HostNetworks::default()
     };
     lab.command(1, |node, _| {
@@ -285,6 +288,7 @@ fn a_rule_for_an_exit_does_not_open_its_own_public_addresses() {
     });
     assert_eq!(reached(&mut lab, SITES), [Some(1); 2]);
     assert_eq!(reached(&mut lab, own), [None; 2]);
+    assert_eq!(reached(&mut lab, ["21.9.9.255", "2a00:9::"]), [None; 2]);
 
     allow(&mut lab, "'exit:b', 'node:b proto/253'");
     assert_eq!(reached(&mut lab, own), [Some(1); 2]);

@@ -363,6 +363,8 @@ fn rego_is_evaluated_once_and_senders_wait_for_its_answer() {
     publish_file(&mut lab, 0, "teams.rego", "package hopmesh").unwrap();
     let request = lab.machines[1].node.access_mut().poll_rego().unwrap();
     assert!(!reaches(&mut lab, 0, 1) && lab.machines[1].unreachable.is_empty());
+    let is_complete = |lab: &Lab| lab.machines[1].tables.service_policy().unwrap().is_complete;
+    assert!(!is_complete(&lab));
     let all = RegoResult {
         document: "teams.rego".to_owned(),
         ports: Ok(Ports::all()),
@@ -376,6 +378,7 @@ fn rego_is_evaluated_once_and_senders_wait_for_its_answer() {
     lab.command(1, |node, _| {
         node.access_mut().handle_rego(&request, results)
     });
+    assert!(is_complete(&lab));
     lab.run(300 * SECOND);
     assert!(reaches(&mut lab, 0, 1));
     assert_eq!(lab.machines[1].node.access_mut().poll_rego(), None);

@@ -142,9 +142,17 @@ impl Consent {
         })
     }
 
-    /// The machine's addresses in its local networks.
-    pub(crate) fn local_addresses(&self) -> &[IpAddr] {
-        &self.networks.local_addresses
+    /// The addresses at which the machine receives packets in its local networks: its own, and the
+    /// first and last of each subnet, which are for broadcast or for routers (RFC 4291 section
+    /// 2.6.1). A subnet of two addresses has neither (RFC 3021, RFC 6164).
+    pub(crate) fn receiving_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let own = &self.networks.local_addresses;
+        let subnets = self.networks.local.iter().filter(|subnet| {
+            subnet.prefix_len() + 1 < subnet.max_prefix_len()
+                && own.iter().any(|address| subnet.contains(address))
+        });
+        let shared = subnets.flat_map(|subnet| [subnet.network(), subnet.broadcast()]);
+        own.iter().copied().chain(shared)
     }
 
     /// Whether a prefix within the network's own may lead into the mesh.
