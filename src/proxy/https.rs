@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use overlay::{Certificate, ServicePolicy};
 use policy::Filter;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::server::Acceptor;
@@ -24,7 +24,7 @@ use tokio_rustls::rustls::{self, ServerConfig};
 use wire::Name;
 
 use super::connection_limit::{ConnectionLimit, Permit};
-use super::limits::HANDSHAKE_TIMEOUT;
+use super::limits::{HANDSHAKE_TIMEOUT, REQUEST_TIMEOUT};
 use super::listening::Bound;
 use super::socket::{Flow, Incoming, TcpListener};
 use super::{Common, ProxyError, Upstream};
@@ -241,13 +241,14 @@ async fn serve_connection(
 }
 
 /// Runs `serving` only while the policy allows it. Like a packet, it waits for missing answers of
-/// Rego documents. Returns `None` if it is forbidden.
+/// Rego documents. Returns `None` if it is forbidden, or if they do not arrive in time.
 async fn while_allowed<T>(
     mut policy: watch::Receiver<Option<ServicePolicy>>,
     allows: impl Fn(&Filter) -> bool,
     serving: impl Future<Output = T>,
 ) -> Option<T> {
     let mut serving = pin!(serving);
+    let mut paused_since = None;
     loop {
         let is_allowed = match &*policy.borrow_and_update() {
             Some(policy) if allows(&policy.filter) => true,
@@ -255,11 +256,15 @@ async fn while_allowed<T>(
             Some(_) => false,
             None => true,
         };
+        paused_since = (!is_allowed).then(|| paused_since.unwrap_or_else(Instant::now));
+        let deadline = paused_since.unwrap_or_else(Instant::now) + REQUEST_TIMEOUT;
+
         tokio::select! {
             // A forbidden client must not get a single step further.
             biased;
             changed = policy.changed() => changed.ok()?,
             outcome = &mut serving, if is_allowed => return Some(outcome),
+            () = sleep_until(deadline), if !is_allowed => return None,
         }
     }
 }
@@ -272,8 +277,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_connection_pauses_until_the_policy_is_complete() {
+    #[tokio::test]
+    async fn a_connection_pauses_until_the_policy_is_complete() {
         let table = Table::compile(Arc::default(), Inventory::default(), &[]);
         let flows = Arc::new(FlowTable::new([1, 2]));
         let filter = Arc::new(Filter::new(table.into(), None, flows, [1; 6]));

@@ -312,9 +312,9 @@ impl Access {
         (!enforcement.unrestricted.contains(node)).then(|| enforcement.filter.clone())
     }
 
-    /// Whether the filters have all answers of the Rego documents.
+    /// Whether the filters have all answers of the Rego documents that this node will ever get.
     pub(super) fn is_complete(&self) -> bool {
-        self.rego.is_complete()
+        !self.report.has_rego || self.rego.is_complete()
     }
 
     /// Notes a rejected packet, and returns whether its sender gets an answer. It gets none while

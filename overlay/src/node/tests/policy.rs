@@ -359,8 +359,11 @@ fn an_unreadable_document_denies_everything() {
 #[test]
 fn rego_is_evaluated_once_and_senders_wait_for_its_answer() {
     let mut lab = Lab::with(&["b"]);
+    lab.command(1, |node, now| node.access_mut().handle_rego_support(now));
     publish(&mut lab, 0, &only(&[])).unwrap();
     publish_file(&mut lab, 0, "teams.rego", "package hopmesh").unwrap();
+    let without_rego = lab.machines[0].tables.service_policy().unwrap();
+    assert!(without_rego.is_complete, "its answers will never come");
     let request = lab.machines[1].node.access_mut().poll_rego().unwrap();
     assert!(!reaches(&mut lab, 0, 1) && lab.machines[1].unreachable.is_empty());
     let is_complete = |lab: &Lab| lab.machines[1].tables.service_policy().unwrap().is_complete;
