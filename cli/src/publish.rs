@@ -46,6 +46,9 @@ pub(super) struct Publish {
     /// Tell the server each caller's address in a header of the PROXY protocol, version 2
     #[arg(long)]
     proxy_protocol: bool,
+    /// Local user who runs the server, besides root (default: the user of the first server)
+    #[arg(long, value_name = "USER", value_parser = user_id)]
+    user: Option<u32>,
     /// Protocol of the service
     #[arg(long, value_enum, default_value_t = Protocol::Tcp)]
     protocol: Protocol,
@@ -100,18 +103,18 @@ impl Publish {
         let request = self.request()?;
         let is_https = request.https_port.is_some();
         let needs_header = request.proxy_protocol;
+        let server_uid = request.server_uid;
         let reply = client::call(context, async |client| {
             client.services().publish(request).await
         })?;
 
         // An older daemon ignores request fields that it does not know, so check the reply.
-        let lacks_https = is_https && reply.url.is_none();
-        if lacks_https || (needs_header && !reply.proxy_protocol) {
-            let feature = if lacks_https {
-                "HTTPS"
-            } else {
-                "the PROXY protocol"
-            };
+        let ignored = [
+            (is_https && reply.url.is_none(), "HTTPS"),
+            (needs_header && !reply.proxy_protocol, "the PROXY protocol"),
+            (server_uid != reply.server_uid, "its user"),
+        ];
+        if let Some((_, feature)) = ignored.iter().find(|(is_ignored, _)| *is_ignored) {
             return Err(Failure::Failed(format!(
                 "the daemon is older than this command, and has published the service without \
                  {feature}: restart it, and publish again"
@@ -164,11 +167,23 @@ impl Publish {
             to: self.to.map(|to| to.to_string()),
             proxy_loopback: !self.https,
             proxy_protocol: self.proxy_protocol,
+            server_uid: self.user,
             https_port: self
                 .https
                 .then(|| self.https_port.unwrap_or(HTTPS_PORT).into()),
         })
     }
+}
+
+/// Parses the name or the ID of a user. `id` also knows the users of a directory service.
+fn user_id(user: &str) -> Result<u32, String> {
+    let look_up = || {
+        let mut id = std::process::Command::new("id");
+        let output = id.args(["-u", "--", user]).output().ok()?;
+        String::from_utf8_lossy(&output.stdout).trim().parse().ok()
+    };
+    let found = user.parse().ok().or_else(look_up);
+    found.ok_or_else(|| "this machine has no such user".to_owned())
 }
 
 impl Unpublish {

@@ -527,7 +527,7 @@ impl Problem {
             ))
             .remedy(format!(
                 "Stop that program. If it is the new server, run `hopmesh unpublish {service}`, \
-                 and publish the service again."
+                 and publish the service again with `--user`."
             )),
             Self::ProxyPortTaken { port, user } => warning(format!(
                 "The user {user} has port {port}, and receives the traffic of programs that expect \

@@ -106,6 +106,34 @@ impl Services {
         Ok(())
     }
 
+    /// Like [`Self::publish`], and gives the port of the server to a local user.
+    ///
+    /// # Errors
+    /// Also if that port belongs to another user.
+    pub fn publish_for_user(
+        &mut self,
+        node: &mut Node,
+        definition: PublishedService,
+        sharing_nodes: &[String],
+        uid: u32,
+    ) -> Result<(), CallError> {
+        let target = definition.target.as_ref();
+        let port = target.map_or(definition.port, |target| target.port());
+        let owner = self.listeners.assign((definition.protocol, port), uid);
+        if owner != uid {
+            let message = format!(
+                "port {port} belongs to the user {}: unpublish the services on that port first",
+                user_name(owner)
+            );
+            return Err(CallError::new(CallErrorKind::Exists, message));
+        }
+
+        let published = self.publish(node, definition, sharing_nodes);
+        // After a failure, no service may need the port.
+        self.listeners.release_ports();
+        published
+    }
+
     /// Declares that the server of a service is another program. On the stack, members reach it
     /// only through the proxy.
     #[must_use]

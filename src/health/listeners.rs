@@ -103,6 +103,11 @@ impl Listeners {
         targets.chain(self.servers.keys().copied()).collect()
     }
 
+    /// See [`Owners::assign`].
+    pub(crate) fn assign(&self, port: Port, uid: u32) -> u32 {
+        self.owners.assign(port, uid)
+    }
+
     /// Forgets the owners of the ports that are no longer published.
     pub(crate) fn release_ports(&self) {
         self.owners.keep(&self.owned_ports());

@@ -1,4 +1,5 @@
-//! The user to whom the port of each published server belongs: that of the first server there.
+//! The user to whom the port of each published server belongs: the one whom its publisher names,
+//! or else that of the first server there.
 //!
 //! The system gives a free port to any user, so another one could listen while the server is down,
 //! and receive its clients. Root and the node's own user can serve any port.
@@ -47,7 +48,12 @@ impl Owners {
         lock(&self.0).entry(port).or_default();
     }
 
-    /// The user of the first server at a port.
+    /// Gives a port to a user, unless it has an owner. Returns its owner.
+    pub(crate) fn assign(&self, port: Port, uid: u32) -> u32 {
+        *lock(&self.0).entry(port).or_default().get_or_insert(uid)
+    }
+
+    /// The user who was assigned to a port, or else that of its first server.
     pub(crate) fn owner(&self, port: Port) -> Option<u32> {
         lock(&self.0).get(&port).copied().flatten()
     }

@@ -11816,6 +11816,10 @@ pub struct PublishRequest {
     /// TCP. Without a target, it implies `proxy_loopback`.
     #[prost(bool, tag = "13")]
     pub proxy_protocol: bool,
+    /// ID of the local user who may serve the port, besides root. Fails if the port belongs to another user. Absent: the
+    /// user of the first server there.
+    #[prost(uint32, optional, tag = "14")]
+    pub server_uid: ::core::option::Option<u32>,
 }
 /// The published instance.
 #[derive(serde::Serialize)]
@@ -11853,6 +11857,9 @@ pub struct PublishReply {
     /// The parts of the warning as data.
     #[prost(message, repeated, tag = "10")]
     pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+    /// The user ID of the request. An older daemon ignores it.
+    #[prost(uint32, optional, tag = "11")]
+    pub server_uid: ::core::option::Option<u32>,
 }
 /// Request to withdraw instances of a service from this node.
 #[derive(serde::Serialize)]

@@ -34,13 +34,14 @@ const TTL_S_DEFAULT: u32 = 60;
 #[tonic::async_trait]
 impl api::services_server::Services for ControlThread {
     async fn publish(&self, call: Request<api::PublishRequest>) -> Reply<api::PublishReply> {
+        let server_uid = call.get_ref().server_uid;
         let (definition, nodes) = parse_publish(call.into_inner())?;
         // Another node may own the name.
         self.zone_with(&definition.name).await?;
 
         let name = definition.name.clone();
         let mut reply = self
-            .run(move |driver| publish(driver, definition, &nodes))
+            .run(move |driver| publish(driver, definition, &nodes, server_uid))
             .await?;
 
         // The next job runs after the host has redirected the port, so the caller can connect at
@@ -144,6 +145,7 @@ fn publish(
     driver: &mut Driver,
     definition: PublishedService,
     nodes: &[String],
+    server_uid: Option<u32>,
 ) -> Result<api::PublishReply, Status> {
     let definition = driver.services.for_other_program(definition);
     if definition.is_https() {
@@ -165,10 +167,12 @@ fn publish(
         .zone(driver.node.naming().zone().network.as_str());
     let dns_name = format!("{}.{zone}", definition.name);
 
-    driver
-        .services
-        .publish(&mut driver.node, definition.clone(), nodes)
-        .map_err(status)?;
+    let (services, node) = (&mut driver.services, &mut driver.node);
+    let published = match server_uid {
+        Some(uid) => services.publish_for_user(node, definition.clone(), nodes, uid),
+        None => services.publish(node, definition.clone(), nodes),
+    };
+    published.map_err(status)?;
     driver.save().map_err(status)?;
 
     let port = if definition.port == 443 {
@@ -190,6 +194,7 @@ fn publish(
         warning: joined(&warning_details),
         warning_details,
         proxy_protocol: definition.sends_proxy_header,
+        server_uid,
     })
 }
 

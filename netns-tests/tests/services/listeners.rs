@@ -311,6 +311,29 @@ fn a_udp_port_closes_if_another_user_binds_it_beside_its_server() {
 }
 
 #[test]
+fn a_port_belongs_to_the_named_user_although_another_one_listens_first() {
+    let lab = Lab::new();
+    let (a, up, b, _) = lab.pair();
+    let server = thief(&a, "");
+    let publish = |user| a.hopmesh(&["publish", "app", "--port", "3000", "--user", user]);
+    assert!(publish("missing").stderr.contains("no such user"));
+
+    let _ = publish("daemon").ok();
+    b.await_ping(up.v4.into(), DEADLINE);
+    send_secret(&b, up.v4.into(), 3000);
+    assert!(!server.stdout().contains("secret"));
+    let refusal = publish("nobody").stderr;
+    assert!(refusal.contains("belongs to the user daemon"), "{refusal}");
+
+    a.json(&["unpublish", "app"]);
+    let _ = publish("nobody").ok();
+    wait_until("the named user gets clients", DEADLINE, || {
+        send_secret(&b, up.v4.into(), 3000);
+        server.stdout().find("secret")
+    });
+}
+
+#[test]
 fn another_user_gets_no_client_beside_a_server_that_has_only_ipv6() {
     let lab = Lab::new();
     let (a, up, b, _) = lab.pair();
