@@ -201,6 +201,7 @@ pub const KEYS: &[Key] = &[
     ),
     key(LIST, "proxy_loopback", "true or false"),
     key(LIST, "proxy_protocol", "true or false"),
+    key(LIST, "server_uid", "a user ID, as `id -u NAME` prints it"),
     key(LIST, "https", "true or false"),
     key(LIST, "https_port", "a port from 1 to 65535"),
     key(LIST, "protocol", "\"tcp\" or \"udp\""),

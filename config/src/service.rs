@@ -33,6 +33,10 @@ pub struct Service {
     /// protocol.
     #[serde(default)]
     pub proxy_protocol: bool,
+    /// The ID of the local user who may serve the port, besides root. `None` stands for the user of
+    /// the first server there.
+    #[serde(default)]
+    pub server_uid: Option<u32>,
     /// Whether this machine serves it with HTTPS, and sends plain HTTP to `to`, or else to `port`
     /// on this machine.
     #[serde(default)]

@@ -266,7 +266,7 @@ pub enum Problem {
     },
     /// More than half of this admin's intermediate certificate has passed.
     IntermediateExpiresSoon { days: u32 },
-    /// Another user than that of the first server listens at a service's port, and gets no clients.
+    /// Another user than its owner listens at a service's port, and gets no clients.
     ServicePortTaken {
         service: String,
         port: u16,

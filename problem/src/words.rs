@@ -526,8 +526,8 @@ impl Problem {
                  so the service gets no clients."
             ))
             .remedy(format!(
-                "Stop that program. If it is the new server, run `hopmesh unpublish {service}`, \
-                 and publish the service again with `--user`."
+                "Stop that program. If it is the new server, publish {service} again with `--user`, \
+                 or set its `server_uid` in the configuration."
             )),
             Self::ProxyPortTaken { port, user } => warning(format!(
                 "The user {user} has port {port}, and receives the traffic of programs that expect \

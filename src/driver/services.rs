@@ -88,6 +88,7 @@ impl Services {
     }
 
     /// Publishes a service. `sharing_nodes` selects the nodes that may publish under the same name.
+    /// `server_uid` is the local user who gets the port of its server.
     ///
     /// # Errors
     /// If the service is invalid, its name belongs to another machine, or its proxy cannot listen.
@@ -96,42 +97,27 @@ impl Services {
         node: &mut Node,
         definition: PublishedService,
         sharing_nodes: &[String],
+        server_uid: Option<u32>,
     ) -> Result<(), CallError> {
-        let identity = identity(&definition);
-        self.offer(node, definition, sharing_nodes, |node, service, now| {
-            node.naming_mut().publish(service, now)
-        })?;
-        self.configured.remove(&identity);
+        self.offer(
+            node,
+            definition.clone(),
+            sharing_nodes,
+            |node, service, now| node.naming_mut().publish(service, now),
+        )?;
+        self.assign_port(&definition, server_uid);
+        self.configured.remove(&identity(&definition));
         self.refresh(node);
         Ok(())
     }
 
-    /// Like [`Self::publish`], and gives the port of the server to a local user.
-    ///
-    /// # Errors
-    /// Also if that port belongs to another user.
-    pub fn publish_for_user(
-        &mut self,
-        node: &mut Node,
-        definition: PublishedService,
-        sharing_nodes: &[String],
-        uid: u32,
-    ) -> Result<(), CallError> {
-        let target = definition.target.as_ref();
-        let port = target.map_or(definition.port, |target| target.port());
-        let owner = self.listeners.assign((definition.protocol, port), uid);
-        if owner != uid {
-            let message = format!(
-                "port {port} belongs to the user {}: unpublish the services on that port first",
-                user_name(owner)
-            );
-            return Err(CallError::new(CallErrorKind::Exists, message));
+    /// Gives the port of a service's server to a local user, if one is named.
+    fn assign_port(&self, service: &PublishedService, server_uid: Option<u32>) {
+        let target = service.target.as_ref();
+        let port = target.map_or(service.port, |target| target.port());
+        if let Some(uid) = server_uid {
+            self.listeners.assign((service.protocol, port), uid);
         }
-
-        let published = self.publish(node, definition, sharing_nodes);
-        // After a failure, no service may need the port.
-        self.listeners.release_ports();
-        published
     }
 
     /// Declares that the server of a service is another program. On the stack, members reach it
@@ -406,7 +392,8 @@ impl Services {
             let published = parse_declared(&service).and_then(|(definition, nodes)| {
                 let identity = identity(&definition);
                 let definition = self.for_other_program(definition);
-                self.offer(node, definition, &nodes, publish_configured)?;
+                self.offer(node, definition.clone(), &nodes, publish_configured)?;
+                self.assign_port(&definition, service.server_uid);
                 self.configured.insert(identity);
                 Ok(())
             });
@@ -463,8 +450,9 @@ impl Services {
                 .map_err(|error| cannot_proxy(&error));
         }
         let published = proxied.and_then(|()| Ok(publish(node, definition, now)?));
-        // An earlier service with this name and version is still valid, so restore its proxy.
-        published.inspect_err(|_| self.refresh(node))?;
+        // An earlier service with this name and version is still valid, so restore its proxy. A
+        // `refresh` would release the ports of the declared services that are still to come.
+        published.inspect_err(|_| self.apply_listeners(node))?;
 
         if is_new || !is_checked {
             node.naming_mut()

@@ -104,8 +104,8 @@ impl Listeners {
     }
 
     /// See [`Owners::assign`].
-    pub(crate) fn assign(&self, port: Port, uid: u32) -> u32 {
-        self.owners.assign(port, uid)
+    pub(crate) fn assign(&self, port: Port, uid: u32) {
+        self.owners.assign(port, uid);
     }
 
     /// Forgets the owners of the ports that are no longer published.

@@ -48,9 +48,9 @@ impl Owners {
         lock(&self.0).entry(port).or_default();
     }
 
-    /// Gives a port to a user, unless it has an owner. Returns its owner.
-    pub(crate) fn assign(&self, port: Port, uid: u32) -> u32 {
-        *lock(&self.0).entry(port).or_default().get_or_insert(uid)
+    /// Gives a port to a user, whoever has had it.
+    pub(crate) fn assign(&self, port: Port, uid: u32) {
+        lock(&self.0).insert(port, Some(uid));
     }
 
     /// The user who was assigned to a port, or else that of its first server.

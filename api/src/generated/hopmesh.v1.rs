@@ -11816,8 +11816,8 @@ pub struct PublishRequest {
     /// TCP. Without a target, it implies `proxy_loopback`.
     #[prost(bool, tag = "13")]
     pub proxy_protocol: bool,
-    /// ID of the local user who may serve the port, besides root. Fails if the port belongs to another user. Absent: the
-    /// user of the first server there.
+    /// ID of the local user who may serve the port, besides root. Absent: the port keeps its owner, or else
+    /// goes to the user of the first server there.
     #[prost(uint32, optional, tag = "14")]
     pub server_uid: ::core::option::Option<u32>,
 }

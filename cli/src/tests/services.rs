@@ -401,7 +401,7 @@ fn publish_prints_the_name_and_unpublish_confirms() {
     assert_eq!(
         daemon.run(&[&publish[..], &["--json"]].concat()).json(),
         json!({ "name": "web", "version": "2", "addresses": ["10.7.0.1:80", "[fd12::1]:80"], "to": null,
-            "dns_name": "web.home.internal", "port": 80, "warning": null, "url": null, "proxy_protocol": false,
+            "dns_name": "web.home.internal", "port": 80, "warning": null, "url": null, "proxy_protocol": false, "server_uid": null,
             "warning_details": [] })
     );
     assert!(

@@ -167,12 +167,10 @@ fn publish(
         .zone(driver.node.naming().zone().network.as_str());
     let dns_name = format!("{}.{zone}", definition.name);
 
-    let (services, node) = (&mut driver.services, &mut driver.node);
-    let published = match server_uid {
-        Some(uid) => services.publish_for_user(node, definition.clone(), nodes, uid),
-        None => services.publish(node, definition.clone(), nodes),
-    };
-    published.map_err(status)?;
+    driver
+        .services
+        .publish(&mut driver.node, definition.clone(), nodes, server_uid)
+        .map_err(status)?;
     driver.save().map_err(status)?;
 
     let port = if definition.port == 443 {

@@ -322,11 +322,9 @@ fn a_port_belongs_to_the_named_user_although_another_one_listens_first() {
     b.await_ping(up.v4.into(), DEADLINE);
     send_secret(&b, up.v4.into(), 3000);
     assert!(!server.stdout().contains("secret"));
-    let refusal = publish("nobody").stderr;
-    assert!(refusal.contains("belongs to the user daemon"), "{refusal}");
 
-    a.json(&["unpublish", "app"]);
-    let _ = publish("nobody").ok();
+    a.configure("[[service]]\nname = 'app'\nport = 3000\nserver_uid = 65534\n");
+    a.json(&["reload"]);
     wait_until("the named user gets clients", DEADLINE, || {
         send_secret(&b, up.v4.into(), 3000);
         server.stdout().find("secret")
