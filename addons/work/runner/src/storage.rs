@@ -4,6 +4,7 @@
 //! whose space is allocated at once. A sparse file would lose writes when the machine's disk is
 //! full.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -18,11 +19,12 @@ use tokio::task::spawn_blocking;
 use crate::limits::{DISK_RESERVE_BYTES, INODE_BYTES};
 use crate::name::{self, PRIVATE, entries};
 
-/// The networks that have a directory.
-pub(crate) fn networks() -> Vec<String> {
-    let mut names = entries(directory(""));
-    names.retain(|name| work_runtime::check::label(name).is_ok());
-    names
+/// The networks that have a directory, a reservation or records of images.
+pub(crate) fn networks() -> BTreeSet<String> {
+    let names = entries(directory(""));
+    let stems = names.iter().filter_map(|name| name.split('.').next());
+    let labels = stems.filter_map(|stem| work_runtime::check::label(stem).ok());
+    labels.map(Into::into).collect()
 }
 
 pub(crate) fn directory(network: &str) -> PathBuf {
