@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 
 use netns_tests::{
     DEADLINE, Guest, Internet, Lab, Machine, OwnEtc, RESOLVER, Underlay, Up, wait_until,
+    without_nftables,
 };
 use rustix::process::Signal;
 
@@ -122,6 +123,28 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     user.json(&["exit", "use", "none"]);
     assert_eq!((leaks(), file.exists()), (2, false));
     assert_eq!(user.shell("ip rule; ip -6 rule; nft list ruleset"), rules);
+}
+
+#[test]
+fn no_search_for_upnp_passes_a_kill_switch_without_its_nftables_rules() {
+    let internet = Internet::new();
+    let user = internet.public_on("u", Underlay::Dual, None);
+    user.up();
+    user.stop();
+    // A damaged choice of an exit closes the kill switch.
+    fs::write(user.state_dir().join("exit.state"), "damaged").unwrap();
+    user.shell(
+        "nft 'add table ip test; add chain ip test out { type filter hook postrouting priority 0; }
+        add rule ip test out udp dport 1900 counter'",
+    );
+
+    user.adopt(user.launch(&without_nftables(), &["up"], None));
+    wait_until("the node gives up the port mapping", DEADLINE, || {
+        let mapping = user.json(&["netcheck"])["port_mapping"].to_string();
+        mapping.to_lowercase().find("upnp")
+    });
+    let counted = user.shell("nft list table ip test");
+    assert!(counted.contains("packets 0 "), "{counted}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! Any device on the LAN can claim to be a gateway. Only the gateway of our default route is used.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 use igd_next::aio::Gateway;
 use igd_next::aio::tokio::{Tokio, search_gateway};
@@ -29,6 +29,12 @@ const NO_LEASES: [u16; 2] = [402, 501];
 /// Searches by multicast, then by unicast: some access points block multicast, and some routers
 /// ignore unicast searches.
 pub(super) async fn find(network: GatewayLink) -> Result<Gateway<Tokio>, RouterResponse> {
+    // Multicast from a bound address ignores the routing rules, which are all that is left of a
+    // kill switch after a flush of nftables.
+    if !is_routable(network) {
+        return Err(RouterResponse::Silent);
+    }
+
     let mut answer = RouterResponse::Silent;
     for target in [SSDP_GROUP, network.gateway] {
         let mut options = SearchOptions::default();
@@ -48,6 +54,13 @@ pub(super) async fn find(network: GatewayLink) -> Result<Gateway<Tokio>, RouterR
         }
     }
     Err(answer)
+}
+
+/// Whether the routing rules let a search reach the gateway. Sends nothing.
+fn is_routable(network: GatewayLink) -> bool {
+    UdpSocket::bind((network.local, 0))
+        .and_then(|socket| socket.connect((network.gateway, SSDP_PORT)))
+        .is_ok()
 }
 
 /// Requests or renews a mapping. A timeout counts as no response.
