@@ -8,8 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use minicbor::bytes::ByteVec;
-use minicbor::{Decode, Encode};
 use wire::policy::PolicyVersion;
 use wire::{Chain, EntryId, InviteId, Name, NetworkId, NodeId};
 
@@ -20,7 +18,7 @@ use crate::graph::{Graph, Position};
 use crate::verdict::Judge;
 use crate::{
     Admission, Decision, Entry, Inherited, Invite, Machine, NetworkKey, Office, Reason, Setback,
-    Statement, Verdict,
+    Statement, StoredLedger, Verdict,
 };
 
 /// What is fixed when a network is created.
@@ -83,17 +81,6 @@ pub struct Changes {
     pub setbacks: bool,
 }
 
-/// A ledger on disk. Its entries are not verified again.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub struct StoredLedger {
-    /// The entries, parents first.
-    #[n(0)]
-    pub entries: Vec<ByteVec>,
-    /// The removals that this node has applied, and that have become void.
-    #[n(1)]
-    pub voided: Vec<EntryId>,
-}
-
 /// An entry that ends a statement.
 #[derive(Debug, Clone, Copy)]
 pub struct Decided<'a> {
@@ -137,12 +124,12 @@ impl Ledger {
     #[must_use]
     pub fn restore(scope: Scope, stored: &StoredLedger) -> Self {
         let network = scope.network();
-        let parse = |bytes: &ByteVec| Entry::parse_unverified(bytes, &network).ok();
+        let parse = |bytes| Entry::parse_unverified(bytes, &network).ok();
         let mut ledger = Self::new(scope);
-        ledger.load(stored.entries.iter().filter_map(parse));
+        ledger.load(stored.entries().filter_map(parse));
         ledger.count_void_entries();
 
-        let voided = stored.voided.iter().map(|id| (*id, 0));
+        let voided = stored.voided().iter().map(|id| (*id, 0));
         ledger.judge.applied.extend(voided);
         ledger.review_holds();
         ledger
@@ -162,11 +149,16 @@ impl Ledger {
     /// The form for the disk.
     #[must_use]
     pub fn stored(&self) -> StoredLedger {
+        let mut stored = StoredLedger::of(self.entries_from(0).map(|it| it.encode()));
+        stored.push_voided(self.voided());
+        stored
+    }
+
+    /// The removals that this node has applied, and that have become void.
+    #[must_use]
+    pub fn voided(&self) -> Vec<EntryId> {
         let is_void = |id: &EntryId| self.decided(id).is_some_and(|it| it.void.is_some());
-        StoredLedger {
-            entries: self.entries().map(Entry::encode).collect(),
-            voided: self.judge.applied.keys().copied().filter(is_void).collect(),
-        }
+        self.judge.applied.keys().copied().filter(is_void).collect()
     }
 
     /// Applies facts from version 0.2 as if the root key had signed them, in place of those from
@@ -367,6 +359,11 @@ impl Ledger {
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         let graph = self.graph();
         graph.positions().map(|position| graph.entry(position))
+    }
+
+    /// The entries after the first `length`, parents first.
+    pub fn entries_from(&self, length: u32) -> impl Iterator<Item = Entry> {
+        (length..self.len()).map(|before| self.graph().entry(Position(before + 1)).clone())
     }
 
     /// The decision that ends in an entry.

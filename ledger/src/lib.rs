@@ -8,6 +8,7 @@ mod import;
 mod ledger;
 pub mod limits;
 mod standing;
+mod stored;
 mod verdict;
 
 pub use decision::{
@@ -17,8 +18,9 @@ pub use decision::{
 pub use entry::{Entry, EntryError};
 pub use exchange::Exchange;
 pub use import::Importer;
-pub use ledger::{Changes, Decided, Ledger, Refusal, Scope, StoredLedger, WriteError};
+pub use ledger::{Changes, Decided, Ledger, Refusal, Scope, WriteError};
 pub use standing::Standing;
+pub use stored::StoredLedger;
 pub use verdict::{
     Invite, InviteEnd, Machine, MachineState, NetworkKey, Office, Reason, Setback, Verdict,
 };

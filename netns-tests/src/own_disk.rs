@@ -12,6 +12,9 @@ const SCRIPT: &str = r#"mkdir -p "$0" && mount -t tmpfs -o "size=$1,mode=700,nr_
 /// Writes to `$0` until the disk is full.
 const FILL: &str =
     r#"dd if=/dev/zero of="$0/filler" bs=4k status=none 2>&1 | grep -q 'No space left'"#;
+/// Makes a backup with hard links of the files in `$0` that grow. They must then be replaced as a
+/// whole, and cannot use the room in their last block.
+const LINK: &str = r#"cd "$0"; for it in ledger records; do [ ! -e $it.state ] || ln -f $it.state $it.backup; done"#;
 /// Timeout for commands.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -57,8 +60,14 @@ impl OwnDisk {
         ["nsenter", "--target", &pid, "--mount", "--"].map(str::to_owned)
     }
 
-    /// Fills the disk.
+    /// Fills the disk, so that every write fails.
     pub fn fill(&self, machine: &Machine) {
+        self.fill_blocks(machine);
+        let _ = self.run(machine, &["sh", "-ec", LINK, &self.path]).ok();
+    }
+
+    /// Takes all free blocks. A file can still grow to the end of its last one.
+    pub fn fill_blocks(&self, machine: &Machine) {
         let _ = self.run(machine, &["sh", "-c", FILL, &self.path]).ok();
     }
 

@@ -272,7 +272,7 @@ fn node(identity: Identity, network: Network, suite: Suite, now: Instant) -> Nod
         network,
         ledger: overlay::state::StoredLedger::default(),
         invites: vec![],
-        records: vec![],
+        records: overlay::state::StoredRecords::default(),
         contacts: vec![],
         guests: vec![],
         app_records: vec![],

@@ -100,8 +100,8 @@ use crate::guest::Guest;
 use crate::identity::Identity;
 use crate::random::Random;
 use crate::service::PublishedService;
-use crate::state::StoredLedger;
 use crate::state::{Contact, IssuedInvite, LastSeen, Leases, Network};
+use crate::state::{StoredLedger, StoredRecords};
 use access::Access;
 use clock::Clock;
 use directory::Directory;
@@ -129,7 +129,7 @@ pub struct Params {
     /// Invites that it issued.
     pub invites: Vec<IssuedInvite>,
     /// Records that it held.
-    pub records: Vec<Record>,
+    pub records: StoredRecords,
     /// Addresses at which it reached its peers.
     pub contacts: Vec<Contact>,
     /// Services that the user has published on this node.
@@ -217,6 +217,9 @@ impl Node {
         );
         let peering = Peering::new(&params, &mut random, now);
         let membership = Membership::new(&params, &mut random, now);
+        let files = StateFiles::new(&params, &membership.members().ledger);
+        // The bytes are freed before anything else is built.
+        drop(params.ledger);
 
         let mut node = Self {
             clock: Clock::new(params.unix_s, now),
@@ -224,7 +227,7 @@ impl Node {
             drops: Arc::default(),
             outputs: VecDeque::new(),
             outputs_for_programs: VecDeque::new(),
-            files: StateFiles::default(),
+            files,
             tables: TableState::default(),
             transport: Transport::default(),
             peering,
@@ -251,7 +254,7 @@ impl Node {
 
         node.naming_mut()
             .handle_host_networks(HostNetworks::default(), None);
-        node.restore(params.records, params.leases, &params.contacts, now);
+        node.restore(params.records.records, params.leases, &params.contacts, now);
         node
     }
 
@@ -303,12 +306,8 @@ impl Node {
         self.start_open_network(now);
         self.review_upgrade(now);
 
-        for output in std::mem::take(&mut self.outputs) {
-            // The caller starts with the current state, but changes must still reach the disk.
-            if let Output::Persist { file, .. } = output {
-                self.files.write_by(file, now);
-            }
-        }
+        // The caller starts with the current state, but changes must still reach the disk.
+        self.postpone_writes(now);
         self.outputs_for_programs.clear();
         self.naming.resend_routes();
     }
@@ -324,7 +323,7 @@ impl Node {
         let restore = |node: &mut Self, records: Vec<Record>| {
             for record in records {
                 node.with_directory(
-                    |directory, context| directory.restore(record, context, now),
+                    |directory, context| directory.restore(&record, context, now),
                     now,
                 );
             }

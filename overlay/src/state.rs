@@ -1,4 +1,5 @@
-//! State that survives a restart: twelve files, each of which is one canonical CBOR value.
+//! State that survives a restart: twelve files, each of which is one canonical CBOR value, except
+//! that changes are appended to `ledger` and `records`.
 //!
 //! The caller writes the files and verifies their integrity, so this module only decodes complete
 //! contents. Keys and secrets are in `identity`, `network` and `invites`. `services`, `guests` and
@@ -7,9 +8,12 @@
 //! nodes.
 
 mod lease;
+mod records;
 
 pub use lease::{Leases, decode_leases, encode_leases};
 pub use ledger::StoredLedger;
+pub(crate) use records::encode_record_changes;
+pub use records::{StoredRecords, decode_records, encode_records};
 pub use wire::enrolment::Contact;
 
 use crate::identity::Identity;
@@ -21,8 +25,12 @@ use minicbor::{Decode, Encode};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use wire::cbor::{self, CborError};
 use wire::invite::InviteRole;
-use wire::{Chain, InviteId, Name, NetworkId, NetworkSecret, NodeId, Record};
+use wire::{Chain, InviteId, Name, NetworkId, NetworkSecret, NodeId};
 use zeroize::Zeroizing;
+
+/// The size of [`StateFile::Ledger`] for a full ledger, in bytes: its entries, a third more for
+/// those of the root key, and a margin for the three bytes that precede each.
+pub const LEDGER_FILE_SIZE_MAX: usize = ledger::limits::LEDGER_SIZE_MAX / 2 * 3;
 
 /// The state files of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -376,33 +384,24 @@ pub struct LastSeen {
     pub unix_s: u64,
 }
 
-/// Decodes [`StateFile::Ledger`].
+/// Decodes [`StateFile::Ledger`], without a copy of its bytes.
 ///
 /// # Errors
 /// [`StateError::Malformed`].
-pub fn decode_ledger(bytes: &[u8]) -> Result<StoredLedger, StateError> {
-    Ok(cbor::decode(bytes)?)
+pub fn decode_ledger(bytes: Vec<u8>) -> Result<StoredLedger, StateError> {
+    StoredLedger::parse(bytes).ok_or(StateError::Malformed)
 }
 
-/// Encodes [`StateFile::Records`].
+/// Carries out an [`crate::Output::Persist`] on content in memory. Returns false, and changes
+/// nothing, if the bytes continue other content.
 #[must_use]
-pub fn encode_records<'a>(records: impl Iterator<Item = &'a Record>) -> Zeroizing<Vec<u8>> {
-    let list: Vec<ByteVec> = records
-        .map(|record| record.bytes().to_vec().into())
-        .collect();
-    encode(&list)
-}
-
-/// Decodes [`StateFile::Records`]. Records that do not verify are skipped.
-///
-/// # Errors
-/// [`StateError::Malformed`].
-pub fn decode_records(bytes: &[u8]) -> Result<Vec<Record>, StateError> {
-    let list: Vec<ByteVec> = cbor::decode(bytes)?;
-    Ok(list
-        .iter()
-        .filter_map(|bytes| Record::verify(bytes).ok())
-        .collect())
+pub fn write_at(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) -> bool {
+    let fits = offset == 0 || offset == content.len();
+    if fits {
+        content.truncate(offset);
+        content.extend_from_slice(bytes);
+    }
+    fits
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ mod entry;
 mod lease;
 mod revision_digests;
 mod shard_state;
+mod unsaved;
 
 pub use lease::Sequence;
 
@@ -16,6 +17,7 @@ use revision_digests::RevisionDigests;
 use shard_state::ShardState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
+use unsaved::Unsaved;
 use wire::control::HaveEntry;
 use wire::record::Key;
 use wire::{Kind, NodeId, Record, Revision, Shard};
@@ -44,6 +46,7 @@ pub struct Registry {
     shard_state: ShardState,
     /// Owners whose quota is [`RESTRICTED_RECORDS_MAX`].
     restricted: BTreeSet<NodeId>,
+    unsaved: Unsaved,
 }
 
 /// The result of merging a record.
@@ -104,6 +107,7 @@ impl Registry {
             totals: BTreeMap::new(),
             records: 0,
             restricted: BTreeSet::new(),
+            unsaved: Unsaved::default(),
             revision_digests: RevisionDigests::default(),
             quota,
             shard_state: ShardState::new(own, full_replication_max),
@@ -237,6 +241,7 @@ impl Registry {
         if let Some(record) = entry.record() {
             self.revision_digests.toggle(hash, record);
             self.records += 1;
+            self.unsaved.handle_added(hash, record);
         }
         if let Some(at) = entry.deadline() {
             self.deadlines.insert((at, hash));
@@ -258,6 +263,7 @@ impl Registry {
         if let Some(record) = entry.record() {
             self.revision_digests.toggle(hash, record);
             self.records -= 1;
+            self.unsaved.handle_removed(hash, record);
         }
         if let Some(at) = entry.deadline() {
             self.deadlines.remove(&(at, hash));

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::state::{self, GuestEndpoint};
 use crate::error::CallError;
 use crate::proxy::SavedOwners;
-use crate::store::{StateDirectory, StoreError};
+use crate::store::{StateDirectory, StateFile, StoreError};
 
 /// The state directory while the node runs.
 pub(super) struct StateFiles {
@@ -70,25 +70,28 @@ impl StateFiles {
         &self.directory
     }
 
-    /// Saves a file for the Node. Returns whether it is on the disk. If not, the write is deferred,
-    /// so that a revocation or a policy still applies after a restart of the node.
+    /// Carries out an [`overlay::Output::Persist`]. Returns whether it is on the disk. If not, the
+    /// write is deferred, so that a revocation or a policy still applies after a restart of the node.
     ///
     /// The Node takes its own new entries back when the ledger is not on the disk. Its next write
     /// then replaces the deferred one.
-    pub(super) fn write(&mut self, file: overlay::state::StateFile, bytes: &[u8]) -> bool {
+    pub(super) fn write(
+        &mut self,
+        file: overlay::state::StateFile,
+        offset: usize,
+        bytes: &[u8],
+    ) -> bool {
         let stored = state::store_file(file);
-        let written = self.directory.write(stored, bytes);
-        if stored.has_reserve() {
-            let reserved = match written {
-                Ok(()) => self.directory.reserve(stored, bytes.len()),
-                Err(_) => self.directory.write_reserve(stored, bytes),
-            };
-            if let Err(error) = reserved {
-                tracing::debug!(%error, "cannot use the reserve");
-            }
-        }
+        let written = if offset == 0 {
+            self.replace(stored, bytes)
+        } else {
+            self.append(stored, offset, bytes)
+        };
 
         let Err(error) = written else {
+            if stored.has_reserve() {
+                log_reserve(self.directory.reserve(stored, offset + bytes.len()));
+            }
             if self.unwritten.remove(&file).is_some() && self.unwritten.is_empty() {
                 self.catch_up();
             }
@@ -96,12 +99,28 @@ impl StateFiles {
         };
 
         let error = CallError::from(error);
-        let _retried_from_memory = self.directory.defer(stored, bytes);
         self.failure = Some(error.to_string());
         if self.unwritten.insert(file, error.to_string()).is_none() {
             tracing::error!("{error}");
         }
         false
+    }
+
+    /// Appends to a file. If that is not possible, the file is replaced with its whole new content.
+    fn append(&self, file: StateFile, offset: usize, bytes: &[u8]) -> Result<(), StoreError> {
+        self.directory.append(file, offset, bytes).or_else(|error| {
+            tracing::debug!(%error, "cannot append to a state file");
+            self.replace(file, &self.directory.continued(file, offset, bytes)?)
+        })
+    }
+
+    fn replace(&self, file: StateFile, content: &[u8]) -> Result<(), StoreError> {
+        self.directory.write(file, content).inspect_err(|_| {
+            if file.has_reserve() {
+                log_reserve(self.directory.write_reserve(file, content));
+            }
+            let _retried_from_memory = self.directory.defer(file, content);
+        })
     }
 
     /// Forgets earlier write errors, so that a command sees only its own.
@@ -157,5 +176,11 @@ impl StateFiles {
     /// Deletes the node's state.
     pub(super) fn wipe(self) -> Result<(), StoreError> {
         state::wipe(self.directory)
+    }
+}
+
+fn log_reserve(result: std::io::Result<()>) {
+    if let Err(error) = result {
+        tracing::debug!(%error, "cannot use the reserve");
     }
 }

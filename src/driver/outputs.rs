@@ -67,10 +67,11 @@ impl Driver {
                 }
                 Output::Persist {
                     file,
+                    offset,
                     bytes,
                     ticket,
                 } => {
-                    let is_written = self.files.write(file, &bytes);
+                    let is_written = self.files.write(file, offset, &bytes);
                     self.node.handle_persisted(ticket, is_written, clock::now());
                     if file == StateFile::Certificates {
                         self.snapshots.certificates.send_replace(());

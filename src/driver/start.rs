@@ -580,7 +580,7 @@ fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded
         network,
         invites: vec![],
         ledger: overlay::state::StoredLedger::default(),
-        records: vec![],
+        records: overlay::state::StoredRecords::default(),
         contacts,
         published_services: vec![],
         guests: vec![],

@@ -10,7 +10,7 @@ use minicbor::{Decode, Encode};
 use overlay::state::{self, Contact, IssuedInvite, LastSeen, Leases, Network, StateError};
 use overlay::{Guest, Identity, OwnAppRecord, PublishedService, SavedCertificates};
 use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
-use wire::{Candidate, GuestKey, Invite, Record, StreamUrl};
+use wire::{Candidate, GuestKey, Invite, StreamUrl};
 use zeroize::Zeroizing;
 
 use crate::error::CallError;
@@ -161,7 +161,7 @@ pub(super) struct Loaded {
     pub(super) network: Network,
     pub(super) invites: Vec<IssuedInvite>,
     pub(super) ledger: state::StoredLedger,
-    pub(super) records: Vec<Record>,
+    pub(super) records: state::StoredRecords,
     pub(super) contacts: Vec<Contact>,
     pub(super) published_services: Vec<PublishedService>,
     pub(super) guests: Vec<Guest>,
@@ -226,7 +226,9 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         certificates: load_rebuildable(directory, state::StateFile::Certificates, |bytes| {
             Ok(wire::cbor::decode(bytes)?)
         })?,
-        ledger: load_rebuildable(directory, state::StateFile::Ledger, state::decode_ledger)?,
+        ledger: load_owned(directory, state::StateFile::Ledger, |mut bytes| {
+            state::decode_ledger(std::mem::take(&mut *bytes))
+        })?,
         records: load_rebuildable(directory, state::StateFile::Records, state::decode_records)?,
         contacts: load_rebuildable(directory, state::StateFile::Contacts, state::decode)?,
         last_seen: load_rebuildable(directory, state::StateFile::LastSeen, state::decode)?,
@@ -320,13 +322,22 @@ fn load_rebuildable<T: Default>(
     file: state::StateFile,
     decode: impl Fn(&[u8]) -> Result<T, StateError>,
 ) -> Result<T> {
+    load_owned(directory, file, |bytes| decode(&bytes))
+}
+
+/// Like [`load_rebuildable`], for a decoder that keeps the bytes.
+fn load_owned<T: Default>(
+    directory: &StateDirectory,
+    file: state::StateFile,
+    decode: impl Fn(Zeroizing<Vec<u8>>) -> Result<T, StateError>,
+) -> Result<T> {
     let stored = store_file(file);
     // A reserve may hold later content than its file.
     directory.resume_reserve(stored);
 
     let why = match directory.read(stored) {
         Ok(None) => return Ok(T::default()),
-        Ok(Some(bytes)) => match decode(&bytes) {
+        Ok(Some(bytes)) => match decode(bytes) {
             Ok(value) => return Ok(value),
             Err(error) => error.to_string(),
         },

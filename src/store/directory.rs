@@ -7,11 +7,15 @@ use std::path::{Path, PathBuf};
 use platform::durable::{self, sync_directory};
 use zeroize::Zeroizing;
 
+use super::append::Ends;
 use super::error::StoreError;
+use super::frame::Tail;
 use super::memory::{IN_MEMORY, Memory};
 use super::reserve::is_reserve;
-use super::{CONTENT_SIZE_MAX, EXTENSION, StateFile, frame};
-use platform::file::{give_to_root, is_open_to_others, make_directory_private, mode, owner};
+use super::{CONTENT_SIZE_MAX, Damage, EXTENSION, StateFile, frame};
+use platform::file::{
+    give_to_root, has_other_names, is_open_to_others, make_directory_private, mode, owner,
+};
 use platform::lock::{LOCK_FILE, StateLock};
 use platform::process::effective_uid;
 
@@ -30,6 +34,7 @@ const CORRUPT_MAX: u32 = 9;
 pub struct StateDirectory {
     path: PathBuf,
     place: Place,
+    pub(super) ends: Ends,
 }
 
 /// Where the files are.
@@ -51,6 +56,7 @@ impl StateDirectory {
             return Ok(Self {
                 path: path.to_owned(),
                 place: Place::Memory(Memory::default()),
+                ends: Ends::default(),
             });
         }
 
@@ -73,6 +79,7 @@ impl StateDirectory {
         let directory = Self {
             path: path.to_owned(),
             place: Place::Disk { _lock: lock },
+            ends: Ends::default(),
         };
 
         for name in directory.names()?.iter().filter(|name| is_temporary(name)) {
@@ -132,7 +139,8 @@ impl StateDirectory {
         Ok(())
     }
 
-    /// Returns the last content written to `file`, or `None` if the file does not exist.
+    /// Returns the last content written to `file`, or `None` if the file does not exist. The content
+    /// ends before an appended part that is torn or damaged.
     ///
     /// # Errors
     /// [`StoreError`]; [`StoreError::Corrupt`] if the content differs from what was written.
@@ -141,7 +149,8 @@ impl StateDirectory {
             return Ok(memory.read(file));
         }
 
-        let path = self.copy_of(file).unwrap_or_else(|| self.path_of(file));
+        let copy = self.copy_of(file);
+        let path = copy.clone().unwrap_or_else(|| self.path_of(file));
         let os = |error| StoreError::new(&path, error);
         let opened = match File::open(&path) {
             Ok(opened) => opened,
@@ -161,7 +170,28 @@ impl StateDirectory {
             damage,
             is_precious: file.is_precious,
         };
-        frame::open(file, &bytes).map(Some).map_err(corrupt)
+        let opened = frame::open_file(file.name(), bytes).map_err(corrupt)?;
+
+        let is_whole = opened.tail == Tail::None && copy.is_none();
+        let end = is_whole.then_some((&metadata, opened.content.len()));
+        self.ends.set(file, end);
+        if let Tail::Damaged(damage) = opened.tail {
+            self.keep_damaged(file, damage);
+        }
+        Ok(Some(opened.content))
+    }
+
+    /// Gives a file with a damaged part a second name, like one that is set aside. It keeps that
+    /// when the next write replaces it.
+    fn keep_damaged(&self, file: StateFile, damage: Damage) {
+        let path = self.path_of(file);
+        tracing::warn!(
+            "{} is damaged ({damage}); the changes after the damage will be fetched from other nodes",
+            path.display()
+        );
+        if fs::metadata(&path).is_ok_and(|it| !has_other_names(&it)) {
+            let _disk_may_be_read_only = fs::hard_link(&path, self.aside_path(file));
+        }
     }
 
     /// Atomically replaces the content of `file`. After an error, a crash or a power failure, the
@@ -184,7 +214,9 @@ impl StateDirectory {
         } else {
             durable::write(&path, &framed, durable::PRIVATE)
         };
-        written.map_err(|error| StoreError::new(&path, error))
+        written.map_err(|error| StoreError::new(&path, error))?;
+        self.ends.set_current(file, &path, content.len());
+        Ok(())
     }
 
     /// Renames a damaged file to `NAME.state.corrupt-N`, so that a new one can be written. Returns
@@ -198,13 +230,15 @@ impl StateDirectory {
         if file.is_precious {
             return Err(StoreError::Precious(path));
         }
-        let numbered = |n| self.path.join(format!("{}{CORRUPT}{n}", file.file_name()));
-        let aside = (1..CORRUPT_MAX)
-            .map(numbered)
-            .find(|path| !path.exists())
-            .unwrap_or(numbered(CORRUPT_MAX));
+        let aside = self.aside_path(file);
         durable::rename(&path, &aside).map_err(|error| StoreError::new(&path, error))?;
         Ok(aside)
+    }
+
+    fn aside_path(&self, file: StateFile) -> PathBuf {
+        let numbered = |n| self.path.join(format!("{}{CORRUPT}{n}", file.file_name()));
+        let free = (1..CORRUPT_MAX).map(numbered).find(|path| !path.exists());
+        free.unwrap_or(numbered(CORRUPT_MAX))
     }
 
     /// Removes `file` if it exists.
@@ -266,6 +300,14 @@ impl StateDirectory {
             sync_directory(&self.path).map_err(|error| StoreError::new(&self.path, error))?;
         }
         Ok(left)
+    }
+
+    /// The files, if they are not on a disk.
+    pub(super) fn memory(&self) -> Option<&Memory> {
+        match &self.place {
+            Place::Memory(memory) => Some(memory),
+            Place::Disk { .. } => None,
+        }
     }
 
     fn path_of(&self, file: StateFile) -> PathBuf {

@@ -68,6 +68,11 @@ pub enum StoreError {
     /// The file's content would have this many bytes, which exceeds [`super::CONTENT_SIZE_MAX`].
     #[error("{0} would have {1} bytes, which is too large for a state file")]
     TooLarge(PathBuf, usize),
+    /// The file does not have the content that an append continues.
+    #[error(
+        "{0} has changed while the node was running: try again, after the node has replaced it"
+    )]
+    Changed(PathBuf),
     /// Any other system error at the path.
     #[error("cannot use {0}: {1}{SEE_KERNEL_LOG}")]
     Os(PathBuf, #[source] io::Error),

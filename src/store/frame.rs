@@ -6,10 +6,14 @@
 //!
 //! The name prevents a file from being read in place of another. The length and the digest detect
 //! truncated and corrupted files.
+//!
+//! A file that grows is a series of frames. The first one is written atomically, so only a later one
+//! can be torn.
 
 use ring::digest::{Context, SHA256};
 use zeroize::Zeroizing;
 
+use super::append::grows;
 use super::{CONTENT_SIZE_MAX, StateFile};
 
 const MAGIC: &[u8; 8] = b"HOPMESH1";
@@ -19,7 +23,7 @@ const MAGIC_PREFIX: &[u8; 7] = b"HOPMESH";
 pub(super) const BEGINNING_SIZE: usize = MAGIC.len();
 const DIGEST_SIZE: usize = 32;
 const LENGTH_SIZE: usize = 4;
-/// Maximum size of a frame, in bytes.
+/// Maximum size of a frame, and of a whole file, in bytes.
 pub(super) const FRAME_SIZE_MAX: usize = CONTENT_SIZE_MAX + 128;
 
 /// The kind of damage that was found in a frame.
@@ -59,13 +63,74 @@ pub(super) fn head(file: StateFile, content: &[u8]) -> Vec<u8> {
     head
 }
 
-/// Verifies a frame of `file` and returns its content.
-pub(super) fn open(file: StateFile, frame: &[u8]) -> Result<Zeroizing<Vec<u8>>, Damage> {
-    open_named(file.name().as_bytes(), frame)
+/// A file whose first frame is intact.
+pub(super) struct Opened {
+    /// The content of all frames before the first that does not verify.
+    pub(super) content: Zeroizing<Vec<u8>>,
+    pub(super) tail: Tail,
 }
 
-/// Like [`open`], for a file name that was read from the disk.
-pub(super) fn open_named(name: &[u8], frame: &[u8]) -> Result<Zeroizing<Vec<u8>>, Damage> {
+/// The bytes of a file that are not part of its content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tail {
+    None,
+    /// An append was interrupted, so it was never acknowledged.
+    Torn,
+    /// An intact frame follows, so the damaged one was complete.
+    Damaged(Damage),
+}
+
+/// Verifies a single frame of `file` and returns its content.
+pub(super) fn open(file: StateFile, frame: &[u8]) -> Result<Zeroizing<Vec<u8>>, Damage> {
+    match split(file.name().as_bytes(), frame)? {
+        (content, []) => Ok(Zeroizing::new(content.to_vec())),
+        _ => Err(Damage::Trailing),
+    }
+}
+
+/// Verifies the frames of the file `name`. Their content stays in the same allocation.
+pub(super) fn open_file(name: &str, mut bytes: Zeroizing<Vec<u8>>) -> Result<Opened, Damage> {
+    let mut read = 0;
+    let mut kept = 0;
+    let tail = loop {
+        let (length, left) = match split(name.as_bytes(), &bytes[read..]) {
+            Ok((content, rest)) => (content.len(), rest.len()),
+            Err(damage) if read == 0 => return Err(damage),
+            Err(damage) if has_frame(name, &bytes[read..]) => break Tail::Damaged(damage),
+            Err(_) => break Tail::Torn,
+        };
+        if left > 0 && !grows(name) {
+            return Err(Damage::Trailing);
+        }
+
+        read = bytes.len() - left;
+        bytes.copy_within(read - length..read, kept);
+        kept += length;
+        if left == 0 {
+            break Tail::None;
+        }
+    };
+
+    bytes.truncate(kept);
+    Ok(Opened {
+        content: bytes,
+        tail,
+    })
+}
+
+/// Whether an intact frame begins anywhere in these bytes. Only the first few candidates are
+/// verified, because peers choose parts of the content.
+fn has_frame(name: &str, bytes: &[u8]) -> bool {
+    const CANDIDATES_MAX: usize = 8;
+    let rests = (0..bytes.len()).map(|at| &bytes[at..]);
+    let mut candidates = rests
+        .filter(|rest| rest.starts_with(MAGIC))
+        .take(CANDIDATES_MAX);
+    candidates.any(|rest| split(name.as_bytes(), rest).is_ok())
+}
+
+/// Verifies the frame at the start of `frame`. Returns its content, and the bytes after it.
+fn split<'a>(name: &[u8], frame: &'a [u8]) -> Result<(&'a [u8], &'a [u8]), Damage> {
     let length = u8::try_from(name.len()).map_err(|_| Damage::Name)?;
     let wrong_magic = if is_later(frame) {
         Damage::Later
@@ -79,22 +144,16 @@ pub(super) fn open_named(name: &[u8], frame: &[u8]) -> Result<Zeroizing<Vec<u8>>
     let (length, rest) = rest
         .split_first_chunk::<LENGTH_SIZE>()
         .ok_or(Damage::Truncated)?;
-    let (written, content) = rest
+    let (written, rest) = rest
         .split_first_chunk::<DIGEST_SIZE>()
         .ok_or(Damage::Truncated)?;
 
     let length = u32::from_be_bytes(*length) as usize;
-    if content.len() < length {
-        return Err(Damage::Truncated);
-    }
-    if content.len() > length {
-        return Err(Damage::Trailing);
-    }
+    let (content, rest) = rest.split_at_checked(length).ok_or(Damage::Truncated)?;
     if digest(&front(name, length), content) != *written {
         return Err(Damage::Digest);
     }
-
-    Ok(Zeroizing::new(content.to_vec()))
+    Ok((content, rest))
 }
 
 fn front(name: &[u8], content_length: usize) -> Vec<u8> {

@@ -27,6 +27,13 @@ impl Memory {
         lock(&self.0).insert(file.name, Zeroizing::new(content.to_vec()));
     }
 
+    /// Returns false unless the content has `offset` bytes.
+    pub(super) fn append(&self, file: StateFile, offset: usize, bytes: &[u8]) -> bool {
+        let mut files = lock(&self.0);
+        let content = files.get_mut(file.name).filter(|it| it.len() == offset);
+        content.map(|it| it.extend_from_slice(bytes)).is_some()
+    }
+
     pub(super) fn remove(&self, file: StateFile) {
         lock(&self.0).remove(file.name);
     }

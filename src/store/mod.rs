@@ -1,12 +1,14 @@
 //! The state directory: the node's keys, credentials and caches.
 //!
 //! The disk may be full, and files may be truncated or corrupted. Each file is framed and written
-//! atomically, so a read returns the complete content or [`StoreError::Corrupt`]. The directory has
+//! atomically, so a read returns the complete content or [`StoreError::Corrupt`]. The two large
+//! files also grow by further frames (`append`). The directory has
 //! mode 0700 and its files 0600. Only one process can have it open. It can be opened and read on a
 //! full or read-only disk, and writes can then be deferred.
 //!
 //! Must never: interpret the content of a file, or set aside a damaged identity.
 
+mod append;
 mod deferred;
 mod directory;
 mod error;
@@ -27,9 +29,8 @@ pub use journal::open_journal;
 pub(crate) use memory::IN_MEMORY;
 pub use survey::{Found, survey};
 
-/// Maximum content of a file, in bytes. Only a full ledger, which has about 100 MB, comes close to
-/// it.
-pub(crate) const CONTENT_SIZE_MAX: usize = 128 << 20;
+/// Maximum content of a file, in bytes. No file is larger than a full ledger.
+pub(crate) const CONTENT_SIZE_MAX: usize = overlay::state::LEDGER_FILE_SIZE_MAX;
 /// Extension of all state files. [`StateDirectory::wipe`] recognises them by it, even if their
 /// content is damaged.
 const EXTENSION: &str = ".state";
@@ -100,7 +101,8 @@ impl StateFile {
         path.metadata()
             .ok()
             .filter(|file| file.is_file() && file.len() <= frame::FRAME_SIZE_MAX as u64)?;
-        frame::open(self, &Zeroizing::new(std::fs::read(path).ok()?)).ok()
+        let opened = frame::open_file(self.name, Zeroizing::new(std::fs::read(path).ok()?));
+        Some(opened.ok()?.content)
     }
 
     fn file_name(&self) -> String {

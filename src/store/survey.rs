@@ -6,7 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::directory::{is_ours, is_temporary, read_frame};
-use super::{Damage, EXTENSION, frame};
+use super::frame::{self, Tail};
+use super::{Damage, EXTENSION};
 use platform::file::{is_open_to_others, mode};
 
 /// Maximum number of directory entries to inspect. A node has about a dozen.
@@ -73,10 +74,12 @@ fn inspect(path: &Path, name: &str) -> io::Result<Option<Found>> {
         return Ok(Some(Found::Exposed(mode(path, &metadata))));
     }
     let bytes = read_frame(File::open(path)?, &metadata)?;
-    Ok(Some(match frame::open_named(stem.as_bytes(), &bytes) {
-        Ok(_content) => Found::Whole,
-        Err(damage) => Found::Damaged(damage),
-    }))
+    Ok(Some(
+        match frame::open_file(stem, bytes).map(|it| it.tail) {
+            Ok(Tail::None | Tail::Torn) => Found::Whole,
+            Ok(Tail::Damaged(damage)) | Err(damage) => Found::Damaged(damage),
+        },
+    ))
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Credentials: signed claims about a node (COSE_Sign1, RFC 9052; CWT, RFC 8392).
 //!
 //! The root key signs admins, and admins sign members, so a [`Chain`] has one or two credentials.
-//! Every `Chain` value has been verified or was signed here; there is no other way to construct
-//! one. Non-canonical encodings are rejected. Revocation must use node ids and serials, never a
-//! hash of the encoded bytes.
+//! Every `Chain` value has been verified, perhaps before it was stored, or was signed here.
+//! Non-canonical encodings are rejected. Revocation must use node ids and serials, never a hash of
+//! the encoded bytes.
 
 mod claims;
 mod provisional;
@@ -53,6 +53,23 @@ pub enum CredentialError {
     Authority,
 }
 
+/// What a parser does with signatures. It checks everything else in both cases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Signatures {
+    Verify,
+    /// This node has verified them, and then stored the bytes.
+    Trust,
+}
+
+impl Signatures {
+    pub(crate) fn check<E>(self, verify: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        match self {
+            Self::Verify => verify(),
+            Self::Trust => Ok(()),
+        }
+    }
+}
+
 /// Claims with a verified signature.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("{claims:?}")]
@@ -80,6 +97,7 @@ impl Credential {
         bytes: &[u8],
         signer: &[u8; 32],
         network: NetworkId,
+        signatures: Signatures,
     ) -> Result<Self, CredentialError> {
         let sign1 = CoseSign1::from_slice(bytes).map_err(|_| CredentialError::Malformed)?;
         let payload = sign1.payload.as_deref().ok_or(CredentialError::Malformed)?;
@@ -89,8 +107,10 @@ impl Credential {
         if canonical.to_vec().map_err(|_| CredentialError::Malformed)? != bytes {
             return Err(CredentialError::NotCanonical);
         }
-        sign1.verify_signature(&network.0, |signature, message| {
-            verify_signature(signer, message, signature)
+        signatures.check(|| {
+            sign1.verify_signature(&network.0, |signature, message| {
+                verify_signature(signer, message, signature)
+            })
         })?;
         Ok(Self {
             claims,
@@ -217,6 +237,14 @@ impl Chain {
     /// # Errors
     /// [`CredentialError`] if any part of the chain is invalid.
     pub fn verify(bytes: &[u8], network: &NetworkId) -> Result<Self, CredentialError> {
+        Self::parse(bytes, network, Signatures::Verify)
+    }
+
+    pub(crate) fn parse(
+        bytes: &[u8],
+        network: &NetworkId,
+        signatures: Signatures,
+    ) -> Result<Self, CredentialError> {
         let parts = split(bytes)?;
         let (root, credentials) = parts.split_first().ok_or(CredentialError::Malformed)?;
         let root: [u8; 32] = root
@@ -226,7 +254,7 @@ impl Chain {
         if NetworkId::of_root(&root) != *network {
             return Err(CredentialError::WrongNetwork);
         }
-        Self::verify_credentials(root, credentials)
+        Self::verify_credentials(root, credentials, signatures)
     }
 
     /// Parses and verifies the output of [`Chain::encode_without_root`] for a reader that knows the
@@ -235,12 +263,16 @@ impl Chain {
     /// # Errors
     /// The same as [`Chain::verify`].
     pub fn verify_under(bytes: &[u8], root: &[u8; 32]) -> Result<Self, CredentialError> {
-        Self::verify_credentials(*root, &split(bytes)?)
+        Self::verify_credentials(*root, &split(bytes)?, Signatures::Verify)
     }
 
-    fn verify_credentials(root: [u8; 32], parts: &[ByteVec]) -> Result<Self, CredentialError> {
+    fn verify_credentials(
+        root: [u8; 32],
+        parts: &[ByteVec],
+        signatures: Signatures,
+    ) -> Result<Self, CredentialError> {
         // The number of parts gives the form: five in a provisional chain, two for an admin, and
-        // three for a member.
+        // three for a member. Provisional chains are few, and are always verified.
         if let Ok(parts) = parts.try_into() {
             return Self::verify_provisional(root, parts);
         }
@@ -252,10 +284,10 @@ impl Chain {
 
         let network = NetworkId::of_root(&root);
         let admin = admin
-            .map(|bytes| Credential::verify(bytes, &root, network))
+            .map(|bytes| Credential::verify(bytes, &root, network, signatures))
             .transpose()?;
         let signer = admin.as_ref().map_or(root, |admin| admin.claims.node.0);
-        let leaf = Credential::verify(leaf, &signer, network)?;
+        let leaf = Credential::verify(leaf, &signer, network, signatures)?;
 
         let binding: [u8; 64] = binding
             .as_slice()
@@ -274,7 +306,7 @@ impl Chain {
         let Claims {
             node, noise_key, ..
         } = chain.claims();
-        chain.binding.verify(&network, node, noise_key)?;
+        signatures.check(|| chain.binding.verify(&network, node, noise_key))?;
         Ok(chain)
     }
 

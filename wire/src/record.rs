@@ -53,7 +53,7 @@ pub use payload::revocation_of_admin_message;
 pub use removal::RemovedGuest;
 pub use route::{AdvertisedRoute, FaultCause, ForwardingFault, ROUTE_OFFERS_MAX};
 
-use crate::credential::verify_signature;
+use crate::credential::{Signatures, verify_signature};
 use crate::shard::{POSITION_BITS, ShardKey};
 use crate::{NodeId, Revision, cbor};
 use ed25519_dalek::{Signer, SigningKey};
@@ -189,6 +189,18 @@ impl Record {
     /// # Errors
     /// [`RecordError`] if the record is malformed or its signature is invalid.
     pub fn verify(bytes: &[u8]) -> Result<Self, RecordError> {
+        Self::parse(bytes, Signatures::Verify)
+    }
+
+    /// Parses a record that this node has verified, and then stored.
+    ///
+    /// # Errors
+    /// [`RecordError::Malformed`].
+    pub fn restore(bytes: &[u8]) -> Result<Self, RecordError> {
+        Self::parse(bytes, Signatures::Trust)
+    }
+
+    fn parse(bytes: &[u8], signatures: Signatures) -> Result<Self, RecordError> {
         if bytes.len() > RECORD_LENGTH_MAX {
             return Err(RecordError::Malformed);
         }
@@ -201,7 +213,7 @@ impl Record {
         {
             return Err(RecordError::Malformed);
         }
-        if !signed.verifies(SIGNED_PREFIX, &body.owner) {
+        if signatures == Signatures::Verify && !signed.verifies(SIGNED_PREFIX, &body.owner) {
             return Err(RecordError::Signature);
         }
         Ok(Self {

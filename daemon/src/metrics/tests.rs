@@ -44,7 +44,7 @@ pub(crate) fn node_with_seed(seed: u8) -> Node {
         identity,
         ledger: overlay::state::StoredLedger::default(),
         invites: vec![],
-        records: vec![],
+        records: overlay::state::StoredRecords::default(),
         contacts: vec![],
         published_services: vec![],
         guests: vec![],

@@ -365,7 +365,7 @@ fn a_revocation_that_a_concurrent_promotion_voids_is_held_after_the_demotion() {
 fn a_wider_cut_that_cannot_be_saved_starts_no_hold() {
     let (view, revocation) = with_a_hold();
     let mut entries = view.stored();
-    entries.voided.clear();
+    entries.push_voided(vec![]);
     let mut ledger = Ledger::restore(scope(), &entries);
 
     let end = ledger.end_including(&revocation).unwrap();

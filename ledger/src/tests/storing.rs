@@ -230,8 +230,9 @@ fn restoring_skips_a_damaged_entry_and_its_descendants() {
     view.admit("a", "web");
     view.admit("a", "db");
     view.admit("a", "mail");
-    let mut stored = view.stored();
-    stored.entries[view.len() as usize - 2].truncate(9);
+    let mut entries: Vec<_> = view.entries_from(0).map(|it| it.encode()).collect();
+    entries[view.len() as usize - 2].truncate(9);
+    let stored = crate::StoredLedger::of(entries);
 
     view.ledger = Ledger::restore(scope(), &stored);
     assert!(view.accepts("web") && !view.accepts("db") && !view.accepts("mail"));

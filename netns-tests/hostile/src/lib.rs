@@ -339,7 +339,7 @@ fn params(identity: &Identity, network: &Network, contacts: Vec<Contact>) -> Par
         network: network.clone(),
         ledger: overlay::state::StoredLedger::default(),
         invites: vec![],
-        records: vec![],
+        records: overlay::state::StoredRecords::default(),
         contacts,
         published_services: vec![],
         guests: vec![],

@@ -231,7 +231,9 @@ fn starts_anyway(make: &str, mend: &str, restart: fn(&Machine, &OwnDisk) -> Up) 
 
 #[test]
 fn a_node_starts_on_a_full_disk_and_catches_up() {
-    starts_anyway("! cat /dev/zero >filler", "rm filler", reboots);
+    // With a hard link, the revocation cannot use the room in the ledger's last block.
+    let make = "ln ledger.state filler-link; ! cat /dev/zero >filler";
+    starts_anyway(make, "rm filler*", reboots);
 }
 
 #[test]

@@ -87,7 +87,10 @@ pub enum Output {
     Persist {
         /// The file.
         file: StateFile,
-        /// Its complete new content.
+        /// If 0, `bytes` replace the content. Otherwise they are appended, and the write must fail
+        /// unless the content has exactly this size.
+        offset: usize,
+        /// The new bytes.
         bytes: Zeroizing<Vec<u8>>,
         /// Identifies this write.
         ticket: u64,

@@ -46,6 +46,7 @@ mod session;
 mod setbacks;
 mod sharding;
 mod staged;
+mod storage;
 mod stream;
 mod theft;
 mod unsaved;

@@ -58,14 +58,15 @@ pub fn encode_leases(leases: &Leases) -> Zeroizing<Vec<u8>> {
     })
 }
 
-/// Decodes [`super::StateFile::Leases`]. Records that do not verify are skipped.
+/// Decodes [`super::StateFile::Leases`]. Signatures are not verified again, and malformed records
+/// are skipped.
 ///
 /// # Errors
 /// [`StateError::Malformed`].
 pub fn decode_leases(bytes: &[u8]) -> Result<Leases, StateError> {
     let form: LeasesForm = cbor::decode(bytes)?;
     let claim = |(bytes, age_s): &(ByteVec, u64)| {
-        Some((Record::verify(bytes).ok()?, Duration::from_secs(*age_s)))
+        Some((Record::restore(bytes).ok()?, Duration::from_secs(*age_s)))
     };
     let sequence = |(kind, owner, name, floor)| Sequence {
         key: Key { kind, owner, name },

@@ -42,6 +42,12 @@ pub fn version(file: &Metadata) -> String {
     format!("{}-{}.{}", file.ino(), file.mtime(), file.mtime_nsec())
 }
 
+/// Whether the file has further hard links, such as those of a backup.
+#[must_use]
+pub fn has_other_names(file: &Metadata) -> bool {
+    file.nlink() > 1
+}
+
 /// Whether `path` is on a file system that is mounted read-only.
 #[must_use]
 pub fn is_on_read_only_disk(path: &Path) -> bool {

@@ -64,6 +64,12 @@ pub fn version(file: &Metadata) -> String {
     format!("{}-{}", file.file_size(), file.last_write_time())
 }
 
+/// Always false: the standard library does not report hard links here.
+#[must_use]
+pub fn has_other_names(_file: &Metadata) -> bool {
+    false
+}
+
 /// Always false: a node does not start on a read-only disk, because it cannot lock its state there.
 #[must_use]
 pub fn is_on_read_only_disk(_path: &Path) -> bool {

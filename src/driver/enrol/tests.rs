@@ -90,7 +90,7 @@ pub(crate) fn node(seed: u8) -> Node {
         network,
         ledger: overlay::state::StoredLedger::default(),
         invites: vec![],
-        records: vec![],
+        records: overlay::state::StoredRecords::default(),
         contacts: vec![],
         published_services: vec![],
         guests: vec![],

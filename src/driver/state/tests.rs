@@ -163,7 +163,7 @@ fn the_state_of_version_0_1_is_read() {
     );
     let counts = [
         loaded.invites.len(),
-        loaded.records.len(),
+        loaded.records.records.len(),
         loaded.contacts.len(),
     ];
     assert_eq!(

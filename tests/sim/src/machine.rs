@@ -4,7 +4,7 @@ use crate::underlay::Realm;
 use overlay::SocketId;
 use overlay::limits::REKEY_AFTER;
 use overlay::state::{self, Contact, Leases, Network, StateFile, decode_leases, decode_records};
-use overlay::state::{StoredLedger, decode_ledger};
+use overlay::state::{StoredLedger, StoredRecords, decode_ledger};
 use overlay::{Drops, Identity, JoinError, Joiner, Node, Params, Tables, Zone};
 use registry::limits::FULL_REPLICATION_MAX;
 use std::collections::{BTreeMap, VecDeque};
@@ -43,6 +43,7 @@ pub struct Up {
 /// A write that has not finished yet.
 pub(crate) struct Write {
     pub(crate) file: StateFile,
+    pub(crate) offset: usize,
     pub(crate) bytes: Vec<u8>,
     pub(crate) ticket: u64,
 }
@@ -73,6 +74,16 @@ impl Disk {
         files.retain(|file, _| *file != StateFile::Identity);
         self.files.retain(|file, _| *file == StateFile::Identity);
         self.files.extend(files);
+    }
+
+    /// Carries out a write. Returns false if it continues other content.
+    pub(crate) fn write(&mut self, write: &Write) -> bool {
+        (write.offset == 0 || self.files.contains_key(&write.file))
+            && state::write_at(
+                self.files.entry(write.file).or_default(),
+                write.offset,
+                &write.bytes,
+            )
     }
 
     /// Whether the last write of a file failed or has not finished.
@@ -291,10 +302,16 @@ impl Machine {
                 .files
                 .get(&StateFile::Ledger)
                 .map_or_else(StoredLedger::default, |bytes| {
-                    decode_ledger(bytes).expect("a Node wrote the file")
+                    decode_ledger(bytes.clone()).expect("a Node wrote the file")
                 }),
             invites: state::decode(file(StateFile::Invites)).expect("a Node wrote the file"),
-            records: decode_records(file(StateFile::Records)).expect("a Node wrote the file"),
+            records: self
+                .disk
+                .files
+                .get(&StateFile::Records)
+                .map_or_else(StoredRecords::default, |bytes| {
+                    decode_records(bytes).expect("a Node wrote the file")
+                }),
             contacts: state::decode(file(StateFile::Contacts)).expect("a Node wrote the file"),
             published_services: state::decode(file(StateFile::Services))
                 .expect("a Node wrote the file"),

@@ -153,7 +153,7 @@ impl Chain {
         };
 
         let network = NetworkId::of_root(&root);
-        let admin = Credential::verify(admin, &root, network)?;
+        let admin = Credential::verify(admin, &root, network, super::Signatures::Verify)?;
         let terms = SignedTerms::verify(terms, &admin.claims)?;
 
         // No admin has signed the place. The node signs it itself, so the terms must permit it.

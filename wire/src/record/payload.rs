@@ -9,7 +9,7 @@ use super::{
     PolicyReport, REPORTED_VERSIONS_MAX, ROUTE_OFFERS_MAX, Record, RecordError, SHARED_NODES_MAX,
     key_of_service,
 };
-use crate::credential::verify_signature;
+use crate::credential::{Signatures, verify_signature};
 use crate::endpoint::ENDPOINTS_MAX;
 use crate::policy::{CHUNK_LENGTH_MAX, PolicyChunk};
 use crate::service::{Protocol, Sharing};
@@ -278,12 +278,29 @@ impl Record {
     /// credential chain, [`RecordError::Authority`] if the owner is not authorized,
     /// [`RecordError::Signature`] if the root signature of a revocation is invalid.
     pub fn content(&self, network: &NetworkId) -> Result<Content, RecordError> {
+        self.parse_content(network, Signatures::Verify)
+    }
+
+    /// Like [`Record::content`], for a record whose content this node has accepted before. The
+    /// signatures of credentials are not verified again.
+    ///
+    /// # Errors
+    /// Like [`Record::content`].
+    pub fn accepted_content(&self, network: &NetworkId) -> Result<Content, RecordError> {
+        self.parse_content(network, Signatures::Trust)
+    }
+
+    fn parse_content(
+        &self,
+        network: &NetworkId,
+        signatures: Signatures,
+    ) -> Result<Content, RecordError> {
         self.check_lease()?;
         if self.is_tombstone() {
             self.check_withdrawn_name()?;
             return Ok(Content::Withdrawn { key: self.key() });
         }
-        let content = self.decode_payload(network)?;
+        let content = self.decode_payload(network, signatures)?;
         let (_, proper_name) = content.kind_and_name();
         check_form(self.body.name == proper_name && self.revision() >= content.revision())?;
         check_form(self.has_valid_ttl(&content))?;
@@ -307,7 +324,11 @@ impl Record {
     }
 
     #[expect(clippy::too_many_lines, reason = "one arm for each kind")]
-    fn decode_payload(&self, network: &NetworkId) -> Result<Content, RecordError> {
+    fn decode_payload(
+        &self,
+        network: &NetworkId,
+        signatures: Signatures,
+    ) -> Result<Content, RecordError> {
         let Body {
             kind,
             owner,
@@ -321,12 +342,12 @@ impl Record {
             Kind::Member => {
                 let MemberPayload { chain, candidates } = cbor::decode(payload)?;
                 check_form(candidates.len() <= CANDIDATES_MAX)?;
-                let chain = verify_chain(&chain, network)?;
+                let chain = verify_chain(&chain, network, signatures)?;
                 check_authority(chain.claims().node == owner)?;
                 Content::Member { chain, candidates }
             }
-            Kind::Revocation => self.revocation(network)?,
-            Kind::Reissue => self.reissue(network)?,
+            Kind::Revocation => self.revocation(network, signatures)?,
+            Kind::Reissue => self.reissue(network, signatures)?,
             Kind::LinkState => {
                 let state: LinkState = cbor::decode(payload)?;
                 check_form(state.links.len() <= LINKS_MAX && state.links.is_sorted())?;
@@ -378,7 +399,7 @@ impl Record {
                 };
                 Content::Epoch {
                     epoch,
-                    by: self.verify_admin(&by, network)?,
+                    by: self.verify_admin(&by, network, signatures)?,
                 }
             }
             Kind::Policy => {
@@ -388,7 +409,7 @@ impl Record {
                 check_form(chunk.bytes.len() <= CHUNK_LENGTH_MAX && chunk.number == sequence)?;
                 Content::Policy {
                     chunk,
-                    by: self.verify_admin(&by, network)?,
+                    by: self.verify_admin(&by, network, signatures)?,
                 }
             }
             Kind::PolicyReport => {
@@ -441,7 +462,7 @@ impl Record {
                 note: cbor::decode(payload)?,
             },
             Kind::Sightings => self.sightings()?,
-            Kind::GuestRemoval => self.guest_removal(network)?,
+            Kind::GuestRemoval => self.guest_removal(network, signatures)?,
             Kind::Demotion => self.demotion(network)?,
             Kind::Invite
             | Kind::InviteStatus
@@ -458,11 +479,11 @@ impl Record {
         })
     }
 
-    fn reissue(&self, network: &NetworkId) -> Result<Content, RecordError> {
+    fn reissue(&self, network: &NetworkId, signatures: Signatures) -> Result<Content, RecordError> {
         let Body {
             owner, ref payload, ..
         } = *self.body;
-        let chain = verify_chain(payload, network)?;
+        let chain = verify_chain(payload, network, signatures)?;
         check_form(!chain.is_provisional())?;
         // The record must be signed by the key that signed the credentials: the admin's key or the
         // root key.
@@ -470,16 +491,21 @@ impl Record {
         Ok(Content::Reissue { chain })
     }
 
-    fn revocation(&self, network: &NetworkId) -> Result<Content, RecordError> {
+    fn revocation(
+        &self,
+        network: &NetworkId,
+        signatures: Signatures,
+    ) -> Result<Content, RecordError> {
         let RevocationPayload {
             node,
             by,
             root_signature,
         } = cbor::decode(&self.body.payload)?;
-        let by = Box::new(verify_chain(&by, network)?);
+        let by = Box::new(verify_chain(&by, network, signatures)?);
         if let Some(signature) = root_signature {
             let message = revocation_of_admin_message(network, &node);
-            verify_signature(by.root(), &message, &signature[..])
+            signatures
+                .check(|| verify_signature(by.root(), &message, &signature[..]))
                 .map_err(|_| RecordError::Signature)?;
         }
         check_authority(!by.is_provisional())?;
@@ -499,15 +525,20 @@ impl Record {
         &self,
         chain: &[u8],
         network: &NetworkId,
+        signatures: Signatures,
     ) -> Result<Box<Chain>, RecordError> {
-        let chain = verify_chain(chain, network)?;
+        let chain = verify_chain(chain, network, signatures)?;
         check_authority(chain.claims().node == self.body.owner && chain.claims().roles.admin)?;
         Ok(Box::new(chain))
     }
 }
 
-fn verify_chain(bytes: &[u8], network: &NetworkId) -> Result<Chain, RecordError> {
-    Chain::verify(bytes, network).map_err(|_| RecordError::Malformed)
+fn verify_chain(
+    bytes: &[u8],
+    network: &NetworkId,
+    signatures: Signatures,
+) -> Result<Chain, RecordError> {
+    Chain::parse(bytes, network, signatures).map_err(|_| RecordError::Malformed)
 }
 
 fn check_form(is_valid: bool) -> Result<(), RecordError> {

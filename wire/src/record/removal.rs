@@ -2,6 +2,7 @@
 
 use super::{Content, Kind, Record, RecordError};
 use crate::address::guest_ipv6_address;
+use crate::credential::Signatures;
 use crate::{Chain, GuestKey, Name, NetworkId, cbor};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -58,11 +59,15 @@ impl Record {
         (self.body.kind == Kind::GuestRemoval).then_some(payload.guest)
     }
 
-    pub(super) fn guest_removal(&self, network: &NetworkId) -> Result<Content, RecordError> {
+    pub(super) fn guest_removal(
+        &self,
+        network: &NetworkId,
+        signatures: Signatures,
+    ) -> Result<Content, RecordError> {
         let GuestRemovalPayload { guest, by } = cbor::decode(&self.body.payload)?;
         Ok(Content::GuestRemoval {
             guest,
-            by: self.verify_admin(&by, network)?,
+            by: self.verify_admin(&by, network, signatures)?,
         })
     }
 

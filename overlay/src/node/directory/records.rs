@@ -4,7 +4,7 @@ use super::leases::is_acceptable;
 use super::{Context, Directory, DirectoryOutput};
 use crate::drops::DropReason;
 use crate::limits::{AGE_SLACK, LEASES_DELAY, PERSIST_DELAY};
-use crate::state::{StateFile, encode_records};
+use crate::state::StateFile;
 use ed25519_dalek::SigningKey;
 use ledger::Importer;
 use registry::Merge;
@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use wire::control::HaveEntry;
 use wire::record::{Body, Content, Key, Propagation, RecordError};
 use wire::{Kind, NodeId, Record};
-use zeroize::Zeroizing;
 
 /// A record with a valid signature, its content, and its age.
 pub(super) struct Verified {
@@ -40,20 +39,21 @@ impl Verified {
 }
 
 impl Directory {
-    /// Adds a record from the state file, and checks it again: the rules may be stricter since the
-    /// restart.
-    pub(crate) fn restore(&mut self, record: Record, context: &Context<'_>, now: Instant) {
-        if let Ok(content) = record.content(&context.members.id())
-            && !self.is_invalid(&record, &content, context)
+    /// Adds a record from the state file. Everything but its signatures is checked again: the rules
+    /// may be stricter since the restart.
+    pub(crate) fn restore(&mut self, record: &Record, context: &Context<'_>, now: Instant) {
+        if let Ok(content) = record.accepted_content(&context.members.id())
+            && !self.is_invalid(record, &content, context)
         {
             let is_lease = record.ttl().is_some();
             // Apply an ended lease too: the Node then removes the other stored records of its
             // member.
-            let age = self.stored_age(&record, context);
-            self.registry.insert(record, age, now);
+            let age = self.stored_age(record, context);
+            self.registry.insert(record.clone(), age, now);
             let content = Box::new(content);
             self.push(DirectoryOutput::Changed { content, is_lease });
         }
+        self.registry.handle_in_file(record);
     }
 
     /// Handles a record from a peer, or one of our own if `from` is `None`.
@@ -318,10 +318,9 @@ impl Directory {
         );
     }
 
-    /// The stored records, for the state file. Leases have their own file.
-    pub(crate) fn encoded_records(&self) -> Zeroizing<Vec<u8>> {
-        let kinds = Kind::all().filter(|kind| kind.rules().is_stored && !kind.can_be_withdrawn());
-        encode_records(kinds.flat_map(|kind| self.registry.of_kind(kind)))
+    /// The changes for the state file since the last call. Leases have their own file.
+    pub(crate) fn take_unsaved(&mut self) -> Vec<(u64, Option<Record>)> {
+        self.registry.take_unsaved()
     }
 }
 

@@ -160,7 +160,7 @@ impl Membership {
         self.members.refresh();
     }
 
-    /// Notes that a write of the whole ledger has begun.
+    /// Notes that a write has begun, after which the file has all entries.
     pub(crate) fn handle_ledger_ticket(&mut self, ticket: u64) {
         if self.members.ledger.has_unsaved() {
             self.entries
@@ -269,7 +269,7 @@ impl Membership {
                 self.tell_removed_peers(node, before, context);
             }
 
-            // A removal must survive a crash, but a long log is not written again for each part.
+            // A removal must survive a crash, but the disk is not synced for each part of a long log.
             let is_urgent =
                 is_pushed || self.entries.exchange.caught_up_with().any(|it| it == node);
             let at = if is_urgent {
@@ -287,8 +287,7 @@ impl Membership {
     fn tell_removed_peers(&mut self, from: NodeId, known: u32, context: &Context<'_>) {
         let mut peers = context.peers.connected();
         if peers.any(|peer| self.members.is_former(&peer.node)) {
-            let new = self.members.ledger.entries().skip(known as usize);
-            let new: Vec<Entry> = new.cloned().collect();
+            let new: Vec<Entry> = self.members.ledger.entries_from(known).collect();
             self.entries.exchange.push(&new, Some(from), context.now);
         }
     }

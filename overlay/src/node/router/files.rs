@@ -1,24 +1,57 @@
 //! State files: when each is written, and what happens if that fails.
+//!
+//! The ledger and the records are large, so their changes are appended. Such a file is replaced
+//! only if a write of it has failed, if entries were taken back, or if most of its records are dead.
 
 use crate::limits::PERSIST_RETRY;
 use crate::node::open::required_policy;
-use crate::node::{Node, Output};
-use crate::state::{self, Leases, StateFile, encode_leases};
+use crate::node::{Node, Output, Params};
+use crate::state::{self, Leases, StateFile, StoredLedger, encode_leases};
+use ledger::Ledger;
 use std::collections::BTreeMap;
 use std::time::Instant;
+use wire::EntryId;
 use zeroize::Zeroizing;
 
 /// The state files with changes that are not on disk.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct StateFiles {
     /// When to write each of them.
     pub(crate) due: BTreeMap<StateFile, Instant>,
     /// Ticket of the latest write of each file.
     latest: BTreeMap<StateFile, u64>,
     tickets: u64,
+    /// The size of each file in bytes, once its writes have succeeded. Absent or 0 if the next write
+    /// must replace it.
+    sizes: BTreeMap<StateFile, usize>,
+    /// The number of entries in the file of the ledger, and its void removals.
+    ledger_length: u32,
+    voided: Vec<EntryId>,
+    /// The number of items in the file of the records.
+    record_items: usize,
 }
 
 impl StateFiles {
+    /// The files from which a Node starts. `ledger` has been restored from its file.
+    pub(in crate::node) fn new(params: &Params, ledger: &Ledger) -> Self {
+        Self {
+            due: BTreeMap::new(),
+            latest: BTreeMap::new(),
+            tickets: 0,
+            sizes: BTreeMap::from([
+                (StateFile::Ledger, params.ledger.size()),
+                (StateFile::Records, params.records.size),
+            ]),
+            ledger_length: ledger.len(),
+            voided: params.ledger.voided().to_vec(),
+            record_items: params.records.items,
+        }
+    }
+
+    fn size_of(&self, file: StateFile) -> usize {
+        self.sizes.get(&file).copied().unwrap_or(0)
+    }
+
     /// Schedules a write, unless there is an earlier one.
     pub(in crate::node) fn write_by(&mut self, file: StateFile, at: Instant) {
         self.due
@@ -29,18 +62,42 @@ impl StateFiles {
 }
 
 impl Node {
-    /// Queues a write of a state file. Returns its ticket.
-    fn persist(&mut self, file: StateFile, bytes: Zeroizing<Vec<u8>>) -> u64 {
+    /// Queues a write of a state file, unless there is nothing to append.
+    fn persist(&mut self, file: StateFile, offset: usize, bytes: Zeroizing<Vec<u8>>) {
+        self.files.due.remove(&file);
+        if offset > 0 && bytes.is_empty() {
+            return;
+        }
+
         self.files.tickets += 1;
         let ticket = self.files.tickets;
-        self.files.due.remove(&file);
         self.files.latest.insert(file, ticket);
+        self.files.sizes.insert(file, offset + bytes.len());
         self.outputs.push_back(Output::Persist {
             file,
+            offset,
             bytes,
             ticket,
         });
-        ticket
+        if file == StateFile::Ledger {
+            self.membership.handle_ledger_ticket(ticket);
+        }
+    }
+
+    /// Drops the outputs of the start. Its writes are repeated, because they may have seen only a
+    /// part of the state. Those of the ledger stay: it is complete from the beginning.
+    pub(in crate::node) fn postpone_writes(&mut self, now: Instant) {
+        for output in std::mem::take(&mut self.outputs) {
+            let Output::Persist { file, .. } = output else {
+                continue;
+            };
+            if file == StateFile::Ledger {
+                self.outputs.push_back(output);
+            } else {
+                self.files.sizes.remove(&file);
+                self.files.write_by(file, now);
+            }
+        }
     }
 
     /// Writes all files that are due at `by`.
@@ -54,8 +111,8 @@ impl Node {
     /// Writes a file now.
     pub(in crate::node) fn write_file(&mut self, file: StateFile, now: Instant) {
         let bytes = match file {
-            StateFile::Records => self.directory.encoded_records(),
-            StateFile::Ledger => state::encode(&self.members().ledger.stored()),
+            StateFile::Records => return self.write_records(),
+            StateFile::Ledger => return self.write_ledger(),
             StateFile::Contacts => self.transport.peers.encoded_contacts(self.members()),
             StateFile::Network => self.members().network.encode(),
             StateFile::Invites => state::encode(&self.membership.invites()),
@@ -77,16 +134,51 @@ impl Node {
             // Only the daemon writes it.
             StateFile::Identity => return,
         };
+        self.persist(file, 0, bytes);
+    }
 
-        let ticket = self.persist(file, bytes);
-        if file == StateFile::Ledger {
-            self.membership.handle_ledger_ticket(ticket);
+    fn write_ledger(&mut self) {
+        let offset = self.files.size_of(StateFile::Ledger);
+        let written = if offset == 0 {
+            0
+        } else {
+            self.files.ledger_length
+        };
+
+        let ledger = &self.members().ledger;
+        let mut part = StoredLedger::of(ledger.entries_from(written).map(|it| it.encode()));
+        let voided = ledger.voided();
+        if offset == 0 || voided != self.files.voided {
+            part.push_voided(voided.clone());
+        }
+
+        self.files.ledger_length = ledger.len();
+        self.files.voided = voided;
+        self.persist(StateFile::Ledger, offset, part.into_bytes().into());
+    }
+
+    fn write_records(&mut self) {
+        let offset = self.files.size_of(StateFile::Records);
+        let changes = self.directory.take_unsaved();
+        self.files.record_items += changes.len();
+
+        let registry = self.directory.registry();
+        let live = registry.count_for_file();
+        let dead = self.files.record_items.saturating_sub(live);
+        if offset == 0 || dead > live {
+            let bytes = state::encode_records(registry.for_file());
+            self.files.record_items = live;
+            self.persist(StateFile::Records, 0, bytes);
+        } else {
+            let bytes = state::encode_record_changes(&changes);
+            self.persist(StateFile::Records, offset, bytes);
         }
     }
 
     /// Handles the result of a write. Decisions that wait for it are sent to peers, or taken back.
     pub fn handle_persisted(&mut self, ticket: u64, written: bool, now: Instant) {
-        // `None` if a later write of the same file is in progress.
+        // `None` if a later write of the same file is in progress. That replaces the file, or fails
+        // because it continues this one.
         let file = self
             .files
             .latest
@@ -95,10 +187,12 @@ impl Node {
             .map(|(file, _)| *file);
 
         if !written && let Some(file) = file {
+            self.files.sizes.remove(&file);
             self.files.due.entry(file).or_insert(now + PERSIST_RETRY);
         }
         if !written && self.membership.waits_for(ticket) {
-            // A version of the policy may be taken back.
+            // Entries are taken back, and a version of the policy may be among them.
+            self.files.sizes.remove(&StateFile::Ledger);
             self.access
                 .require(required_policy(&self.members().network));
         }

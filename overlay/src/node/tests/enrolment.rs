@@ -283,7 +283,7 @@ fn the_credential_waits_for_the_journal() {
         !stages_sent(&lab).contains(&4),
         "the credential must not be sent before the write completes"
     );
-    let ticket = lab.machines[0].held_writes[0];
+    let ticket = lab.machines[0].held_writes[0].0;
     lab.command(0, |node, now| node.handle_persisted(ticket, true, now));
     lab.run(SECOND);
     assert!(matches!(lab.applicants[b].outcome, Some(Ok(_))));
@@ -321,7 +321,7 @@ fn an_invite_is_unused_on_disk_after_a_failed_enrolment_write() {
     lab.run(SECOND);
     lab.invite(0, &any_member());
     let tickets = std::mem::take(&mut lab.machines[0].held_writes);
-    let [mark, other, ..] = tickets[..] else {
+    let [(mark, ..), (other, ..), ..] = tickets[..] else {
         panic!("expected two writes of the ledger")
     };
     lab.machines[0].disk = Some(true);
@@ -360,7 +360,7 @@ fn exactly_one_of_two_simultaneous_joiners_is_admitted() {
         lab.machines[0].disk = if slow_disk { None } else { Some(true) };
         let both = [lab.apply(&invite, "b"), lab.apply(&invite, "c")];
         lab.run(SECOND);
-        for ticket in lab.machines[0].held_writes.split_off(0) {
+        for (ticket, ..) in lab.machines[0].held_writes.split_off(0) {
             lab.command(0, |node, now| node.handle_persisted(ticket, true, now));
         }
         lab.run(SECOND);

@@ -102,6 +102,7 @@ fn assert_no_trace(lab: &Lab, at: usize, gone: NodeId) {
         let has_trace = if *file == crate::state::StateFile::Records {
             crate::state::decode_records(bytes)
                 .unwrap()
+                .records
                 .iter()
                 .any(is_trace)
         } else {
@@ -325,7 +326,17 @@ fn state_of(lab: &Lab, at: usize) -> ([usize; 6], usize) {
         registry.len() - sighting_pages,
         registry.in_shard(),
     ];
-    (counts, lab.machines[at].files.values().map(Vec::len).sum())
+
+    // The size of the records' file rises until it is compacted.
+    let size = |(file, bytes): (&crate::state::StateFile, &Vec<u8>)| {
+        if *file != crate::state::StateFile::Records {
+            return bytes.len();
+        }
+        let stored = crate::state::decode_records(bytes).unwrap();
+        assert!(stored.items <= 2 * stored.records.len());
+        crate::state::encode_records(stored.records.iter()).len()
+    };
+    (counts, lab.machines[at].files.iter().map(size).sum())
 }
 
 fn assert_state_is_bounded(joins: u16) {

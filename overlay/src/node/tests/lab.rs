@@ -181,6 +181,7 @@ impl Lab {
             clock_ahead_s: 0,
             disk: Some(true),
             held_writes: vec![],
+            writes: vec![],
             files: BTreeMap::new(),
             tun: vec![],
             for_guests: vec![],
@@ -347,8 +348,9 @@ impl Lab {
 
     /// Lets the writes succeed that a machine has begun while its disk delayed them.
     pub(crate) fn finish_writes(&mut self, at: usize) {
-        for ticket in std::mem::take(&mut self.machines[at].held_writes) {
-            self.command(at, |node, now| node.handle_persisted(ticket, true, now));
+        for (ticket, file, offset, bytes) in std::mem::take(&mut self.machines[at].held_writes) {
+            let written = self.machines[at].write(file, offset, &bytes);
+            self.command(at, |node, now| node.handle_persisted(ticket, written, now));
         }
     }
 

@@ -41,14 +41,14 @@ pub(crate) fn state(bytes: &[u8]) -> bool {
     if let Ok(certificates) = wire::cbor::decode::<overlay::SavedCertificates>(bytes) {
         check(&state::encode(&certificates));
     }
-    if let Ok(stored) = state::decode_ledger(bytes) {
+    if let Ok(stored) = state::decode_ledger(bytes.to_vec()) {
         // Malformed entries are left out.
         let ledger = ledger::Ledger::restore(crate::entry::scope(), &stored);
-        assert!(ledger.entries().count() <= stored.entries.len());
+        assert!(ledger.entries().count() <= stored.entries().count());
         accepted = true;
     }
     if let Ok(leases) = decode_leases(bytes) {
-        // As with records, leases that do not verify are left out. So the bytes can differ.
+        // As with records, malformed leases are left out. So the bytes can differ.
         let again = decode_leases(&encode_leases(&leases)).expect("the state was just encoded");
         assert_eq!(
             (again.claims, again.sequences),
@@ -56,12 +56,13 @@ pub(crate) fn state(bytes: &[u8]) -> bool {
         );
         accepted = true;
     }
-    let Ok(records) = decode_records(bytes) else {
+    let Ok(records) = decode_records(bytes).map(|it| it.records) else {
         return accepted;
     };
-    // Records that do not verify are left out. The others stay the same.
+    // Malformed records are left out. The others stay the same.
     let written = encode_records(records.iter());
-    assert!(written.len() <= bytes.len());
-    assert_eq!(decode_records(&written), Ok(records));
+    // Appended records may lengthen the head of the array.
+    assert!(written.len() <= bytes.len() + 4);
+    assert_eq!(decode_records(&written).map(|it| it.records), Ok(records));
     true
 }

@@ -22,7 +22,7 @@ impl Scenario {
                 .one_of(&self.backups)
                 .files
                 .get(&StateFile::Ledger);
-            let stored = backup.and_then(|bytes| decode_ledger(bytes).ok());
+            let stored = backup.and_then(|bytes| decode_ledger(bytes.clone()).ok());
             ledger = stored.map_or(ledger.clone(), |it| {
                 Ledger::restore(ledger.scope().clone(), &it)
             });

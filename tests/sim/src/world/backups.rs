@@ -1,8 +1,8 @@
 //! Changes the files of a machine behind its daemon's back.
 
 use super::World;
-use ledger::Ledger;
-use overlay::state::{self, StateFile, decode_ledger};
+use ledger::{Ledger, StoredLedger};
+use overlay::state::StateFile;
 use std::collections::BTreeMap;
 
 impl World {
@@ -22,12 +22,9 @@ impl World {
             .note(self.at, machine, "gets forged entries", &[]);
 
         let files = &mut self.machines[machine].disk.files;
-        let stored = files
-            .get(&StateFile::Ledger)
-            .and_then(|it| decode_ledger(it).ok());
-        let mut stored = stored.unwrap_or_default();
-        stored.entries.extend(ledger.stored().entries);
-        files.insert(StateFile::Ledger, state::encode(&stored).to_vec());
+        let forged = StoredLedger::of(ledger.entries_from(0).map(|it| it.encode()));
+        let file = files.entry(StateFile::Ledger).or_default();
+        file.extend(forged.into_bytes());
         self.start(machine);
     }
 }

@@ -194,6 +194,7 @@ impl World {
             }
             Output::Persist {
                 file,
+                offset,
                 bytes,
                 ticket,
             } => {
@@ -204,6 +205,7 @@ impl World {
                     machine,
                     Write {
                         file,
+                        offset,
                         bytes: bytes.to_vec(),
                         ticket,
                     },
@@ -368,7 +370,7 @@ impl World {
         let Some(write) = writer.disk.pending.pop_front() else {
             return;
         };
-        let went_well = !self.random.per_mille(writer.disk.failure);
+        let went_well = !self.random.per_mille(writer.disk.failure) && writer.disk.write(&write);
         let what = if went_well {
             "writes "
         } else {
@@ -381,9 +383,6 @@ impl World {
             &write.bytes,
         );
         writer.disk.went_well.insert(write.file, went_well);
-        if went_well {
-            writer.disk.files.insert(write.file, write.bytes);
-        }
         if let Some(up) = writer.up() {
             up.node.handle_persisted(write.ticket, went_well, now);
         }

@@ -261,14 +261,15 @@ impl Lab {
                 }
                 Output::Persist {
                     file,
+                    offset,
                     bytes,
                     ticket,
                 } => match written {
-                    None => machine.held_writes.push(ticket),
+                    None => machine
+                        .held_writes
+                        .push((ticket, file, offset, bytes.to_vec())),
                     Some(written) => {
-                        if written {
-                            machine.files.insert(file, bytes.to_vec());
-                        }
+                        let written = written && machine.write(file, offset, &bytes);
                         machine.node.handle_persisted(ticket, written, now);
                     }
                 },

@@ -32,7 +32,10 @@ pub(crate) struct Machine {
     pub(super) clock_ahead_s: i64,
     /// The result of each write; `None` delays writes.
     pub(crate) disk: Option<bool>,
-    pub(crate) held_writes: Vec<u64>,
+    /// The ticket, the file, the offset and the bytes of each delayed write.
+    pub(crate) held_writes: Vec<(u64, StateFile, usize, Vec<u8>)>,
+    /// The file, the offset and the size of each successful write.
+    pub(crate) writes: Vec<(StateFile, usize, usize)>,
     pub(crate) files: BTreeMap<StateFile, Vec<u8>>,
     pub(crate) tun: Vec<Vec<u8>>,
     /// Packets received for its guests, by their positions.
@@ -69,6 +72,17 @@ pub(crate) struct Machine {
 impl Machine {
     pub(crate) fn identity(&self) -> Identity {
         self.identity.clone()
+    }
+
+    /// Returns whether the write has succeeded.
+    pub(super) fn write(&mut self, file: StateFile, offset: usize, bytes: &[u8]) -> bool {
+        let mut content = self.files.get(&file).cloned().unwrap_or_default();
+        let is_written = state::write_at(&mut content, offset, bytes);
+        if is_written {
+            self.files.insert(file, content);
+            self.writes.push((file, offset, bytes.len()));
+        }
+        is_written
     }
 
     pub(crate) fn noise_key(&self) -> wire::NoisePublicKey {
@@ -112,10 +126,11 @@ pub(crate) fn params_of(
         identity: identity.clone(),
         network: network.clone(),
         ledger: file(StateFile::Ledger).map_or_else(Default::default, |bytes| {
-            state::decode_ledger(bytes).unwrap()
+            state::decode_ledger(bytes.to_vec()).unwrap()
         }),
         invites: file(StateFile::Invites).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
-        records: file(StateFile::Records).map_or(vec![], |bytes| decode_records(bytes).unwrap()),
+        records: file(StateFile::Records)
+            .map_or_else(Default::default, |bytes| decode_records(bytes).unwrap()),
         contacts: file(StateFile::Contacts).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
         published_services: file(StateFile::Services)
             .map_or(vec![], |bytes| state::decode(bytes).unwrap()),

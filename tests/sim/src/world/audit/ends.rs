@@ -26,10 +26,7 @@ pub(super) fn former_admins_change_nothing(ledger: &Ledger) -> Result<(), String
     }
 
     let kept = entries.into_iter().filter(|it| !dropped.contains(&it.id()));
-    let stored = StoredLedger {
-        entries: kept.map(Entry::encode).collect(),
-        voided: vec![],
-    };
+    let stored = StoredLedger::of(kept.map(Entry::encode));
     let without = Ledger::restore(ledger.scope().clone(), &stored);
     let is_equal =
         without.verdict() == ledger.verdict() && without.network_key() == ledger.network_key();
