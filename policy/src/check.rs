@@ -1,10 +1,10 @@
-//! Checks a document against the network: its expectations, probable mistakes, and the effect of a
-//! change.
+//! Checks a document against the network: its expectations, and probable mistakes.
 
 use crate::document::{Section, SectionKind};
+use crate::row_set::RowSet;
 use crate::selector::{Destination, Selector};
-use crate::table::{Origin, RowSet};
-use crate::{Party, Ports, Question, Resource, Table};
+use crate::table::Origin;
+use crate::{Ports, Question, Resource, Table};
 use problem::Warning;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::Name;
@@ -18,19 +18,6 @@ pub struct Findings {
     pub failures: Vec<Warning>,
     /// Probable mistakes.
     pub warnings: Vec<Warning>,
-}
-
-/// A change of access: each source gains or loses the same access to each destination.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AccessChange {
-    /// Whether the access is gained; otherwise it is lost.
-    pub is_gained: bool,
-    /// Names of parties.
-    pub sources: Vec<String>,
-    /// Names of parties, or resources.
-    pub destinations: Vec<String>,
-    /// The traffic; empty for resources.
-    pub ports: Ports,
 }
 
 impl Table {
@@ -196,77 +183,9 @@ impl Table {
     }
 }
 
-/// The access that parties gain or lose. Gains come first: they are the greater risk, and callers
-/// shorten the list.
-///
-/// # Panics
-/// If the tables have different parties; see [`Table::compile`].
-#[must_use]
-pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
-    assert_eq!(before.parties, after.parties);
-
-    let parties = 0..after.parties.len();
-    let senders = parties
-        .clone()
-        .filter(|party| !matches!(after.parties[*party], Party::Internet(_)));
-    let sources = groups(senders, |party| {
-        (&before.as_source[party], &after.as_source[party])
-    });
-    let destinations = groups(parties, |party| {
-        (&before.as_destination[party], &after.as_destination[party])
-    });
-
-    // One party represents each group. Collect the destinations with the same change for each group
-    // of sources, then join the sources whose results are equal.
-    let mut changes = BTreeMap::<(bool, Ports, BTreeSet<usize>), BTreeSet<usize>>::new();
-    for from in &sources {
-        let mut of_source = BTreeMap::<(bool, Ports), BTreeSet<usize>>::new();
-        for to in &destinations {
-            let old = before.ports(from[0], to[0]);
-            let new = after.ports(from[0], to[0]);
-            for change in [(false, old.without(&new)), (true, new.without(&old))] {
-                // A party's access to itself is no change, unless its group has other sources.
-                of_source
-                    .entry(change)
-                    .or_default()
-                    .extend(to.iter().filter(|to| from[..] != [**to]));
-            }
-        }
-
-        for ((is_gained, ports), to) in of_source {
-            if !ports.is_empty() && !to.is_empty() {
-                changes
-                    .entry((is_gained, ports, to))
-                    .or_default()
-                    .extend(from);
-            }
-        }
-    }
-
-    let labels = |parties: BTreeSet<usize>| {
-        parties
-            .into_iter()
-            .map(|party| after.label(party))
-            .collect()
-    };
-    let change = |((is_gained, ports, to), from)| AccessChange {
-        is_gained,
-        sources: labels(from),
-        destinations: labels(to),
-        ports,
-    };
-    let mut changes: Vec<AccessChange> = changes.into_iter().map(change).collect();
-    changes.extend(crate::grants::changes(before, after));
-
-    changes.sort_by(|one, other| {
-        (!one.is_gained, &one.sources).cmp(&(!other.is_gained, &other.sources))
-    });
-    changes
-}
-
 /// Groups parties that the rules treat alike, so that the work does not grow with the square of
 /// their number.
-fn groups<K: Ord>(
+pub(crate) fn groups<K: Ord>(
     parties: impl Iterator<Item = usize>,
     key: impl Fn(usize) -> K,
 ) -> Vec<Vec<usize>> {

@@ -6,6 +6,7 @@ use crate::files::RULES;
 use crate::selector::{Destination, Selector};
 use crate::table::{Origin, Row};
 use crate::{Party, Ports, Table};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// Whether one party may reach another.
@@ -17,6 +18,38 @@ pub struct Question {
     pub to: usize,
     /// All of this traffic must be allowed. `None` asks whether any traffic is.
     pub ports: Option<Ports>,
+}
+
+/// One question for each pair of some sources and destinations. There is at least one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Questions {
+    sources: Vec<usize>,
+    destinations: Vec<(Option<Ports>, usize)>,
+}
+
+impl Questions {
+    /// All questions. In a large network, these are too many to collect.
+    pub fn iter(&self) -> impl Iterator<Item = Question> {
+        self.sources.iter().flat_map(|from| {
+            self.destinations.iter().map(|(ports, to)| Question {
+                from: *from,
+                to: *to,
+                ports: ports.clone(),
+            })
+        })
+    }
+}
+
+/// The first two of the parties that the rules treat alike. One would not suffice, because a party
+/// always reaches itself.
+fn two_of_each<T: Clone, K: Ord>(parties: &[T], key: impl Fn(&T) -> K) -> Vec<T> {
+    let mut counts = BTreeMap::<K, usize>::new();
+    let is_early = |party: &&T| {
+        let count = counts.entry(key(party)).or_default();
+        *count += 1;
+        *count <= 2
+    };
+    parties.iter().filter(is_early).cloned().collect()
 }
 
 /// A decision with its reason.
@@ -35,8 +68,7 @@ pub struct Explanation {
 }
 
 impl Table {
-    /// Interprets names, addresses or selectors. Returns one question for each pair of parties that
-    /// they match; there is at least one.
+    /// Interprets names, addresses or selectors.
     ///
     /// # Errors
     /// A message for the user if a text matches nothing.
@@ -45,17 +77,34 @@ impl Table {
         from: &str,
         to: &str,
         ports: Option<&Ports>,
-    ) -> Result<Vec<Question>, String> {
+    ) -> Result<Questions, String> {
         let sources = self.find(from, None)?.into_iter().map(|(_, party)| party);
-        let destinations = self.find(to, ports)?;
-        let of_source = |from| {
-            destinations.iter().map(move |(ports, to)| Question {
-                from,
-                to: *to,
-                ports: ports.clone(),
-            })
+        Ok(Questions {
+            sources: sources.collect(),
+            destinations: self.find(to, ports)?,
+        })
+    }
+
+    /// The first question that is denied, or else the first about two different parties.
+    ///
+    /// # Panics
+    /// Never: there is at least one question.
+    #[must_use]
+    pub fn decisive(&self, questions: &Questions) -> Question {
+        let Questions {
+            sources,
+            destinations,
+        } = questions;
+        let samples = Questions {
+            sources: two_of_each(sources, |from| &self.as_source[*from]),
+            destinations: two_of_each(destinations, |(ports, to)| {
+                (ports.clone(), &self.as_destination[*to])
+            }),
         };
-        Ok(sources.flat_map(of_source).collect())
+        let first = samples
+            .iter()
+            .min_by_key(|it| (self.is_allowed(it), it.from == it.to));
+        first.expect("`find` returns at least one party")
     }
 
     pub(crate) fn find(

@@ -1,9 +1,9 @@
 //! The machines, services and subnets of a network, which give the names in rules their meaning.
 
+use crate::Traffic;
 use crate::selector::Selector;
-use crate::{Ports, Traffic};
 use ipnet::IpNet;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use wire::{Name, NodeId};
 
@@ -92,24 +92,20 @@ impl Machine {
 }
 
 impl Inventory {
-    /// The position of a node.
-    #[must_use]
-    pub fn position_of(&self, node: NodeId) -> Option<usize> {
-        self.machines
-            .iter()
-            .position(|machine| machine.node == node && machine.host.is_none())
-    }
-
     /// The position of the machine with this label or mesh address, or of the only guest with this
     /// name.
     #[must_use]
     pub fn find(&self, text: &str) -> Option<usize> {
-        let has_address =
-            |machine: &Machine| text.parse().is_ok_and(|ip| machine.addresses.contains(&ip));
-        let exact = self
-            .machines
-            .iter()
-            .position(|machine| machine.label() == text || has_address(machine));
+        let address = text.parse::<IpAddr>().ok();
+        let (name, host) = text
+            .split_once('@')
+            .map_or((text, None), |(name, host)| (name, Some(host)));
+        let exact = self.machines.iter().position(|machine| match address {
+            Some(address) => machine.addresses.contains(&address),
+            None => {
+                machine.name.as_str() == name && machine.host.as_ref().map(Name::as_str) == host
+            }
+        });
         if exact.is_some() {
             return exact;
         }
@@ -137,7 +133,7 @@ impl Inventory {
             .collect()
     }
 
-    /// All selectors that match a party.
+    /// The selectors that match a party, except those of services, and a node's current name.
     pub(crate) fn selectors(&self, party: Party) -> Vec<Selector> {
         let machine = match party {
             Party::Machine(at) => &self.machines[at],
@@ -173,29 +169,30 @@ impl Inventory {
                     .map(|host| Selector::Guest { name: None, host }),
             );
         } else {
-            selectors.extend(machine.node_names().chain([None]).map(Selector::Node));
+            selectors.push(Selector::Node(None));
+            selectors.extend(machine.former_name.clone().map(Some).map(Selector::Node));
         }
-
-        let services = self
-            .services_of(machine)
-            .flat_map(|service| [Some(service.name.clone()), None]);
-        selectors.extend(services.map(Selector::Service));
         selectors
     }
 
-    /// The ports on which the machine at a position publishes a service, or any service.
-    pub(crate) fn service_ports(&self, at: usize, name: Option<&Name>) -> Ports {
-        let instances = self
-            .services_of(&self.machines[at])
-            .filter(|service| name.is_none_or(|name| service.name == *name));
-        instances.map(|service| service.traffic.into()).collect()
-    }
+    /// The names and ports of the services on each machine that has any, by its position.
+    pub(crate) fn services_by_machine(&self) -> BTreeMap<usize, Vec<(Name, Traffic)>> {
+        let mut by_owner = BTreeMap::<_, Vec<_>>::new();
+        for service in &self.services {
+            let instances = by_owner
+                .entry((service.node, service.guest.as_ref()))
+                .or_default();
+            instances.push((service.name.clone(), service.traffic));
+        }
 
-    /// The instances of services on a machine.
-    fn services_of(&self, machine: &Machine) -> impl Iterator<Item = &ServicePort> {
-        let guest = machine.host.is_some().then_some(&machine.name);
-        self.services
+        let of_machine = |(at, machine): (usize, &Machine)| {
+            let guest = machine.host.is_some().then_some(&machine.name);
+            Some((at, by_owner.get(&(machine.node, guest))?.clone()))
+        };
+        self.machines
             .iter()
-            .filter(move |service| service.node == machine.node && service.guest.as_ref() == guest)
+            .enumerate()
+            .filter_map(of_machine)
+            .collect()
     }
 }

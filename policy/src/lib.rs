@@ -11,6 +11,7 @@
 //! only allow, so their order does not matter.
 
 mod check;
+mod compare;
 mod comparer;
 pub mod dns;
 mod document;
@@ -23,16 +24,19 @@ mod inventory;
 pub mod limits;
 mod links;
 mod merge;
+mod nodes;
 mod ports;
 mod replicas;
 mod resource;
+mod row_set;
 mod selector;
 mod table;
 
-pub use check::{AccessChange, Findings, compare};
+pub use check::Findings;
+pub use compare::{AccessChange, compare};
 pub use comparer::Comparer;
 pub use document::{Document, DocumentError};
-pub use explain::{Explanation, Question};
+pub use explain::{Explanation, Question, Questions};
 pub use filter::{Filter, FlowTable, InboundFilter};
 pub use history::History;
 pub use inventory::{Inventory, Machine, Party, ServicePort};

@@ -63,11 +63,8 @@ impl Table {
 
             // Any member can give a guest such a name, so it joins the set only on a permitted
             // host.
-            if set
-                .hosts
-                .iter()
-                .any(|host| self.inventory.machines[*host].node == machine.node)
-            {
+            let host = self.position_of(machine.node);
+            if host.is_some_and(|host| set.hosts.binary_search(&host).is_ok()) {
                 let parties = if is_private {
                     &mut set.private
                 } else {
@@ -99,9 +96,7 @@ impl Table {
                 Origin::Replicas,
             );
             for &replica in replicas {
-                let host = self
-                    .inventory
-                    .position_of(self.inventory.machines[replica].node);
+                let host = self.position_of(self.inventory.machines[replica].node);
                 self.add_row(host.as_slice(), &[replica], &Ports::all(), Origin::Replicas);
             }
         }

@@ -7,13 +7,15 @@
 //!
 //! Parties are numbered, and the first numbers are the positions of the machines in the inventory.
 
+use crate::nodes::{Nodes, matches};
 use crate::resource::Links;
+use crate::row_set::RowSet;
 use crate::selector::{Destination, Selector};
 use crate::{Document, Grant, Inventory, Machine, Party, Ports, Traffic};
 use ipnet::IpNet;
 use problem::Warning;
 use routing::RouteTable;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use wire::packet::protocol::{TCP, UDP};
@@ -70,42 +72,20 @@ pub(crate) enum Origin {
     Rego(String),
 }
 
-/// The rows that name one party.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RowSet(Vec<u64>);
-
-impl RowSet {
-    fn insert(&mut self, row: usize) {
-        self.0.resize(self.0.len().max(row / 64 + 1), 0);
-        self.0[row / 64] |= 1 << (row % 64);
-    }
-
-    fn intersection(&self, other: &Self) -> impl Iterator<Item = usize> {
-        self.0
-            .iter()
-            .zip(&other.0)
-            .enumerate()
-            .flat_map(|(word, (ours, theirs))| {
-                let rests = std::iter::successors(Some(ours & theirs), |bits| {
-                    Some(bits & bits.wrapping_sub(1))
-                });
-                rests
-                    .take_while(|bits| *bits != 0)
-                    .map(move |bits| word * 64 + bits.trailing_zeros() as usize)
-            })
-    }
-}
-
 /// A document, compiled for one inventory.
 #[derive(Debug)]
 pub struct Table {
     pub(crate) document: Arc<Document>,
     pub(crate) inventory: Inventory,
     pub(crate) parties: Vec<Party>,
+    /// The parties of each selector. A node's name is in `nodes` instead, unless it is also the former
+    /// name of another.
     pub(crate) matches: BTreeMap<Selector, Vec<usize>>,
+    nodes: Nodes,
+    services: BTreeMap<usize, Vec<(Name, Traffic)>>,
     /// `None` for mesh addresses that no machine has.
     addresses: RouteTable<Option<usize>>,
-    rows: Vec<Row>,
+    pub(crate) rows: Vec<Row>,
     pub(crate) as_source: Vec<RowSet>,
     pub(crate) as_destination: Vec<RowSet>,
     /// Whether a party may use a service whose instances are unknown here.
@@ -122,14 +102,9 @@ impl Table {
     #[must_use]
     pub fn compile(document: Arc<Document>, inventory: Inventory, prefixes: &[IpNet]) -> Self {
         let parties = inventory.parties(document.prefixes().chain(prefixes.iter().copied()));
-        let mut matches = BTreeMap::<Selector, Vec<usize>>::new();
-        for (number, party) in parties.iter().enumerate() {
-            for selector in inventory.selectors(*party) {
-                matches.entry(selector).or_default().push(number);
-            }
-        }
-        // A party can yield a selector twice, for example if it has several services.
-        matches.values_mut().for_each(Vec::dedup);
+        let nodes = Nodes::of(&inventory);
+        let services = inventory.services_by_machine();
+        let matches = matches(&inventory, &parties, &nodes, &services);
 
         let mut table = Self {
             addresses: addresses(&inventory, &parties),
@@ -144,6 +119,8 @@ impl Table {
             inventory,
             parties,
             matches,
+            nodes,
+            services,
         };
         // This comes before all rows: rules need `work:NAME`, and `add_row` must know the private
         // replicas.
@@ -178,8 +155,11 @@ impl Table {
     /// Adds the answers of Rego documents as rows.
     #[must_use]
     pub fn with_rego(mut self, results: &RegoResults) -> Self {
-        let positions: BTreeMap<Machine, usize> =
-            self.inventory.machines.iter().cloned().zip(0..).collect();
+        let answered: BTreeSet<&Machine> = results.keys().flat_map(|(a, b)| [a, b]).collect();
+        let machines = self.inventory.machines.iter().zip(0..);
+        let positions: BTreeMap<&Machine, usize> = machines
+            .filter_map(|(it, at)| Some((*answered.get(it)?, at)))
+            .collect();
         for (
             (from, to),
             result @ RegoResult {
@@ -272,7 +252,7 @@ impl Table {
         for (host, guests) in guests {
             self.add_row(
                 &guests,
-                self.inventory.position_of(host).as_slice(),
+                self.position_of(host).as_slice(),
                 &dns(),
                 Origin::GuestDns,
             );
@@ -330,6 +310,12 @@ impl Table {
         &self.inventory
     }
 
+    /// The position of a node in the inventory.
+    #[must_use]
+    pub fn position_of(&self, node: NodeId) -> Option<usize> {
+        self.nodes.with_id(&node, &self.inventory.machines)
+    }
+
     /// All parties, by number.
     #[must_use]
     pub fn parties(&self) -> &[Party] {
@@ -340,7 +326,7 @@ impl Table {
     #[must_use]
     pub fn internet_behind(&self, exit: NodeId) -> Option<usize> {
         self.parties
-            .binary_search(&Party::Internet(self.inventory.position_of(exit)?))
+            .binary_search(&Party::Internet(self.position_of(exit)?))
             .ok()
     }
 
@@ -394,9 +380,12 @@ impl Table {
 
     /// The parties that a selector matches, in ascending order.
     pub(crate) fn matching(&self, selector: &Selector) -> &[usize] {
-        self.matches
-            .get(selector.without_user())
-            .map_or(&[], Vec::as_slice)
+        let selector = selector.without_user();
+        match (self.matches.get(selector), selector) {
+            (Some(parties), _) => parties,
+            (None, Selector::Node(Some(name))) => self.nodes.named(name, &self.inventory.machines),
+            (None, _) => &[],
+        }
     }
 
     /// The parties of a destination, grouped by their ports: each instance of a service can have
@@ -408,7 +397,9 @@ impl Table {
         };
         let mut groups = BTreeMap::<_, Vec<usize>>::new();
         for machine in parties {
-            let published = self.inventory.service_ports(*machine, name.as_ref());
+            let instances = self.services.get(machine).into_iter().flatten();
+            let wanted = instances.filter(|(own, _)| name.as_ref().is_none_or(|name| own == name));
+            let published: Ports = wanted.map(|(_, traffic)| (*traffic).into()).collect();
             let ports = published.intersection(to.ports.as_ref().unwrap_or(&published));
             if !ports.is_empty() {
                 groups.entry(Some(ports)).or_default().push(*machine);

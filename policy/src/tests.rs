@@ -5,6 +5,7 @@ mod examples;
 mod merging;
 mod reference;
 mod resources;
+mod size;
 
 use crate::{Document, Explanation, Inventory, Machine, ServicePort, Table, Traffic};
 use std::net::IpAddr;
@@ -83,5 +84,6 @@ pub(crate) fn compile(text: &str, inventory: &Inventory) -> Table {
 
 fn can(table: &Table, from: &str, to: &str, ports: &str) -> Explanation {
     let ports = (!ports.is_empty()).then(|| ports.parse().unwrap());
-    table.explain(&table.questions(from, to, ports.as_ref()).unwrap()[0])
+    let questions = table.questions(from, to, ports.as_ref()).unwrap();
+    table.explain(&questions.iter().next().unwrap())
 }

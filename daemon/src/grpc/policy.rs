@@ -13,7 +13,7 @@ use std::sync::Arc;
 use overlay::limits::REGO_PAIRS_MAX;
 use overlay::{CommandError, MachinePolicy, PolicyView, RegoRequest, add_service};
 use policy::files::{self, RULES};
-use policy::{Explanation, History, Inventory, Ports, Question, Resource, Table};
+use policy::{Explanation, History, Inventory, Ports, Resource, Table};
 use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::policy::{PolicyFiles, PolicyVersion};
@@ -159,7 +159,8 @@ impl api::policy_server::Policy for ControlThread {
         let table = with_rego(table, files, pairs).await;
 
         let is_set = files.contains_key(RULES);
-        let reply = compute(move || answer(&table, &questions, is_set)).await?;
+        let explanation = compute(move || table.explain(&table.decisive(&questions))).await?;
+        let reply = reply(explanation, is_set);
         let filtered =
             self.run(move |driver| Ok(with_inbound_filter(reply, &driver.node, &to, ports)));
         filtered.await.map(Response::new)
@@ -369,17 +370,6 @@ async fn with_rego(table: Table, files: &PolicyFiles, pairs: BTreeSet<(usize, us
         pairs: pairs.collect(),
     };
     table.with_rego(&rego::evaluate(&request).await)
-}
-
-/// Explains the first question that is denied, or else the first about two different parties.
-fn answer(table: &Table, questions: &[Question], is_set: bool) -> api::AllowedReply {
-    let first = questions
-        .iter()
-        .min_by_key(|question| (table.is_allowed(question), question.from == question.to));
-    reply(
-        table.explain(first.expect("there is at least one question")),
-        is_set,
-    )
 }
 
 /// Denies what the policy allows if the destination is this machine, and its inbound filter is

@@ -266,15 +266,23 @@ impl Access {
     }
 
     /// Compiles the policy, unless nothing has changed.
-    pub(super) fn handle_inventory(&mut self, placement: Placement, random: &mut Random) {
+    pub(super) fn handle_inventory(
+        &mut self,
+        inventory: policy::Inventory,
+        placement: Placement,
+        random: &mut Random,
+    ) {
         self.is_inventory_old = false;
-        let has_new_results = self.rego.handle_inventory(&placement.inventory);
+        let has_new_results = self.rego.handle_inventory(&inventory);
         let before = self.enforcement.take();
         let document = &self.policy.document;
         self.enforcement = Some(match before {
-            Some(before) if !has_new_results && before.is_for(document, &placement) => before,
+            Some(before) if !has_new_results && before.is_for(document, &inventory, &placement) => {
+                before
+            }
             _ => Enforcement::new(
                 document.clone(),
+                inventory,
                 placement,
                 &self.rego.results,
                 before,

@@ -128,10 +128,9 @@ pub(crate) fn traffic_to(protocol: Protocol, port: u16) -> Traffic {
     }
 }
 
-/// The network, and the nodes behind which its parties are.
+/// The nodes behind which the network's parties are.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Placement {
-    pub(crate) inventory: Inventory,
     pub(crate) own: NodeId,
     /// The exit that this node uses, or the node itself.
     pub(crate) exit: NodeId,
@@ -159,14 +158,13 @@ impl Enforcement {
     /// Compiles a document. The flows of `before` stay open as far as the document allows them.
     pub(super) fn new(
         document: Arc<Document>,
+        inventory: Inventory,
         placement: Placement,
         rego: &RegoResults,
         before: Option<Self>,
         random: &mut Random,
     ) -> Self {
-        let table = Arc::new(
-            Table::compile(document.clone(), placement.inventory.clone(), &[]).with_rego(rego),
-        );
+        let table = Arc::new(Table::compile(document.clone(), inventory, &[]).with_rego(rego));
         let flows = before.map_or_else(
             || Arc::new(FlowTable::new([random.u64(), random.u64()])),
             |it| it.flows,
@@ -185,8 +183,15 @@ impl Enforcement {
         }
     }
 
-    pub(super) fn is_for(&self, document: &Arc<Document>, placement: &Placement) -> bool {
-        self.document == *document && self.placement == *placement
+    pub(super) fn is_for(
+        &self,
+        document: &Arc<Document>,
+        inventory: &Inventory,
+        placement: &Placement,
+    ) -> bool {
+        self.document == *document
+            && self.placement == *placement
+            && self.table.inventory() == inventory
     }
 }
 
@@ -211,7 +216,7 @@ fn unrestricted(table: &Table, placement: &Placement) -> BTreeSet<NodeId> {
 
     // We are missing from the inventory while our name belongs to another node. The rules then say
     // nothing about us, so no peer may skip the filter.
-    if table.inventory().position_of(placement.own).is_none() {
+    if table.position_of(placement.own).is_none() {
         return BTreeSet::new();
     }
     let Some(local) = behind.remove(&placement.own) else {

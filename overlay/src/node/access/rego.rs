@@ -47,9 +47,11 @@ impl RegoCache {
     /// Forgets machines that have changed. Returns whether there are new results since the last
     /// call.
     pub(super) fn handle_inventory(&mut self, inventory: &Inventory) -> bool {
-        let machines: BTreeSet<&Machine> = inventory.machines.iter().collect();
-        self.results
-            .retain(|(from, to), _| machines.contains(from) && machines.contains(to));
+        if !self.results.is_empty() {
+            let machines: BTreeSet<&Machine> = inventory.machines.iter().collect();
+            self.results
+                .retain(|(from, to), _| machines.contains(from) && machines.contains(to));
+        }
         self.peers = None;
         std::mem::take(&mut self.has_new_results)
     }

@@ -95,7 +95,7 @@ impl PeeringQueries<'_> {
         }
         self.node.membership.members().credentials(&node)?;
         let table = self.node.access.table()?;
-        let Some(at) = table.inventory().position_of(node) else {
+        let Some(at) = table.position_of(node) else {
             return Some(false);
         };
         let is_granted = table

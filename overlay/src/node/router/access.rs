@@ -103,8 +103,8 @@ impl Node {
                 .collect();
             let routers = self.members().routers();
             self.access.handle_inventory(
+                inventory,
                 Placement {
-                    inventory,
                     own,
                     exit,
                     exit_addresses,

@@ -24,7 +24,7 @@ pub(super) fn set_rules(lab: &mut Lab, rules: &str) {
 
 fn may_host(lab: &Lab, at: usize, other: usize) -> bool {
     let table = lab.machines[at].node.access().policy_table();
-    let machine = table.inventory().position_of(lab.id(other)).unwrap();
+    let machine = table.position_of(lab.id(other)).unwrap();
     table
         .grants(machine)
         .iter()
