@@ -48,12 +48,11 @@ impl api::machines_server::Machines for ControlThread {
 }
 
 fn list(node: &Node, selector: Option<&str>) -> Result<Vec<api::Machine>, Status> {
-    let selected = selector
-        .map(|selector| node.presence().select_machine(selector))
-        .transpose()
-        .map_err(status)?;
-    let mut views = node.presence().machines(clock::now());
-    views.retain(|view| selected.is_none_or(|ipv6| view.ipv6 == ipv6));
+    let (presence, now) = (node.presence(), clock::now());
+    let views = match selector {
+        Some(selector) => Vec::from_iter(presence.machine(selector, now).map_err(status)?),
+        None => presence.machines(now),
+    };
     Ok(views
         .into_iter()
         .map(|view| machine(view, node.claims().node))

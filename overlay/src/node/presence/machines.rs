@@ -87,6 +87,35 @@ impl PresenceQueries<'_> {
     /// All members, including this one, and all guests, ordered by name.
     #[must_use]
     pub fn machines(self, now: Instant) -> Vec<MachineView> {
+        self.machines_among(self.node.members().iter(), now)
+    }
+
+    /// One machine; see [`PresenceQueries::select_machine`].
+    ///
+    /// # Errors
+    /// [`CommandError`] if no machine matches, or several do.
+    pub fn machine(
+        self,
+        selector: &str,
+        now: Instant,
+    ) -> Result<Option<MachineView>, CommandError> {
+        let ipv6 = self.select_machine(selector)?;
+        let claims = self
+            .node
+            .membership
+            .select_claims(selector, &self.node.naming);
+        let members = self.node.members();
+        let member = claims.ok().and_then(|it| members.credentials(&it.node));
+        let mut views = self.machines_among(member.into_iter(), now).into_iter();
+        Ok(views.find(|view| view.ipv6 == ipv6))
+    }
+
+    /// These members and all guests, ordered by name.
+    fn machines_among<'a>(
+        self,
+        members: impl Iterator<Item = &'a Claims>,
+        now: Instant,
+    ) -> Vec<MachineView> {
         let presence = self.presence(now);
         let view = |name: &Name, ipv6, tags, details| {
             let presence = presence.get(&ipv6).copied().unwrap_or_default();
@@ -123,7 +152,7 @@ impl PresenceQueries<'_> {
             ));
         }
 
-        for claims in self.node.members().iter() {
+        for claims in members {
             let details =
                 self.node_details(claims, hosted.remove(&claims.node).unwrap_or_default(), now);
             machines.push(view(
