@@ -27,6 +27,10 @@ use crate::generated::services_client::ServicesClient;
 use crate::generated::tunnels_client::TunnelsClient;
 use crate::generated::wires_client::WiresClient;
 
+/// For replies that can name every machine. The limits of the ledger bound them; gRPC's usual 4 MiB
+/// would end at about 15,000 machines.
+const REPLY_SIZE_MAX: usize = usize::MAX;
+
 /// The connection that the clients of all services share.
 type Transport = InterceptedService<Channel, Metadata>;
 
@@ -54,7 +58,7 @@ impl Client {
     /// The state of the node, its metrics and its connectivity.
     #[must_use]
     pub fn diagnosis(&self) -> DiagnosisClient<Transport> {
-        DiagnosisClient::new(self.transport())
+        DiagnosisClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
     }
 
     /// The identity behind a mesh address.
@@ -66,25 +70,25 @@ impl Client {
     /// The machines of the network, and the keys.
     #[must_use]
     pub fn membership(&self) -> MembershipClient<Transport> {
-        MembershipClient::new(self.transport())
+        MembershipClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
     }
 
-    /// The event log. The limits of the ledger bound the length of a reply.
+    /// The event log.
     #[must_use]
     pub fn log(&self) -> LogClient<Transport> {
-        LogClient::new(self.transport()).max_decoding_message_size(usize::MAX)
+        LogClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
     }
 
     /// The access policy, and tags.
     #[must_use]
     pub fn policy(&self) -> PolicyClient<Transport> {
-        PolicyClient::new(self.transport())
+        PolicyClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
     }
 
     /// Services of all nodes.
     #[must_use]
     pub fn services(&self) -> ServicesClient<Transport> {
-        ServicesClient::new(self.transport())
+        ServicesClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
     }
 
     /// Certificates for HTTPS.
@@ -102,25 +106,25 @@ impl Client {
     /// All nodes and guests, and their roles.
     #[must_use]
     pub fn machines(&self) -> MachinesClient<Transport> {
-        MachinesClient::new(self.transport())
+        MachinesClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
     }
 
     /// WireGuard clients.
     #[must_use]
     pub fn guests(&self) -> GuestsClient<Transport> {
-        GuestsClient::new(self.transport())
+        GuestsClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
     }
 
     /// DNS records and name servers.
     #[must_use]
     pub fn dns(&self) -> DnsClient<Transport> {
-        DnsClient::new(self.transport())
+        DnsClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
     }
 
     /// Routes to subnets.
     #[must_use]
     pub fn routes(&self) -> RoutesClient<Transport> {
-        RoutesClient::new(self.transport())
+        RoutesClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
     }
 
     /// Routes to the internet.
