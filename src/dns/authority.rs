@@ -27,7 +27,9 @@ pub use outside::is_answerable;
 pub(super) struct Authority {
     domain: Arc<Domain>,
     zone: Arc<Zone>,
-    /// Name of our own node, which serves the zone; the apex if our node has no name in the zone.
+    /// Name of our own node in the zone, if it has one.
+    own: Option<wire::Name>,
+    /// Full name of our own node, which serves the zone; the apex if it has no name.
     server: Name,
     /// Instances that can be browsed (RFC 6763), by service type.
     kinds: BTreeMap<ServiceType, Vec<Offer>>,
@@ -55,8 +57,24 @@ struct Offer {
 
 impl Authority {
     pub(super) fn new(domain: Arc<Domain>, zone: Arc<Zone>) -> Self {
-        let own = zone.nodes.iter().find(|(_, node)| node.node == zone.own);
-        let server = own.and_then(|(name, _)| below(name.as_str(), domain.apex()));
+        Self::with_own_name(domain, zone, None)
+    }
+
+    /// The authority for another zone of this node. It needs no search among all members, unless
+    /// the node was renamed.
+    pub(super) fn for_zone(&self, zone: Arc<Zone>) -> Self {
+        Self::with_own_name(self.domain.clone(), zone, self.own.as_ref())
+    }
+
+    fn with_own_name(domain: Arc<Domain>, zone: Arc<Zone>, likely: Option<&wire::Name>) -> Self {
+        let likely = likely.and_then(|name| Some((name, zone.nodes.get(name)?)));
+        let mut nodes = likely.into_iter().chain(zone.nodes.iter());
+        let own = nodes
+            .find(|(_, node)| node.node == zone.own)
+            .map(|(name, _)| name.clone());
+        let server = own
+            .as_ref()
+            .and_then(|name| below(name.as_str(), domain.apex()));
         let server = server.unwrap_or_else(|| domain.apex().clone());
         let kinds = kinds(&zone);
         let healthy = zone.services.values().flat_map(ZoneService::healthy);
@@ -67,6 +85,7 @@ impl Authority {
         Self {
             domain,
             zone,
+            own,
             server,
             kinds,
             refusing,

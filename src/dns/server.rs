@@ -211,7 +211,7 @@ impl Server {
         let zone = self.zone.load();
         let mut authority = self.authority.borrow_mut();
         if !authority.is_of(&zone) {
-            *authority = Rc::new(Authority::new(self.domain.clone(), zone.clone()));
+            *authority = Rc::new(authority.for_zone(zone.clone()));
         }
         authority.clone()
     }

@@ -84,7 +84,7 @@ impl Snapshots {
             let is_same = latest
                 .as_ref()
                 .zip(table.as_ref())
-                .is_some_and(|(old, new)| old.has_same_grants(new));
+                .is_some_and(|(old, new)| Arc::ptr_eq(old, new) || old.has_same_grants(new));
             *latest = table;
             !is_same
         });

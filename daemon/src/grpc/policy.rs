@@ -176,7 +176,10 @@ impl api::policy_server::Policy for ControlThread {
 
     async fn watch(&self, _: Request<api::WatchPolicyRequest>) -> Reply<Self::WatchStream> {
         let tables = self
-            .run(|driver| Ok(driver.snapshots.subscribe_grants(&driver.node)))
+            .run(|driver| {
+                driver.node.access_mut().keep_policy_table();
+                Ok(driver.snapshots.subscribe_grants(&driver.node))
+            })
             .await?;
         Ok(Response::new(grants::changes(tables)))
     }

@@ -2,9 +2,7 @@
 
 use std::time::Instant;
 
-use overlay::{
-    CommandError, InviteState, InviteView, MachineDetails, MachineView, Node, Selected, ZoneGuest,
-};
+use overlay::{CommandError, InviteState, InviteView, Node, Selected, ZoneGuest};
 use platform::clock;
 use problem::Warning;
 use tonic::Status;
@@ -37,7 +35,7 @@ impl ControlThread {
             let node = &driver.node;
             let targets = select(node, &to_check, clock::now()).map_err(status)?;
             let replies = targets.iter().map(|target| describe(node, target, &[]));
-            Ok((replies.collect(), has_admin(node, &targets, clock::now())))
+            Ok((replies.collect(), has_admin(node, &targets)))
         });
         let (preview, has_admin) = checked.await?;
         if request.is_dry_run {
@@ -90,17 +88,11 @@ fn select_guest(node: &Node, selector: &str) -> Result<ZoneGuest, CommandError> 
     Ok(guest)
 }
 
-fn has_admin(node: &Node, targets: &[Target], now: Instant) -> bool {
-    let is_target = |id| {
-        let mut targets = targets.iter();
-        targets.any(|target| matches!(target, Target::Node(selected, _) if selected.node == id))
-    };
-    let is_admin_and_target = |machine: &MachineView| match &machine.details {
-        MachineDetails::Node { claims, .. } => claims.roles.admin && is_target(claims.node),
-        MachineDetails::Guest(_) => false,
-    };
-    let machines = node.presence().machines(now);
-    machines.iter().any(is_admin_and_target)
+fn has_admin(node: &Node, targets: &[Target]) -> bool {
+    targets.iter().any(|target| match target {
+        Target::Node(selected, _) => node.is_admin(&selected.node),
+        Target::Guest(_) => false,
+    })
 }
 
 fn revoke(

@@ -91,6 +91,12 @@ impl Node {
 
 /// Other members.
 impl Node {
+    /// Whether a member is an admin.
+    #[must_use]
+    pub fn is_admin(&self, node: &NodeId) -> bool {
+        self.members().is_admin(node)
+    }
+
     /// Finds a node by its name, also in DNS form, its mesh address, or the beginning of its id.
     ///
     /// # Errors

@@ -100,12 +100,7 @@ impl Authority {
             NODE_TTL_S,
             RData::NS(NS(self.server.clone())),
         )]);
-        if let Some(node) = self
-            .zone
-            .nodes
-            .values()
-            .find(|node| node.node == self.zone.own)
-        {
+        if let Some(node) = self.own.as_ref().and_then(|name| self.zone.nodes.get(name)) {
             let usable = self.usable(&node.node, node.v4, node.v6);
             add(
                 &mut answer.additionals,

@@ -154,7 +154,7 @@ impl Server {
                     let Some(zone) = self.look_up(service).await else {
                         break;
                     };
-                    let authority = Authority::new(self.domain.clone(), zone);
+                    let authority = self.authority().for_zone(zone);
                     match redirected {
                         Some(_) => self.step(source, current, &authority),
                         None => self.first_step(source, current, &authority),

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use futures_util::stream::try_unfold;
-use policy::{Grant, Inventory, Machine, Resource, Table, files};
+use policy::{Grant, Inventory, Resource, Table, files};
 use tokio::sync::watch;
 use tonic::Status;
+use wire::NodeId;
 
 use super::{compute, current_files, reply, with_rego};
 use crate::control_thread::ControlThread;
@@ -28,7 +29,7 @@ impl ControlThread {
         } else {
             text.to_ascii_lowercase()
         };
-        let at = position(table.inventory(), &text).ok_or_else(|| {
+        let at = position(&table, &text).ok_or_else(|| {
             Status::not_found(format!(
                 "{text:?} is not a node or guest of this network: `hopmesh peers` and \
                  `hopmesh guest list` list them"
@@ -97,14 +98,17 @@ impl ControlThread {
     }
 }
 
-/// IDs come first, because a member can choose another node's ID as its name.
-fn position(inventory: &Inventory, text: &str) -> Option<usize> {
-    let has_id = |machine: &Machine| machine.host.is_none() && machine.node.to_string() == text;
-    inventory
-        .machines
-        .iter()
-        .position(has_id)
-        .or_else(|| inventory.find(text))
+/// IDs come first, because a member can choose another node's ID as its name. Programs ask by ID or
+/// address, which need no search.
+fn position(table: &Table, text: &str) -> Option<usize> {
+    let by_id = NodeId::parse(text).and_then(|id| table.position_of(id));
+    let by_address = || {
+        let party = table.party_at(text.parse().ok()?, None)?;
+        (party < table.inventory().machines.len()).then_some(party)
+    };
+    by_id
+        .or_else(by_address)
+        .or_else(|| table.inventory().find(text))
 }
 
 /// One message at once, and one after each change. The stream ends with an error when the daemon

@@ -14,7 +14,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tonic::Status;
 use wire::{Name, NodeId};
 
-use super::zone::{instance, names_of};
+use super::zone::{instance, owners_of};
 use crate::grpc::Replies;
 use crate::grpc::convert::shutting_down;
 
@@ -61,8 +61,12 @@ impl Watcher {
 }
 
 fn replies(before: &Zone, after: &Zone, name: Option<&Name>) -> Vec<api::WatchReply> {
-    let owners = names_of(after);
-    let wanted = |(service, _): &(&Name, _)| name.is_none_or(|name| *service == name);
+    let mut changes = changes(before, after);
+    changes.retain(|(service, _)| name.is_none_or(|name| *service == name));
+    let new = changes
+        .iter()
+        .filter(|(_, it)| matches!(it, ZoneChange::Owned(_)));
+    let owners = owners_of(after, new.filter_map(|(name, _)| after.services.get(*name)));
 
     let owned = |service, owner: NodeId| api::WatchReply {
         owner: owners
@@ -87,11 +91,7 @@ fn replies(before: &Zone, after: &Zone, name: Option<&Name>) -> Vec<api::WatchRe
         }
     };
 
-    changes(before, after)
-        .into_iter()
-        .filter(wanted)
-        .map(message)
-        .collect()
+    changes.into_iter().map(message).collect()
 }
 
 fn reply(kind: api::ChangeKind, service: String) -> api::WatchReply {

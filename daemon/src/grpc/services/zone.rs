@@ -1,6 +1,6 @@
 //! Responses that are created from a zone: the list of services, and the instances of one service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use overlay::{Instance, OwnershipBasis, Target, Zone, ZoneService};
@@ -16,7 +16,7 @@ pub(super) type Targets = BTreeMap<(Name, Option<Version>), Target>;
 
 /// Lists all services by name. Our own proxied instances include their targets.
 pub(super) fn services(zone: &Zone, targets: &Targets) -> api::ListServicesReply {
-    let owners = names_of(zone);
+    let owners = owners_of(zone, zone.services.values());
     let service = |(name, service): (&Name, &ZoneService)| api::Service {
         name: name.to_string(),
         owner: owners
@@ -48,12 +48,31 @@ fn ownership_basis(basis: OwnershipBasis) -> api::OwnershipBasis {
     }
 }
 
-/// The names of all members, by node ID.
-pub(super) fn names_of(zone: &Zone) -> BTreeMap<NodeId, &Name> {
-    zone.nodes
+/// The names of the owners of these services, by node ID. Only an owner without an instance needs a
+/// search among all members.
+pub(super) fn owners_of<'a>(
+    zone: &'a Zone,
+    services: impl Iterator<Item = &'a ZoneService>,
+) -> BTreeMap<NodeId, &'a Name> {
+    let mut names = BTreeMap::new();
+    let mut missing = BTreeSet::new();
+    for ZoneService {
+        owner, instances, ..
+    } in services
+    {
+        let mut candidates = instances.iter().map(|instance| &instance.node_name);
+        match candidates.find(|name| zone.nodes.get(*name).is_some_and(|it| it.node == *owner)) {
+            Some(name) => names.extend([(*owner, name)]),
+            None => missing.extend([*owner]),
+        }
+    }
+
+    let found = zone
+        .nodes
         .iter()
-        .map(|(name, node)| (node.node, name))
-        .collect()
+        .filter(|(_, it)| missing.contains(&it.node));
+    names.extend(found.map(|(name, it)| (it.node, name)).take(missing.len()));
+    names
 }
 
 fn with_target(zone: &Zone, targets: &Targets, name: &Name, ours: &Instance) -> api::Instance {

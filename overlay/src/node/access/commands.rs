@@ -16,6 +16,12 @@ use wire::policy::PolicyFiles;
 use wire::{ChunkId, Name};
 
 impl AccessCommands<'_> {
+    /// Keeps the compiled policy from now on, even in a network without one, for a caller that asks
+    /// for it often.
+    pub fn keep_policy_table(&mut self) {
+        self.node.access.require_table();
+    }
+
     /// Signs and publishes a version of the policy that replaces the versions `parents`. Other
     /// versions are merged with it. Returns its id.
     ///
@@ -193,7 +199,7 @@ impl<'a> AccessQueries<'a> {
 
     /// The compiled policy, for [`Table::grants`]. It changes only with an
     /// [`crate::Output::Publish`] or [`crate::Output::Zone`]. In a network without a policy, each
-    /// call may compile a table with the default grants.
+    /// call before [`AccessCommands::keep_policy_table`] may compile a table with the default grants.
     #[must_use]
     pub fn policy_table(self) -> Arc<Table> {
         let compile = || {
