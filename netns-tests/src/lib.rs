@@ -19,6 +19,7 @@ mod booted;
 mod cache;
 mod capture;
 mod command_line;
+mod crowd;
 pub mod debian;
 mod echo;
 mod emulated;
@@ -65,6 +66,7 @@ pub use binary::{hopmesh, oldest_hopmesh, portable_hopmesh};
 pub use booted::Booted;
 pub use capture::{Capture, captured_udp};
 pub use command_line::{await_output, words};
+pub use crowd::{Crowd, Crowded};
 pub use echo::Echo;
 pub use emulated::{EMULATED_DEADLINE, Emulated, Running};
 pub use fault::{as_nobody, with_mount, without_nftables};
@@ -77,8 +79,8 @@ pub use lab::{Lab, Underlay};
 pub use machine::Machine;
 pub use mainline::{Implementation, Mainline};
 pub use meter::{
-    anonymous_kib, cpu_seconds, cpu_seconds_exact, median, peak_anonymous_kib, peak_rss_kib,
-    quantile, rss_kib, stat_ticks,
+    InterfaceBytes, anonymous_kib, cpu_seconds, cpu_seconds_exact, median, peak_anonymous_kib,
+    peak_rss_kib, quantile, rss_kib, stat_ticks, written_bytes,
 };
 pub use nat_kind::NatKind;
 pub use node::{DEADLINE, Up, drops, peer};

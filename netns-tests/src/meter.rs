@@ -2,6 +2,8 @@
 
 use std::fs::{read_dir, read_to_string};
 
+use crate::Machine;
+
 /// User and system time that a process has used, in seconds; 0 if it has ended.
 #[must_use]
 pub fn cpu_seconds(pid: u32) -> f64 {
@@ -78,6 +80,50 @@ fn status_kib(pid: u32, field: &str) -> u64 {
         .unwrap_or(0)
 }
 
+/// The bytes that a process has passed to `write`, for files and devices but not for UDP; 0 if it
+/// has ended.
+#[must_use]
+pub fn written_bytes(pid: u32) -> u64 {
+    let io = read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+    let count = io.lines().find_map(|line| line.strip_prefix("wchar:"));
+    count.and_then(|it| it.trim().parse().ok()).unwrap_or(0)
+}
+
+/// The traffic of an interface since it was created, including Ethernet headers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InterfaceBytes {
+    /// Bytes received.
+    pub received: u64,
+    /// Bytes sent.
+    pub sent: u64,
+}
+
+impl InterfaceBytes {
+    /// Finds an interface in the text of `/proc/net/dev`.
+    fn parse(text: &str, interface: &str) -> Option<Self> {
+        let counts = text
+            .lines()
+            .find_map(|line| line.trim().strip_prefix(interface)?.strip_prefix(':'))?;
+        let count = |column| counts.split_whitespace().nth(column)?.parse().ok();
+        Some(Self {
+            received: count(0)?,
+            sent: count(8)?,
+        })
+    }
+}
+
+impl Machine {
+    /// The traffic of `eth0`.
+    ///
+    /// # Panics
+    /// If the machine has no such interface.
+    #[must_use]
+    pub fn underlay_bytes(&self) -> InterfaceBytes {
+        let text = self.enter(|| read_to_string("/proc/thread-self/net/dev").unwrap_or_default());
+        InterfaceBytes::parse(&text, "eth0").expect("the kernel counts the traffic of an interface")
+    }
+}
+
 /// The median. For an even number of values, the mean of the two middle values.
 ///
 /// # Panics
@@ -111,7 +157,16 @@ pub fn quantile(values: &[f64], share: f64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{cpu_seconds, cpu_seconds_exact, peak_rss_kib, quantile, rss_kib};
+    use super::*;
+
+    #[test]
+    fn parses_the_bytes_of_an_interface() {
+        let text = "Inter-|   Receive\n    lo: 1 2 3 4 5 6 7 8 9 10\n  eth0:11 12 13 14 15 16 17 \
+            18 19 20\n";
+        let bytes = InterfaceBytes::parse(text, "eth0").unwrap();
+        assert_eq!((bytes.received, bytes.sent), (11, 19));
+        assert_eq!(InterfaceBytes::parse(text, "eth1"), None);
+    }
 
     #[test]
     fn a_quantile_is_the_nearest_rank() {

@@ -14,7 +14,8 @@ const FILL: &str =
     r#"dd if=/dev/zero of="$0/filler" bs=4k status=none 2>&1 | grep -q 'No space left'"#;
 /// Makes a backup with hard links of the files in `$0` that grow. They must then be replaced as a
 /// whole, and cannot use the room in their last block.
-const LINK: &str = r#"cd "$0"; for it in ledger records; do [ ! -e $it.state ] || ln -f $it.state $it.backup; done"#;
+const LINK: &str =
+    r#"cd "$0"; for it in ledger records; do [ ! -e $it.state ] || ln $it.state filler-$it; done"#;
 /// Timeout for commands.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -74,7 +75,7 @@ impl OwnDisk {
     /// Frees the space that [`OwnDisk::fill`] has used.
     pub fn make_room(&self, machine: &Machine) {
         let _ = self
-            .run(machine, &["rm", &format!("{}/filler", self.path)])
+            .run(machine, &["sh", "-c", r#"rm "$0"/filler*"#, &self.path])
             .ok();
     }
 

@@ -366,7 +366,7 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh-hostile",
         "netns-tests/hostile",
-        &["hopmesh-overlay", "hopmesh-wire"],
+        &["hopmesh-ledger", "hopmesh-overlay", "hopmesh-wire"],
     ),
     above(
         "hopmesh-root-tests",

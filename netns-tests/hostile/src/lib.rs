@@ -9,6 +9,10 @@
 //! * [`Hostile::announce`] advertises any underlay address as its own.
 //!
 //! Add new attacks to `netns-tests/tests/membership/members.rs`; each takes a few lines.
+//!
+//! [`crowd`] uses a founder's keys to sign a long history without any daemon.
+
+pub mod crowd;
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;

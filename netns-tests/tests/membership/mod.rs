@@ -1,6 +1,7 @@
 //! Creating, joining and leaving networks, and attacks on membership.
 
 mod assign;
+mod crowd;
 mod ephemeral;
 mod five;
 mod forged;

@@ -13,6 +13,7 @@ Usage: bench [--rounds N] [--peers A,B,…] [--reference PEER] [--seconds N] [--
        bench guest [--rounds N] [--seconds N] [--write]
        bench idle [--nodes N] [--minutes N] [--write]
        bench policy [--rounds N] [--write]
+       bench scale [--quick] [--sizes A,B,…] [--live N] [--rounds N] [--write]
        bench start [--rounds N] [--write]
        bench links|many|userspace [--rounds N] [--seconds N] [--write]
 
@@ -28,6 +29,8 @@ Usage: bench [--rounds N] [--peers A,B,…] [--reference PEER] [--seconds N] [--
   --veth-mtu N      MTU of the underlay (1500)
   --nodes N         number of idle nodes (60)
   --minutes N       duration of the idle measurement (60)
+  --sizes A,B,…     numbers of members that are off, or none (100,1000,10000,50000; after --quick, 1000)
+  --live N          number of daemons that join and restart (300; after --quick, 0)
   --json FILE       appends every measurement to FILE as a line of JSON
   --write           updates the table in docs/internals/performance.md
 ";
@@ -96,6 +99,9 @@ pub(crate) struct Arguments {
     /// For `bench idle`.
     pub(crate) nodes: usize,
     pub(crate) minutes: u32,
+    /// For `bench scale`.
+    pub(crate) sizes: Vec<usize>,
+    pub(crate) live: usize,
     /// `None` selects all installed peers.
     pub(crate) peers: Option<Vec<&'static Peer>>,
     pub(crate) reference: Option<&'static Peer>,
@@ -115,6 +121,8 @@ impl Arguments {
             is_quick: false,
             nodes: 60,
             minutes: 60,
+            sizes: vec![100, 1000, 10_000, 50_000],
+            live: 300,
             peers: None,
             reference: None,
             measures: measures::ALL.to_vec(),
@@ -135,6 +143,7 @@ impl Arguments {
                 "--quick" => {
                     arguments.is_quick = true;
                     (arguments.rounds, arguments.seconds) = (1, 2);
+                    (arguments.sizes, arguments.live) = (vec![1000], 0);
                 }
                 "--write" => arguments.writes = true,
                 option => arguments.set(option, words.next()?)?,
@@ -149,6 +158,14 @@ impl Arguments {
             "--seconds" => self.seconds = value.parse().ok().filter(|n| *n > 0)?,
             "--nodes" => self.nodes = value.parse().ok().filter(|n| *n > 0)?,
             "--minutes" => self.minutes = value.parse().ok().filter(|n| *n > 0)?,
+            "--sizes" if value == "none" => self.sizes.clear(),
+            "--sizes" => {
+                self.sizes = value
+                    .split(',')
+                    .map(|it| it.parse().ok())
+                    .collect::<Option<_>>()?
+            }
+            "--live" => self.live = value.parse().ok()?,
             "--peers" => {
                 self.peers = Some(value.split(',').map(peers::named).collect::<Option<_>>()?)
             }

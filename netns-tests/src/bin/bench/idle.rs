@@ -65,20 +65,8 @@ pub(crate) fn network(lab: &Lab, nodes: usize) -> Vec<Machine> {
 }
 
 /// Number of bytes that each machine has sent.
-fn sent(machines: &[Machine]) -> Vec<u64> {
-    let of = |machine: &Machine| {
-        let read = || std::fs::read_to_string("/proc/thread-self/net/dev").unwrap_or_default();
-        sent_by(&machine.enter(read), "eth0").expect("the kernel counts what an interface sends")
-    };
-    machines.iter().map(of).collect()
-}
-
-/// Number of bytes that an interface has sent, according to the text of `/proc/net/dev`.
-fn sent_by(text: &str, interface: &str) -> Option<u64> {
-    let counts = text
-        .lines()
-        .find_map(|line| line.trim().strip_prefix(interface)?.strip_prefix(':'))?;
-    counts.split_whitespace().nth(8)?.parse().ok()
+pub(crate) fn sent(machines: &[Machine]) -> Vec<u64> {
+    machines.iter().map(|it| it.underlay_bytes().sent).collect()
 }
 
 fn mean(values: &[f64]) -> f64 {
@@ -110,14 +98,6 @@ fn table(minutes: &[Minute]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_the_sent_bytes_of_an_interface() {
-        let text = "Inter-|   Receive\n    lo: 1 2 3 4 5 6 7 8 9 10\n  eth0:11 12 13 14 15 16 17 \
-            18 19 20\n";
-        assert_eq!(sent_by(text, "eth0"), Some(19));
-        assert_eq!(sent_by(text, "eth1"), None);
-    }
 
     #[test]
     fn the_table_shows_the_busiest_node_and_minute() {

@@ -8,6 +8,7 @@
 
 mod arguments;
 mod caption;
+mod chart;
 mod figure;
 mod flood;
 mod guest;
@@ -24,6 +25,7 @@ mod pair;
 mod peers;
 mod policy;
 mod round;
+mod scale;
 mod start;
 mod table;
 mod userspace;
@@ -48,6 +50,7 @@ fn main() -> ExitCode {
                 "links",
                 "many",
                 "policy",
+                "scale",
                 "start",
                 "userspace",
             ]
@@ -74,6 +77,7 @@ fn main() -> ExitCode {
         "links" => links::measure(&arguments),
         "many" => many::measure(&arguments),
         "policy" => policy::measure(&arguments),
+        "scale" => scale::measure(&arguments),
         "start" => start::measure(arguments.rounds, arguments.writes),
         "userspace" => userspace::measure(&arguments),
         _ => compare(&arguments),

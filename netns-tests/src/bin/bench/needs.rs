@@ -2,7 +2,8 @@
 //! `cargo xtask bench` does.
 
 /// Programs that all measurements need, and their packages.
-const NEEDED: [(&str, &str); 5] = [
+const NEEDED: [(&str, &str); 6] = [
+    ("curl", "curl"),
     ("ip", "iproute2"),
     ("iperf3", "iperf3"),
     ("ping", "iputils-ping"),
