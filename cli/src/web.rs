@@ -13,6 +13,7 @@ mod add_ons;
 mod auth;
 mod files;
 pub mod fuzz;
+mod machines;
 mod serve;
 #[cfg(test)]
 mod tests;

@@ -48,7 +48,7 @@ impl Secret {
 }
 
 /// The resource that a valid request is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Resource {
     /// Exchange the token for the cookie and the key.
     Cookie,
@@ -173,7 +173,7 @@ impl Auth {
             ACTION_PATH => Err(AuthError::Key),
             path => {
                 let file = || files::find(path).map(Resource::File);
-                View::parse(path)
+                View::parse(path, query)
                     .map(Resource::View)
                     .or_else(file)
                     .ok_or(AuthError::Path)

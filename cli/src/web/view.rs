@@ -1,5 +1,5 @@
-//! The requests that need only the cookie. Each is one call that changes nothing, and returns the
-//! API's reply as JSON.
+//! The requests that need only the cookie. They change nothing, and return JSON: the API's reply,
+//! or a part of the list of machines.
 
 use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
@@ -10,17 +10,30 @@ use platform::clock;
 use serde::Serialize;
 use tonic::{Response, Status};
 
+use super::machines::{Listing, Search};
 use crate::client::Reconnecting;
 
 /// How long a reply is cached, so that further open pages do not cause more requests to the daemon.
 const CACHE_TTL: Duration = Duration::from_millis(500);
+/// The list of machines is kept this many times as long as the daemon took for it, so that open
+/// pages cannot occupy the daemon of a large network.
+const LISTING_TTL_FACTOR: u32 = 4;
 
 /// A part of the network's state. Machines are named by their IPv6 mesh addresses, which never
 /// change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum View {
-    Status,
+    Reply(Call),
+    /// The summary of all machines.
     Machines,
+    MachineList(Box<Search>),
+    Machine(String),
+}
+
+/// A view that is a reply of the daemon.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Call {
+    Status,
     Mesh,
     Services,
     Routes,
@@ -33,7 +46,9 @@ pub(super) enum View {
 /// number of replies.
 pub(super) struct Views {
     daemon: Reconnecting,
-    cache: Vec<(View, Instant, Bytes)>,
+    cache: Vec<(Call, Instant, Bytes)>,
+    /// The machines, and when they expire.
+    listing: Option<(Listing, Instant)>,
 }
 
 impl Views {
@@ -41,11 +56,41 @@ impl Views {
         Self {
             daemon,
             cache: vec![],
+            listing: None,
         }
     }
 
     /// Returns a view as JSON. The error is a message for the user.
     pub(super) async fn read(&mut self, view: View) -> Result<Bytes, String> {
+        let json = match view {
+            View::Reply(call) => return self.reply(call).await,
+            View::Machines => self.listing().await?.summary(),
+            View::MachineList(search) => self.listing().await?.page(&search),
+            View::Machine(text) => self.listing().await?.machine(&text),
+        };
+        Ok(json.to_string().into())
+    }
+
+    async fn listing(&mut self) -> Result<&Listing, String> {
+        let begun = clock::now();
+        let current = match self.listing.take().filter(|(_, end)| begun < *end) {
+            Some(current) => current,
+            None => {
+                let listing = self
+                    .daemon
+                    .call(async |client| Listing::fetch(&client).await)
+                    .await?;
+                let now = clock::now();
+                (
+                    listing,
+                    now + CACHE_TTL.max((now - begun) * LISTING_TTL_FACTOR),
+                )
+            }
+        };
+        Ok(&self.listing.insert(current).0)
+    }
+
+    async fn reply(&mut self, view: Call) -> Result<Bytes, String> {
         self.cache
             .retain(|(_, time, _)| clock::now() < *time + CACHE_TTL);
         if let Some((.., json)) = self.cache.iter().find(|(cached, ..)| *cached == view) {
@@ -62,11 +107,21 @@ impl Views {
 
 impl View {
     /// Parses a path such as `/view/status` or `/view/why/fd12::2`.
-    pub(super) fn parse(path: &str) -> Option<Self> {
+    pub(super) fn parse(path: &str, query: &str) -> Option<Self> {
         let segments: Vec<&str> = path.strip_prefix("/view/")?.split('/').collect();
         Some(match segments[..] {
-            ["status"] => Self::Status,
             ["machines"] => Self::Machines,
+            ["machines", machine] if !machine.is_empty() => Self::Machine(machine.to_owned()),
+            ["machine-list"] => Self::MachineList(Box::new(Search::parse(query))),
+            _ => Self::Reply(Call::parse(&segments)?),
+        })
+    }
+}
+
+impl Call {
+    fn parse(segments: &[&str]) -> Option<Self> {
+        Some(match *segments {
+            ["status"] => Self::Status,
             ["mesh"] => Self::Mesh,
             ["services"] => Self::Services,
             ["routes"] => Self::Routes,
@@ -84,12 +139,6 @@ impl View {
                 client
                     .diagnosis()
                     .status(api::StatusRequest::default())
-                    .await,
-            ),
-            Self::Machines => encode(
-                client
-                    .machines()
-                    .list(api::ListMachinesRequest::default())
                     .await,
             ),
             Self::Mesh => encode(client.diagnosis().mesh(api::MeshRequest {}).await),

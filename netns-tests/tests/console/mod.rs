@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use hub_netns_tests::Hub;
 use netns_tests::{
-    AddOn, DEADLINE, Echo, Guest, Internet, Lab, LinkConditions, Machine, NatKind, Plan, Process,
-    await_output, hopmesh, npm, wait_until,
+    AddOn, Crowd, DEADLINE, Echo, Guest, Internet, Lab, LinkConditions, Machine, NatKind, Plan,
+    Process, await_output, hopmesh, npm, wait_until,
 };
 use nsm_netns_tests::Nsm;
 use serde_json::{Map, Value, json};
@@ -111,6 +111,18 @@ fn every_page_is_accessible_and_fits_both_screens() {
     let _ = start_script("pages", &[&desk, &nas, &gateway, &workshop, &laptop])
         .done(SCRIPT_DEADLINE)
         .ok();
+}
+
+#[test]
+fn a_thousand_machines_are_searched_and_paged() {
+    let lab = Lab::new();
+    let desk = lab.machine("desk");
+    let _network = desk.found_with(Crowd {
+        members: 999,
+        revoked: 0,
+    });
+    desk.up();
+    let _ = start_script("crowd", &[&desk]).done(SCRIPT_DEADLINE).ok();
 }
 
 #[test]

@@ -1,4 +1,4 @@
-// Every page, in a network that uses every feature: for an admin, a member and a second tab, and with 1,000 machines.
+// Every page, in a network that uses every feature: for an admin, a member and a second tab.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -41,7 +41,6 @@ for (const [path, texts] of Object.entries(PAGES)) {
 await keepSecretsAndShowMarkupAsText();
 await switchThemeAndUseMenu();
 await viewInSecondTab();
-await showThousandMachines();
 await hideActionsFromMember();
 await finish();
 
@@ -93,33 +92,6 @@ async function viewInSecondTab() {
   assert.equal(await second.page.getByRole("button", { name: ADMIN_ACTIONS }).count(), 0);
   await second.load("/access", "Only the tab that opened");
   await second.page.close();
-}
-
-// A thousand daemons do not fit on a test machine, so this multiplies the entries in the replies of the real one.
-async function showThousandMachines() {
-  const { page } = admin;
-  const copy = (entries, number) => ({
-    ...entries.find(({ name }) => name === ["nas", "laptop", "print-server"][number % 3]),
-    name: `server-${number}`,
-    id: `id${number}`,
-    addresses: [`10.100.${number >> 8}.${number & 255}`, `fd00::${number}`],
-  });
-  for (const [view, field] of Object.entries({ status: "peers", machines: "machines" })) {
-    const json = await page.evaluate(async (view) => (await fetch(`/view/${view}`)).json(), view);
-    json[field].push(...Array.from({ length: 993 }, (_, number) => copy(json[field], number)));
-    await page.route(`/view/${view}`, (route) => route.fulfill({ json }));
-  }
-  await admin.load("/", "of 1,000", "others");
-  assert((await page.locator(".map a").count()) < 20);
-  await admin.inspect("overview-thousand");
-  await admin.follow("Machines");
-  await admin.see("1–50 of 1,000");
-  assert.equal(await page.locator("tbody tr").count(), 50);
-  await admin.fill({ "Search by name, address, tag or system": "server-99" });
-  await admin.press("Name");
-  const names = ["server-992", "server-991", "server-990", "server-99"];
-  await eventually(async () => assert.deepEqual(await page.locator("tbody a").allInnerTexts(), names));
-  await page.close();
 }
 
 async function hideActionsFromMember() {

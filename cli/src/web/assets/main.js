@@ -38,7 +38,7 @@ function Console() {
   const addOns = useQuery("add_ons", {}, SLOW_INTERVAL_MS).data;
   const error = status.error ?? machines.error;
   const network = useMemo(
-    () => status.data && machines.data && { ...describeNetwork(status.data, machines.data.machines), addOns, error },
+    () => status.data && machines.data && { ...describeNetwork(status.data, machines.data), addOns, error },
     [status.data, machines.data, addOns, error],
   );
   const limited = "This tab can only view the network. For changes, use the tab that opened the URL of `hopmesh web`.";

@@ -1,7 +1,7 @@
-// The state that all pages share: the status of this node, and all machines with their paths.
+// The state that all pages share: the status of this node, and a summary of all machines.
 
 import { createContext, Monitor, Smartphone, useContext } from "/vendor/libraries.js";
-import { hasKey } from "./server.js";
+import { hasKey, useView } from "./server.js";
 import { delay, duration } from "./text.js";
 
 export const Network = createContext();
@@ -16,18 +16,24 @@ export const REACHES = {
   offline: "Offline",
 };
 
-// Combines the replies of `Status` and `Machines.List`.
-export function describeNetwork(status, listed) {
-  const peers = new Map(status.peers.map((peer) => [peer.id, peer]));
-  const machines = listed.map((machine) => describeMachine(machine, peers.get(machine.id)));
-  const offline = new Set(machines.filter(({ reach }) => reach === "offline").map(({ id }) => id));
+// Combines the status and the summary of web/machines.rs. In a large network, `machines` has only this machine, the
+// admins, the connected ones and a few more. `offline` has the IDs of routers and exits.
+export function describeNetwork(status, summary) {
+  const machines = summary.machines.map(describeMachine);
+  const offline = new Set(summary.offline_routers);
   const isAdmin = status.node.roles.includes("admin") && !status.is_revoked;
   const canAdminister = isAdmin && hasKey;
   // Public members of an open network have no guests or routes of their own.
   const canOffer = hasKey && !status.is_revoked && !status.node.roles.includes("public");
   const hasRootKey = machines.some((machine) => machine.is_self && machine.has_root_key);
   const domain = status.dns?.domain ?? `${status.network.name}.internal`;
-  return { status, machines, offline, domain, isAdmin, canAdminister, canOffer, hasRootKey };
+  return { status, summary, machines, offline, domain, isAdmin, canAdminister, canOffer, hasRootKey };
+}
+
+// Keeps the machine with this name or IPv6 address up to date. It is undefined while it loads, and null if there is none.
+export function useMachine(name) {
+  const machine = useView(`machines/${name}`).data?.machine;
+  return machine && describeMachine(machine);
 }
 
 export function describePresence(machine) {
@@ -46,13 +52,12 @@ export function describePath({ reach, peer, host }) {
   return rtt_ms === null ? way : `${way} · ${delay(rtt_ms)}`;
 }
 
-function describeMachine(machine, peer) {
+export function describeMachine(machine) {
   const isGuest = machine.roles.includes("guest");
   // Guests of different hosts can have the same name.
   const uniqueName = isGuest ? `${machine.name}.${machine.host}` : machine.name;
   return {
     ...machine,
-    peer,
     isGuest,
     uniqueName,
     label: isGuest ? `${machine.name}@${machine.host}` : machine.name,
@@ -60,15 +65,5 @@ function describeMachine(machine, peer) {
     // Unlike its name, its IPv4 address and its keys, this address never changes.
     ipv6: machine.addresses.at(-1),
     icon: isGuest ? Smartphone : Monitor,
-    reach: reachOf(machine, peer),
   };
-}
-
-function reachOf(machine, peer) {
-  if (machine.is_self) return "self";
-  const kind = peer?.state === "connected" && peer.path?.kind;
-  if (kind === "direct" || kind === "stream") return "direct";
-  if (kind === "via") return "relayed";
-  if (machine.is_online === false) return "offline";
-  return machine.host ? "guest" : "idle";
 }

@@ -4,7 +4,7 @@ use hyper::Request;
 
 use super::super::auth::{Auth, AuthError, Resource};
 use super::super::files;
-use super::super::view::View;
+use super::super::view::{Call, View};
 
 struct Fixture {
     auth: Auth,
@@ -114,8 +114,8 @@ fn every_resource_requires_the_cookie() {
         ("/machines/nas", file("/")),
         ("/assets/style/base.css", file("/assets/style/base.css")),
         ("/assets/main.js", file("/assets/main.js")),
-        ("/view/status", Resource::View(View::Status)),
-        ("/view/status?x", Resource::View(View::Status)),
+        ("/view/status", Resource::View(View::Reply(Call::Status))),
+        ("/view/status?x", Resource::View(View::Reply(Call::Status))),
     ] {
         assert_eq!(fixture.ask_known(path, &[HERE]), Ok(resource));
         assert_eq!(fixture.ask("GET", path, &[HERE]), Err(AuthError::Cookie));
@@ -209,7 +209,7 @@ fn cross_origin_requests_are_rejected_despite_the_cookie() {
     for header in fine {
         assert_eq!(
             fixture.ask_known("/view/status", &[HERE, header]),
-            Ok(Resource::View(View::Status)),
+            Ok(Resource::View(View::Reply(Call::Status))),
             "{header:?}"
         );
     }

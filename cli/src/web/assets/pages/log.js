@@ -23,7 +23,7 @@ const COLUMNS = [
 ];
 
 export function Log() {
-  const { machines } = useNetwork();
+  const { machines, summary } = useNetwork();
   const [search, setSearch] = useParameter("search");
   const [machine, setMachine] = useParameter("machine");
   const [type, setType] = useParameter("type");
@@ -31,6 +31,8 @@ export function Log() {
   const [loaded, setLoaded] = useState(EVENTS_STEP);
   const since = useMemo(() => (Object.hasOwn(PERIODS, period) ? Math.floor(Date.now() / 1000) - period : 0), [period]);
   const log = useQuery("log", { machine: machine || null, since_unix: since, count: loaded }, SLOW_INTERVAL_MS);
+  // A large network has too many machines for a list.
+  const names = machines.length === summary.total ? optionsOf(machines.map(({ name }) => name)) : undefined;
   const types = optionsOf(log.data?.events.map(({ action }) => action).sort() ?? []);
   const isShown = (event) =>
     (!type || event.action === type) && matches(search, [event.by, askerOf(event), event.text, event.entry_id]);
@@ -50,7 +52,7 @@ export function Log() {
     <${Page} title="Log" lead="Who admitted, revoked or changed what, from the network's ledger.">
       <div class="filters">
         <${Filter} label="Search events" state=${[search, setSearch]} />
-        <${Filter} label="Machine" all="All machines" options=${optionsOf(machines.map(({ name }) => name))} state=${[machine, setMachine]} />
+        <${Filter} label="Machine" all="All machines" options=${names} state=${[machine, setMachine]} waitsForEnter />
         <${Filter} label="Type" all="All types" options=${types} state=${[type, setType]} />
         <${Filter} label="Period" all="All time" options=${PERIODS} state=${[period, setPeriod]} />
       </div>

@@ -61,7 +61,7 @@ function tag(machine) {
     verb: "Save",
     submit: async ({ tags = "" }) => {
       // Apply only the user's changes, because another admin may have made some meanwhile.
-      const latest = (await view("machines")).machines.find(({ addresses }) => addresses.includes(machine.ipv6));
+      const latest = (await view(`machines/${machine.ipv6}`)).machine;
       const typed = words(tags);
       const kept = (latest ?? machine).tags.filter((tag) => typed.includes(tag) || !machine.tags.includes(tag));
       const added = typed.filter((tag) => !machine.tags.includes(tag) && !kept.includes(tag));

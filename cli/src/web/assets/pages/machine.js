@@ -1,13 +1,13 @@
 // One node or guest: its details, its path, its charts, and what it offers.
 
 import { html, useEffect, useRef } from "/vendor/libraries.js";
-import { describePath, useNetwork } from "../network.js";
+import { describePath, useMachine, useNetwork } from "../network.js";
 import { navigate } from "../router.js";
 import { act, hasKey, refresh, useView } from "../server.js";
 import { count, date, delay, duration, shortId } from "../text.js";
 import { DelayChart, TrafficChart } from "../ui/chart.js";
 import { report, reportFailure } from "../ui/dialog.js";
-import { Badges, Card, Copy, Facts, Loaded, MachineLink, Message, Notice, Page } from "../ui/elements.js";
+import { Badges, Card, Copy, Facts, Loaded, MachineLink, Message, Notice, Page, Waiting } from "../ui/elements.js";
 import { MachineActions } from "./machine-actions.js";
 import { Presence, Roles } from "./machines.js";
 import { RouteTable, routersOf } from "./routes.js";
@@ -23,7 +23,8 @@ const CHOICES = {
 };
 
 export function Machine({ name }) {
-  const machine = useMachine(name);
+  const machine = useFollowedMachine(name);
+  if (machine === undefined) return html`<${Waiting} text="Loading" />`;
   if (!machine) {
     return html`
       <${Page} title="There is no machine called ${name}" lead="It may have left, or been renamed or revoked.">
@@ -43,12 +44,10 @@ export function Machine({ name }) {
 }
 
 // The page stays with its machine when that is renamed, and the URL follows.
-function useMachine(name) {
-  const { machines } = useNetwork();
+function useFollowedMachine(name) {
   const ipv6 = useRef();
-  const by = (field) => machines.find((machine) => machine[field] === name);
-  ipv6.current ??= (by("uniqueName") ?? by("former_name") ?? by("name"))?.ipv6;
-  const machine = machines.find((machine) => machine.ipv6 === ipv6.current);
+  const machine = useMachine(ipv6.current ?? name);
+  ipv6.current ??= machine?.ipv6;
   useEffect(() => {
     if (machine && machine.uniqueName !== name) navigate(machine.url, { replace: true });
   }, [machine?.uniqueName]);

@@ -1,42 +1,42 @@
-// The list of all nodes and guests.
+// The list of all nodes and guests. web/machines.rs searches, sorts and pages it.
 
-import { html, Plus } from "/vendor/libraries.js";
-import { describePath, describePresence, REACHES, useNetwork } from "../network.js";
+import { html, Plus, useState } from "/vendor/libraries.js";
+import { describeMachine, describePath, describePresence, REACHES, useNetwork } from "../network.js";
 import { useParameter } from "../router.js";
-import { count, matches } from "../text.js";
-import { Badges, Card, Copy, Icon, Page, State } from "../ui/elements.js";
+import { useView } from "../server.js";
+import { count } from "../text.js";
+import { Badges, Card, Copy, Icon, Loaded, Page, State } from "../ui/elements.js";
 import { Filter, optionsOf } from "../ui/form.js";
 import { Table } from "../ui/table.js";
 
 const ROLES = { admin: "Admins", member: "Members", guest: "Phones and other guests" };
 
 export function Machines() {
-  const { machines, domain, canAdminister } = useNetwork();
+  const { summary, domain, canAdminister } = useNetwork();
   const [search, setSearch] = useParameter("search");
   const [role, setRole] = useParameter("role");
   const [tag, setTag] = useParameter("tag");
   const [path, setPath] = useParameter("path");
   const [order, setOrder] = useParameter("order");
-  const rows = machines
-    .filter(({ roles }) => !role || roles.includes(role))
-    .filter(({ tags }) => !tag || tags.includes(tag))
-    .filter(({ reach }) => !path || reach === path)
-    .filter((it) => matches(search, [`${it.name}.${domain}`, it.addresses, it.tags, it.roles, it.system, it.version]));
-  const tags = optionsOf(machines.flatMap((machine) => machine.tags).sort());
-  const online = machines.filter((machine) => machine.is_online).length;
+  // Another search starts at its first page.
+  const filters = new URLSearchParams({ search, role, tag, path, order }).toString();
+  const [wanted, setWanted] = useState({});
+  const listed = useView(`machine-list?${filters}&page=${wanted.filters === filters ? wanted.page : 0}`);
+  const setPage = (page) => setWanted({ filters, page });
+  const table = ({ machines, total, page }) => html`
+    <${Table} columns=${columns(domain)} rows=${machines.map(describeMachine)} id=${({ ipv6 }) => ipv6}
+      remote=${{ total, page, setPage }} order=${[order || "Name", setOrder]} empty="No machine matches." isCompact />`;
+  const tags = optionsOf(summary.tags);
   const add = canAdminister && html`<a class="button primary" href="/add"><${Icon} of=${Plus} />Add a machine</a>`;
   return html`
-    <${Page} title="Machines" lead="${count(machines.length, "machine")}, ${online} online." actions=${add}>
+    <${Page} title="Machines" lead="${count(summary.total, "machine")}, ${summary.online} online." actions=${add}>
       <div class="filters">
         <${Filter} label="Search by name, address, tag or system" state=${[search, setSearch]} />
         <${Filter} label="Role" all="All roles" options=${ROLES} state=${[role, setRole]} />
         <${Filter} label="Tag" all="All tags" options=${tags} state=${[tag, setTag]} />
         <${Filter} label="Path" all="All paths" options=${REACHES} state=${[path, setPath]} />
       </div>
-      <${Card}>
-        <${Table} key=${[search, role, tag, path].join()} columns=${columns(domain)} rows=${rows} id=${({ ipv6 }) => ipv6}
-          order=${[order || "Name", setOrder]} empty="No machine matches." isCompact />
-      <//>
+      <${Card}><${Loaded} from=${listed}>${table}<//><//>
     <//>`;
 }
 
@@ -57,18 +57,13 @@ function columns(domain) {
       <a href=${machine.url}>${machine.name}</a>
       <${Copy} text="${machine.name}.${domain}" what="the name of ${machine.name}" />
     </span>`;
-  const age = (machine) => Math.ceil(machine.last_seen_s ?? Number.MAX_SAFE_INTEGER);
   return [
-    { title: "Name", cell: name, sortBy: (it) => it.name },
-    { title: "Address", cell: (it) => html`<${Copy} text=${it.addresses[0]} />`, sortBy: (it) => it.addresses[0] },
-    { title: "Status", cell: (it) => html`<${Presence} of=${it} />`, sortBy: age },
-    { title: "Role", cell: (it) => html`<${Roles} of=${it} />`, sortBy: (it) => it.roles },
-    {
-      title: "Tags",
-      cell: (it) => it.tags.length > 0 && html`<${Badges} of=${it.tags} tone="good" />`,
-      sortBy: (it) => it.tags,
-    },
-    { title: "System", cell: (it) => it.system, sortBy: (it) => it.system ?? "" },
-    { title: "Version", cell: (it) => it.version, sortBy: (it) => it.version ?? "" },
-  ];
+    { title: "Name", cell: name },
+    { title: "Address", cell: (it) => html`<${Copy} text=${it.addresses[0]} />` },
+    { title: "Status", cell: (it) => html`<${Presence} of=${it} />` },
+    { title: "Role", cell: (it) => html`<${Roles} of=${it} />` },
+    { title: "Tags", cell: (it) => it.tags.length > 0 && html`<${Badges} of=${it.tags} tone="good" />` },
+    { title: "System", cell: (it) => it.system },
+    { title: "Version", cell: (it) => it.version },
+  ].map((column) => ({ ...column, sortBy: true }));
 }

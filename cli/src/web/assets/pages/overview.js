@@ -137,9 +137,8 @@ function nextStep({ machines, canAdminister }, services) {
 }
 
 function Figures({ services, isPart }) {
-  const { machines, status } = useNetwork();
-  const reached = (kind) => machines.filter(({ reach }) => reach === kind).length;
-  const online = machines.filter((machine) => machine.is_online).length;
+  const { summary, status } = useNetwork();
+  const reached = (kind) => summary.reaches[kind] ?? 0;
   const figure = (url, title, part, total) => html`
     <a class="card" href=${url}>
       <small>${title}</small>
@@ -147,7 +146,7 @@ function Figures({ services, isPart }) {
     </a>`;
   return html`
     <div class="figures">
-      ${figure("/machines", "Machines online", online, machines.length)}
+      ${figure("/machines", "Machines online", summary.online, summary.total)}
       ${figure("/machines?path=direct", "Direct paths", reached("direct"), reached("direct") + reached("relayed"))}
       ${figure("/services", isPart ? "Healthy services known here" : "Healthy services", services?.filter(isHealthy).length, services?.length)}
       <div class="card">

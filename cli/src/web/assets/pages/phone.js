@@ -1,7 +1,7 @@
 // Adds a phone or another WireGuard client as a guest of this machine.
 
 import { html, useEffect } from "/vendor/libraries.js";
-import { useNetwork } from "../network.js";
+import { useMachine, useNetwork } from "../network.js";
 import { act } from "../server.js";
 import { ask } from "../ui/dialog.js";
 import { Card, Notice, Snippet, Waiting } from "../ui/elements.js";
@@ -35,8 +35,8 @@ export function Phone() {
 }
 
 function Instructions({ guest, configuration, qr, warning, endpoints, onDone }) {
-  const { machines, status } = useNetwork();
-  const machine = machines.find(({ ipv6 }) => guest.addresses.includes(ipv6));
+  const { status } = useNetwork();
+  const machine = useMachine(guest.addresses.at(-1));
   // Once the phone has its key, leaving this page forgets it.
   useEffect(() => (machine?.is_online ? onDone : undefined), [machine?.is_online]);
   const hasCode = qr.length > 0;

@@ -51,8 +51,13 @@ export function Field({ label, hint, options, ...attributes }) {
     </div>`;
 }
 
-// A search box or a choice above a list. `state` is a value and its setter. `all` is the text of the empty choice.
-export function Filter({ label, all, options, state: [value, set] }) {
+// A search box or a choice above a list. `state` is a value and its setter. `all` is the text of the empty choice. A
+// box `waitsForEnter` if a search is too costly for each letter.
+export function Filter({ label, all, options, waitsForEnter, state: [value, set] }) {
+  if (!options && waitsForEnter) {
+    const onChange = (event) => set(event.target.value.trim());
+    return html`<input type="search" placeholder=${label} aria-label=${label} defaultValue=${value} onChange=${onChange} />`;
+  }
   const common = { "aria-label": label, value, onInput: (event) => set(event.target.value) };
   if (!options) return html`<input type="search" placeholder=${label} ...${common} />`;
   // A value from the URL stays visible, even if nothing has it.

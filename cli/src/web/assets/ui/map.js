@@ -19,10 +19,10 @@ const INDENT_PX = 28;
 const SPREAD_WIDTH_MIN_PX = 900;
 
 export function PathMap() {
-  const { machines, status } = useNetwork();
+  const { machines, summary, status } = useNetwork();
   const element = useRef();
   const width = useWidth(element);
-  const root = tree(status.node.name, machines);
+  const root = tree(status.node.name, machines, summary.reaches);
   const isSpread = width >= SPREAD_WIDTH_MIN_PX;
   const boxes = isSpread ? spread(root, width) : indented(root, width);
   const height = Math.max(...boxes.map((box) => box.y)) + BOX_HEIGHT_PX;
@@ -44,7 +44,7 @@ export function MapLegend() {
   return html`<div class="legend">${["direct", "relayed", "guest", "offline"].map(entry)}</div>`;
 }
 
-function tree(ownName, machines) {
+function tree(ownName, machines, reaches) {
   const ranked = byImportance(machines.filter((machine) => !machine.is_self));
   const surplus = new Set(ranked.filter(firstHop).slice(INDIRECT_MAX));
   const shown = ranked
@@ -59,7 +59,7 @@ function tree(ownName, machines) {
     const parent = branches.find(({ name, reach }) => reach === "direct" && name === firstHop(child));
     (parent ?? root).children.push(child);
   }
-  root.children.push(...groups(ranked.filter((machine) => !shown.includes(machine))));
+  root.children.push(...groups(reaches, shown));
   return root;
 }
 
@@ -82,9 +82,10 @@ function branch(machine) {
   return { ...machine, text, children: [] };
 }
 
-function groups(machines) {
+// One box for the machines of each reach that have none of their own.
+function groups(reaches, shown) {
   return Object.entries(REACHES).flatMap(([reach, text]) => {
-    const number = machines.filter((machine) => machine.reach === reach).length;
+    const number = (reaches[reach] ?? 0) - shown.filter((machine) => machine.reach === reach).length;
     const group = { name: count(number, "other"), text, reach, icon: Layers, url: `/machines?path=${reach}` };
     return number > 0 ? [{ ...group, children: [] }] : [];
   });

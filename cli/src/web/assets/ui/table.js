@@ -9,13 +9,16 @@ const ROWS_MAX = 50;
 
 // Each column is `{title, cell, sortBy, isActions}`, or false; `cell` and `sortBy` are functions of a row. `id` names
 // a row, so that its buttons keep the focus when others appear. `order` is a state with the title of the sorted column,
-// after `-` if it descends. A table `isCompact` if its cells need no titles on a narrow screen.
-export function Table({ columns: all, rows, id, empty, isCompact, order: [order, setOrder] = [""] }) {
-  const [wantedPage, setPage] = useState(0);
+// after `-` if it descends. A table `isCompact` if its cells need no titles on a narrow screen. With
+// `remote`, which is `{total, page, setPage}`, the rows are one sorted page, and `sortBy` need only be true.
+export function Table({ columns: all, rows, id, empty, isCompact, remote, order: [order, setOrder] = [""] }) {
+  const [wantedPage, setLocalPage] = useState(0);
   if (rows.length === 0) return html`<p class="empty"><${Message} text=${empty} /></p>`;
   const columns = all.filter(Boolean);
-  const page = Math.min(wantedPage, Math.ceil(rows.length / ROWS_MAX) - 1);
-  const shown = sorted(rows, columns, order).slice(page * ROWS_MAX, (page + 1) * ROWS_MAX);
+  const lastPage = Math.ceil(rows.length / ROWS_MAX) - 1;
+  const local = { total: rows.length, page: Math.min(wantedPage, lastPage), setPage: setLocalPage };
+  const { total, page, setPage } = remote ?? local;
+  const shown = remote ? rows : sorted(rows, columns, order).slice(page * ROWS_MAX, (page + 1) * ROWS_MAX);
   return html`
     <table class=${isCompact ? "compact" : ""}>
       <thead><tr>${columns.map((column) => heading(column, order, setOrder))}</tr></thead>
@@ -23,7 +26,7 @@ export function Table({ columns: all, rows, id, empty, isCompact, order: [order,
         ${shown.map((row) => html`<tr key=${id?.(row)}>${columns.map((column) => cell(column, row))}</tr>`)}
       </tbody>
     </table>
-    ${rows.length > ROWS_MAX && pager(page, setPage, rows.length)}`;
+    ${total > ROWS_MAX && pager(page, setPage, total)}`;
 }
 
 // The last column, with the buttons that `cell` returns.
