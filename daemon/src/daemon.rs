@@ -58,8 +58,6 @@ pub(crate) enum Input {
     Job(Job),
     Signal(SignalRequest),
     Rego(RegoResults, RegoRequest),
-    Heartbeat,
-    Sample,
     /// A guest or a wire has reached its deadline.
     Deadline,
 }
@@ -279,9 +277,8 @@ impl Extension for Daemon {
             Some(job) = self.jobs.recv() => Input::Job(job),
             request = self.signals.next() => Input::Signal(request),
             Some(Ok((results, request))) = self.rego.join_next() => Input::Rego(results, request),
-            () = self.supervisor.next_heartbeat() => Input::Heartbeat,
-            () = sleep_until(Some(self.history.deadline())) => Input::Sample,
             () = sleep_until(deadline) => Input::Deadline,
+            () = sleep_until(self.supervisor.deadline()) => Input::Deadline,
         }
     }
 
@@ -293,12 +290,6 @@ impl Extension for Daemon {
             Input::Signal(SignalRequest::Reload) => self.reload.request(None),
             Input::Rego(results, request) => {
                 driver.node.access_mut().handle_rego(&request, results)
-            }
-            Input::Heartbeat => self.supervisor.send_heartbeat(&driver.node),
-            Input::Sample => {
-                let now = clock::now();
-                self.history
-                    .record(history::read(driver, now), clock::unix_s(), now);
             }
             Input::Deadline => {}
         }
@@ -327,6 +318,14 @@ impl Extension for Daemon {
         let have_guests_changed = self.new_guests.deadline() != guest_deadline;
 
         let have_wires_changed = self.review_wires(driver);
+
+        // These need no timer: the loop wakes often enough for the Node's review.
+        let now = clock::now();
+        self.supervisor.review(&driver.node, now);
+        if now >= self.history.deadline() {
+            self.history
+                .record(history::read(driver, now), clock::unix_s(), now);
+        }
 
         self.renaming.review(&driver.node);
         self.speedtest.configure(driver);

@@ -11,7 +11,7 @@ use overlay::PeerState;
 
 use crate::grpc::{self, convert::milliseconds};
 
-/// Time between two samples. The node wakes more often than this for its keepalives.
+/// Shortest time between two samples. The node takes one when it is awake anyway.
 const INTERVAL: Duration = Duration::from_secs(30);
 /// Number of samples in an hour.
 const SAMPLES_MAX: usize = 120;

@@ -1,42 +1,46 @@
 //! Notifies the service manager. Only the control loop sends notifications, so a stuck loop sends
 //! none and the watchdog ends the process.
 
+use std::time::Instant;
+
 use overlay::{Node, PeerState};
 use platform::clock;
 use platform::notify::Notifier;
-use tokio::time::Interval;
 
 /// The connection to the service manager. Without one, it does nothing.
 pub(crate) struct Supervisor {
     notifier: Notifier,
-    heartbeat: Option<Interval>,
+    /// The time of the latest heartbeat, or of the start.
+    sent: Instant,
 }
 
 impl Supervisor {
     pub(crate) fn from_environment() -> Self {
-        let notifier = Notifier::from_environment();
         Self {
-            heartbeat: notifier.interval().map(tokio::time::interval),
-            notifier,
+            notifier: Notifier::from_environment(),
+            sent: clock::now(),
         }
     }
 
     pub(crate) fn announce_ready(&mut self, node: &Node) {
-        if self.heartbeat.is_some() {
+        if self.notifier.interval().is_some() {
             self.notifier.ready(&state(node));
         }
     }
 
-    /// Waits until a heartbeat is due, or forever if none is needed. Cancel-safe.
-    pub(crate) async fn next_heartbeat(&mut self) {
-        match &mut self.heartbeat {
-            Some(heartbeat) => drop(heartbeat.tick().await),
-            None => std::future::pending().await,
-        }
+    /// When the next heartbeat is due at the latest; `None` if none is needed.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        Some(self.sent + self.notifier.interval()?)
     }
 
-    pub(crate) fn send_heartbeat(&mut self, node: &Node) {
-        self.notifier.tick(&state(node));
+    /// Sends a heartbeat in the last third of its interval. The node is usually awake for other
+    /// work by then.
+    pub(crate) fn review(&mut self, node: &Node, now: Instant) {
+        let interval = self.notifier.interval();
+        if interval.is_some_and(|interval| now >= self.sent + interval * 2 / 3) {
+            self.sent = now;
+            self.notifier.tick(&state(node));
+        }
     }
 
     pub(crate) fn announce_stop(&self) {

@@ -45,6 +45,8 @@ pub struct Attempt {
 #[derive(Debug, Default)]
 pub struct Escalation {
     known: Option<Baseline>,
+    /// The sides at the latest call of [`Escalation::handle_records`].
+    announced: Option<Baseline>,
     level: Option<EscalationLevel>,
     hard_failures: usize,
     /// Failed easy attempts for which there was no higher level to try.
@@ -62,6 +64,16 @@ struct Baseline {
     ours: Fingerprint,
     theirs: Fingerprint,
     strategies: [Strategy; 4],
+}
+
+impl Baseline {
+    fn new(ours: &Side, theirs: &Side) -> Self {
+        Self {
+            ours: Fingerprint::new(ours),
+            theirs: Fingerprint::new(theirs),
+            strategies: EscalationLevel::ALL.map(|level| strategy_on(level, ours, theirs)),
+        }
+    }
 }
 
 /// The properties of a side whose change restarts the escalation.
@@ -107,15 +119,20 @@ impl Fingerprint {
 impl Escalation {
     /// Updates both sides. If either has changed, the escalation restarts.
     pub fn handle_sides(&mut self, ours: &Side, theirs: &Side, now: Instant) {
-        let strategies = EscalationLevel::ALL.map(|level| strategy_on(level, ours, theirs));
-        let known = Baseline {
-            ours: Fingerprint::new(ours),
-            theirs: Fingerprint::new(theirs),
-            strategies,
-        };
+        let known = Baseline::new(ours, theirs);
         if self.known.as_ref() != Some(&known) {
             self.known = Some(known);
             self.restart(now);
+        }
+    }
+
+    /// Like [`Escalation::handle_sides`], with the peer's side as its records describe it. Its
+    /// requests may say more, so a difference from those is no change.
+    pub fn handle_records(&mut self, ours: &Side, theirs: &Side, now: Instant) {
+        let announced = Some(Baseline::new(ours, theirs));
+        if self.announced != announced {
+            self.announced = announced;
+            self.handle_sides(ours, theirs, now);
         }
     }
 

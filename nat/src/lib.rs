@@ -14,6 +14,7 @@ mod path_mtu;
 mod paths;
 mod punch;
 mod remote;
+pub mod stun;
 mod topology;
 mod unverified;
 
@@ -21,8 +22,8 @@ pub use candidates::{Candidates, Source, distinct};
 pub use escalation::{Attempt, Escalation, Step};
 pub use lifetime::{Lifetime, LifetimeOutput};
 pub use limits::{
-    CHALLENGE_TIME, HOPS_MAX, PROBE_ACTIVE_INTERVAL, PROBE_IDLE_INTERVAL, PROBE_TIMEOUT,
-    PROBE_TIMEOUT_MIN, PROBE_TRIES, TRAFFIC_CHECK_SLACK, UPLINKS_MAX,
+    CHALLENGE_TIME, HOPS_MAX, PROBE_ACTIVE_INTERVAL, PROBE_IDLE_INTERVAL, PROBE_SLACK,
+    PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, PROBE_TRIES, UPLINKS_MAX,
 };
 pub use observe::{Observations, Observer};
 pub use path_mtu::{

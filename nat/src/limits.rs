@@ -12,12 +12,9 @@ pub(crate) const TRAFFIC_CHECK_ACTIVE: Duration = Duration::from_millis(150);
 pub(crate) const SILENCE_MARGIN: Duration = Duration::from_millis(100);
 /// Minimum timeout of such a probe. If other traffic arrives meanwhile, the path was only slow.
 pub(crate) const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(200);
-/// How often an idle path is checked for new traffic: once it is in use, a failure must be detected
-/// quickly.
-pub(crate) const TRAFFIC_CHECK_IDLE: Duration = Duration::from_millis(1500);
-/// A node that is awake anyway does a check of an idle path up to this much early. The checks of
-/// many idle peers then coincide, and the machine can sleep in between.
-pub const TRAFFIC_CHECK_SLACK: Duration = Duration::from_millis(600);
+/// A node that is awake anyway probes an idle path up to this much early. The probes of many idle
+/// peers then coincide, and the machine can sleep in between.
+pub const PROBE_SLACK: Duration = Duration::from_millis(600);
 /// Probe interval for an idle path: Linux drops an idle UDP mapping after 30 s.
 pub const PROBE_IDLE_INTERVAL: Duration = Duration::from_secs(25);
 /// Maximum time to wait for an answer; longer than any round trip on earth, satellites included.

@@ -1,11 +1,13 @@
 //! Verifies that an address record comes from a member, or a datagram from a DHT node that we
-//! queried.
+//! queried or from an address at which we knocked.
 //!
 //! The number of datagrams that pass is limited, so that a flood of replayed address records leaves
 //! room for handshakes.
 
 use crate::drops::DropReason;
 use crate::limits::EARLIER_HANDED_OVER_MAX;
+use crate::node::KnockToken;
+use crate::tables::Tables;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -25,6 +27,8 @@ pub(crate) struct AddressRecordLimiter {
     pub(crate) answers: Vec<SealKey>,
     /// DHT nodes that we asked for our reflexive address.
     pub(crate) servers: Vec<SocketAddr>,
+    /// Recognizes the answers to our knocks.
+    pub(crate) knocks: KnockToken,
     /// Reset each time the Node runs.
     pub(crate) handed_over: Arc<AtomicU32>,
 }
@@ -47,7 +51,8 @@ impl AddressRecordLimiter {
         }
     }
 
-    /// Whether this may be the reply of a DHT node that we queried, and the limit allows it.
+    /// Whether this may be the reply of a DHT node that we queried or the answer to a knock, and
+    /// the limit allows it.
     pub(crate) fn admit_server(
         &self,
         from: Option<SocketAddr>,
@@ -55,7 +60,8 @@ impl AddressRecordLimiter {
     ) -> Result<(), DropReason> {
         let is_bencoded =
             bytes.first() == Some(&b'd') && bytes.len() <= wire::bep5::ANSWER_LENGTH_MAX;
-        if is_bencoded && from.is_some_and(|from| self.servers.contains(&from)) {
+        let is_of_server = is_bencoded && from.is_some_and(|from| self.servers.contains(&from));
+        if is_of_server || self.knocks.is_in(bytes) {
             self.take_room(HANDED_OVER_MAX)
         } else {
             Err(DropReason::Unknown)
@@ -69,6 +75,15 @@ impl AddressRecordLimiter {
         } else {
             Err(DropReason::AddressRecordFlood)
         }
+    }
+}
+
+impl Tables {
+    /// Whether a STUN message answers a request of the Node, and so belongs to
+    /// [`crate::fastpath::inbound`].
+    #[must_use]
+    pub fn expects_stun(&self, datagram: &[u8]) -> bool {
+        self.address_records.knocks.is_in(datagram)
     }
 }
 

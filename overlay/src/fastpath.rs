@@ -127,7 +127,7 @@ pub enum Inbound {
 }
 
 /// Input that only the Node can process. It comes from a member or from the holder of an invite,
-/// which the MAC proves, or from the address of a DHT node that we queried.
+/// which the MAC proves, or it answers our query to a DHT node or our knock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SlowInput {
     /// A handshake, enrolment or discovery message that passed the checks of the fast path.

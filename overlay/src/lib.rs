@@ -6,6 +6,7 @@
 //! Neither may use a clock, a socket or a file: bytes, time and a seed go in; bytes and deadlines
 //! come out.
 
+mod absence;
 mod address_record_limiter;
 mod answer;
 mod app_record;
@@ -37,6 +38,7 @@ pub mod session;
 pub mod state;
 mod stream_address;
 mod tables;
+mod traffic_alarm;
 mod vwire;
 pub mod x509;
 
@@ -47,7 +49,7 @@ pub use identity::Identity;
 pub use joiner::{JoinError, JoinOutput, Joiner, RendezvousParams};
 pub use members::{found, found_open};
 pub use nat::{
-    Diversion, HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId, UPLINKS_MAX,
+    Diversion, HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId, UPLINKS_MAX, stun,
 };
 pub use node::{
     AccessCommands, AccessQueries, BroadcastCommands, BroadcastQueries, CertificatesCommands,

@@ -60,8 +60,8 @@ pub const KEM_ANSWERS_MAX: u32 = 4;
 
 /// First wait for a response; doubles with every attempt, up to [`HANDSHAKE_RETRY_MAX`].
 pub const HANDSHAKE_RETRY: Duration = Duration::from_secs(1);
-/// Retry interval for a peer that does not respond. This can be long because a machine that wakes
-/// up sends an initiation itself.
+/// Retry interval for a peer that does not respond. A machine that wakes up sends an initiation
+/// itself, but that passes our NAT only about this long after our own datagram.
 pub const HANDSHAKE_RETRY_MAX: Duration = Duration::from_secs(30);
 /// A peer that has not responded for this long is shown as offline instead of connecting.
 pub const OFFLINE_AFTER: Duration = Duration::from_secs(10);
@@ -232,8 +232,9 @@ pub const ENROLMENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// does not change it each time. Meanwhile, packets that are too long are segmented or rejected.
 pub const INTERFACE_MTU_HOLD_TIME: Duration = Duration::from_secs(600);
 
-/// Interval at which an admin looks for credentials to renew, and for names or addresses that two
-/// nodes have.
+/// Interval of the regular review. It is the only periodic wake-up of an idle node besides its
+/// probes: other routine work sets no deadline, and is done at the first poll after it is due. The
+/// driver's own routine work follows it too, and health checks need it this often.
 pub const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An ephemeral member renews its lease at this age. Each renewal goes to every node, so it is as
@@ -405,6 +406,9 @@ pub const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(5);
 pub const DIAL_BACK_INTERVAL: Duration = Duration::from_secs(600);
 /// That datagram must arrive within this time.
 pub const DIAL_BACK_TIME: Duration = Duration::from_secs(2);
+/// For this long after a member has first reported our address, we wake up to see whether it can dial
+/// back. Its link state and a direct path take some seconds.
+pub const DIAL_BACK_HURRY: Duration = Duration::from_secs(30);
 /// Interval at which we query a member at its second port: as long as its reply is valid.
 pub const OTHER_PORT_PAUSE: Duration = Duration::from_secs(600);
 /// Members asked for such a datagram at the same time.

@@ -79,7 +79,7 @@ pub use peering::{
     Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams, ShapingParams, ShapingState,
     ShapingView,
 };
-pub(crate) use peering::{CircuitSearch, DhtPings, KeepReason, PeerShaping, Punching};
+pub(crate) use peering::{CircuitSearch, DhtPings, KeepReason, KnockToken, PeerShaping, Punching};
 pub use peering::{PeeringCommands, PeeringQueries};
 pub use presence::Presence;
 pub use presence::{MachineDetails, MachineView};
@@ -437,6 +437,13 @@ impl Node {
         }
     }
 
+    /// When the next regular review is due. The caller can do its own routine work whenever this
+    /// has changed, so that both share one wake-up.
+    #[must_use]
+    pub fn next_review(&self) -> Instant {
+        self.membership.next_review()
+    }
+
     /// Does everything that is due. It is called at every poll, so each part must cost little if
     /// nothing is due.
     ///
@@ -474,11 +481,6 @@ impl Node {
                     .map(|certificates| certificates.next_round),
                 WaitReason::Certificates,
             ),
-            self.access
-                .inbound
-                .filter
-                .as_ref()
-                .map(|_| (self.access.inbound.next_aging, WaitReason::Policy)),
             due(self.files.due.values().min().copied(), WaitReason::Persist),
         ];
         let next = deadlines.into_iter().flatten().min_by_key(|(at, _)| *at);

@@ -1,5 +1,6 @@
 //! One peer: its sessions, handshakes, paths and staged packets.
 
+use crate::absence::Absence;
 use crate::limits::{
     ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, COOKIE_LIFE, EXCHANGE_TIME,
     HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER, OTHER_SESSIONS_MAX,
@@ -308,6 +309,7 @@ pub(crate) struct Peer {
     pub(crate) noise_key: NoisePublicKey,
     pub(crate) sessions: Sessions,
     pub(crate) connect_state: ConnectState,
+    pub(crate) absence: Absence,
     pub(crate) attempts: VecDeque<SentInitiation>,
     /// When we last sent an initiation, unless that has led to a session. `attempts` forgets
     /// refused ones.
@@ -363,6 +365,7 @@ impl Peer {
             noise_key,
             sessions: Sessions::default(),
             connect_state: ConnectState::Idle,
+            absence: Absence::new(now),
             attempts: VecDeque::new(),
             last_initiation: None,
             urgent_since: None,
@@ -494,6 +497,7 @@ impl Peer {
             (false, _) => self.connect_state = ConnectState::Idle,
             (true, ConnectState::Handshaking { .. }) => {}
             (true, ConnectState::Established | ConnectState::Idle) => {
+                self.absence.restart(now);
                 self.connect_state = ConnectState::Handshaking {
                     attempts: 0,
                     since: now,
@@ -507,6 +511,8 @@ impl Peer {
     /// [`HANDSHAKE_RETRY`].
     pub(crate) fn retry_now(&mut self, now: Instant) {
         self.start_handshake(now);
+        self.absence.interrupt(now);
+        self.circuit_search.resume_by(now, now);
         let soon = self
             .last_initiation
             .map_or(now, |sent| now.max(sent + HANDSHAKE_RETRY));
@@ -517,6 +523,7 @@ impl Peer {
 
     /// Restarts the retry schedule, because there is a new address to try.
     pub(crate) fn reset_backoff(&mut self, now: Instant) {
+        self.absence.restart(now);
         self.retry_now(now);
         if let ConnectState::Handshaking { attempts, .. } = &mut self.connect_state {
             *attempts = 0;

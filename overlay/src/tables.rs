@@ -9,6 +9,7 @@ use crate::forwarding::{ExitShare, Labels};
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::mac1_keys::Mac1Keys;
 use crate::session::{PlaintextKind, Session};
+use crate::traffic_alarm::{TrafficAlarm, TrafficWatch};
 use crate::vwire::{VwireEnds, VwireRoute};
 use ipnet::IpNet;
 use nat::{Mtu, Remote};
@@ -45,6 +46,7 @@ pub struct PeerShared {
     /// when it has processed the notice.
     pub roaming_reported: AtomicBool,
     pub(crate) shaping: SharedFigures,
+    pub(crate) watch: TrafficWatch,
 }
 
 /// The shaper's measurements of the packets to a peer. All but `repairs` are zero while there are
@@ -309,6 +311,7 @@ pub struct Tables {
     /// a cookie first, to limit amplification.
     pub(crate) response_is_long: bool,
     pub(crate) address_records: Arc<AddressRecordLimiter>,
+    pub(crate) traffic_alarm: Arc<TrafficAlarm>,
     /// Invites with which an enrolment may start, and their MAC keys.
     pub(crate) invites: Arc<Vec<(InviteId, [u8; 32])>>,
 }

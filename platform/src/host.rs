@@ -46,6 +46,12 @@ pub trait Host: Send + Sync {
     /// machine. Cancel-safe.
     async fn changed(&mut self);
 
+    /// Suspects the settings whose changes the machine does not report. Call it every few seconds,
+    /// and then [`Host::repair`] if it returns true.
+    fn poll(&mut self) -> bool {
+        false
+    }
+
     /// Restores the applied state where it may have been changed.
     async fn repair(&mut self, journal: &dyn Journal);
 

@@ -3,7 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::accounts::Accounts;
-pub use crate::network::listeners::{bound, destinations, incoming, receivers, reset_connections};
+pub use crate::network::listeners::{
+    bound, closings, destinations, incoming, receivers, reset_connections,
+};
 pub use crate::system::listeners::{list, owner};
 
 /// The name of a user for messages, or else the user ID.

@@ -78,6 +78,8 @@ pub struct LocalAddress {
     /// arrive there. For further addresses of an interface, and for addresses on an interface
     /// without neighbours, it uses another source.
     pub is_answered_from: bool,
+    /// False if its interface is known to have no link, like a pulled cable or an empty bridge.
+    pub has_carrier: bool,
 }
 
 impl LocalAddress {
@@ -90,6 +92,7 @@ impl LocalAddress {
         Self {
             ip,
             is_answered_from: outward.contains(&ip) || (is_first_of_lan && is_nearby),
+            has_carrier: true,
         }
     }
 }

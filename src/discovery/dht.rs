@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use config::HostPort;
 use overlay::{DhtEvent, DhtRequest, DhtState};
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use platform::clock;
+use tokio::sync::{mpsc, watch};
 
-use crate::sync::Task;
+use crate::sync::{Task, sleep_until};
 use session::Session;
 
 /// Queued commands: room for all lookups that a Node starts at once. It retries rejected ones.
@@ -29,10 +29,36 @@ const EVENTS_MAX: usize = 256;
 const OPERATIONS_MAX: usize = 16;
 /// Number of DHT nodes to remember for the next bootstrap.
 const CONTACTS_MAX: usize = 8;
-/// Shortest and longest delay between attempts to bootstrap: short after a brief outage, long on an
-/// isolated network.
+/// First delay between attempts to bootstrap. It doubles up to [`Need::retry_max`].
 const RETRY_MIN: Duration = Duration::from_secs(2);
-const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// How much the node depends on the DHT at the moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// It searches for a peer.
+    Urgent,
+    /// It only publishes its own addresses.
+    Routine,
+    /// The machine has no network.
+    Offline,
+}
+
+impl Need {
+    /// Longest delay between attempts to bootstrap; `None` if there are none.
+    fn retry_max(self) -> Option<Duration> {
+        match self {
+            Self::Urgent => Some(Duration::from_secs(60)),
+            Self::Routine => Some(Duration::from_secs(900)),
+            Self::Offline => None,
+        }
+    }
+
+    /// Interval at which the known DHT nodes are checked. A searching Node asks them for its public
+    /// address, so they must be alive. Otherwise the interval of BEP 5 is enough.
+    fn refresh_interval(self) -> Duration {
+        Duration::from_secs(if self == Self::Urgent { 300 } else { 900 })
+    }
+}
 
 /// Settings of the client.
 #[derive(Debug, Clone)]
@@ -62,6 +88,7 @@ pub(crate) enum Event {
 pub(crate) struct Dht {
     commands: mpsc::Sender<DhtRequest>,
     events: mpsc::Receiver<Event>,
+    need: watch::Sender<Need>,
     _task: Task,
 }
 
@@ -73,7 +100,9 @@ impl Dht {
         settings.contacts.truncate(CONTACTS_MAX);
         let (commands, queued) = mpsc::channel(COMMANDS_MAX);
         let (to_control, events) = mpsc::channel(EVENTS_MAX);
+        let need = watch::Sender::new(Need::Urgent);
         let actor = Actor {
+            need: need.subscribe(),
             settings,
             commands: queued,
             events: Events(to_control),
@@ -82,6 +111,7 @@ impl Dht {
         Self {
             commands,
             events,
+            need,
             _task: Task(tokio::spawn(actor.run())),
         }
     }
@@ -92,6 +122,12 @@ impl Dht {
         queued
             .inspect_err(|_| tracing::debug!("the DHT client is overloaded"))
             .is_ok()
+    }
+
+    /// Sets how much the node depends on the DHT, which is [`Need::Urgent`] at first.
+    pub(crate) fn set_need(&self, need: Need) {
+        self.need
+            .send_if_modified(|known| std::mem::replace(known, need) != need);
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -111,6 +147,7 @@ struct Actor {
     commands: mpsc::Receiver<DhtRequest>,
     events: Events,
     state: DhtState,
+    need: watch::Receiver<Need>,
 }
 
 /// Why a session has ended.
@@ -140,8 +177,7 @@ impl Actor {
                         .for_each(|request| self.events.finish(request, 0));
                     self.report(DhtState::default());
 
-                    self.wait(pause).await;
-                    pause = (pause * 2).min(RETRY_MAX);
+                    pause = self.wait(pause).await;
                 }
             }
         }
@@ -160,7 +196,8 @@ impl Actor {
             .for_each(|request| session.start(request));
 
         loop {
-            let deadline = session.flush().await;
+            let refresh_interval = self.need.borrow().refresh_interval();
+            let deadline = session.flush(refresh_interval).await;
             match session.state() {
                 Some(state) if state.is_entered => self.report(state),
                 Some(_) => return End::CutOff(session.into_unfinished()),
@@ -178,23 +215,29 @@ impl Actor {
                     session.start(command);
                 }
                 () = session.receive() => {}
-                () = sleep_until(deadline.into()) => {}
+                Ok(()) = self.need.changed() => {}
+                () = sleep_until(Some(deadline)) => {}
             }
         }
     }
 
-    /// Waits before the next bootstrap. Commands fail immediately in the meantime.
-    async fn wait(&mut self, pause: Duration) {
-        let end = Instant::now() + pause;
+    /// Waits before the next bootstrap, and returns the pause after that one. Commands fail
+    /// immediately in the meantime.
+    async fn wait(&mut self, pause: Duration) -> Duration {
+        let start = clock::now();
         loop {
+            let pause = self.need.borrow().retry_max().map(|max| pause.min(max));
             tokio::select! {
                 Some(command) = self.commands.recv() => {
                     if command == DhtRequest::Refresh {
-                        return;
+                        return RETRY_MIN;
                     }
                     self.events.finish(&command, 0);
                 }
-                () = sleep_until(end) => return,
+                Ok(()) = self.need.changed() => {}
+                () = sleep_until(pause.map(|pause| start + pause)) => {
+                    return pause.map_or(RETRY_MIN, |pause| pause * 2);
+                }
             }
         }
     }

@@ -22,6 +22,8 @@ use crate::dns::local_servers;
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(15);
 /// The same for a name without addresses, or after a change of network.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The same for a member's name while another member searches for it.
+const HELPED_INTERVAL: Duration = Duration::from_secs(600);
 /// Lookups per round while no peer is connected.
 const ROUND_LOOKUPS_ISOLATED: usize = 8;
 /// Lookups per round otherwise. A member may be off for months, and one lookup per round already
@@ -80,6 +82,8 @@ pub(crate) struct Seed {
 /// The state of the node in a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Urgency {
+    /// The missing peers are absent, and would be found by a connected member.
+    Helped,
     /// Other peers are connected.
     Connected,
     /// No peer is connected.
@@ -134,7 +138,9 @@ impl Seeds {
         for seed in wanted {
             let known = self.known.entry(seed.clone()).or_default();
             let is_urgent = known.addresses.is_empty() || urgency == Urgency::Moved;
-            let interval = if is_urgent {
+            let interval = if urgency == Urgency::Helped && seed.member.is_some() {
+                HELPED_INTERVAL
+            } else if is_urgent {
                 RETRY_INTERVAL
             } else {
                 RESOLVE_INTERVAL
@@ -147,7 +153,7 @@ impl Seeds {
 
         // Seeds that were never resolved come first, then those with the oldest lookup.
         due.sort();
-        let round_max = if urgency == Urgency::Connected {
+        let round_max = if matches!(urgency, Urgency::Helped | Urgency::Connected) {
             ROUND_LOOKUPS
         } else {
             ROUND_LOOKUPS_ISOLATED

@@ -109,7 +109,8 @@ impl Discovery {
         let urgency = match (node.peering().is_isolated(), has_moved) {
             (true, true) => Urgency::Moved,
             (true, false) => Urgency::Isolated,
-            (false, false) => Urgency::Connected,
+            (false, false) if node.peering().is_searching(clock::now()) => Urgency::Connected,
+            (false, false) => Urgency::Helped,
             (false, true) => return,
         };
 
@@ -214,6 +215,11 @@ impl Discovery {
     pub(super) fn beacon(&self, bytes: &[u8]) {
         let sent = self.lan.as_ref().map_or(0, |lan| lan.send(bytes));
         tracing::trace!(sent, "beacon");
+    }
+
+    /// Tells the DHT client how much the node depends on it.
+    pub(super) fn set_need(&self, need: dht::Need) {
+        self.dht.iter().for_each(|dht| dht.set_need(need));
     }
 
     /// Passes a request to the DHT client.

@@ -55,6 +55,11 @@ impl StateFiles {
         self.behind = behind;
     }
 
+    /// Whether [`Self::catch_up`] has failed.
+    pub(super) fn is_behind(&self) -> bool {
+        self.behind.is_some()
+    }
+
     /// The state files that cannot be saved, if there are any.
     pub(super) fn problem(&self) -> Option<Problem> {
         let why = self.unwritten.values().chain(&self.behind).next()?;

@@ -44,6 +44,11 @@ impl Firewall {
         }
     }
 
+    /// Looks for the changes that the kernel does not report.
+    pub(super) fn poll(&self) {
+        self.watch.iter().for_each(Watch::poll);
+    }
+
     /// Waits for the next inspection. Call [`Self::refresh`] afterwards. Cancel-safe.
     pub(super) async fn changed(&mut self) {
         self.findings = or_pending(self.watch.as_mut().map(Watch::next)).await;

@@ -1,12 +1,11 @@
 //! The inputs of the driver, and its events for its owner.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::Result;
 use platform::poll::Timer;
 use platform::underlay::{NetworkChanges, Underlay};
 use tokio::sync::mpsc::Receiver;
-use tokio::time::Interval;
 
 use super::discovery::DiscoveryEvent;
 use super::enrol::Joined;
@@ -15,10 +14,6 @@ use super::services::ServiceEvent;
 use crate::dns::LookupRequest;
 use crate::worker::ToNode;
 
-/// How often the Node gets the wall-clock time, in addition to every command. Only credentials and
-/// invites depend on it, and a corrected clock should take effect before the user notices a delay.
-/// It is also the interval of the rounds in `discovery::seeds`.
-const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of further worker messages that are handled before the Node's outputs are carried
 /// out.
 const SLOW_BATCH: usize = 64;
@@ -42,8 +37,22 @@ pub(super) enum InputKind {
     Service(ServiceEvent),
     /// The lease of this machine's guests must be checked.
     Heartbeat,
-    WallClock,
     Deadline,
+}
+
+impl InputKind {
+    /// Whether this may only be the result of routine work, so that no program waits for its
+    /// effects.
+    pub(super) fn is_routine(&self) -> bool {
+        matches!(
+            self,
+            Self::Discovery(_)
+                | Self::Reachability(_)
+                | Self::Firewall
+                | Self::Service(ServiceEvent::Verdict(_))
+                | Self::Deadline
+        )
+    }
 }
 
 /// An event for an [`Extension`](crate::engine::Extension).
@@ -66,7 +75,6 @@ pub(super) struct Inputs {
     lookups: Receiver<LookupRequest>,
     changes: Box<dyn NetworkChanges>,
     timer: Timer,
-    wall_clock: Interval,
 }
 
 impl Inputs {
@@ -75,13 +83,11 @@ impl Inputs {
         lookups: Receiver<LookupRequest>,
         underlay: &dyn Underlay,
     ) -> Result<Self> {
-        let wall_clock = tokio::time::interval(WALL_CLOCK_INTERVAL);
         Ok(Self {
             from_worker,
             lookups,
             changes: underlay.changes()?,
             timer: Timer::new()?,
-            wall_clock,
         })
     }
 
@@ -91,7 +97,6 @@ impl Inputs {
             message = self.from_worker.recv() => InputKind::Worker(message),
             Some(request) = self.lookups.recv() => InputKind::DnsLookup(request),
             Ok(()) = self.changes.next() => InputKind::Network,
-            _ = self.wall_clock.tick() => InputKind::WallClock,
             () = self.timer.sleep_until(deadline) => InputKind::Deadline,
         }
     }

@@ -27,6 +27,7 @@ mod lifecycle;
 mod lookup;
 mod offline;
 mod outputs;
+mod pace;
 mod params;
 mod ping;
 mod progress;
@@ -39,6 +40,7 @@ mod snapshots;
 pub mod speedtest;
 mod start;
 pub(crate) mod state;
+mod upkeep;
 mod version_0_2;
 mod views;
 mod zone_watch;
@@ -79,6 +81,7 @@ use self::files::StateFiles;
 use self::firewall::Firewall;
 use self::inputs::{Input, InputKind, Inputs};
 use self::lifecycle::Lifecycle;
+use self::pace::Pace;
 use self::rotation::KeyRotation;
 use crate::dns::LOOKUPS_MAX;
 use crate::guests::{GuestThread, Guests};
@@ -113,6 +116,7 @@ pub struct Driver {
     nat64: Nat64Discovery,
     settings: config::Settings,
     lifecycle: Lifecycle,
+    pace: Pace,
     inputs: Inputs,
     events: VecDeque<Event>,
     /// Why the control loop must end.
@@ -200,6 +204,7 @@ impl Driver {
             nat64: Nat64Discovery::start(underlay.clone(), device.name()),
             files,
             lifecycle: Lifecycle::new(clock::now()),
+            pace: Pace::new(clock::now()),
             events: VecDeque::new(),
             stop: None,
             threads: None,
@@ -276,8 +281,9 @@ impl Driver {
 
     /// Waits for the next input. Cancel-safe.
     pub(crate) async fn wait(&mut self) -> Input {
+        let deadline = self.deadline();
         Input(tokio::select! {
-            input = self.inputs.next(self.lifecycle.deadline()) => input,
+            input = self.inputs.next(deadline) => input,
             event = self.discovery.next() => InputKind::Discovery(event),
             event = self.reach.next() => InputKind::Reachability(event),
             () = self.nat64.changed() => InputKind::Network,
@@ -291,6 +297,9 @@ impl Driver {
 
     /// Passes an input to the part that it belongs to.
     pub(crate) async fn handle(&mut self, Input(input): Input) {
+        if !input.is_routine() {
+            self.pace.note_input(clock::now());
+        }
         let node = &mut self.node;
         match input {
             InputKind::Worker(Some(message)) => self.handle_worker_messages(message),
@@ -323,7 +332,6 @@ impl Driver {
             }
             InputKind::Service(event) => self.services.handle_event(node, event),
             InputKind::Heartbeat => self.heartbeat.beat(node),
-            InputKind::WallClock => self.handle_wall_clock().await,
             // These only wake the control loop, which does their work after every input.
             InputKind::Firewall | InputKind::Deadline => {}
         }
@@ -340,6 +348,8 @@ impl Driver {
                         .peering_mut()
                         .handle_too_long(remote, clock::now());
                 }
+                // This only wakes the control loop, which polls the Node.
+                ToNode::Traffic => {}
                 ToNode::DeviceGone(port) => self.events.push_back(Event::DeviceGone(port)),
                 ToNode::Broadcast(packet) => self
                     .node
@@ -354,39 +364,9 @@ impl Driver {
         }
     }
 
-    /// Runs the periodic tasks.
-    async fn handle_wall_clock(&mut self) {
-        self.read_wall_clock();
-        if self.lifecycle.detect_suspension() {
-            tracing::info!("the machine was suspended: replacing all sessions");
-            self.node.peering_mut().handle_resume(clock::now());
-            self.drain_outputs();
-        }
-
-        self.files.catch_up();
-        self.discovery
-            .resolve_names(&self.node, &self.host, &self.settings, false);
-        self.services.retry(&mut self.node);
-
-        self.files.save_guest_places(
-            self.shared.guests.places(),
-            &self.node.naming().hosted_guests(),
-        );
-        self.report_guest_sessions();
-
-        self.host.refresh_exit_servers(&self.node);
-        self.shared.udp.retry_segmentation();
-        self.shared
-            .set_public_addresses(self.node.peering().public_addresses(clock::now()));
-        if self.host.polls_networks(&self.node) {
-            self.host
-                .refresh_networks(&*self.underlay, &mut self.node, self.files.directory())
-                .await;
-        }
-    }
-
     /// Prepares for a command, which may sign something and then call [`Self::save`].
     pub(crate) fn begin_command(&mut self) {
+        self.pace.note_input(clock::now());
         self.read_wall_clock();
         let _of_earlier_entries = self.node.take_unsaved();
     }
@@ -401,6 +381,7 @@ impl Driver {
     /// Carries out everything that the last input or command has caused, including changes to the
     /// host.
     pub(crate) async fn apply_changes(&mut self) {
+        self.keep_up().await;
         self.reach.drain_stun(&self.shared, &mut self.node);
         self.apply_host().await;
         if self

@@ -108,6 +108,10 @@ impl Driver {
     }
 
     fn dial(&self, to: overlay::StreamAddress) {
+        // A sandbox without a network may still have a proxy.
+        if self.is_offline() && !self.reach.has_proxy() {
+            return;
+        }
         let server = to.server();
         let needs_mesh = |name: &str| {
             // The owner has chosen the HTTP proxy, so its name may pass the kill switch.

@@ -24,7 +24,7 @@ use crate::reach::port_mapping::{Event, GatewayLink, MappingOutcome, Params, Por
 use crate::reach::resolve::resolve;
 use crate::reach::stun_client::{self, StunClient};
 use crate::stream::{Proxy, StreamEvent, StreamSender, StreamServer, Streams};
-use crate::sync::{or_pending, sleep_until};
+use crate::sync::or_pending;
 use crate::worker::Shared;
 
 /// The state of all mechanisms. Methods that take the Node may cause outputs, which the caller must
@@ -35,6 +35,8 @@ pub(super) struct Reachability {
     interface: String,
     /// Addresses from the configuration that others may dial.
     advertised: Vec<Candidate>,
+    /// Whether an interface with a link has an address; true as long as that is unknown.
+    has_link: bool,
     mapping: Option<PortMapping>,
     mapping_view: PortMappingView,
     stun: StunClient,
@@ -63,8 +65,6 @@ pub(super) enum ReachabilityEvent {
     Stream(StreamEvent),
     /// The name of a STUN server was resolved.
     Resolved(Resolved),
-    /// It is time to query a STUN server.
-    StunIsDue,
 }
 
 impl Reachability {
@@ -84,6 +84,7 @@ impl Reachability {
             underlay,
             interface: interface.to_owned(),
             advertised: advertised(settings),
+            has_link: true,
             mapping: mapping.map(|port| PortMapping::start(Params::new(port))),
             mapping_view: if mapping.is_some() {
                 PortMappingView::Asking
@@ -151,6 +152,21 @@ impl Reachability {
         &self.advertised
     }
 
+    /// Whether an interface with a link has an address.
+    pub(super) fn has_link(&self) -> bool {
+        self.has_link
+    }
+
+    /// Whether streams are dialled through a proxy.
+    pub(super) fn has_proxy(&self) -> bool {
+        self.streams.as_ref().is_some_and(Streams::has_proxy)
+    }
+
+    /// When [`Self::drain_stun`] has work.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.stun_at
+    }
+
     /// The state of all mechanisms, for reports.
     pub(super) fn view(&self, dht: DhtView) -> report::Reachability {
         let streams = self.stream_remotes.clone();
@@ -210,6 +226,7 @@ impl Reachability {
             Err(error) => return tracing::warn!("{error}; using the previous list of addresses"),
         };
 
+        self.has_link = local.iter().any(|address| address.has_carrier);
         let from_others = local
             .iter()
             .filter(|address| !address.is_answered_from)
@@ -273,7 +290,6 @@ impl Reachability {
             event = mapping => ReachabilityEvent::Mapping(event),
             event = stream => ReachabilityEvent::Stream(event),
             Some(Ok(resolved)) = self.resolving.join_next() => ReachabilityEvent::Resolved(resolved),
-            () = sleep_until(self.stun_at) => ReachabilityEvent::StunIsDue,
         }
     }
 
@@ -323,8 +339,6 @@ impl Reachability {
             ReachabilityEvent::Resolved((name, addresses)) => {
                 self.stun.handle_resolved(&name, &addresses, now)
             }
-            // This only wakes the control loop.
-            ReachabilityEvent::StunIsDue => {}
         }
     }
 

@@ -322,12 +322,29 @@ impl Services {
         self.refresh_health_checks(node);
     }
 
+    /// When [`Self::poll`] must be called at the latest.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.listeners.deadline()
+    }
+
+    /// Looks where the servers listen, unless that has just been done.
+    pub(super) fn poll(&mut self, node: &mut Node, now: Instant) {
+        if self.listeners.is_due(now) && self.listeners.scan(&self.addresses, &self.proxy) {
+            self.apply_listeners(node);
+        }
+    }
+
+    /// Starts the next health check of each service.
+    pub(super) fn check_health(&self) {
+        self.health.start_round();
+    }
+
     /// Waits for the next result of a health check, or for a change of a listener. Cancel-safe.
     pub(super) async fn next(&mut self) -> ServiceEvent {
         loop {
             tokio::select! {
                 verdict = self.health.next() => return ServiceEvent::Verdict(verdict),
-                () = self.listeners.due() => if self.listeners.scan(&self.addresses, &self.proxy) {
+                () = self.listeners.closed() => if self.listeners.scan(&self.addresses, &self.proxy) {
                     return ServiceEvent::Listeners;
                 },
             }

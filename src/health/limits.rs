@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-/// Time between two checks. With two failures of [`CHECK_TIMEOUT`] each, a dead instance is removed
-/// from DNS answers after at most 12 s, which leaves 3 s for the change to reach other nodes.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Time between two readings of the list of listening sockets, which take some microseconds. A
-/// server that has just started is reachable before its user has typed the next command.
+/// Shortest time between two readings of the list of listening sockets, which take some
+/// microseconds. A server that has just started is reachable before its user has typed the next
+/// command.
 pub(super) const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest duration of a check. A local service that needs longer is of no use to peers.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -20,9 +18,6 @@ pub(super) const CHECKS_AT_ONCE_MAX: usize = 32;
 /// Verdicts queued for the control thread. If the queue is full, a check task waits before it
 /// checks again.
 pub(super) const VERDICTS_MAX: usize = 64;
-/// Number of steps over which checks are spread within the interval, because all checks of a
-/// configuration start at the same time.
-pub(super) const PHASES: u32 = 8;
 /// Maximum size of the data read while looking for the status line, in bytes.
 pub(super) const HEAD_LENGTH_MAX: usize = 4096;
 /// How much of the rest of the response is read, in bytes. Some servers log an error if the

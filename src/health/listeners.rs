@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Instant;
 
 use overlay::{HealthCheck, Host, PublishedService};
 use platform::host::ServerPort;
 use platform::listeners::{self, ServerSocket};
-use tokio::time::{Interval, MissedTickBehavior, interval};
 use wire::service::Protocol;
 
-use super::limits::SCAN_INTERVAL;
+use super::scans::Scans;
 use crate::proxy::{LocalTargets, Owners, Port, SavedOwners, ServiceProxy};
 
 /// Where a server of this machine listens.
@@ -47,7 +47,7 @@ pub(crate) struct Listeners {
     owners: Owners,
     /// The ports whose clients an intruder would get, with the user IDs of all intruders.
     taken: BTreeMap<Port, BTreeSet<u32>>,
-    ticks: Interval,
+    scans: Scans,
     /// Whether the node is on its own stack, so that members reach no server without the proxy.
     is_on_stack: bool,
     /// Whether the system has listed its sockets at the last attempt.
@@ -55,10 +55,7 @@ pub(crate) struct Listeners {
 }
 
 impl Listeners {
-    /// Must run on a tokio runtime.
     pub(crate) fn new(is_on_stack: bool, owners: Owners) -> Self {
-        let mut ticks = interval(SCAN_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             found: BTreeMap::new(),
             servers: BTreeMap::new(),
@@ -66,7 +63,7 @@ impl Listeners {
             local_targets: LocalTargets::new(),
             owners,
             taken: BTreeMap::new(),
-            ticks,
+            scans: Scans::new(),
             is_on_stack,
             can_list: true,
         }
@@ -113,12 +110,19 @@ impl Listeners {
         self.owners.keep(&self.owned_ports());
     }
 
-    /// Waits until the next scan is due. Cancel-safe.
-    pub(crate) async fn due(&mut self) {
-        if self.found.is_empty() && self.owned_ports().is_empty() {
-            std::future::pending::<()>().await;
-        }
-        self.ticks.tick().await;
+    /// When to wake for the next scan.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.scans.deadline()
+    }
+
+    /// Whether the latest scan is outdated.
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
+        !self.services.is_empty() && self.scans.is_due(now)
+    }
+
+    /// Waits until a server may have stopped. Cancel-safe.
+    pub(crate) async fn closed(&mut self) {
+        self.scans.closed().await;
     }
 
     /// Reads the sockets of this machine, whose mesh addresses are `own`. Returns whether a
@@ -135,6 +139,7 @@ impl Listeners {
             .collect();
         let protocols: BTreeSet<_> = ports.iter().map(|(protocol, _)| *protocol).collect();
 
+        self.scans.begin(&ports);
         self.taken.clear();
         for protocol in protocols {
             let mut sockets = self.list(protocol);
@@ -176,6 +181,9 @@ impl Listeners {
         let all = at_port.iter().chain(&restricted);
         let others = all.filter(|socket| !users.contains(&socket.uid));
         let intruders: BTreeSet<_> = others.filter(gets_clients).map(|it| it.uid).collect();
+        if trusted.is_empty() || !intruders.is_empty() {
+            self.scans.note_unsettled();
+        }
         if !intruders.is_empty() && self.owners.owner(port).is_some() {
             self.taken.insert(port, intruders);
         }

@@ -13,24 +13,23 @@ mod check;
 mod judge;
 mod limits;
 mod listeners;
+mod scans;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use overlay::{HealthCheck, PublishedService, Target};
 use problem::Problem;
-use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::proxy::{Identity, UpstreamDialer, identity};
 use crate::sync::{Task, lock};
 use check::{CheckFailure, check};
 use judge::CheckHistory;
-use limits::{CHECK_INTERVAL, CHECKS_AT_ONCE_MAX, PHASES, VERDICTS_MAX};
+use limits::{CHECKS_AT_ONCE_MAX, VERDICTS_MAX};
 
 pub(crate) use listeners::{Listener, Listeners};
 
@@ -57,7 +56,7 @@ pub(crate) struct Checker {
 #[derive(Debug)]
 struct Shared {
     dialer: UpstreamDialer,
-    interval: Duration,
+    rounds: watch::Sender<()>,
     slots: Semaphore,
     verdicts: mpsc::Sender<(u32, Verdict)>,
 }
@@ -93,15 +92,10 @@ impl Checker {
     /// Creates a checker without checks. Later checks connect to targets through `dialer`.
     #[must_use]
     pub(crate) fn new(dialer: UpstreamDialer) -> Self {
-        Self::every(CHECK_INTERVAL, dialer)
-    }
-
-    /// Like [`Checker::new`] with another interval, so that tests run faster.
-    fn every(interval: Duration, dialer: UpstreamDialer) -> Self {
         let (sender, verdicts) = mpsc::channel(VERDICTS_MAX);
         let shared = Shared {
             dialer,
-            interval,
+            rounds: watch::Sender::new(()),
             slots: Semaphore::new(CHECKS_AT_ONCE_MAX),
             verdicts: sender,
         };
@@ -111,6 +105,13 @@ impl Checker {
             verdicts,
             started: 0,
         }
+    }
+
+    /// Starts the next check of each service. The driver calls it every 5 s. With two failures of
+    /// 2 s each, a dead instance is removed from DNS answers after at most 12 s, which leaves 3 s
+    /// for the change to reach other nodes.
+    pub(crate) fn start_round(&self) {
+        self.shared.rounds.send_replace(());
     }
 
     /// Replaces the set of checked services. New and changed ones are checked immediately; checks
@@ -194,14 +195,9 @@ impl Check {
     async fn run(self: Arc<Self>) {
         let mut judge = CheckHistory::default();
         let mut reported = None;
+        let mut rounds = self.shared.rounds.subscribe();
         self.once(&mut judge, &mut reported).await;
-        sleep(self.shared.interval / PHASES * (self.number % PHASES)).await;
-        let mut ticks = interval(self.shared.interval);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The first tick completes immediately.
-        ticks.tick().await;
-        loop {
-            ticks.tick().await;
+        while rounds.changed().await.is_ok() {
             self.once(&mut judge, &mut reported).await;
         }
     }

@@ -164,9 +164,23 @@ async fn a_silent_service_fails_after_the_timeout() {
     assert!(matches!(outcome, Err(CheckFailure::Timeout)), "{outcome:?}");
 }
 
+/// A checker whose rounds start every [`QUICK`].
+fn quick_checker() -> Checker {
+    let checker = Checker::new(dialer());
+    let shared = checker.shared.clone();
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(QUICK).await;
+            shared.rounds.send_replace(());
+        }
+    });
+    checker
+}
+
 #[test]
 fn a_dead_service_is_detected_within_the_promised_time() {
-    let noticed = CHECK_INTERVAL * limits::FAILURES_MAX + limits::CHECK_TIMEOUT;
+    let noticed =
+        overlay::limits::RENEWAL_CHECK_INTERVAL * limits::FAILURES_MAX + limits::CHECK_TIMEOUT;
     assert!(noticed <= Duration::from_secs(12), "{noticed:?}");
 }
 
@@ -174,7 +188,7 @@ fn a_dead_service_is_detected_within_the_promised_time() {
 async fn a_service_that_stops_becomes_unhealthy_and_one_that_comes_back_healthy() {
     let (server, address) = listener().await;
     let web = published("web", address.port(), "tcp");
-    let mut checker = Checker::every(QUICK, dialer());
+    let mut checker = quick_checker();
     checker.keep([&web].into_iter(), |_| LOCAL.into());
     assert_eq!(checker.next().await, verdict("web", true));
     drop(server);
@@ -188,7 +202,7 @@ async fn a_removed_service_is_no_longer_checked() {
     let (_server, address) = listener().await;
     let [web, db] = ["web", "db"].map(|name| published(name, address.port(), "tcp"));
     let unchecked = published("plain", 9, "none");
-    let mut checker = Checker::every(QUICK, dialer());
+    let mut checker = quick_checker();
     checker.keep([&web, &db, &unchecked].into_iter(), |_| LOCAL.into());
     let mut seen = BTreeSet::new();
     while seen.len() < 2 {
@@ -208,7 +222,7 @@ async fn another_port_and_a_new_publication_are_checked_at_once() {
     let (closed, refused) = listener().await;
     drop(closed);
     let (_server, address) = listener().await;
-    let mut checker = Checker::every(Duration::from_secs(3600), dialer());
+    let mut checker = Checker::new(dialer());
     checker.keep(
         [&published("web", refused.port(), "tcp")].into_iter(),
         |_| LOCAL.into(),
@@ -231,7 +245,7 @@ async fn a_proxied_service_is_checked_at_its_target() {
         target: Some(target.to_string().parse().unwrap()),
         ..published("printer", address.port(), "tcp")
     });
-    let mut checker = Checker::every(QUICK, dialer());
+    let mut checker = quick_checker();
     checker.keep([&here].into_iter(), |_| LOCAL.into());
     assert_eq!(
         checker.next().await,
@@ -267,7 +281,7 @@ async fn an_unhealthy_replica_is_no_problem_of_the_node() {
     replica
         .labels
         .insert("hopmesh.guest".to_owned(), "web-0".to_owned());
-    let mut checker = Checker::every(QUICK, dialer());
+    let mut checker = quick_checker();
     checker.keep([&server, &replica].into_iter(), |_| LOCAL.to_vec());
     let mut checked = BTreeSet::new();
     while checked.len() < 2 {

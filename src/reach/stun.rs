@@ -1,5 +1,5 @@
-//! STUN (RFC 8489): answers Binding requests that arrive on the node's own port, and encodes our
-//! own requests.
+//! STUN (RFC 8489): answers Binding requests that arrive on the node's own port, and reads the
+//! responses to our own.
 //!
 //! Requests are unauthenticated and their source may be forged. Therefore:
 //!
@@ -16,6 +16,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
+pub use overlay::stun::request;
+use overlay::stun::{HEADER_LENGTH, is_request};
+pub(crate) use overlay::stun::{looks_like_stun, response_transaction};
 use stun_rs::attributes::stun::{ErrorCode, UnknownAttributes, XorMappedAddress};
 use stun_rs::methods::BINDING;
 use stun_rs::{
@@ -25,12 +28,6 @@ use wire::limiter::PrefixLimiter;
 
 use super::limits::{RESPONSE_LIMITS, STUN_REQUEST_LENGTH_MAX, STUN_UNKNOWN_MAX};
 
-/// Length of the header, and of the shortest message, in bytes.
-const HEADER_LENGTH: usize = 20;
-/// Bytes 4 to 8 of every message.
-const MAGIC_COOKIE: [u8; 4] = [0x21, 0x12, 0xa4, 0x42];
-/// The first two bytes of a Binding request.
-const BINDING_REQUEST: [u8; 2] = [0, 1];
 /// Attribute types below this value are mandatory to understand (RFC 8489 section 14).
 const OPTIONAL_FROM: u16 = 0x8000;
 /// Maximum length of a response, in bytes: an error with a full list of attributes, or an IPv6
@@ -40,17 +37,6 @@ const ANSWER_LENGTH_MAX: usize = 64;
 const ANSWER_LENGTH_V4: usize = HEADER_LENGTH + 12;
 /// Length of a success response with an IPv6 address, in bytes.
 const ANSWER_LENGTH_V6: usize = HEADER_LENGTH + 24;
-/// Type and length of the SOFTWARE attribute, which pads our requests to 136 bytes including the
-/// header.
-const SOFTWARE: [u8; 4] = [0x80, 0x22, 0, 112];
-const SOFTWARE_NAME: &[u8] = b"hopmesh ";
-
-/// Whether a datagram is a STUN message and not one of ours. Cheap enough for the workers to check
-/// every datagram.
-#[must_use]
-pub(crate) fn looks_like_stun(datagram: &[u8]) -> bool {
-    datagram.len() >= HEADER_LENGTH && datagram[0] <= 1 && datagram[4..8] == MAGIC_COOKIE
-}
 
 /// A full budget for responses to unauthenticated senders.
 #[must_use]
@@ -117,38 +103,6 @@ fn is_within_half(answer: usize, request: &[u8], from: SocketAddr) -> bool {
     2 * (answer + headers) <= request.len() + headers
 }
 
-/// A Binding request, padded so that our nodes respond to it. `transaction` must be random and new
-/// for each request, because only this id proves that a response belongs to it.
-#[must_use]
-pub fn request(transaction: [u8; 12]) -> Vec<u8> {
-    let value = SOFTWARE_NAME
-        .iter()
-        .copied()
-        .cycle()
-        .take(usize::from(SOFTWARE[3]));
-    let length = [0, SOFTWARE[3] + SOFTWARE.len() as u8];
-    let header = [
-        &BINDING_REQUEST[..],
-        &length,
-        &MAGIC_COOKIE,
-        &transaction,
-        &SOFTWARE,
-    ];
-    header.concat().into_iter().chain(value).collect()
-}
-
-/// The transaction id of a Binding response, which identifies the request. Returns `None` for other
-/// datagrams.
-#[must_use]
-pub(crate) fn response_transaction(datagram: &[u8]) -> Option<[u8; 12]> {
-    let is_response = looks_like_stun(datagram) && datagram[0] == 1 && is_length_right(datagram);
-    if is_response {
-        datagram[8..HEADER_LENGTH].try_into().ok()
-    } else {
-        None
-    }
-}
-
 /// The address at which a server sees us. Returns `None` unless this is a success response to
 /// `transaction`.
 #[must_use]
@@ -171,15 +125,7 @@ pub(crate) fn parse_response(datagram: &[u8], transaction: [u8; 12]) -> Option<S
 
 /// Checks a request as far as possible without decoding it.
 fn is_whole_request(datagram: &[u8]) -> bool {
-    looks_like_stun(datagram)
-        && datagram[..2] == BINDING_REQUEST
-        && datagram.len() <= STUN_REQUEST_LENGTH_MAX
-        && is_length_right(datagram)
-}
-
-fn is_length_right(datagram: &[u8]) -> bool {
-    let stated_length = usize::from(u16::from_be_bytes([datagram[2], datagram[3]]));
-    stated_length.is_multiple_of(4) && stated_length + HEADER_LENGTH == datagram.len()
+    is_request(datagram) && datagram.len() <= STUN_REQUEST_LENGTH_MAX
 }
 
 /// Whether this can be the address and port of a single host.

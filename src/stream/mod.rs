@@ -189,6 +189,11 @@ impl Streams {
         }
     }
 
+    /// Whether streams are dialled through a proxy.
+    pub(crate) fn has_proxy(&self) -> bool {
+        self.proxy.is_some()
+    }
+
     /// Sets the proxy for the streams that are dialled from now on.
     pub(crate) fn set_proxy(&mut self, proxy: Option<Proxy>) {
         self.proxy = proxy;

@@ -103,7 +103,7 @@ impl<D: Device> Worker<D> {
         buffers: &mut Buffers,
     ) -> Option<Remote> {
         let datagram = &mut buffers.received.bytes()[range.clone()];
-        if looks_like_stun(datagram) {
+        if looks_like_stun(datagram) && !tables.expects_stun(datagram) {
             self.take_stun(datagram, remote);
             buffers.load.other_datagrams += 1;
             return None;

@@ -82,6 +82,8 @@ pub(crate) enum ToNode {
     TooLong(Remote),
     /// The device of the wire with this port was deleted.
     DeviceGone(u32),
+    /// An idle path carries packets again.
+    Traffic,
 }
 
 /// A message from the Node to the first worker.
@@ -337,6 +339,10 @@ impl<D: Device> Worker<D> {
 
         self.shape(buffers);
         self.flush(&mut buffers.sending);
+        if tables.take_traffic_alarm() {
+            // If the queue is full, the Node is awake anyway.
+            let _full = self.to_node.try_send(ToNode::Traffic);
+        }
         Ok(())
     }
 

@@ -5,8 +5,8 @@ use super::quality::Quality;
 use super::{Output, Paths, WaitReason};
 use crate::limits::{
     CHALLENGE_MARGIN, CHALLENGE_TIME, PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_IDLE_INTERVAL,
-    PROBE_IDLE_PAUSE, PROBE_MARGIN, PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, PROBE_TRIES, SILENCE_MARGIN,
-    SILENCE_TIMEOUT_MIN, TRAFFIC_CHECK_ACTIVE, TRAFFIC_CHECK_IDLE, TRAFFIC_CHECK_SLACK,
+    PROBE_IDLE_PAUSE, PROBE_MARGIN, PROBE_SLACK, PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, PROBE_TRIES,
+    SILENCE_MARGIN, SILENCE_TIMEOUT_MIN, TRAFFIC_CHECK_ACTIVE,
 };
 use crate::remote::Remote;
 use std::time::{Duration, Instant};
@@ -112,10 +112,18 @@ impl Paths {
         }
     }
 
-    /// Whether a check that is due soon can be done now, because nothing has been sent or received.
-    fn can_check_early(&self, next: Instant, traffic: Traffic, now: Instant) -> bool {
-        let is_soon = next.saturating_duration_since(now) <= TRAFFIC_CHECK_SLACK;
-        is_soon && !self.has_flowed && !self.is_flowing && self.traffic == traffic
+    /// Whether only the next probe is planned, because the path carries no packets. The caller
+    /// must then poll as soon as `traffic` changes.
+    #[must_use]
+    pub fn is_resting(&self, traffic: Traffic) -> bool {
+        self.is_idle() && self.traffic == traffic
+    }
+
+    /// Whether the path works, and had carried no packets at the latest check.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        let is_alive = |primary: Primary| matches!(primary.liveness, Liveness::Alive { .. });
+        self.primary.is_some_and(is_alive) && !self.has_flowed && !self.is_flowing
     }
 
     /// Returns the next action.
@@ -140,11 +148,15 @@ impl Paths {
         };
         let idle_due = primary.last_probe + self.idle_interval.unwrap_or(PROBE_IDLE_INTERVAL);
         match primary.liveness {
+            Liveness::Alive { .. } if self.is_resting(traffic) => {
+                let is_due = now + PROBE_SLACK >= idle_due;
+                self.check_traffic(primary, if is_due { now } else { idle_due }, traffic, now)
+            }
             Liveness::Alive { next } if now < next => {
-                if self.can_check_early(next, traffic, now) {
-                    primary.liveness = Liveness::Alive {
-                        next: idle_due.min(now + TRAFFIC_CHECK_IDLE).max(next),
-                    };
+                if self.is_idle() {
+                    // The first packets after a rest.
+                    let next = next.min(now + TRAFFIC_CHECK_ACTIVE);
+                    primary.liveness = Liveness::Alive { next };
                     self.primary = Some(primary);
                 }
                 Output::Wait
@@ -221,7 +233,7 @@ impl Paths {
         let next = match (self.is_flowing, self.has_flowed) {
             (true, _) => now + TRAFFIC_CHECK_ACTIVE,
             (false, true) => active_due,
-            (false, false) => now + TRAFFIC_CHECK_IDLE,
+            (false, false) => idle_due,
         };
         self.primary = Some(Primary {
             liveness: Liveness::Alive {

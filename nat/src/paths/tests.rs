@@ -263,27 +263,26 @@ fn a_failed_challenger_causes_no_further_probes_while_the_path_is_alive() {
 }
 
 #[test]
-fn an_early_poll_postpones_the_next_wakeup() {
+fn an_idle_path_waits_only_for_its_next_probe_which_may_leave_early() {
     let mut f = Fixture::connected();
-    let start = f.now;
-    let waits = WaitReason::NextProbe;
-    let look = start + PROBE_ACTIVE_INTERVAL;
-    assert_eq!(f.wait(), Some((look, waits)));
-    f.now = look - TRAFFIC_CHECK_SLACK - Duration::from_millis(1);
-    assert_eq!(
-        f.wait(),
-        Some((look, waits)),
-        "a much earlier poll must not move the deadline"
-    );
-    f.now = look - TRAFFIC_CHECK_SLACK;
-    assert_eq!(f.wait(), Some((f.now + TRAFFIC_CHECK_IDLE, waits)));
-    f.now += TRAFFIC_CHECK_IDLE - TRAFFIC_CHECK_SLACK;
+    let due = f.now + PROBE_IDLE_INTERVAL;
+    assert_eq!(f.wait(), Some((due, WaitReason::NextProbe)));
+    f.now = due - PROBE_SLACK - Duration::from_millis(1);
+    assert_eq!(f.wait(), Some((due, WaitReason::NextProbe)));
+    f.now = due - PROBE_SLACK;
+    assert_eq!(f.probe().1, address(1));
+}
+
+#[test]
+fn the_first_packet_on_an_idle_path_starts_the_checks() {
+    let mut f = Fixture::connected();
+    f.now += PROBE_IDLE_INTERVAL / 2;
+    f.wait();
+    assert!(f.paths.is_resting(f.traffic));
     f.packets();
-    assert_eq!(
-        f.wait(),
-        Some((f.now + TRAFFIC_CHECK_SLACK, waits)),
-        "the original deadline must apply while packets flow"
-    );
+    assert!(!f.paths.is_resting(f.traffic));
+    let check = f.now + TRAFFIC_CHECK_ACTIVE;
+    assert_eq!(f.wait(), Some((check, WaitReason::NextProbe)));
 }
 
 #[test]

@@ -198,3 +198,30 @@ fn the_dht_is_joined_again_when_the_first_bootstrap_nodes_are_gone() {
     await_connected(&a, "b", BY_DHT);
     a.must_ping(joined.v4.into());
 }
+
+mod long {
+    use super::*;
+
+    /// A minute until the peer counts as absent, and the longest pause before the first knock.
+    const UNTIL_KNOCKS: Duration = Duration::from_secs(100);
+
+    #[test]
+    fn an_absent_peer_that_lacks_our_address_is_found_by_a_knock() {
+        let internet = Internet::new();
+        let server = internet.public("server");
+        let router = internet.home(NatKind::PortRestricted);
+        let laptop = router.machine("laptop");
+        network(
+            &[&server, &laptop],
+            &format!("{LAN_ONLY}[stream]\nenabled = false\n"),
+        );
+        await_connected(&laptop, "server", BY_LAN);
+
+        let _stopped = server.stop().ok();
+        router.renumber();
+        std::thread::sleep(UNTIL_KNOCKS);
+        server.up();
+        // The next initiation without a knock is half an hour away.
+        await_connected(&laptop, "server", BY_DHT);
+    }
+}

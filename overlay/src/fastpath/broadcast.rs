@@ -19,7 +19,6 @@ use crate::session::PlaintextKind;
 use crate::tables::{Port, Tables};
 use nat::Remote;
 use std::ops::Range;
-use std::sync::atomic::Ordering::Relaxed;
 use wire::offload::Offload;
 use wire::packet::Packet;
 use wire::packet::protocol::{ICMP, ICMPV6, UDP};
@@ -84,8 +83,7 @@ pub fn outbound_copy(
     )
     .map_err(|_| DropReason::NoSession)?;
 
-    way.shared.tx_bytes.fetch_add(packet.len() as u64, Relaxed);
-    way.shared.tx_packets.fetch_add(1, Relaxed);
+    way.shared.count_sent(1, packet.len() as u64);
     Ok(())
 }
 
@@ -169,8 +167,7 @@ fn admit(
         return Err(DropReason::BroadcastBudget);
     }
 
-    peer.shared.rx_bytes.fetch_add(bytes.len() as u64, Relaxed);
-    peer.shared.rx_packets.fetch_add(1, Relaxed);
+    peer.shared.count_received(bytes.len());
     Ok(())
 }
 

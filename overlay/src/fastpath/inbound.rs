@@ -319,8 +319,7 @@ pub(super) fn admit(
         ));
     }
 
-    peer.shared.rx_bytes.fetch_add(range.len() as u64, Relaxed);
-    peer.shared.rx_packets.fetch_add(1, Relaxed);
+    peer.shared.count_received(range.len());
     Inbound::Packet(
         Opened {
             range,

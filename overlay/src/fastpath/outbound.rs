@@ -8,7 +8,6 @@ use crate::drops::DropReason;
 use crate::session::{PlaintextKind, Session};
 use crate::tables::{PeerRow, PeerShared, Port, Tables};
 use nat::Mtu;
-use std::sync::atomic::Ordering::Relaxed;
 use wire::checksum::Sum;
 use wire::datagram::{Fragment, HEADER_LENGTH, OVERHEAD, TAG_LENGTH, WHOLE_LENGTH_MIN};
 use wire::icmp::Unreachable;
@@ -128,8 +127,7 @@ pub fn outbound(
 
     match outcome {
         Ok(count) => {
-            way.shared.tx_bytes.fetch_add(length, Relaxed);
-            way.shared.tx_packets.fetch_add(count, Relaxed);
+            way.shared.count_sent(count, length);
             success
         }
         Err(outcome) => outcome,

@@ -14,7 +14,6 @@ use crate::tables::{PeerRow, Port, Tables};
 use crate::vwire::{VwireEnd, VwireRoute};
 use nat::{Mtu, Remote};
 use std::ops::Range;
-use std::sync::atomic::Ordering::Relaxed;
 use wire::datagram::{
     Fragment, HEADER_LENGTH, OVERHEAD, Sealed, VwireForm, VwireHeader, WHOLE_LENGTH_MIN,
 };
@@ -183,8 +182,7 @@ impl Sealer<'_> {
             bytes += length as u64;
         }
 
-        self.way.shared.tx_bytes.fetch_add(bytes, Relaxed);
-        self.way.shared.tx_packets.fetch_add(count as u64, Relaxed);
+        self.way.shared.count_sent(count as u64, bytes);
         Ok(())
     }
 
@@ -315,8 +313,7 @@ fn admit(
         );
     }
 
-    peer.shared.rx_bytes.fetch_add(frame.len() as u64, Relaxed);
-    peer.shared.rx_packets.fetch_add(1, Relaxed);
+    peer.shared.count_received(frame.len());
     Ok(Opened {
         range,
         packet,

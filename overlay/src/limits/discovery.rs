@@ -4,9 +4,9 @@ use std::time::Duration;
 use wire::address::BlockSize;
 use wire::limiter::PrefixLimits;
 
-/// Interval of LAN beacons while a peer is missing. Each is a datagram of 356 bytes.
+/// Interval of LAN beacons while a peer is missing, but not absent yet. Each is a datagram of 356 bytes.
 pub const BEACON_INTERVAL: Duration = Duration::from_secs(30);
-/// Interval of LAN beacons while no peer is missing: another node may still be looking for us.
+/// Interval of LAN beacons otherwise: another node may still be looking for us.
 pub const BEACON_INTERVAL_IDLE: Duration = Duration::from_secs(300);
 /// Address records that are processed per second. Each costs one signature to verify and one to
 /// create, 0.1 ms together, so the total equals one per cent of a core.
@@ -104,3 +104,17 @@ pub const JOINER_REPUBLISH_INTERVAL: Duration = Duration::from_secs(20);
 pub const RENDEZVOUS_RECORDS_MAX: usize = 3;
 /// A joiner that has published a rendezvous record gives up after this long.
 pub const RENDEZVOUS_TIMEOUT: Duration = Duration::from_secs(120);
+/// A peer is absent after this long without an answer and without a reason to expect one. By then
+/// it has ignored six initiations.
+pub const ABSENT_AFTER: Duration = Duration::from_secs(60);
+/// An absent peer gets an initiation instead of a knock in one of this many attempts, twice an hour,
+/// in case a firewall drops STUN. It is a prime, so that these attempts use all secrets in turn.
+pub const ABSENT_INITIATION_EVERY: u32 = 53;
+/// An absent peer that knocks can find is dialled over TCP in one of this many rounds.
+pub const ABSENT_DIAL_EVERY: usize = 17;
+/// While another member searches for an absent peer, we do one of this many lookups in the DHT,
+/// about one an hour. It is a prime, so that these lookups use all secrets in turn.
+pub const ABSENT_LOOKUP_EVERY: usize = 11;
+/// Pause between requests for a circuit to an absent peer, while no link of any node changes. A peer
+/// that returns changes some, and also requests a circuit itself.
+pub const ABSENT_CIRCUIT_RETRY: Duration = Duration::from_secs(600);

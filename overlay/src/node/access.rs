@@ -175,8 +175,7 @@ impl Access {
 
     /// The next deadline of [`Access::handle_versions`] or [`Access::handle_timeout`].
     pub(super) fn deadline(&self) -> Option<(Instant, WaitReason)> {
-        let aging = self.enforcement.as_ref().map(|_| self.next_aging);
-        let all = [self.versions_due, self.refill_due, aging];
+        let all = [self.versions_due, self.refill_due];
         all.into_iter()
             .flatten()
             .min()

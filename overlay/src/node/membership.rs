@@ -287,6 +287,11 @@ impl Membership {
         self.run_lease(context, now);
     }
 
+    /// When the next regular review is due.
+    pub(super) fn next_review(&self) -> Instant {
+        self.next_renewal
+    }
+
     /// Does the regular upkeep.
     fn review(&mut self, context: &mut Context<'_>) {
         if self.duplicate.is_some() {

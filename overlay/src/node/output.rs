@@ -178,11 +178,9 @@ pub enum WaitReason {
     Zone,
     /// Rebuild the snapshot of application records, or write our own ones again.
     AppRecords,
-    /// Choose the nearest router of a subnet.
-    Routers,
     /// Refill the budgets of the nodes that use this exit.
     Exit,
-    /// Apply the access policy, or let its flows expire.
+    /// Apply the access policy.
     Policy,
     /// Write state.
     Persist,

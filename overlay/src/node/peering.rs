@@ -54,6 +54,7 @@ pub use circuit::relay::HopParams;
 pub(crate) use circuit::search::CircuitSearch;
 pub(crate) use connections::KeepReason;
 pub(crate) use discovery::DhtPings;
+pub(crate) use discovery::knocks::KnockToken;
 #[cfg(test)]
 pub(super) use discovery::{AddressRecordSource, Received};
 pub use discovery::{Carriers, DhtEvent, DhtRequest, DhtState};
@@ -62,6 +63,7 @@ pub(crate) use punching::Punching;
 pub(crate) use shaping::PeerShaping;
 pub use shaping::{ShapingParams, ShapingState, ShapingView};
 
+pub(super) use steps::wake_connected;
 pub use stream::DialStreams;
 pub(super) use stream::is_cut_off;
 pub(super) use transport::Transport;

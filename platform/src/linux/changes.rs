@@ -95,6 +95,11 @@ impl Changes {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
         bind(&socket, &SocketAddrNetlink::new(0, groups))?;
+        Self::of_socket(socket)
+    }
+
+    /// Notifies about the messages of a netlink socket that does not block.
+    pub(super) fn of_socket(socket: OwnedFd) -> io::Result<Self> {
         Ok(Self {
             source: register(socket)?,
             file: None,

@@ -37,7 +37,7 @@ use ruleset::Ruleset;
 const DNS_PORT: u16 = 53;
 
 /// The interfaces through which the machine sends packets.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Egress {
     /// The interface of the node's own datagrams, for each family with a route to the internet.
     underlay: BTreeMap<Family, String>,

@@ -1,5 +1,9 @@
 //! The sockets at which this machine's servers listen, and their clients (sock_diag(7)).
 
+mod closings;
+
+pub use closings::closings;
+
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 

@@ -15,7 +15,6 @@ use anyhow::{Result, ensure};
 use problem::Problem;
 
 use super::changes::Changes;
-use super::forwarding::Forwarding;
 use super::nftables::Baseline;
 use super::{forwarding, kill_switch, mark, resolver};
 use crate::clock;
@@ -106,6 +105,16 @@ impl Host for Reconciler {
             () = sleep_until(self.upkeep.deadline()) => &[],
         };
         self.upkeep.suspect(suspects, clock::now());
+    }
+
+    fn poll(&mut self) -> bool {
+        // The kernel reports no change of `accept_ra` and `src_valid_mark`.
+        let link = self.link.as_ref();
+        let has_switches = link.is_some_and(|link| link.forwarding.has_switches());
+        if has_switches {
+            self.upkeep.suspect(&[Part::Forwarding], clock::now());
+        }
+        has_switches
     }
 
     async fn repair(&mut self, journal: &dyn Journal) {
@@ -364,8 +373,8 @@ impl Reconciler {
                 Part::Refused => {
                     forwarding.is_some_and(|forwarding| !forwarding.problems().is_empty())
                 }
-                // The kernel reports no change of `accept_ra` and `src_valid_mark`.
-                Part::Forwarding => forwarding.is_some_and(Forwarding::has_switches),
+                // See `Host::poll`.
+                Part::Forwarding => false,
                 // The machine may have run out of inotify instances.
                 Part::Resolver => self.dns.is_failing() || self.resolver_changes.is_none(),
             };

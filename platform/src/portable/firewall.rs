@@ -69,6 +69,9 @@ impl Watch {
         self.needs.send_replace(needs);
     }
 
+    /// Does nothing, because no rules are read.
+    pub fn poll(&self) {}
+
     /// Returns at once the first time, and never again. Cancel-safe.
     pub async fn next(&mut self) -> Findings {
         if std::mem::replace(&mut self.has_reported, true) {

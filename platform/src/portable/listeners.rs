@@ -6,6 +6,15 @@ use std::net::{IpAddr, SocketAddr};
 use wire::service::Protocol;
 
 use crate::listeners::{IncomingConnection, ServerSocket, list};
+use crate::underlay::NetworkChanges;
+
+/// Notifications about servers that stop listening.
+///
+/// # Errors
+/// Always, because only Linux reports that.
+pub fn closings(_tcp_ports: &[u16]) -> io::Result<Box<dyn NetworkChanges>> {
+    Err(io::ErrorKind::Unsupported.into())
+}
 
 /// The same as [`list`].
 ///

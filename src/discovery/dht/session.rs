@@ -21,10 +21,6 @@ use wire::rendezvous::VALUE_LENGTH_MAX;
 use super::{CONTACTS_MAX, Events, Settings};
 use crate::discovery::seeds;
 
-/// Interval at which the known DHT nodes are checked. The Node asks them for its public address, so
-/// they must be alive.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
-
 /// A client with its socket.
 pub(super) struct Session {
     socket: UdpSocket,
@@ -33,7 +29,7 @@ pub(super) struct Session {
     bootstrap: Vec<SocketAddrV4>,
     /// The first lookup, until it has ended.
     entering: Option<Operation>,
-    next_refresh: Instant,
+    refreshed: Instant,
     requests: BTreeMap<Operation, DhtRequest>,
 }
 
@@ -54,14 +50,13 @@ impl Session {
         client.add_hints(&settings.contacts);
         let entering = Some(client.refresh());
 
-        let next_refresh = clock::now() + REFRESH_INTERVAL;
         Ok(Self {
             socket,
             client,
             events,
             bootstrap,
             entering,
-            next_refresh,
+            refreshed: clock::now(),
             requests: BTreeMap::new(),
         })
     }
@@ -102,11 +97,12 @@ impl Session {
     }
 
     /// Sends the client's datagrams and reports its events. Returns the time for the next call.
-    pub(super) async fn flush(&mut self) -> Instant {
-        if clock::now() >= self.next_refresh {
-            self.next_refresh = clock::now() + REFRESH_INTERVAL;
+    pub(super) async fn flush(&mut self, refresh_interval: Duration) -> Instant {
+        if clock::now() >= self.refreshed + refresh_interval {
+            self.refreshed = clock::now();
             self.client.refresh();
         }
+        let next_refresh = self.refreshed + refresh_interval;
 
         loop {
             match self.client.poll_output(clock::now()) {
@@ -118,8 +114,8 @@ impl Session {
                 Output::Event(operation, event) => self.handle_event(operation, event),
                 // The Node needs the address of its own socket, not of this one.
                 Output::Reflexive(_) => {}
-                Output::Wait(Some(deadline)) => return deadline.min(self.next_refresh),
-                Output::Wait(None) => return self.next_refresh,
+                Output::Wait(Some(deadline)) => return deadline.min(next_refresh),
+                Output::Wait(None) => return next_refresh,
             }
         }
     }

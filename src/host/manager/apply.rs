@@ -72,6 +72,11 @@ impl HostManager {
         self.host.changed().await;
     }
 
+    /// See [`platform::host::Host::poll`].
+    pub(crate) fn poll(&mut self) -> bool {
+        self.host.poll()
+    }
+
     /// Restores the settings that other programs have changed.
     pub(crate) async fn repair(&mut self, node: &mut Node, directory: &StateDirectory) {
         self.host.repair(directory).await;

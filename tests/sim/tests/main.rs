@@ -1,5 +1,6 @@
 //! Networks of many nodes in virtual time.
 
+mod battery;
 mod idle;
 mod large_network;
 mod many;

@@ -8,6 +8,7 @@ use crate::peers::{self, Peer};
 pub(crate) const HELP: &str = "\
 Usage: bench [--rounds N] [--peers A,B,…] [--reference PEER] [--seconds N] [--quick] [--offload on|soft|off]
              [--only A,B,…] [--mtu N] [--veth-mtu N] [--json FILE] [--write]
+       bench battery [--write]
        bench hop [--rounds N] [--seconds N] [--write]
        bench flood [--rounds N] [--seconds N] [--write]
        bench guest [--rounds N] [--seconds N] [--write]

@@ -7,6 +7,7 @@
 //! affects all of them.
 
 mod arguments;
+mod battery;
 mod caption;
 mod chart;
 mod figure;
@@ -43,6 +44,7 @@ fn main() -> ExitCode {
     let (what, words) = match words.split_first() {
         Some((first, rest))
             if [
+                "battery",
                 "flood",
                 "guest",
                 "hop",
@@ -70,6 +72,7 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let done = match what.as_str() {
+        "battery" => battery::measure(&arguments),
         "flood" => flood::measure(&arguments),
         "guest" => guest::measure(&arguments),
         "hop" => hop::measure(&arguments),

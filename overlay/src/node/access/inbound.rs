@@ -29,7 +29,7 @@ pub(crate) struct InboundState {
     exposure: Option<Exposure>,
     /// `None` if everything is open.
     pub(crate) filter: Option<Arc<InboundFilter>>,
-    pub(crate) next_aging: Instant,
+    next_aging: Instant,
 }
 
 impl InboundState {

@@ -334,16 +334,14 @@ impl Naming {
             .is_some_and(|offers| !offers.is_empty());
     }
 
-    /// When to look for nearer routers.
-    pub(super) fn routers_deadline(&self) -> Option<Instant> {
-        self.subnets
-            .has_choice
-            .then(|| self.subnets.next_review.unwrap_or(self.started))
+    /// Whether to look for nearer routers.
+    pub(super) fn are_routers_due(&self, now: Instant) -> bool {
+        self.subnets.has_choice && self.subnets.next_review.is_none_or(|at| now >= at)
     }
 
     /// Checks which router is nearest, for prefixes with several.
     pub(super) fn refresh_routers(&mut self, context: Context<'_>, now: Instant) {
-        if self.routers_deadline().is_some_and(|at| now >= at) {
+        if self.are_routers_due(now) {
             self.subnets.next_review = Some(now + ROUND_TRIP_INTERVAL);
             let choice = |(prefix, state): (&IpNet, &RouteState)| match state {
                 RouteState::Active(current) => {

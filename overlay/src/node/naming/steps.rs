@@ -37,13 +37,20 @@ pub(super) enum Step {
 }
 
 impl Naming {
+    /// Whether there is work. Comparing round trips has no deadline, so that it shares the wake-up
+    /// of the regular review.
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
+        self.deadline().is_some_and(|(at, _)| now >= at)
+            || self.are_round_trips_due(now)
+            || self.are_routers_due(now)
+    }
+
     /// The next deadline and its reason.
     pub(crate) fn deadline(&self) -> Option<(Instant, WaitReason)> {
         let deadlines = [
             (self.publishing.next, WaitReason::PublishedService),
             (self.attestations.next, WaitReason::Attestation),
             (self.zone_deadline(), WaitReason::Zone),
-            (self.routers_deadline(), WaitReason::Routers),
             (self.exit_budgets.next_refill, WaitReason::Exit),
             (
                 self.hosting.reviews.values().min().copied(),

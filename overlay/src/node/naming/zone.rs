@@ -76,10 +76,7 @@ impl Naming {
         facts: NamingInputs<'_>,
         now: Instant,
     ) {
-        if self.zone_deadline().is_none_or(|at| now < at) {
-            return;
-        }
-        if now >= self.zone.next_round_trips {
+        if self.are_round_trips_due(now) {
             self.zone.next_round_trips = now + ROUND_TRIP_INTERVAL;
             self.zone.is_old |= self.zone.measure_round_trips(context.peers, now);
         }
@@ -89,13 +86,14 @@ impl Naming {
         }
     }
 
+    pub(super) fn are_round_trips_due(&self, now: Instant) -> bool {
+        !self.services.is_empty() && now >= self.zone.next_round_trips
+    }
+
     pub(super) fn zone_deadline(&self) -> Option<Instant> {
-        let look = (!self.services.is_empty()).then_some(self.zone.next_round_trips);
-        let made = self
-            .zone
+        self.zone
             .is_old
-            .then(|| self.zone_pause_ends().unwrap_or(self.started));
-        look.into_iter().chain(made).min()
+            .then(|| self.zone_pause_ends().unwrap_or(self.started))
     }
 
     fn zone_pause_ends(&self) -> Option<Instant> {

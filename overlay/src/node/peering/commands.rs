@@ -6,9 +6,11 @@ use crate::drops::DropReason;
 use crate::node::PeeringCommands;
 use crate::node::PeeringQueries;
 use crate::node::invites::{InviteState, InviteView};
+use crate::node::peering::discovery::has_helper;
 use crate::node::peering::endpoints;
 use crate::node::peering::{Carriers, DhtEvent, ShapingParams, is_cut_off, path_mtu};
 use crate::node::{CommandError, Selected};
+use crate::peer::Peer;
 use crate::sent::{Handshakes, TrafficStats};
 use crate::state::Contact;
 use nat::{Remote, Source};
@@ -340,6 +342,18 @@ impl PeeringQueries<'_> {
     #[must_use]
     pub fn is_isolated(self) -> bool {
         self.node.transport.peers.is_alone()
+    }
+
+    /// Whether a connection depends on our own search: we are alone, or a peer is missing that we
+    /// cannot leave to another member.
+    #[must_use]
+    pub fn is_searching(self, now: Instant) -> bool {
+        let peers = &self.node.transport.peers;
+        let topology = self.node.peering.link_states.topology();
+        let is_left = |peer: &Peer| {
+            peer.is_absent(now) && has_helper(self.node.peering.reachability(), topology, peers)
+        };
+        peers.is_alone() || !peers.missing().all(is_left)
     }
 
     /// Whether to resolve a seed again, whose name had these addresses: a peer is missing, and none

@@ -17,6 +17,7 @@
 //! * `asks` sends queries to addresses without a known key.
 //! * `dht` decides when to publish and look up records in the DHT.
 //! * `entry_node` lets the joiners and admins of an open network find each other.
+//! * `knocks` finds out cheaply whether an absent peer has returned.
 //! * `rendezvous` helps joiners that reach no member of the network.
 
 mod asks;
@@ -24,6 +25,7 @@ mod beacons;
 mod dht;
 pub(super) mod discovered;
 mod entry_node;
+pub(super) mod knocks;
 mod rendezvous;
 
 pub(crate) use dht::DhtPings;
@@ -34,6 +36,7 @@ use crate::address_record_limiter::{AddressRecordLimiter, opens};
 use crate::drops::DropReason;
 use crate::limits::{ADDRESS_RECORD_LIMITS, SEARCH_PAUSES};
 use crate::node::Output;
+use crate::peers::Peers;
 use crate::random::Random;
 use crate::secrets::Secrets;
 use asks::AddressQueries;
@@ -41,7 +44,8 @@ use beacons::Beacons;
 use dht::Dht;
 use discovered::DiscoveredPeers;
 use entry_node::EntryNode;
-use nat::{Remote, SocketId, distinct};
+use knocks::Knocks;
+use nat::{Remote, SocketId, Topology, distinct};
 use rendezvous::RendezvousPoints;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -112,6 +116,7 @@ pub(crate) struct Discovery {
     /// Valid beacons of other nodes since the start.
     beacons_received: u64,
     asks: AddressQueries,
+    pub(super) knocks: Knocks,
     dht: Dht,
     entry_node: EntryNode,
     rendezvous_points: RendezvousPoints,
@@ -131,6 +136,7 @@ impl Discovery {
             beacons: Beacons::default(),
             beacons_received: 0,
             asks: AddressQueries::default(),
+            knocks: Knocks::default(),
             dht: Dht::default(),
             entry_node: EntryNode::default(),
             rendezvous_points: RendezvousPoints::default(),
@@ -143,6 +149,7 @@ impl Discovery {
             asks: self.ask_keys.clone(),
             answers: self.asks.answer_keys().cloned().collect(),
             servers: self.dht.servers.clone(),
+            knocks: self.knocks.token.clone(),
             handed_over: self.handed_over.clone(),
         }
     }
@@ -322,6 +329,7 @@ impl Discovery {
         &mut self,
         discovered: &DiscoveredPeers,
         reachability: &Reachability,
+        topology: &Topology,
         context: &mut Context<'_>,
         now: Instant,
     ) {
@@ -337,7 +345,8 @@ impl Discovery {
         self.dht
             .update_searches(discovered, &context.transport.peers, now);
         if self.dht.state.is_entered {
-            self.dht.handle_timeout(reachability, context, now);
+            self.dht
+                .handle_timeout(reachability, topology, context, now);
             self.rendezvous_points
                 .handle_timeout(&self.dht.candidates, reachability, context, now);
             if context.members.is_open() {
@@ -370,7 +379,7 @@ impl Discovery {
             .flatten();
 
         [
-            self.beacons.deadline(peers),
+            self.beacons.deadline(peers, now),
             self.asks.deadline(peers),
             dht,
             rendezvous,
@@ -379,6 +388,16 @@ impl Discovery {
         .flatten()
         .min()
     }
+}
+
+/// Whether we are behind a NAT and connected to a member that is not. A returning peer dials that
+/// member, which also searches for the peer, and then leads it to us.
+pub(super) fn has_helper(reachability: &Reachability, topology: &Topology, peers: &Peers) -> bool {
+    reachability.profile.translates
+        && !reachability.is_anchor
+        && peers
+            .connected()
+            .any(|peer| topology.may_be_dialled(&peer.node))
 }
 
 /// Our own address record. If `is_near`, it starts with our local addresses.

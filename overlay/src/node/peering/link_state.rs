@@ -21,6 +21,8 @@ pub(crate) struct LinkStates {
     routes: Option<(BTreeMap<NodeId, Route>, Instant)>,
     /// When to advertise our links again.
     next: Instant,
+    /// Whether a change is the reason. Otherwise the check waits for the next poll.
+    has_changed: bool,
     last: Instant,
     /// Pause after the last record. It grows while our links keep changing.
     pause: Duration,
@@ -32,6 +34,7 @@ impl LinkStates {
             topology: Topology::default(),
             routes: None,
             next: now + LINK_STATE_DELAY,
+            has_changed: true,
             last: now,
             pause: LINK_STATE_PAUSE,
         }
@@ -72,9 +75,11 @@ impl LinkStates {
             }
         }
 
+        resume_absent(&mut context.transport.peers, now);
         if let Some(peer) = context.transport.peers.get_mut(&node) {
             // The node is up, and may be in a different place.
             peer.circuit_search.forget_failures();
+            peer.circuit_search.resume_by(now, now);
             if !peer.is_connected() && !state.may_translate() {
                 // The node is not behind a NAT, so we can dial it directly.
                 peer.retry_now(now);
@@ -125,13 +130,15 @@ impl LinkStates {
                 peer.circuit_search.retry_by(now + CIRCUIT_RETRY);
             }
         }
+        resume_absent(peers, now);
+        self.has_changed = true;
         let at = now + LINK_STATE_DELAY;
         self.next = self.next.min(at.max(self.last + self.pause));
     }
 
     /// When to advertise our links again.
-    pub(super) fn deadline(&self) -> Instant {
-        self.next
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.has_changed.then_some(self.next)
     }
 
     /// Advertises our links if that is due and they have changed enough.
@@ -147,6 +154,7 @@ impl LinkStates {
             return;
         }
 
+        self.has_changed = false;
         let is_alone = context.transport.peers.is_alone();
         self.next = now
             + if is_alone {
@@ -236,6 +244,16 @@ fn awaiting_route(peers: &Peers) -> Vec<NodeId> {
         .filter(|peer| peer.circuit_search.failures == 0)
         .map(|peer| peer.node)
         .collect()
+}
+
+/// Lets the absent peers look for a circuit again.
+fn resume_absent(peers: &mut Peers, now: Instant) {
+    let absent = peers.missing().filter(|peer| peer.is_absent(now));
+    for node in absent.map(|peer| peer.node).collect::<Vec<_>>() {
+        if let Some(peer) = peers.get_mut(&node) {
+            peer.handle_link_change(now);
+        }
+    }
 }
 
 pub(super) fn has_link(state: &LinkState, node: &NodeId) -> bool {

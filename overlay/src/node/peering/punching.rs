@@ -102,20 +102,12 @@ impl Punching {
                 } else {
                     since
                 };
-                let Some(at) = self.escalation.next_try() else {
-                    // No attempt is possible until one side reports a change.
-                    return Some(now + PUNCH_REQUEST_PAUSE);
-                };
-
+                // Without a next try, no attempt is possible until one side reports a change.
+                let at = self.escalation.next_try()?;
                 let at = at.max(hard).max(self.next_request.unwrap_or(hard));
-                // An attempt may be due and still have to wait for another attempt or for traffic,
-                // so check again later.
-                let pause = if is_hard {
-                    PUNCH_REQUEST_PAUSE
-                } else {
-                    PUNCH_REQUEST_PAUSE / 10
-                };
-                Some(at.max(now + pause))
+                // An attempt may be due and still have to wait for another attempt or for traffic.
+                // For a hard one, the regular review checks that often enough.
+                (now < at || !is_hard).then(|| at.max(now + PUNCH_REQUEST_PAUSE / 10))
             }
         }
     }
@@ -352,7 +344,7 @@ fn request_if_due(
         return;
     };
     let punching = &mut peer.punching;
-    punching.escalation.handle_sides(&ours, &theirs, now);
+    punching.escalation.handle_records(&ours, &theirs, now);
     let due = punching.escalation.next_try().is_some_and(|at| now >= at);
     if !due || punching.next_request.is_some_and(|at| now < at) {
         return;

@@ -1,7 +1,7 @@
 //! Routes inputs and results between the components of peering. The decisions are theirs.
 
 use super::circuit::{self, CircuitRequest, relay, search};
-use super::discovery::Opened;
+use super::discovery::{Opened, knocks};
 use super::handshake::initiator::{self, Answered};
 use super::punching::{self, PunchRequest};
 use super::reachability::is_for_tests;
@@ -17,7 +17,7 @@ use crate::node::membership::Membership;
 use crate::node::{Output, Params, WaitReason, due};
 use crate::random::Random;
 use crate::tables::{Routes, Tables};
-use nat::{Announcement, Remote, Side, TRAFFIC_CHECK_SLACK};
+use nat::{Announcement, PROBE_SLACK, Remote, Side};
 use std::sync::Arc;
 use std::time::Instant;
 use wire::control::Message;
@@ -82,6 +82,7 @@ impl Peering {
             handshake_limiter: self.responder.limiter.clone(),
             response_is_long: Responder::response_is_long(own),
             address_records: Arc::new(self.discovery.limiter()),
+            traffic_alarm: transport.traffic_alarm.clone(),
             invites: Arc::new(membership.invite_keys().collect()),
         }
     }
@@ -103,6 +104,7 @@ impl Peering {
         if self.prober.set_local(candidates) {
             punching::restart(&mut context.transport.peers, now);
             self.keepalive.restart(now);
+            self.streams.handle_local_change();
             self.discovery
                 .restart(self.prober.reachability(), context, now);
         }
@@ -140,7 +142,7 @@ impl Peering {
         }
     }
 
-    /// Handles a DHT node's answer, which contains our public address.
+    /// Handles the answer to a knock, or that of a DHT node, which contains our public address.
     pub(crate) fn handle_server_answer(
         &mut self,
         bytes: &[u8],
@@ -148,9 +150,13 @@ impl Peering {
         context: &mut Context<'_>,
         now: Instant,
     ) {
+        if self.discovery.knocks.is_answer(bytes) {
+            return knocks::handle_answer(remote, &mut context.transport.peers, now);
+        }
         let Some((server, observed)) = self.discovery.handle_server_answer(bytes, remote) else {
             return context.transport.count_drop(DropReason::Unknown);
         };
+        self.streams.note_answer(remote);
         self.prober
             .handle_server_report(server, observed.socket_address(), context, now);
         self.route_changes(context, now);
@@ -333,6 +339,7 @@ impl Peering {
         context: &mut Context<'_>,
         now: Instant,
     ) -> bool {
+        self.streams.note_answer(remote);
         let is_measured = self
             .prober
             .handle_pong(node, token, remote, observed, context, now)
@@ -511,7 +518,7 @@ impl Peering {
             ),
             due(self.puncher.deadline(), WaitReason::Punch),
             due(self.mtu.deadline(), WaitReason::Mtu),
-            due(Some(self.link_states.deadline()), WaitReason::LinkState),
+            due(self.link_states.deadline(), WaitReason::LinkState),
         ];
         deadlines.into_iter().flatten().min_by_key(|(at, _)| *at)
     }
@@ -540,6 +547,7 @@ impl Peering {
                 self.discovery.handle_timeout(
                     &self.discovered,
                     self.prober.reachability(),
+                    self.link_states.topology(),
                     context,
                     now,
                 );
@@ -569,7 +577,8 @@ impl Peering {
                     .handle_timeout(&self.vwires, reachability, topology, context, now)
             }
             Step::Peers => {
-                let due = context.transport.peers.take_due(TRAFFIC_CHECK_SLACK, now);
+                steps::wake_used(context.transport);
+                let due = context.transport.peers.take_due(PROBE_SLACK, now);
                 self.steps.extend(due.into_iter().rev().map(Step::Sessions));
             }
             Step::Sessions(node) => {
@@ -586,6 +595,7 @@ impl Peering {
                     node,
                     &mut self.sessions,
                     &mut self.link_states,
+                    &mut self.discovery.knocks,
                     context,
                     now,
                 );
@@ -632,7 +642,8 @@ impl Peering {
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return;
         };
-        match peer.paths.poll_output(peer.shared.traffic(), now) {
+        let traffic = peer.shared.traffic();
+        match peer.paths.poll_output(traffic, now) {
             nat::Output::Probe(token, remote) => context.ping(&node, token, Some(remote)),
             nat::Output::Announce(Announcement::Stalled, to) => {
                 context.transport.send(&node, &Message::Stalled, Some(to))
@@ -652,7 +663,12 @@ impl Peering {
                 self.link_changed(node, context.transport, now);
                 context.transport.push(PeeringOutput::Lost(node));
             }
-            nat::Output::Wait => return,
+            nat::Output::Wait => {
+                if peer.paths.is_resting(traffic) {
+                    peer.shared.watch.arm(&context.transport.traffic_alarm);
+                }
+                return;
+            }
         }
 
         self.steps.push(Step::Paths(node));

@@ -192,6 +192,7 @@ pub(super) fn establish(peer: &mut Peer, remote: Remote, now: Instant) -> (Optio
     peer.last_handshake = Some(now);
     peer.last_initiation = None;
     peer.refusal = None;
+    peer.absence.needs_stream = matches!(remote, Remote::Stream(_));
     peer.paths.handle_handshake(remote, now);
     ((!is_rekey).then_some(remote), !was_connected)
 }

@@ -7,6 +7,7 @@
 use super::circuit::search;
 use super::{SessionTable, Transport};
 use crate::node::{WaitReason, due};
+use crate::peer::Peer;
 use nat::Topology;
 use std::time::Instant;
 use wire::NodeId;
@@ -60,6 +61,22 @@ pub(super) const ROUND: [Step; 12] = [
     Step::InterfaceMtu,
     Step::LinkState,
 ];
+
+/// Makes the connected peers that match due, although their deadlines have not come.
+pub(crate) fn wake_connected(transport: &mut Transport, matches: impl Fn(&Peer) -> bool) {
+    let matching = transport.peers.connected().filter(|peer| matches(peer));
+    for node in matching.map(|peer| peer.node).collect::<Vec<_>>() {
+        transport.peers.get_mut(&node);
+    }
+}
+
+/// Makes the peers due whose idle path carries packets again.
+pub(super) fn wake_used(transport: &mut Transport) {
+    if transport.traffic_alarm.take() {
+        let is_used = |peer: &Peer| peer.paths.is_idle() && !peer.shared.watch.is_armed();
+        wake_connected(transport, is_used);
+    }
+}
 
 /// The next deadline of all peers and its reason.
 pub(super) fn next_of_peers(

@@ -8,8 +8,8 @@
 use super::Context;
 use crate::StreamAddress;
 use crate::limits::{
-    STREAM_AFTER, STREAM_CHECK_INTERVAL, STREAM_DIALS_MAX, STREAM_PORT, STREAM_PROOF_TIME,
-    STREAM_RETRY, STREAM_RETRY_MAX, STREAM_URL_DIALS_MAX, UDP_RETRY,
+    ABSENT_DIAL_EVERY, STREAM_AFTER, STREAM_CHECK_INTERVAL, STREAM_DIALS_MAX, STREAM_PORT,
+    STREAM_PROOF_TIME, STREAM_RETRY, STREAM_RETRY_MAX, STREAM_URL_DIALS_MAX, UDP_RETRY,
 };
 use crate::node::Output;
 use crate::node::peering::endpoints;
@@ -48,6 +48,8 @@ pub(crate) struct Streams {
     /// The URLs of our invite. They stand in for the records of members until we have those.
     pub(crate) invite_urls: Vec<StreamUrl>,
     next_udp: Instant,
+    /// Whether a host on the internet has answered over UDP since our addresses last changed.
+    has_udp: bool,
     /// The open streams in both directions, and when to check whether a peer uses them. The driver
     /// limits their number.
     open: BTreeMap<u32, Instant>,
@@ -63,6 +65,7 @@ impl Streams {
                 now + STREAM_AFTER
             },
             next_udp: now + UDP_RETRY,
+            has_udp: false,
             pause: STREAM_RETRY,
             round: 0,
             missing: 0,
@@ -122,6 +125,16 @@ impl Streams {
             .collect()
     }
 
+    /// Notes that a peer or a server has answered on this path.
+    pub(super) fn note_answer(&mut self, remote: Remote) {
+        self.has_udp |= remote.address().is_some_and(|it| !is_private(it.ip()));
+    }
+
+    /// This machine is in another network, which may block UDP.
+    pub(super) fn handle_local_change(&mut self) {
+        self.has_udp = false;
+    }
+
     /// Keeps a stream open until a deadline, because a joiner has sent a message through it.
     pub(crate) fn keep(&mut self, remote: Remote, until: Instant) {
         if let Remote::Stream(number) = remote
@@ -167,7 +180,9 @@ impl Streams {
             context.transport.emit(Output::Dial(url.into()));
         }
         if is_cut_off {
-            let addresses = addresses_to_dial(port_of, &context.transport.peers);
+            let trusts_knocks = self.has_udp && !self.round.is_multiple_of(ABSENT_DIAL_EVERY);
+            let is_dialled = |peer: &Peer| !(trusts_knocks && peer.is_left_to_knocks(now));
+            let addresses = addresses_to_dial(port_of, is_dialled, &context.transport.peers);
             for address in self.take_turn(addresses, STREAM_DIALS_MAX) {
                 context.transport.emit(Output::Dial(address.into()));
             }
@@ -235,8 +250,7 @@ impl Streams {
         let may_dial = self.is_enabled && !context.membership.is_revoked() && !peers.is_empty();
         let dial = (may_dial && (peers.is_alone() || self.missing > 0)).then_some(self.next_dial);
         // Without streams there is nothing to replace.
-        let may_have_streams = self.is_enabled || !self.open.is_empty();
-        let udp = (may_have_streams && !peers.is_alone()).then_some(self.next_udp);
+        let udp = (!self.open.is_empty() && !peers.is_alone()).then_some(self.next_udp);
         self.open.values().copied().chain(dial).chain(udp).min()
     }
 }
@@ -255,9 +269,13 @@ fn uses_stream(peer: &Peer) -> bool {
 
 /// The addresses at which missing peers may accept streams. Private ones are left out if UDP
 /// reaches a peer.
-fn addresses_to_dial(port_of: impl Fn(&NodeId) -> Option<u16>, peers: &Peers) -> Vec<SocketAddr> {
+fn addresses_to_dial(
+    port_of: impl Fn(&NodeId) -> Option<u16>,
+    is_dialled: impl Fn(&Peer) -> bool,
+    peers: &Peers,
+) -> Vec<SocketAddr> {
     let mut addresses = vec![];
-    for peer in peers.missing() {
+    for peer in peers.missing().filter(|peer| is_dialled(peer)) {
         let advertised = port_of(&peer.node);
         for address in
             addresses_of(peer).filter(|address| peers.is_alone() || !is_private(address.ip()))

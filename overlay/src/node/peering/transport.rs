@@ -13,9 +13,11 @@ use crate::peers::Peers;
 use crate::sent::{TrafficStats, kind_of, kind_of_datagram};
 use crate::session::PlaintextKind;
 use crate::tables::{PeerRow, Way};
+use crate::traffic_alarm::TrafficAlarm;
 use crate::vwire::Vwires;
 use nat::Remote;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use wire::control::Message;
 use wire::datagram::{HEADER_LENGTH, LABEL_LENGTH, TAG_LENGTH, write_label};
 use wire::icmp::Unreachable;
@@ -30,6 +32,8 @@ pub(crate) struct Transport {
     pub(in crate::node) circuits: CircuitTable,
     /// Whether packets always need a session with an ML-KEM secret.
     pub(in crate::node) requires_post_quantum: bool,
+    /// Raised by the first packet on an idle path.
+    pub(super) traffic_alarm: Arc<TrafficAlarm>,
     sent: TrafficStats,
     outputs: VecDeque<PeeringOutput>,
 }

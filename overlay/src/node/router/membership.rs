@@ -5,6 +5,7 @@ use crate::drops::DropReason;
 use crate::limits::{ENROLMENT_LIFE, PERSIST_DELAY};
 use crate::members::Members;
 use crate::node::membership::{Context, Membership, MembershipOutput};
+use crate::node::peering::wake_connected;
 use crate::node::{Event, Node, Output};
 use crate::state::StateFile;
 use nat::Remote;
@@ -120,6 +121,8 @@ impl Node {
 
     /// Does the regular upkeep of the other components.
     fn review(&mut self, now: Instant) {
+        // Idle peers have no deadline for things that may or may not have changed.
+        wake_connected(&mut self.transport, |_| true);
         self.clock_mut().review_clock(now);
         self.access_mut().report_policy(now);
         self.peering_mut().review_older_peers(now);

@@ -60,7 +60,7 @@ impl Node {
 
     /// Does the work of naming that is due, step by step.
     pub(in crate::node) fn run_naming(&mut self, now: Instant) {
-        let mut is_due = self.naming.deadline().is_some_and(|(at, _)| now >= at);
+        let mut is_due = self.naming.is_due(now);
         while is_due {
             let facts = NamingInputs {
                 system_s: self.clock.system_s(now),

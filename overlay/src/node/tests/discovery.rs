@@ -189,7 +189,11 @@ fn beacons_are_rare_while_all_peers_are_connected() {
     lab.machines[1].is_up = false;
     lab.run(40 * SECOND);
     lab.sent.clear();
-    lab.run(10 * BEACON_INTERVAL);
+    for _ in 0..10 {
+        // Without packets for it, the peer would soon count as absent.
+        lab.send(0, 1, b"hello");
+        lab.run(BEACON_INTERVAL);
+    }
     let many = count(&lab, AddressRecordStage::Beacon);
     assert!((8..=10).contains(&many), "{many}");
     lab.sent.clear();

@@ -595,11 +595,15 @@ fn an_admin_that_another_has_revoked_without_the_root_key_still_gets_the_secret(
 }
 
 #[test]
-fn initiations_to_an_offline_peer_use_few_secrets_at_a_time() {
+fn initiations_to_a_silent_peer_use_few_secrets_at_a_time() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[1].is_up = false;
+    // It answers knocks, but no initiation.
+    let deaf = lab.machines[1].remote;
+    lab.lose = Box::new(move |flight| {
+        [flight.from, flight.to].contains(&deaf) && !nat::stun::looks_like_stun(&flight.bytes)
+    });
     (0..4).for_each(|n| roll(&mut lab, &format!("x{n}")));
-    lab.run(60 * SECOND);
+    lab.run(120 * SECOND);
     lab.sent.clear();
     lab.run(120 * SECOND);
     // The revoked nodes send initiations to it too, so count only the founder's.

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -25,9 +25,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// After reading the rules, the next reading waits this many times as long, so that large rulesets
 /// cost at most 5% of a core.
 const READ_PAUSE_FACTOR: u32 = 20;
-/// Interval of the checks for changes that are not reported: those of iptables-legacy, of routes
-/// via a gateway, and of servers.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Inspects the machine once. Blocks the thread, which must not be in a tokio runtime.
 ///
@@ -52,6 +49,7 @@ pub fn inspect(needs: &Needs) -> io::Result<Findings> {
 pub struct Watch {
     needs: watch::Sender<Needs>,
     findings: watch::Receiver<Findings>,
+    polls: Arc<Notify>,
     task: JoinHandle<()>,
 }
 
@@ -61,10 +59,12 @@ impl Watch {
     pub fn start(needs: Needs) -> Self {
         let (needs, needs_receiver) = watch::channel(needs);
         let (findings_sender, findings) = watch::channel(Findings::default());
+        let polls = Arc::new(Notify::new());
         Self {
             needs,
             findings,
-            task: tokio::spawn(run(needs_receiver, findings_sender)),
+            task: tokio::spawn(run(needs_receiver, polls.clone(), findings_sender)),
+            polls,
         }
     }
 
@@ -79,6 +79,12 @@ impl Watch {
         if *self.needs.borrow() != needs {
             self.needs.send_replace(needs);
         }
+    }
+
+    /// Looks for the changes that the kernel does not report: those of iptables-legacy, of routes
+    /// via a gateway, and of servers. Call it every few seconds.
+    pub fn poll(&self) {
+        self.polls.notify_one();
     }
 
     /// Waits for the result of the next inspection. Cancel-safe.
@@ -96,7 +102,11 @@ impl Drop for Watch {
     }
 }
 
-async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings>) {
+async fn run(
+    mut needs: watch::Receiver<Needs>,
+    polls: Arc<Notify>,
+    findings: watch::Sender<Findings>,
+) {
     // Subscribe before the first reading, so that no change is missed.
     let mut rule_changes = Changes::of_firewall().ok();
     let mut route_changes = Changes::of_routing().ok();
@@ -108,8 +118,11 @@ async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings
         let current = needs.borrow_and_update().clone();
         let is_router = !current.routes.is_empty();
         let listening = servers::list(&current);
-        match inspect_again(current.clone(), listening.clone(), Arc::clone(&ruleset)).await {
-            Ok(found) => drop(findings.send_replace(found)),
+        let inspected =
+            inspect_again(current.clone(), listening.clone(), Arc::clone(&ruleset)).await;
+        let ways = inspected.as_ref().ok().map(|(_, ways)| ways.clone());
+        match inspected {
+            Ok((found, _)) => drop(findings.send_replace(found)),
             Err(error) => tracing::debug!(%error, "cannot inspect the firewall"),
         }
 
@@ -119,10 +132,11 @@ async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings
                 Ok(()) = next(&mut rule_changes) => break true,
                 Ok(()) = next(&mut route_changes) => break false,
                 Ok(()) = needs.changed() => break false,
-                // The kernel does not report changes of routes via a gateway, of iptables-legacy or
-                // of servers.
-                () = sleep(POLL_INTERVAL) => if is_router || has_legacy_rules() || servers::list(&current) != listening {
-                    break false;
+                () = polls.notified() => {
+                    let is_rerouted = is_router && egress(&current).await.ok() != ways;
+                    if is_rerouted || has_legacy_rules() || servers::list(&current) != listening {
+                        break false;
+                    }
                 }
             }
         };
@@ -150,16 +164,16 @@ async fn inspect_again(
     needs: Needs,
     servers: BTreeSet<SocketAddr>,
     ruleset: Arc<Ruleset>,
-) -> io::Result<Findings> {
+) -> io::Result<(Findings, Egress)> {
     let egress = egress(&needs).await?;
     let inspect = move || {
-        Inspection {
+        let inspection = Inspection {
             needs: &needs,
             egress: &egress,
             servers: &servers,
             ruleset: &ruleset,
-        }
-        .findings()
+        };
+        (inspection.findings(), egress)
     };
     Ok(spawn_blocking(inspect).await?)
 }

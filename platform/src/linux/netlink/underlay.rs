@@ -47,17 +47,17 @@ impl Underlay for Netlink {
                 && !is_mesh(link)
         };
         let links = self.dump_links().await?;
-        let up: BTreeMap<u32, bool> = links
+        let up: BTreeMap<u32, &LinkMessage> = links
             .iter()
             .filter(is_wanted)
-            .map(|link| (link.header.index, has_neighbours(link)))
+            .map(|link| (link.header.index, link))
             .collect();
 
         let outward = addresses_to_internet();
         let mut addresses = Vec::<LocalAddress>::new();
         let mut firsts = BTreeSet::new();
         for message in self.dump_addresses().await? {
-            let Some(has_neighbours) = up.get(&message.header.index) else {
+            let Some(link) = up.get(&message.header.index) else {
                 continue;
             };
             let Some(ip) = dialable_address(&message) else {
@@ -69,7 +69,10 @@ impl Underlay for Netlink {
 
             // The kernel replies from an interface's first address of each family.
             let is_first = firsts.insert((message.header.index, ip.is_ipv4()));
-            addresses.push(LocalAddress::new(ip, is_first && *has_neighbours, &outward));
+            addresses.push(LocalAddress {
+                has_carrier: link.header.flags.contains(LinkFlags::LowerUp),
+                ..LocalAddress::new(ip, is_first && has_neighbours(link), &outward)
+            });
         }
 
         // The addresses towards the internet come first: there may be dozens of container networks.

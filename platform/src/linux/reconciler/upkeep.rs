@@ -56,10 +56,10 @@ impl Part {
 
     fn poll_interval_max(self) -> Duration {
         Duration::from_secs(match self {
-            // A check only reads a few small files.
-            Self::Forwarding => 4,
             // A user who has followed the advice of `status` waits for this.
-            Self::Interface | Self::Routes | Self::Firewall | Self::Refused => 32,
+            Self::Interface | Self::Routes | Self::Firewall | Self::Refused | Self::Forwarding => {
+                32
+            }
             // Each attempt may start the privileged helper.
             Self::Resolver => 256,
         })

@@ -40,6 +40,9 @@ impl World {
         match &mut self.machines[machine].state {
             MachineState::Off => {}
             MachineState::Joining(joining) => joining.joiner.handle_datagram(&bytes, remote, now),
+            MachineState::Up(_) if let Some(response) = overlay::stun::bare_response(&bytes) => {
+                self.transmit(machine, remote, None, response);
+            }
             MachineState::Up(up) => match fastpath::inbound(&up.tables, &mut bytes, remote) {
                 Inbound::Packet(opened, update) => {
                     if let Some((update, from)) = update {

@@ -2,8 +2,8 @@
 
 use super::table::End;
 use crate::limits::{
-    CIRCUIT_RETRY, CIRCUIT_RETRY_MAX, CIRCUIT_TRIAL, DIRECT_DIAL_HEAD_START, HOP_CANDIDATES_MAX,
-    TRIED_HOPS_MAX,
+    ABSENT_CIRCUIT_RETRY, CIRCUIT_RETRY, CIRCUIT_RETRY_MAX, CIRCUIT_TRIAL, DIRECT_DIAL_HEAD_START,
+    HOP_CANDIDATES_MAX, TRIED_HOPS_MAX,
 };
 use crate::node::peering::link_state::has_link;
 use crate::node::peering::{LinkStates, Transport};
@@ -40,6 +40,13 @@ impl CircuitSearch {
         self.next = self.next.min(at);
     }
 
+    /// Ends the long pause for an absent peer at this time at the latest.
+    pub(crate) fn resume_by(&mut self, at: Instant, now: Instant) {
+        if self.next > now + CIRCUIT_RETRY_MAX {
+            self.retry_by(at);
+        }
+    }
+
     pub(crate) fn forget_failures(&mut self) {
         self.failures = 0;
         self.tried_hops.clear();
@@ -73,12 +80,18 @@ pub(crate) fn route_if_due(
 
     let peer = transport.peers.get_mut(&node)?;
     let doublings = peer.circuit_search.failures.min(6);
-    peer.circuit_search.next = now + (CIRCUIT_RETRY * (1 << doublings)).min(CIRCUIT_RETRY_MAX);
+    let pause = (CIRCUIT_RETRY * (1 << doublings)).min(CIRCUIT_RETRY_MAX);
+    let earliest = if peer.is_absent(now) {
+        now + ABSENT_CIRCUIT_RETRY
+    } else {
+        now
+    };
+    peer.circuit_search.next = earliest.max(now + pause);
     match route {
         Some(route) => return Some(route),
         // There is no route until links change.
         None if peer.circuit_search.tried_hops.is_empty() => {
-            peer.circuit_search.next = now + CIRCUIT_RETRY_MAX;
+            peer.circuit_search.next = earliest.max(now + CIRCUIT_RETRY_MAX);
             connect_to_its_links(&node, link_states.topology(), &mut transport.peers, now);
         }
         // All first hops were tried: start again with the first one.

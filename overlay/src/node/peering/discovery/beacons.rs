@@ -18,8 +18,8 @@ const BEACON_BURST: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs
 pub(super) struct Beacons {
     /// Beacons since the start or the last change of addresses.
     count: usize,
-    /// When to send the next beacon: the first time applies while a peer is missing, the second
-    /// otherwise.
+    /// When to send the next beacon: the first time applies while a peer is missing and not yet
+    /// absent, the second otherwise.
     next: Option<(Instant, Instant)>,
 }
 
@@ -36,7 +36,7 @@ impl Beacons {
         now: Instant,
     ) {
         if self
-            .deadline(&context.transport.peers)
+            .deadline(&context.transport.peers, now)
             .is_none_or(|at| now < at)
         {
             return;
@@ -60,9 +60,10 @@ impl Beacons {
         ));
     }
 
-    pub(super) fn deadline(&self, peers: &Peers) -> Option<Instant> {
+    pub(super) fn deadline(&self, peers: &Peers, now: Instant) -> Option<Instant> {
         self.next.map(|(soon, late)| {
-            if peers.missing().next().is_some() {
+            // A peer that returns sends beacons itself.
+            if peers.missing().any(|peer| !peer.is_absent(now)) {
                 soon
             } else {
                 late

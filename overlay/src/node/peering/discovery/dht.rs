@@ -11,18 +11,19 @@
 //! publish under an earlier secret.
 
 use super::discovered::DiscoveredPeers;
-use super::{AddressRecordSource, Opened, Received, RetrySchedule, own_address_record};
+use super::{AddressRecordSource, Opened, Received, RetrySchedule, has_helper, own_address_record};
 use crate::drops::DropReason;
 use crate::limits::{
-    DHT_EARLIER_PUT_PAUSE, DHT_LOOKUP_TIME, DHT_LOOKUPS_MAX, DHT_PING_INTERVAL, DHT_PINGED_MAX,
-    DHT_PUT_PAUSE, DHT_REPUBLISH_INTERVAL, UNDATED_AFTER_SEARCHES,
+    ABSENT_LOOKUP_EVERY, DHT_EARLIER_PUT_PAUSE, DHT_LOOKUP_TIME, DHT_LOOKUPS_MAX,
+    DHT_PING_INTERVAL, DHT_PINGED_MAX, DHT_PUT_PAUSE, DHT_REPUBLISH_INTERVAL, SEARCH_PAUSES,
+    UNDATED_AFTER_SEARCHES,
 };
 use crate::node::Output;
 use crate::node::peering::{Context, PeeringOutput, Reachability};
 use crate::peer::Peer;
 use crate::peers::Peers;
 use crate::random::Random;
-use nat::Remote;
+use nat::{Remote, Topology};
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, SocketAddrV4};
 use std::time::Instant;
@@ -266,6 +267,7 @@ impl Dht {
     pub(super) fn handle_timeout(
         &mut self,
         reachability: &Reachability,
+        topology: &Topology,
         context: &mut Context<'_>,
         now: Instant,
     ) {
@@ -318,7 +320,7 @@ impl Dht {
             );
         }
 
-        self.look_up_missing(reachability, context, now);
+        self.look_up_missing(reachability, topology, context, now);
         if let Some(pace) = self.rendezvous.as_mut().filter(|pace| pace.is_due(now)) {
             let searches = pace.tries;
             pace.tried(context.random, now);
@@ -406,6 +408,7 @@ impl Dht {
     fn look_up_missing(
         &mut self,
         reachability: &Reachability,
+        topology: &Topology,
         context: &mut Context<'_>,
         now: Instant,
     ) {
@@ -423,7 +426,14 @@ impl Dht {
             let undated_turn = pace.tries.checked_sub(UNDATED_AFTER_SEARCHES);
             let undated =
                 undated_turn.map(|turn| (context.secrets().in_turn(turn), rendezvous::UNDATED));
+            let may_skip = pace.tries >= SEARCH_PAUSES.len()
+                && !pace.tries.is_multiple_of(ABSENT_LOOKUP_EVERY);
             pace.tried(context.random, now);
+            let peers = &context.transport.peers;
+            let is_absent = peers.get(&node).is_some_and(|peer| peer.is_absent(now));
+            if may_skip && is_absent && has_helper(reachability, topology, peers) {
+                continue;
+            }
             if undated.is_some() && reachability.is_anchor {
                 // If the node is behind a NAT, it has to dial us.
                 self.publish_undated(reachability, context, now);

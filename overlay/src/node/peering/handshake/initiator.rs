@@ -7,6 +7,7 @@ use crate::limits::{
     COOKIES_PER_ATTEMPT_MAX, DIRECT_INITIATION_AFTER, EARLIER_IN_USE_AFTER, EARLIER_TRIED,
     HANDSHAKE_LIFE, HANDSHAKE_RETRY,
 };
+use crate::node::peering::discovery::knocks::Knocks;
 use crate::node::peering::{Context, LinkStates, PeeringOutput, SessionTable, Transport};
 use crate::node::{ClockReading, Params};
 use crate::noise::Noise;
@@ -80,6 +81,7 @@ impl Initiator {
         node: NodeId,
         sessions: &mut SessionTable,
         link_states: &mut LinkStates,
+        knocks: &mut Knocks,
         context: &mut Context<'_>,
         now: Instant,
     ) {
@@ -136,6 +138,9 @@ impl Initiator {
 
         peer.paths
             .limit_unverified(&mut targets, secrets.len() as u32, is_alone, now);
+        if peer.is_absent(now) {
+            knocks.replace_initiations(&node, attempts, &mut targets, context, now);
+        }
         if targets.is_empty() {
             return;
         }

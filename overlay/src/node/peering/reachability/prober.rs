@@ -2,7 +2,9 @@
 
 use super::samples::Sampler;
 use super::{OPERATOR, Reachability, is_for_tests};
-use crate::limits::{ANCHOR_LIFE, DIAL_BACK_INTERVAL, DIAL_BACK_TIME, DIAL_BACKS_MAX};
+use crate::limits::{
+    ANCHOR_LIFE, DIAL_BACK_HURRY, DIAL_BACK_INTERVAL, DIAL_BACK_TIME, DIAL_BACKS_MAX,
+};
 use crate::node::peering::{Context, PeeringOutput};
 use crate::peers::Peers;
 use nat::{Observer, Remote, SocketId, Topology};
@@ -28,6 +30,8 @@ pub(crate) struct Prober {
     last_asked: BTreeMap<NodeId, Instant>,
     /// When to ask the next member.
     next_ask: Option<Instant>,
+    /// Until then, a new member may become able to dial back. Later requests wait for a poll.
+    hurry_until: Option<Instant>,
 }
 
 /// The records that may be outdated after an input.
@@ -100,6 +104,7 @@ impl Prober {
         {
             // The node can be asked to dial back now.
             self.next_ask = Some(now);
+            self.hurry_until = Some(now + DIAL_BACK_HURRY);
         }
 
         self.reachability
@@ -420,7 +425,12 @@ impl Prober {
             .min();
         // If the maximum number of requests is in progress, wait for one of them to finish.
         let may_ask = self.asked.len() < DIAL_BACKS_MAX;
-        let again = if may_ask { self.next_ask } else { None };
+        let is_hurried = self.next_ask <= self.hurry_until;
+        let again = if may_ask && is_hurried {
+            self.next_ask
+        } else {
+            None
+        };
         [self.sampler.deadline(), asked, again]
             .into_iter()
             .flatten()

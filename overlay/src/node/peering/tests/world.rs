@@ -313,6 +313,9 @@ impl World {
             address: flight.from,
         };
         let mut bytes = flight.bytes;
+        if let Some(response) = nat::stun::bare_response(&bytes) {
+            return self.fly(at, remote, response);
+        }
         match fastpath::inbound(&self.machines[at].tables, &mut bytes, remote) {
             Inbound::Slow(input, remote) => self.handle(at, input, remote),
             Inbound::Forward(to, _) => self.fly(at, to, bytes),
@@ -381,7 +384,10 @@ impl World {
                     handle_cookie_reply(&reply, remote, &peering.sessions, context.transport, now)
                 });
             }
-            _ => panic!("no machine in this test sends this input"),
+            Some(_) => panic!("no machine in this test sends this input"),
+            None => self.enter(at, |peering, context, now| {
+                peering.handle_server_answer(bytes, remote, context, now)
+            }),
         }
     }
 
@@ -435,7 +441,8 @@ impl World {
                 peering.handle_timeout(context, now)
             }) {}
             let deadline = self.enter(at, |peering, context, now| peering.deadline(context, now));
-            let (deadline, _) = deadline.expect("links are advertised again at some time");
+            let review = self.now + crate::limits::RENEWAL_CHECK_INTERVAL;
+            let deadline = deadline.map_or(review, |(at, _)| at.min(review));
             if deadline > self.now {
                 return deadline;
             }

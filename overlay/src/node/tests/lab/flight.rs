@@ -48,6 +48,9 @@ impl Lab {
                         ttl: None,
                     });
                 }
+                if self.machines[at].tables.take_traffic_alarm() {
+                    self.machines[at].deadline = now;
+                }
             }
             Outbound::Stage(position) => {
                 machine
@@ -145,7 +148,11 @@ impl Lab {
         {
             let machine = &mut self.machines[at];
             let mut bytes = flight.bytes.clone();
-            match fastpath::inbound(&machine.tables, &mut bytes, flight.from) {
+            let verdict = match nat::stun::bare_response(&bytes) {
+                Some(response) => Inbound::Answer(response),
+                None => fastpath::inbound(&machine.tables, &mut bytes, flight.from),
+            };
+            match verdict {
                 Inbound::Packet(opened, slow_input) => {
                     let packet = bytes[opened.range].to_vec();
                     match opened.port {

@@ -66,7 +66,7 @@ pub(crate) struct Machine {
     pub(crate) revisions: Revisions,
     pub(crate) identity: Identity,
     pub(super) network: Network,
-    pub(super) deadline: Instant,
+    pub(crate) deadline: Instant,
 }
 
 impl Machine {

@@ -1,0 +1,102 @@
+//! Knocks: STUN requests that replace the initiations to an absent peer, at a ninth of their size.
+//!
+//! The attempts themselves cannot become rarer. They keep our NAT open for the peer's initiation,
+//! and they find a peer that does not know our present address. A knock does both: every node since
+//! version 0.2 answers it, and an answer causes the initiation at once.
+//!
+//! An answer is not authenticated. It must never cause more than the initiation that its knock has
+//! replaced.
+
+use crate::limits::{ABSENT_INITIATION_EVERY, HANDSHAKE_RETRY_MAX};
+use crate::node::peering::Context;
+use crate::peer::Peer;
+use crate::peers::Peers;
+use nat::{Remote, stun};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
+use wire::NodeId;
+
+/// The start of the transaction ids of the current round, for the workers; 0 before the first one.
+#[derive(Clone, Default)]
+pub(crate) struct KnockToken(Arc<AtomicU64>);
+
+impl KnockToken {
+    /// Whether a datagram answers a knock of the current round.
+    pub(crate) fn is_in(&self, datagram: &[u8]) -> bool {
+        let token = self.0.load(Relaxed);
+        let id = stun::response_transaction(datagram);
+        token != 0 && id.is_some_and(|id| id.starts_with(&token.to_be_bytes()))
+    }
+}
+
+/// The rounds of attempts for all absent peers. They share one wake-up.
+#[derive(Default)]
+pub(crate) struct Knocks {
+    pub(super) token: KnockToken,
+    next_round: Option<Instant>,
+}
+
+impl Knocks {
+    /// Whether a datagram answers a knock of the current round.
+    pub(crate) fn is_answer(&self, datagram: &[u8]) -> bool {
+        self.token.is_in(datagram)
+    }
+
+    /// Takes over an attempt for an absent peer: knocks at the addresses at which it was reached,
+    /// and removes them from `targets`. Other addresses have a limit of their own.
+    pub(crate) fn replace_initiations(
+        &mut self,
+        node: &NodeId,
+        attempt: u32,
+        targets: &mut Vec<Remote>,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        let next_round = self.join_round(context, now);
+        let Some(peer) = context.transport.peers.get_mut(node) else {
+            return;
+        };
+
+        let may_knock = !attempt.is_multiple_of(ABSENT_INITIATION_EVERY);
+        let is_replaced = |remote: &mut Remote| may_knock && was_reached_at(peer, *remote);
+        let knocked: Vec<Remote> = targets.extract_if(.., is_replaced).collect();
+        peer.note_absent_attempt(!knocked.is_empty(), next_round);
+
+        for remote in knocked {
+            let mut id: [u8; 12] = context.random.bytes();
+            id[..8].copy_from_slice(&self.token.0.load(Relaxed).to_be_bytes());
+            let request = stun::request(id);
+            context
+                .transport
+                .transmit_as("knock", remote, request, None);
+        }
+    }
+
+    /// Starts a round if it is due. Returns the time of the next one.
+    fn join_round(&mut self, context: &mut Context<'_>, now: Instant) -> Instant {
+        self.next_round.take_if(|at| now >= *at);
+        *self.next_round.get_or_insert_with(|| {
+            // A lasting token would identify this machine in every network that it visits.
+            self.token.0.store(context.random.u64(), Relaxed);
+            now + context.random.jitter(HANDSHAKE_RETRY_MAX)
+        })
+    }
+}
+
+/// Handles the answer to a knock.
+pub(crate) fn handle_answer(remote: Remote, peers: &mut Peers, now: Instant) {
+    let there = peers.missing().filter(|peer| was_reached_at(peer, remote));
+    for node in there.map(|peer| peer.node).collect::<Vec<_>>() {
+        if let Some(peer) = peers.get_mut(&node) {
+            peer.handle_knock_answer(now);
+        }
+    }
+}
+
+fn was_reached_at(peer: &Peer, remote: Remote) -> bool {
+    let remembered = peer.paths.candidates.remembered();
+    remote
+        .candidate()
+        .is_some_and(|it| remembered.contains(&it))
+}
