@@ -10,7 +10,7 @@ use wire::secret::sha256;
 use crate::Machine;
 
 /// The range has room for a quarter of a million machines. Nothing here needs the DHT or a router.
-const SETTINGS: &str = "[network]\nipv4_range = '10.64.0.0/14'\n[dht]\nenabled = false\n[port_mapping]\nenabled = false\n";
+const SETTINGS: &str = "[network]\nipv4_range = '10.0.0.0/14'\n[dht]\nenabled = false\n[port_mapping]\nenabled = false\n";
 /// The sizes in a frame of a state file; see `src/store/frame.rs`.
 const LENGTH_SIZE: usize = 4;
 const DIGEST_SIZE: usize = 32;

@@ -259,7 +259,7 @@ mod tests {
         let machine = |number: usize| api::Machine {
             name: format!("vm-{number}"),
             id: format!("id{number}"),
-            addresses: vec![format!("fd00::{number:x}")],
+            addresses: vec![format!("fd00::{number}")],
             tags: Vec::from_iter(number.is_multiple_of(1000).then(|| "db".to_owned())),
             is_self: number == 0,
             is_online: Some(number == 0),
@@ -304,7 +304,7 @@ mod tests {
         assert_eq!(names(&page("search=DB%2C+vm-2")), ["vm-2000"]);
         assert_eq!(page("search=nothing")["total"], 0);
 
-        assert_eq!(listing.machine("fd00::a")["machine"]["name"], "vm-10");
+        assert_eq!(listing.machine("fd00::10")["machine"]["name"], "vm-10");
         assert_eq!(listing.machine("vm-10.host")["machine"], Value::Null);
     }
 }
