@@ -3,6 +3,8 @@
 //! A *machine* is named by the id of its first keys, so it keeps its name, addresses and tags when
 //! its keys are replaced. A *node* is one set of keys.
 
+mod kind;
+
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
@@ -12,6 +14,7 @@ use wire::policy::{CompressedFiles, PolicyVersion};
 use wire::record::RemovedGuest;
 use wire::{Chain, ChunkId, Claims, Commitment, EntryId, KeyBinding, Name, NodeId, NoisePublicKey};
 
+pub(crate) use self::kind::Kind;
 use crate::Setback;
 
 /// A decision, and how it came about. Nodes store a statement that they cannot parse, and ignore
@@ -447,40 +450,22 @@ impl Decision {
         }
     }
 
-    /// Whether only the root key may take it.
-    pub(crate) fn needs_root_key(&self) -> bool {
-        matches!(
-            self,
-            Self::Grant { .. } | Self::End { .. } | Self::Inherit(_) | Self::Authority(_)
-        )
-    }
-
     /// Whether only the root key may take it about an admin.
     #[must_use]
     pub fn concerns_identity(&self) -> bool {
-        matches!(
-            self,
-            Self::Admit(_) | Self::Rename { .. } | Self::Assign { .. } | Self::Revoke { .. }
-        )
+        self.kind().concerns_identity()
     }
 
     /// Whether a member may take it, because it concerns only the signer.
     #[must_use]
     pub fn is_personal(&self) -> bool {
-        matches!(self, Self::Leave { .. } | Self::Note(Note::Upgraded))
+        self.kind().is_personal()
     }
 
     /// Whether it may take access away.
     #[must_use]
     pub fn is_removal(&self) -> bool {
-        matches!(
-            self,
-            Self::Revoke { .. }
-                | Self::Remove { .. }
-                | Self::Cancel(_)
-                | Self::RemoveGuest(_)
-                | Self::Policy { .. }
-        )
+        self.kind().is_removal()
     }
 }
 

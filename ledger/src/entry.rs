@@ -94,6 +94,15 @@ impl Entry {
         })
     }
 
+    /// Puts an entry together again, from the fields of one that we have verified.
+    pub(crate) fn assemble(id: EntryId, body: Body, signature: [u8; 64]) -> Self {
+        Self {
+            id,
+            body: Arc::new(body),
+            signature,
+        }
+    }
+
     pub(crate) fn verified(self) -> Result<Self, EntryError> {
         verify_signature(&self.signer().0, &signed_message(&self.id), &self.signature)
             .map_err(|_| EntryError::Signature)?;
@@ -129,6 +138,10 @@ impl Entry {
     #[must_use]
     pub fn time_s(&self) -> u64 {
         self.body.time_s
+    }
+
+    pub(crate) fn signature(&self) -> [u8; 64] {
+        self.signature
     }
 
     pub(crate) fn body(&self) -> &Body {

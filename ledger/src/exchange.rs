@@ -8,7 +8,8 @@
 //! ```
 //!
 //! Each node reads each peer's log once. The exchange therefore ends even if two nodes store
-//! different void entries, and then sends nothing.
+//! different void entries, and then sends nothing. While one peer delivers many new entries, the
+//! others are asked only now and then, so a new member receives each entry about once.
 
 mod orphans;
 
@@ -22,7 +23,9 @@ use wire::{EntryId, NodeId};
 
 use self::orphans::Orphans;
 use crate::graph::Position;
-use crate::limits::{ANSWER_PARTS_MAX, ORPHANS_MAX, RETRY, RETRY_MAX};
+use crate::limits::{
+    ANSWER_PARTS_MAX, ORPHANS_MAX, RETRY, RETRY_MAX, SOURCE_ENTRIES_MIN, SPARED_MAX,
+};
 use crate::{Entry, Ledger, Refusal};
 
 /// Bytes that CBOR adds to an entry in a list.
@@ -32,6 +35,9 @@ const ENTRY_OVERHEAD: usize = 3;
 pub struct Exchange {
     run: u32,
     peers: BTreeMap<NodeId, Peer>,
+    /// The peer whose last answer had many new entries, and until when we wait for its next one
+    /// before we ask others.
+    source: Option<(NodeId, Instant)>,
     outputs: VecDeque<(NodeId, LedgerMessage)>,
 }
 
@@ -45,6 +51,10 @@ struct Peer {
     acknowledged: Option<u32>,
     /// Whether we wait for the answer to a request.
     is_asked: bool,
+    /// The new entries in that answer so far.
+    gained: usize,
+    /// Since when we have left it alone in favour of the source.
+    spared: Option<Instant>,
     /// When to look for unfinished work, and the pause after that.
     retry: Option<(Instant, Duration)>,
     orphans: Orphans,
@@ -57,6 +67,7 @@ impl Exchange {
         Self {
             run,
             peers: BTreeMap::new(),
+            source: None,
             outputs: VecDeque::new(),
         }
     }
@@ -80,7 +91,7 @@ impl Exchange {
         }
 
         // Peers read a longer run of entries from the log.
-        let parts = pack(entries.iter().map(|entry| (0, entry)));
+        let parts = pack(entries.iter().map(|entry| (0, entry.encode())));
         let others = self.peers.keys().filter(|node| Some(**node) != from);
         for node in others {
             for (_, entries) in parts.iter().cloned() {
@@ -115,7 +126,7 @@ impl Exchange {
     ) -> bool {
         self.peers.entry(node).or_default().retry_soon(now);
         match message {
-            LedgerMessage::Status(status) => self.handle_status(node, status, ledger),
+            LedgerMessage::Status(status) => self.handle_status(node, status, ledger, now),
             LedgerMessage::Want { have, .. } if have.len() > HAVE_MAX => return false,
             LedgerMessage::Want { from, have } => self.handle_want(node, from, &have, ledger),
             LedgerMessage::Fetch { id } => self.handle_fetch(node, id, ledger),
@@ -130,6 +141,7 @@ impl Exchange {
                 if span.is_none() {
                     self.push(&stored, Some(node), now);
                 } else if !stored.is_empty() {
+                    self.peers.entry(node).or_default().gained += stored.len();
                     self.retry_all(now);
                 }
                 self.handle_part(node, span, is_last, ledger, now);
@@ -138,7 +150,7 @@ impl Exchange {
         true
     }
 
-    fn handle_status(&mut self, node: NodeId, status: Status, ledger: &Ledger) {
+    fn handle_status(&mut self, node: NodeId, status: Status, ledger: &Ledger, now: Instant) {
         let peer = self.peers.entry(node).or_default();
         if peer.end.is_none_or(|end| end.run != status.end.run) {
             // A restored peer may no longer have the ancestors of what it has sent before.
@@ -163,7 +175,7 @@ impl Exchange {
         if status.is_request {
             self.send_status(node, false, ledger);
         }
-        self.ask(node, ledger);
+        self.ask(node, ledger, now);
     }
 
     fn handle_want(&mut self, node: NodeId, from: u32, have: &[EntryId], ledger: &Ledger) {
@@ -175,7 +187,7 @@ impl Exchange {
         let unread = (from.saturating_add(1)..=graph.len()).map(Position);
         let missing = unread.filter(|it| !graph.contains(&known, *it));
 
-        let mut parts = pack(missing.map(|it| (it.0, graph.entry(it))));
+        let mut parts = pack(missing.map(|it| (it.0, graph.entry(it).encode())));
         if parts.len() < ANSWER_PARTS_MAX {
             // The peer has the rest of the log.
             let entries = parts.pop().map(|(_, entries)| entries).unwrap_or_default();
@@ -203,7 +215,7 @@ impl Exchange {
         let earlier = (1..=last.0).rev().map(Position);
         let ancestors = earlier.filter(|it| graph.is_within(*it, &[last]));
 
-        let parts = pack(ancestors.map(|it| (it.0, graph.entry(it))));
+        let parts = pack(ancestors.map(|it| (it.0, graph.entry(it).encode())));
         let count = parts.len();
         for (index, (_, entries)) in parts.into_iter().enumerate() {
             let message = LedgerMessage::Entries {
@@ -235,7 +247,7 @@ impl Exchange {
         let mut stored = vec![];
         let orphans = &mut self.peers.entry(node).or_default().orphans;
         for entry in unknown {
-            match ledger.insert(entry.clone()) {
+            match ledger.insert(&entry) {
                 Ok(()) => stored.push(entry),
                 Err(Refusal::Orphan | Refusal::Unwanted) => orphans.offer(entry, ledger),
                 Err(Refusal::Known) => {}
@@ -268,6 +280,10 @@ impl Exchange {
         if let Some((start, end)) = span
             && start <= peer.read
         {
+            if end > peer.read && peer.is_asked {
+                // On a slow link, the rest of the answer is still on its way.
+                peer.retry = Some((now + RETRY, RETRY));
+            }
             peer.read = peer.read.max(end);
         }
 
@@ -278,14 +294,20 @@ impl Exchange {
         let peer = self.peers.entry(node).or_default();
         if is_last && std::mem::take(&mut peer.is_asked) {
             peer.retry = Some((now + RETRY, RETRY));
-            if !self.ask(node, ledger) {
+            if peer.gained >= SOURCE_ENTRIES_MIN {
+                self.source = Some((node, now + RETRY));
+            }
+            if !self.ask(node, ledger, now) {
                 self.send_status(node, false, ledger);
             }
         }
     }
 
-    /// Requests what we lack from a peer. Returns whether we wait for an answer.
-    fn ask(&mut self, node: NodeId, ledger: &Ledger) -> bool {
+    /// Requests what we lack from a peer. Returns whether we lack anything.
+    fn ask(&mut self, node: NodeId, ledger: &Ledger, now: Instant) -> bool {
+        let has_other_source = self
+            .source
+            .is_some_and(|(source, until)| source != node && now < until);
         let peer = self.peers.entry(node).or_default();
         if peer.is_asked {
             return true;
@@ -301,8 +323,13 @@ impl Exchange {
         } else {
             return false;
         };
-        peer.is_asked = true;
-        self.outputs.push_back((node, request));
+        // A source that drips its entries must not keep those of others from us.
+        if !has_other_source || now >= *peer.spared.get_or_insert(now) + SPARED_MAX {
+            peer.spared = None;
+            peer.is_asked = true;
+            peer.gained = 0;
+            self.outputs.push_back((node, request));
+        }
         true
     }
 
@@ -338,7 +365,7 @@ impl Exchange {
             peer.is_asked = false;
 
             // A peer that has restarted may have a shorter log, which only its status shows.
-            if self.ask(node, ledger) || is_behind {
+            if self.ask(node, ledger, now) || is_behind {
                 self.send_status(node, true, ledger);
                 let peer = self.peers.entry(node).or_default();
                 peer.retry = Some((now + pause, (pause * 2).min(RETRY_MAX)));
@@ -399,11 +426,10 @@ fn landmarks(ledger: &Ledger) -> Vec<EntryId> {
 
 /// Fills up to [`ANSWER_PARTS_MAX`] datagrams with the first of some numbered entries. Each part
 /// has the number of its last entry.
-fn pack<'a>(entries: impl Iterator<Item = (u32, &'a Entry)>) -> Vec<(u32, Vec<ByteVec>)> {
+fn pack(entries: impl Iterator<Item = (u32, ByteVec)>) -> Vec<(u32, Vec<ByteVec>)> {
     let mut parts: Vec<(u32, Vec<ByteVec>)> = vec![];
     let mut room = 0;
-    for (number, entry) in entries {
-        let bytes = entry.encode();
+    for (number, bytes) in entries {
         let length = bytes.len() + ENTRY_OVERHEAD;
         if length > room {
             if parts.len() == ANSWER_PARTS_MAX {

@@ -4,11 +4,16 @@
 //! entry's past is then one number for each lane, as in a vector clock. There are about as many
 //! lanes as there were concurrent entries at one time.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod archive;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use wire::{EntryId, cbor};
+use wire::{EntryId, NodeId, cbor};
 
+use self::archive::Archive;
+pub(crate) use self::archive::NumberedMap;
+use crate::decision::Kind;
 use crate::limits::ITEMS_MAX;
 use crate::{Decision, Entry, Statement};
 
@@ -29,32 +34,39 @@ pub(crate) const ORIGIN_ID: EntryId = EntryId([0; 32]);
 #[derive(Default)]
 pub(crate) struct Past(Vec<u32>);
 
+/// The place of an entry in the causal order.
 #[derive(Clone)]
 struct Stored {
-    entry: Entry,
-    statement: Option<Statement>,
-    lane: usize,
+    lane: u32,
     /// Its number in the lane, from 1.
     index: u32,
     /// The length of the longest line of ancestors.
     depth: u32,
+    /// The kind of the decision that ends in it.
+    kind: Option<Kind>,
     /// Its past in the other lanes. A line of single parents shares one.
     clock: Arc<[u32]>,
+}
+
+impl Stored {
+    fn lane(&self) -> usize {
+        self.lane as usize
+    }
 }
 
 /// All stored entries. It contains the parents of each.
 #[derive(Clone, Default)]
 pub(crate) struct Graph {
+    archive: Archive,
     entries: Vec<Stored>,
-    positions: BTreeMap<EntryId, Position>,
     /// The number of entries in each lane.
     lanes: Vec<u32>,
     heads: BTreeSet<EntryId>,
 }
 
 impl Graph {
-    /// Stores an entry whose parents are stored.
-    pub(crate) fn push(&mut self, entry: Entry, statement: Option<Statement>) -> Position {
+    /// Stores an entry whose parents are stored. `kind` is that of [`Graph::statement_of`].
+    pub(crate) fn push(&mut self, entry: &Entry, kind: Option<Kind>) -> Position {
         let parents = self.positions_of(entry.parents());
         let (lane, clock) = self.choose_lane(&parents);
         if lane == self.lanes.len() {
@@ -67,26 +79,23 @@ impl Graph {
         }
         self.heads.insert(entry.id());
 
-        let position = Position(self.len() + 1);
-        self.positions.insert(entry.id(), position);
         let depths = parents.iter().map(|parent| self.depth(*parent));
         self.entries.push(Stored {
-            entry,
-            statement,
-            lane,
+            lane: u32::try_from(lane).expect("there are no more lanes than entries"),
             index: self.lanes[lane],
             depth: depths.max().unwrap_or(0) + 1,
+            kind,
             clock,
         });
-        position
+        self.archive.push(entry, &parents)
     }
 
     /// A lane whose last entry is in the past of a new one, and the clock of the new one.
     fn choose_lane(&self, parents: &[Position]) -> (usize, Arc<[u32]>) {
         if let [parent] = parents {
             let parent = self.stored(*parent);
-            if self.lanes[parent.lane] == parent.index {
-                return (parent.lane, parent.clock.clone());
+            if self.lanes[parent.lane()] == parent.index {
+                return (parent.lane(), parent.clock.clone());
             }
         }
 
@@ -98,19 +107,14 @@ impl Graph {
 
     /// The statement that ends in an entry whose parents are stored.
     pub(crate) fn statement_of(&self, last: &Entry) -> Option<Statement> {
-        let previous = |entry: &&Entry| match entry.parents() {
-            [parent] => Some(self.entry(self.position(parent)?)),
-            _ => None,
-        };
-        let count = usize::from(last.body().parts);
-        let line = std::iter::successors(Some(last), previous);
-        let parts: Vec<&Entry> = line.take(count).collect();
-        if parts.len() < count || parts.iter().any(|part| part.signer() != last.signer()) {
-            return None;
-        }
+        let earlier = usize::from(last.body().parts).checked_sub(1)?;
+        let parents = self.positions_of(last.parents());
+        let mut bytes = self
+            .archive
+            .parts_before(&parents, earlier, last.signer())?;
+        bytes.extend_from_slice(&last.body().part);
 
-        let bytes = parts.iter().rev().flat_map(|it| it.body().part.iter());
-        let statement: Statement = cbor::decode(&bytes.copied().collect::<Vec<u8>>()).ok()?;
+        let statement: Statement = cbor::decode(&bytes).ok()?;
         (statement.decision.items().len() <= ITEMS_MAX).then_some(statement)
     }
 
@@ -124,7 +128,7 @@ impl Graph {
     }
 
     pub(crate) fn position(&self, id: &EntryId) -> Option<Position> {
-        self.positions.get(id).copied()
+        self.archive.position(id)
     }
 
     /// The positions of those entries that are stored.
@@ -143,20 +147,40 @@ impl Graph {
         &self.heads
     }
 
-    pub(crate) fn entry(&self, position: Position) -> &Entry {
-        &self.stored(position).entry
+    pub(crate) fn entry(&self, position: Position) -> Entry {
+        self.archive.entry(position)
     }
 
-    pub(crate) fn statement(&self, position: Position) -> Option<&Statement> {
-        self.get(position)?.statement.as_ref()
+    pub(crate) fn signer(&self, position: Position) -> NodeId {
+        self.archive.signer(position)
     }
 
-    pub(crate) fn decision(&self, position: Position) -> Option<&Decision> {
-        Some(&self.statement(position)?.decision)
+    pub(crate) fn parents(&self, position: Position) -> &[Position] {
+        self.archive.parents(position)
+    }
+
+    /// The number of entries in the statement that ends in this one; 0 if none does.
+    pub(crate) fn part_count(&self, position: Position) -> u8 {
+        self.archive.part_count(position)
+    }
+
+    /// The kind of an entry's decision. Unlike the decision itself, it needs no decoding.
+    pub(crate) fn kind(&self, position: Position) -> Option<Kind> {
+        self.get(position)?.kind
+    }
+
+    pub(crate) fn statement(&self, position: Position) -> Option<Statement> {
+        self.kind(position)?;
+        minicbor::decode(&self.archive.statement(position)).ok()
+    }
+
+    pub(crate) fn decision(&self, position: Position) -> Option<Decision> {
+        Some(self.statement(position)?.decision)
     }
 
     pub(crate) fn id(&self, position: Position) -> EntryId {
-        self.get(position).map_or(ORIGIN_ID, |it| it.entry.id())
+        self.get(position)
+            .map_or(ORIGIN_ID, |_| self.archive.id(position))
     }
 
     pub(crate) fn depth(&self, position: Position) -> u32 {
@@ -165,7 +189,9 @@ impl Graph {
 
     /// Orders concurrent entries: by the time that their signers claim, and then by their hash.
     pub(crate) fn date(&self, position: Position) -> (u64, EntryId) {
-        let time_s = self.get(position).map_or(0, |it| it.entry.time_s());
+        let time_s = self
+            .get(position)
+            .map_or(0, |_| self.archive.time_s(position));
         (time_s, self.id(position))
     }
 
@@ -174,10 +200,10 @@ impl Graph {
         match (self.get(earlier), self.get(later)) {
             (_, None) => false,
             (None, Some(_)) => true,
-            (Some(earlier), Some(later)) if earlier.lane == later.lane => {
+            (Some(earlier), Some(later)) if earlier.lane() == later.lane() => {
                 earlier.index < later.index
             }
-            (Some(earlier), Some(later)) => later.clock.get(earlier.lane) >= Some(&earlier.index),
+            (Some(earlier), Some(later)) => later.clock.get(earlier.lane()) >= Some(&earlier.index),
         }
     }
 
@@ -201,19 +227,29 @@ impl Graph {
     pub(crate) fn past_of(&self, entries: &[Position]) -> Past {
         let mut counts = vec![];
         for entry in entries.iter().map(|entry| self.stored(*entry)) {
-            let width = counts.len().max(entry.clock.len()).max(entry.lane + 1);
+            let width = counts.len().max(entry.clock.len()).max(entry.lane() + 1);
             counts.resize(width, 0);
             for (count, seen) in counts.iter_mut().zip(entry.clock.iter()) {
                 *count = (*count).max(*seen);
             }
-            counts[entry.lane] = counts[entry.lane].max(entry.index);
+            counts[entry.lane()] = counts[entry.lane()].max(entry.index);
         }
         Past(counts)
     }
 
     pub(crate) fn contains(&self, past: &Past, entry: Position) -> bool {
         self.get(entry)
-            .is_none_or(|entry| past.0.get(entry.lane) >= Some(&entry.index))
+            .is_none_or(|entry| past.0.get(entry.lane()) >= Some(&entry.index))
+    }
+
+    /// The entries outside a past, the latest first. They are usually few, and near the end.
+    pub(crate) fn beyond<'a>(&'a self, past: &'a Past) -> impl Iterator<Item = Position> + 'a {
+        let count = self.len() - past.0.iter().sum::<u32>();
+        let outside = self
+            .positions()
+            .rev()
+            .filter(|it| !self.contains(past, *it));
+        outside.take(count as usize)
     }
 
     /// `None` for the origin.

@@ -17,8 +17,8 @@ pub use self::writing::WriteError;
 use crate::graph::{Graph, Position};
 use crate::verdict::Judge;
 use crate::{
-    Admission, Decision, Entry, Inherited, Invite, Machine, NetworkKey, Office, Reason, Setback,
-    Statement, StoredLedger, Verdict,
+    Admission, Decision, Entry, Inherited, Invite, Machine, NetworkKey, Note, Office, Reason,
+    Setback, Statement, StoredLedger, Verdict,
 };
 
 /// What is fixed when a network is created.
@@ -82,12 +82,12 @@ pub struct Changes {
 }
 
 /// An entry that ends a statement.
-#[derive(Debug, Clone, Copy)]
-pub struct Decided<'a> {
+#[derive(Debug, Clone)]
+pub struct Decided {
     /// The entry.
-    pub entry: &'a Entry,
+    pub entry: Entry,
     /// The statement; `None` if a later version has written it.
-    pub statement: Option<&'a Statement>,
+    pub statement: Option<Statement>,
     /// Why it is void; `None` if it is valid.
     pub void: Option<Reason>,
 }
@@ -129,8 +129,11 @@ impl Ledger {
         ledger.load(stored.entries().filter_map(parse));
         ledger.count_void_entries();
 
-        let voided = stored.voided().iter().map(|id| (*id, 0));
-        ledger.judge.applied.extend(voided);
+        let voided = ledger.graph().positions_of(stored.voided());
+        ledger
+            .judge
+            .applied
+            .extend(voided.into_iter().map(|it| (it, 0)));
         ledger.review_holds();
         ledger
     }
@@ -140,7 +143,7 @@ impl Ledger {
         for entry in entries {
             if !self.contains(&entry.id()) && self.has_parents_of(&entry) {
                 let statement = self.graph().statement_of(&entry);
-                self.store(entry, statement);
+                self.store(&entry, statement.as_ref());
             }
         }
         self.settle();
@@ -149,7 +152,7 @@ impl Ledger {
     /// The form for the disk.
     #[must_use]
     pub fn stored(&self) -> StoredLedger {
-        let mut stored = StoredLedger::of(self.entries_from(0).map(|it| it.encode()));
+        let mut stored = StoredLedger::of(self.entries().map(|it| it.encode()));
         stored.push_voided(self.voided());
         stored
     }
@@ -157,8 +160,9 @@ impl Ledger {
     /// The removals that this node has applied, and that have become void.
     #[must_use]
     pub fn voided(&self) -> Vec<EntryId> {
-        let is_void = |id: &EntryId| self.decided(id).is_some_and(|it| it.void.is_some());
-        self.judge.applied.keys().copied().filter(is_void).collect()
+        let void = self.judge.void_removals.iter();
+        let voided = void.filter(|entry| self.judge.applied.contains_key(entry));
+        voided.map(|entry| self.graph().id(*entry)).collect()
     }
 
     /// Applies facts from version 0.2 as if the root key had signed them, in place of those from
@@ -224,23 +228,24 @@ impl Ledger {
         self.verdict().offices.contains_key(node) && !self.is_admin(node)
     }
 
-    /// The machine that has or had these keys.
+    /// The machine that has or had these keys, or is named after them.
     #[must_use]
     pub fn machine_of(&self, node: &NodeId) -> Option<&Machine> {
-        self.verdict().machines.get(self.verdict().keys.get(node)?)
+        let machine = self.verdict().successors.get(node).unwrap_or(node);
+        self.verdict().machines.get(machine).map(Box::as_ref)
     }
 
     /// The credential in an admin's grant; `None` if it has inherited its role.
     #[must_use]
     pub fn granted_credential(&self, node: NodeId) -> Option<Chain> {
-        let chain = Chain::verify_under(self.judge.granted_credential(node)?, &self.scope().root);
+        let chain = Chain::verify_under(&self.judge.granted_credential(node)?, &self.scope().root);
         chain.ok().filter(|it| it.claims().node == node)
     }
 
     /// The invites with this id. There are several only if an admin has copied it.
     pub fn invites_with(&self, id: &InviteId) -> impl Iterator<Item = &Invite> + use<'_> {
         let entries = self.judge.index.invite_ids.get(id).into_iter().flatten();
-        entries.filter_map(|entry| self.verdict().invites.get(&self.graph().id(*entry)))
+        self.invites_at(entries.copied())
     }
 
     /// The terms of the invite in an entry, whether it counts or not.
@@ -254,13 +259,54 @@ impl Ledger {
         Some(invite.terms.terms())
     }
 
+    /// The invites that have neither ended nor been used up. They may have expired.
+    pub fn unspent_invites(&self) -> impl Iterator<Item = &Invite> {
+        self.invites_at(self.judge.unspent.iter().copied())
+    }
+
+    /// The invites that expire after this time, in seconds since 1970.
+    pub fn invites_expiring_after(&self, unix_s: u64) -> impl Iterator<Item = &Invite> {
+        let first = (unix_s.saturating_add(1), Position::ORIGIN);
+        let expiries = self.judge.index.expiries.range(first..);
+        self.invites_at(expiries.map(|(_, entry)| *entry))
+    }
+
+    fn invites_at(&self, entries: impl Iterator<Item = Position>) -> impl Iterator<Item = &Invite> {
+        entries.filter_map(|entry| self.verdict().invites.get(&self.graph().id(entry)))
+    }
+
     /// The valid admissions with an invite.
-    pub fn uses_of(&self, invite: &EntryId) -> impl Iterator<Item = &Admission> + use<'_> {
+    pub fn uses_of(&self, invite: &EntryId) -> impl Iterator<Item = Admission> + use<'_> {
         let invite = self.graph().position(invite).into_iter();
         invite
             .flat_map(|invite| self.judge.admissions_of(invite))
             .filter(|(entry, _)| self.judge.void_reason(*entry).is_none())
             .map(|(_, admission)| admission)
+    }
+
+    /// Whether these keys have a valid admission with an invite.
+    #[must_use]
+    pub fn has_used(&self, node: &NodeId, invite: &EntryId) -> bool {
+        let machine = self.machine_of(node).map_or(*node, |machine| machine.id);
+        let is_use = |it: Admission| it.keys.node == *node && it.invite == Some(*invite);
+        let entries = self.judge.index.about_machine(&machine).iter();
+        entries
+            .filter(|entry| self.judge.void_reason(**entry).is_none())
+            .filter_map(|entry| self.judge.admission(*entry))
+            .any(is_use)
+    }
+
+    /// The keys that have left or were revoked, the latest first. Some may occur twice, or be
+    /// members again.
+    pub fn removed_keys(&self) -> impl Iterator<Item = NodeId> {
+        let removed = |entry: &Position| match self.graph().decision(*entry) {
+            Some(Decision::Revoke { node, .. }) => Some(node),
+            Some(Decision::Leave { .. }) => Some(self.graph().signer(*entry)),
+            _ => None,
+        };
+        let index = &self.judge.index;
+        let in_entries = index.departures.iter().rev().filter_map(removed);
+        in_entries.chain(index.inherited.revoked_keys())
     }
 
     /// Whether version 0.2 is known to have created the network.
@@ -282,10 +328,10 @@ impl Ledger {
     }
 
     /// The void admissions among the setbacks.
-    pub fn waiting(&self) -> impl Iterator<Item = (&Setback, &Admission)> {
+    pub fn waiting(&self) -> impl Iterator<Item = (&Setback, Admission)> {
         let void = self.setbacks().filter(|setback| setback.reason.is_void());
         void.filter_map(|setback| match self.decision(&setback.entry) {
-            Some(Decision::Admit(admission)) => Some((setback, &**admission)),
+            Some(Decision::Admit(admission)) => Some((setback, *admission)),
             _ => None,
         })
     }
@@ -293,7 +339,7 @@ impl Ledger {
     /// Whether these keys have a void admission, even one that an admin has dismissed.
     #[must_use]
     pub fn has_void_admission(&self, node: &NodeId) -> bool {
-        let admits = |it: &Decision| matches!(it, Decision::Admit(it) if it.keys.node == *node);
+        let admits = |it: Decision| matches!(it, Decision::Admit(it) if it.keys.node == *node);
         let mut void = self.judge.all_setbacks().filter(|it| it.reason.is_void());
         void.any(|setback| self.decision(&setback.entry).is_some_and(admits))
     }
@@ -356,65 +402,62 @@ impl Ledger {
     }
 
     /// All entries, parents first.
-    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
-        let graph = self.graph();
-        graph.positions().map(|position| graph.entry(position))
+    pub fn entries(&self) -> impl DoubleEndedIterator<Item = Entry> {
+        self.entries_from(0)
     }
 
     /// The entries after the first `length`, parents first.
-    pub fn entries_from(&self, length: u32) -> impl Iterator<Item = Entry> {
-        (length..self.len()).map(|before| self.graph().entry(Position(before + 1)).clone())
+    pub fn entries_from(&self, length: u32) -> impl DoubleEndedIterator<Item = Entry> {
+        (length..self.len()).map(|before| self.graph().entry(Position(before + 1)))
     }
 
     /// The decision that ends in an entry.
     #[must_use]
-    pub fn decision(&self, id: &EntryId) -> Option<&Decision> {
+    pub fn decision(&self, id: &EntryId) -> Option<Decision> {
         self.graph().decision(self.graph().position(id)?)
     }
 
     /// The statement that ends in an entry.
     #[must_use]
-    pub fn decided(&self, id: &EntryId) -> Option<Decided<'_>> {
+    pub fn decided(&self, id: &EntryId) -> Option<Decided> {
         Some(self.decided_at(self.graph().position(id)?))
     }
 
     /// The statements about a machine.
-    pub fn history_of(&self, machine: &NodeId) -> impl Iterator<Item = Decided<'_>> + use<'_> {
+    pub fn history_of(&self, machine: &NodeId) -> impl Iterator<Item = Decided> + use<'_> {
         let entries = self.judge.index.about_machine(machine).iter();
         entries.map(|entry| self.decided_at(*entry))
     }
 
-    /// The statements of a signer.
-    pub fn signed_by(&self, signer: &NodeId) -> impl Iterator<Item = &Decision> + use<'_> {
-        let entries = self.judge.index.entries_of(signer).iter();
-        entries.filter_map(|entry| self.graph().decision(*entry))
+    /// The notes of present and former admins, each with its signer.
+    pub fn notes(&self) -> impl Iterator<Item = (NodeId, Note)> {
+        let note = |entry: &Position| match self.graph().decision(*entry) {
+            Some(Decision::Note(note)) => Some((self.graph().signer(*entry), note)),
+            _ => None,
+        };
+        self.judge.index.notes.iter().filter_map(note)
     }
 
     /// All statements: each after those in its past, and concurrent ones by their dates. Nodes with
     /// the same entries get the same order.
-    #[must_use]
-    pub fn history(&self) -> Vec<Decided<'_>> {
+    pub fn history(&self) -> impl DoubleEndedIterator<Item = Decided> + Clone {
         let graph = self.graph();
 
         // A wrong clock must not put an entry before its parents.
         let mut times_s = vec![0];
         for position in graph.positions() {
-            let entry = graph.entry(position);
-            let parents = graph.positions_of(entry.parents()).into_iter();
+            let parents = graph.parents(position).iter();
             let of_parents = parents.map(|parent| times_s[parent.0 as usize]);
-            times_s.push(of_parents.fold(entry.time_s(), u64::max));
+            times_s.push(of_parents.fold(graph.date(position).0, u64::max));
         }
 
-        let ends_statement = |it: &Position| graph.entry(*it).body().parts > 0;
+        let ends_statement = |it: &Position| graph.part_count(*it) > 0;
         let mut positions: Vec<Position> = graph.positions().filter(ends_statement).collect();
         positions.sort_by_key(|it| (times_s[it.0 as usize], graph.depth(*it), graph.id(*it)));
-        positions
-            .into_iter()
-            .map(|it| self.decided_at(it))
-            .collect()
+        positions.into_iter().map(|it| self.decided_at(it))
     }
 
-    fn decided_at(&self, position: Position) -> Decided<'_> {
+    fn decided_at(&self, position: Position) -> Decided {
         Decided {
             entry: self.graph().entry(position),
             statement: self.graph().statement(position),

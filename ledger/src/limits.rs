@@ -27,8 +27,14 @@ pub const MEMBER_ENTRIES_MAX: usize = 4;
 /// A machine's previous name keeps working for this many seconds.
 pub const FORMER_NAME_LIFE_S: u64 = 30 * 24 * 3600;
 
-/// Datagrams in the answer to one request: few enough for the queue of a slow receiver.
-pub const ANSWER_PARTS_MAX: usize = 16;
+/// Datagrams in the answer to one request: few enough for the queue of a slow receiver, and
+/// enough for 700 kB a second at a round trip of 50 ms.
+pub const ANSWER_PARTS_MAX: usize = 32;
+/// A peer whose answer has this many new entries is the only one that is asked for more. Even the
+/// longest entries fill an answer with so many.
+pub const SOURCE_ENTRIES_MIN: usize = ANSWER_PARTS_MAX;
+/// The others are still asked at this interval. The first that delivers as many takes over.
+pub const SPARED_MAX: Duration = Duration::from_secs(2);
 /// Entries of all peers that wait for their parents: as many as one admin can sign.
 pub const ORPHANS_MAX: usize = ADMIN_SIZE_MAX / 128;
 /// The first pause before a peer is asked again. New entries that were pushed arrive within it.

@@ -64,17 +64,20 @@ impl Ledger {
 
         // The node can sign its key binding again, so only the claims identify a credential.
         let claims = credential.claims();
-        let is_its_grant = |decision: &Decision| {
+        let is_its_grant = |decision: Decision| {
             let Decision::Grant {
                 node, credential, ..
             } = decision
             else {
                 return false;
             };
-            let granted = || Chain::verify_under(credential, &self.scope().root);
-            *node == claims.node && granted().is_ok_and(|it| it.claims() == claims)
+            let granted = || Chain::verify_under(&credential, &self.scope().root);
+            node == claims.node && granted().is_ok_and(|it| it.claims() == claims)
         };
-        !self.signed_by(&self.scope().root_id()).any(is_its_grant)
+        let entries = self.judge.office_entries(claims.node);
+        !entries
+            .filter_map(|it| self.graph().decision(it))
+            .any(is_its_grant)
     }
 
     /// The standing of a node that the ledger does not know.

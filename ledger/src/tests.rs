@@ -295,19 +295,19 @@ impl View {
     /// Receives all entries of another view, one by one and whatever the limits.
     fn learn(&mut self, other: &Self) {
         for entry in other.entries() {
-            self.receive(entry);
+            self.receive(&entry);
         }
     }
 
     fn receive(&mut self, entry: &Entry) {
-        if self.ledger.insert(entry.clone()) == Err(Refusal::Unwanted) {
+        if self.ledger.insert(entry) == Err(Refusal::Unwanted) {
             self.ledger.load([entry.clone()].into_iter());
         }
     }
 
     /// Offers the entries of another view. Returns how many the limits refuse.
     fn offer(&mut self, other: &Self) -> usize {
-        let results = other.entries().map(|it| self.ledger.insert(it.clone()));
+        let results = other.entries().map(|it| self.ledger.insert(&it));
         let refused = results.filter(|it| !matches!(it, Ok(()) | Err(Refusal::Known)));
         refused.count()
     }

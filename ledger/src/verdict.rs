@@ -5,16 +5,19 @@
 //! result has changed marks the subjects that depend on it:
 //!
 //! ```text
-//! offices ─▶ invites ─▶ machines ─▶ names and addresses
+//! offices ─▶ invites ─▶ machines ─▶ keys ─▶ names and addresses
 //!        └─▶ versions of the policy, removed guests, dismissals
 //! ```
 //!
-//! Judging from scratch is the same code with all subjects marked.
+//! Judging from scratch is the same code with all subjects marked. Only the results are kept: a
+//! subject that needs the details of another one reads that one's entries again.
 
+mod claims;
 mod displaced;
 mod fields;
 mod index;
 mod invites;
+mod latest;
 mod machines;
 mod offices;
 mod places;
@@ -29,15 +32,16 @@ use wire::policy::PolicyVersion;
 use wire::record::RemovedGuest;
 use wire::{ChunkId, Commitment, EntryId, GuestKey, NodeId};
 
+use self::claims::Claimants;
 use self::displaced::Lost;
 use self::index::Index;
 pub use self::invites::{Invite, InviteEnd};
-use self::machines::Draft;
+use self::latest::Latest;
 pub use self::machines::{Machine, MachineState};
 pub use self::offices::Office;
 use self::offices::Term;
-use self::places::{Claim, Place};
 pub use self::setback::{Reason, Setback};
+use crate::decision::Kind;
 use crate::graph::{Graph, Position};
 use crate::{AuthorityTerms, Changes, Decision, Scope};
 
@@ -47,9 +51,9 @@ pub struct Verdict {
     /// The present and former admins.
     pub offices: BTreeMap<NodeId, Office>,
     /// The present and former members, by the id of their first keys.
-    pub machines: BTreeMap<NodeId, Machine>,
-    /// The machine of all keys that were ever admitted.
-    pub keys: BTreeMap<NodeId, NodeId>,
+    pub machines: BTreeMap<NodeId, Box<Machine>>,
+    /// The machine of all keys that were admitted, and that are not its first ones.
+    pub successors: BTreeMap<NodeId, NodeId>,
     /// Revoked keys that were never admitted, such as those of leases.
     pub revoked_keys: BTreeSet<NodeId>,
     /// The invites, by their entries.
@@ -81,6 +85,8 @@ enum Subject {
     Office(NodeId),
     Invite(Position),
     Machine(NodeId),
+    /// The machine to which these keys belong, if an entry gives them to one as later keys.
+    Keys(NodeId),
     /// The name and the addresses of a machine, which depend on the claims of all others.
     Places(NodeId),
     Guest(Ipv6Addr, GuestKey),
@@ -98,10 +104,19 @@ pub(crate) struct Judge {
     terms: BTreeMap<NodeId, Vec<Term>>,
     /// For each invite, the entries that end it, and the admissions beyond its limit.
     limits: BTreeMap<Position, invites::Limits>,
-    drafts: BTreeMap<NodeId, Draft>,
-    claims: BTreeMap<Place, BTreeMap<NodeId, Claim>>,
-    /// The machines that have a rival for one of their places.
-    rivals: BTreeSet<NodeId>,
+    /// The users of each invite that has uses left.
+    tallies: BTreeMap<Position, invites::Tally>,
+    /// The invites that have neither ended nor been used up.
+    pub(crate) unspent: BTreeSet<Position>,
+    claimants: Claimants,
+    /// For the keys in [`Index::successors`], the machines that have them, and since which entry.
+    key_claims: BTreeMap<NodeId, BTreeMap<NodeId, Position>>,
+    /// The subjects whose result depends on which of two entries the root key saw first.
+    contests: BTreeSet<Subject>,
+    /// Pairs of a winner, and a machine that has lost a place to it.
+    losses: BTreeSet<(NodeId, NodeId)>,
+    latest_keys: Latest,
+    latest_departures: Latest,
     /// The members that have lost their name or their address, still with these.
     displaced: BTreeMap<NodeId, (Machine, Lost)>,
     setbacks: BTreeMap<Subject, Vec<Setback>>,
@@ -109,7 +124,9 @@ pub(crate) struct Judge {
     marked: BTreeSet<Subject>,
     /// The removals that have been valid at some time, each with the number of entries when it first
     /// was.
-    pub(crate) applied: BTreeMap<EntryId, u32>,
+    pub(crate) applied: BTreeMap<Position, u32>,
+    /// The removals that are void now.
+    pub(crate) void_removals: BTreeSet<Position>,
     pub(crate) changes: Changes,
     /// How many subjects have been judged.
     #[cfg(test)]
@@ -125,14 +142,20 @@ impl Judge {
             verdict: Verdict::default(),
             terms: BTreeMap::new(),
             limits: BTreeMap::new(),
-            drafts: BTreeMap::new(),
-            claims: BTreeMap::new(),
-            rivals: BTreeSet::new(),
+            tallies: BTreeMap::new(),
+            unspent: BTreeSet::new(),
+            claimants: Claimants::default(),
+            key_claims: BTreeMap::new(),
+            contests: BTreeSet::new(),
+            losses: BTreeSet::new(),
+            latest_keys: Latest::default(),
+            latest_departures: Latest::default(),
             displaced: BTreeMap::new(),
             setbacks: BTreeMap::new(),
             dismissed: BTreeSet::new(),
             marked: BTreeSet::new(),
             applied: BTreeMap::new(),
+            void_removals: BTreeSet::new(),
             changes: Changes::default(),
             #[cfg(test)]
             judged: 0,
@@ -143,10 +166,12 @@ impl Judge {
     pub(crate) fn settle(&mut self) {
         let mut has_moved = false;
         while let Some(subject) = self.marked.pop_first() {
+            self.contests.remove(&subject);
             let setbacks = match subject {
                 Subject::Office(node) => self.judge_office(node),
                 Subject::Invite(invite) => self.judge_invite(invite),
                 Subject::Machine(machine) => self.judge_machine(machine),
+                Subject::Keys(node) => self.judge_keys(node),
                 Subject::Places(machine) => self.judge_places(machine),
                 Subject::Guest(host, key) => self.judge_guest((host, key)),
                 Subject::Version(version) => self.judge_version(version),
@@ -164,6 +189,7 @@ impl Judge {
         if has_moved {
             self.house_displaced();
         }
+        self.update_latest();
     }
 
     fn note_setbacks(&mut self, subject: Subject, setbacks: Vec<Setback>) {
@@ -178,14 +204,14 @@ impl Judge {
     /// reason.
     fn note_removals(&mut self, subject: Subject) {
         for entry in self.index.removal_candidates(&subject) {
-            let is_removal = self
-                .graph
-                .decision(*entry)
-                .is_some_and(Decision::is_removal);
-            if is_removal && self.void_reason(*entry).is_none() {
-                self.applied
-                    .entry(self.graph.id(*entry))
-                    .or_insert(self.graph.len());
+            if !self.graph.kind(*entry).is_some_and(Kind::is_removal) {
+                continue;
+            }
+            if self.void_reason(*entry).is_some() {
+                self.void_removals.insert(*entry);
+            } else {
+                self.void_removals.remove(entry);
+                self.applied.entry(*entry).or_insert(self.graph.len());
             }
         }
     }
@@ -206,7 +232,7 @@ impl Judge {
             Some(Decision::Dismiss(setbacks)) => Some(setbacks),
             _ => None,
         });
-        self.dismissed = lists.flatten().copied().collect();
+        self.dismissed = lists.flatten().collect();
         self.changes.setbacks = true;
         vec![]
     }
@@ -217,7 +243,7 @@ impl Judge {
 
         let latest = counting.into_iter().max_by_key(|it| self.graph.date(*it));
         let removed = match latest.and_then(|entry| self.graph.decision(entry)) {
-            Some(Decision::RemoveGuest(removed)) => Some(removed.clone()),
+            Some(Decision::RemoveGuest(removed)) => Some(removed),
             _ => self.index.inherited.guest(&guest).cloned(),
         };
         self.changes.guests = true;
@@ -234,26 +260,24 @@ impl Judge {
     /// The latest network key. Between concurrent ones, the higher epoch wins, and then the lower
     /// commitment.
     pub(crate) fn network_key(&self) -> Option<NetworkKey> {
-        let counting = self.index.network_keys.iter().copied();
-        let latest = self.graph.latest(counting.filter(|it| self.counts(*it)));
-        let keys = latest.into_iter().filter_map(|entry| {
+        let keys = self.latest_keys.entries().filter_map(|entry| {
             let Decision::NetworkKey { epoch, commitment } = self.graph.decision(entry)? else {
                 return None;
             };
             Some((
-                *epoch,
-                std::cmp::Reverse(*commitment),
+                epoch,
+                std::cmp::Reverse(commitment),
                 self.graph.date(entry),
                 entry,
             ))
         });
         let (epoch, commitment, _, entry) = keys.max()?;
 
-        let is_later = |it: &Position| !self.graph.precedes(*it, entry) && self.counts(*it);
+        let is_later = |it: Position| !self.graph.precedes(it, entry);
         Some(NetworkKey {
             epoch,
             commitment: commitment.0,
-            is_exposed: self.index.departures.iter().any(is_later),
+            is_exposed: self.latest_departures.entries().any(is_later),
         })
     }
 

@@ -1,14 +1,15 @@
 //! Names of nodes and networks: one DNS label each (RFC 1035 section 2.3.1, RFC 1123 section 2.1).
 
 use std::str::FromStr;
+use std::sync::Arc;
 
 /// Longest DNS label, in bytes (RFC 1035 section 2.3.4).
 const LABEL_LENGTH_MAX: usize = 63;
 
-/// A valid DNS label in lower case: letters, digits and inner hyphens.
+/// A valid DNS label in lower case: letters, digits and inner hyphens. Clones share the text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, derive_more::Display)]
 #[debug("{_0:?}")]
-pub struct Name(String);
+pub struct Name(Arc<str>);
 
 /// Why a text is not a valid [`Name`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -46,7 +47,7 @@ impl Name {
     pub fn numbered(&self, n: u32) -> Self {
         let suffix = format!("-{n}");
         let keep = self.0.len().min(LABEL_LENGTH_MAX - suffix.len());
-        Self(format!("{}{suffix}", self.0[..keep].trim_end_matches('-')))
+        Self(format!("{}{suffix}", self.0[..keep].trim_end_matches('-')).into())
     }
 }
 
@@ -73,7 +74,7 @@ impl FromStr for Name {
         if RESERVED.contains(&lower.as_str()) {
             return Err(NameError::Reserved);
         }
-        Ok(Self(lower))
+        Ok(Self(lower.into()))
     }
 }
 

@@ -4,7 +4,7 @@
 //! not heard of that. The laptop must not return because of it. But a former admin must not lock
 //! anybody out for good either, so a hold lasts only as long as its setback.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use wire::policy::PolicyVersion;
 use wire::record::RemovedGuest;
@@ -13,26 +13,30 @@ use wire::{EntryId, NodeId};
 use super::Ledger;
 use crate::{Decision, Invite, InviteEnd, Item, Machine};
 
-/// The entries that are held.
+/// The entries that are held, with their decisions.
 #[derive(Clone, Default)]
-pub(super) struct Holds(BTreeSet<EntryId>);
+pub(super) struct Holds(BTreeMap<EntryId, Decision>);
 
 impl Ledger {
     pub(super) fn review_holds(&mut self) {
         let setbacks = self.setbacks().filter(|it| it.reason.is_void());
-        let entries = setbacks.map(|setback| setback.entry);
-        let held = entries
-            .filter(|it| self.judge.applied.contains_key(it))
-            .collect();
-        self.replace_holds(held);
+        let entries = setbacks.filter_map(|setback| self.graph().position(&setback.entry));
+        let held = entries.filter(|it| self.judge.applied.contains_key(it));
+        self.replace_holds(&held.map(|it| self.graph().id(it)).collect());
     }
 
-    fn replace_holds(&mut self, held: BTreeSet<EntryId>) {
-        let changed: Vec<EntryId> = self.holds.0.symmetric_difference(&held).copied().collect();
-        self.holds.0 = held;
+    fn replace_holds(&mut self, held: &BTreeSet<EntryId>) {
+        let before: BTreeSet<EntryId> = self.holds.0.keys().copied().collect();
 
-        for id in changed {
-            let id = self.decision(&id).and_then(Decision::machine);
+        for entry in before.symmetric_difference(&held) {
+            let Some(decision) = self.decision(entry) else {
+                continue;
+            };
+            let id = decision.machine();
+            if self.holds.0.remove(entry).is_none() {
+                self.holds.0.insert(*entry, decision);
+            }
+
             let machine = id.and_then(|id| self.verdict().machines.get(&id));
             let node = machine.map(|machine| machine.keys.node).or(id);
 
@@ -47,23 +51,25 @@ impl Ledger {
 
     /// Ends a hold on this node alone. Returns whether there was one.
     pub fn release(&mut self, entry: &EntryId) -> bool {
-        let mut held = self.holds.0.clone();
+        let mut held: BTreeSet<EntryId> = self.holds.0.keys().copied().collect();
         if !held.remove(entry) {
             return false;
         }
-        self.judge.applied.remove(entry);
-        self.replace_holds(held);
+        if let Some(position) = self.graph().position(entry) {
+            self.judge.applied.remove(&position);
+        }
+        self.replace_holds(&held);
         true
     }
 
     /// Whether this void entry stays in force here.
     #[must_use]
     pub fn is_held(&self, entry: &EntryId) -> bool {
-        self.holds.0.contains(entry)
+        self.holds.0.contains_key(entry)
     }
 
     fn held(&self) -> impl Iterator<Item = &Decision> {
-        self.holds.0.iter().filter_map(|id| self.decision(id))
+        self.holds.0.values()
     }
 
     /// Whether a void revocation of these keys stays in force here. It never does for an admin.
@@ -105,9 +111,9 @@ impl Ledger {
     #[must_use]
     pub fn held_versions(&self) -> Vec<PolicyVersion> {
         let graph = self.graph();
-        let is_version = |id: &&EntryId| matches!(self.decision(id), Some(Decision::Policy { .. }));
-        let held = self.holds.0.iter().filter(is_version);
-        let held: BTreeSet<_> = held.filter_map(|id| graph.position(id)).collect();
+        let held = self.holds.0.iter();
+        let held = held.filter(|(_, decision)| matches!(decision, Decision::Policy { .. }));
+        let held: BTreeSet<_> = held.filter_map(|(id, _)| graph.position(id)).collect();
 
         let latest = graph.latest(held).into_iter();
         latest.filter_map(|it| self.judge.version(it)).collect()

@@ -4,6 +4,7 @@
 use wire::NodeId;
 
 use super::Ledger;
+use crate::decision::Kind;
 use crate::graph::Position;
 use crate::limits::PART_LENGTH_MAX;
 use crate::limits::{
@@ -39,19 +40,19 @@ impl Ledger {
     ///
     /// # Errors
     /// [`Refusal`]; nothing has changed then.
-    pub fn insert(&mut self, entry: Entry) -> Result<(), Refusal> {
+    pub fn insert(&mut self, entry: &Entry) -> Result<(), Refusal> {
         if self.contains(&entry.id()) {
             return Err(Refusal::Known);
         }
-        if !self.has_parents_of(&entry) {
+        if !self.has_parents_of(entry) {
             return Err(Refusal::Orphan);
         }
 
-        let statement = self.graph().statement_of(&entry);
-        if !self.has_room_for(&entry, statement.as_ref()) {
+        let statement = self.graph().statement_of(entry);
+        if !self.has_room_for(entry, statement.as_ref()) {
             return Err(Refusal::Unwanted);
         }
-        self.store(entry, statement);
+        self.store(entry, statement.as_ref());
         self.settle();
         Ok(())
     }
@@ -89,11 +90,24 @@ impl Ledger {
         self.usage.get(signer).map_or(&[], |usage| &usage.tips)
     }
 
+    /// The bytes of all entries, as they count against [`LEDGER_SIZE_MAX`].
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.size
+    }
+
+    /// The bytes of a signer's entries, as they count against [`ADMIN_SIZE_MAX`].
+    #[must_use]
+    pub fn size_of(&self, signer: &NodeId) -> usize {
+        self.usage.get(signer).map_or(0, |usage| usage.size)
+    }
+
     /// How many more bytes a signer may add.
     pub(super) fn room_of(&self, signer: &NodeId) -> usize {
-        let used = self.usage.get(signer).map_or(0, |usage| usage.size);
         let of_network = LEDGER_SIZE_MAX.saturating_sub(self.size);
-        ADMIN_SIZE_MAX.saturating_sub(used).min(of_network)
+        ADMIN_SIZE_MAX
+            .saturating_sub(self.size_of(signer))
+            .min(of_network)
     }
 
     fn has_room_for(&self, entry: &Entry, statement: Option<&Statement>) -> bool {
@@ -111,8 +125,10 @@ impl Ledger {
         let decision = statement.map(|statement| &statement.decision);
 
         // A second departure would narrow the cut of an admin, and force another network key.
-        let is_departure = |it: &Decision| matches!(it, Decision::Leave { .. });
-        if decision.is_some_and(is_departure) && self.signed_by(&signer).any(is_departure) {
+        let mut earlier = self.judge.index.entries_of(&signer).iter();
+        if decision.map(Decision::kind) == Some(Kind::Leave)
+            && earlier.any(|it| graph.kind(*it) == Some(Kind::Leave))
+        {
             return false;
         }
 
@@ -135,18 +151,20 @@ impl Ledger {
         for (signer, usage) in &mut self.usage {
             let entries = self.judge.index.entries_of(signer).iter();
             let void = entries.filter(|it| !self.judge.counts(**it));
-            usage.late = void.map(|it| parts_of(self.judge.graph.entry(*it))).sum();
+            usage.late = void
+                .map(|it| at_least_one(self.judge.graph.part_count(*it)))
+                .sum();
         }
     }
 
-    pub(super) fn store(&mut self, entry: Entry, statement: Option<Statement>) -> Position {
+    pub(super) fn store(&mut self, entry: &Entry, statement: Option<&Statement>) -> Position {
         let signer = entry.signer();
         let late = if self.is_former_admin(&signer) {
-            parts_of(&entry)
+            at_least_one(entry.body().parts)
         } else {
             0
         };
-        let size = weight(&entry);
+        let size = weight(entry);
         let position = self.judge.add(entry, statement);
         self.size += size;
 
@@ -168,9 +186,9 @@ fn total_size<'a>(entries: impl Iterator<Item = &'a Entry>) -> usize {
 /// The bytes that an entry costs. Many statements can share their first parts, so the last entry
 /// of each pays for them again.
 fn weight(entry: &Entry) -> usize {
-    entry.encode().len() + (parts_of(entry) - 1) * PART_LENGTH_MAX
+    entry.encode().len() + (at_least_one(entry.body().parts) - 1) * PART_LENGTH_MAX
 }
 
-fn parts_of(entry: &Entry) -> usize {
-    usize::from(entry.body().parts).max(1)
+fn at_least_one(part_count: u8) -> usize {
+    usize::from(part_count).max(1)
 }

@@ -6,6 +6,7 @@ use wire::ledger::ENTRY_LENGTH_MAX;
 use wire::{EntryId, NodeId, cbor};
 
 use super::{Changes, Ledger};
+use crate::decision::Kind;
 use crate::entry::Body;
 use crate::graph::Position;
 use crate::limits::{PARENTS_MAX, PART_LENGTH_MAX, PARTS_MAX};
@@ -71,8 +72,8 @@ impl Ledger {
     pub fn needs_witness(&self) -> bool {
         let graph = self.graph();
         let seen = graph.past_of(self.tips_of(&self.scope().root_id()));
-        let mut unseen = graph.positions().filter(|it| !graph.contains(&seen, *it));
-        unseen.any(|it| graph.decision(it).is_some_and(Decision::concerns_identity))
+        let mut unseen = graph.beyond(&seen);
+        unseen.any(|it| graph.kind(it).is_some_and(Kind::concerns_identity))
     }
 
     fn merge_heads(&mut self, key: &SigningKey, unix_s: u64) {
@@ -124,7 +125,7 @@ impl Ledger {
         let id = entry.id();
 
         let statement = self.graph().statement_of(&entry);
-        let position = self.store(entry, statement);
+        let position = self.store(&entry, statement.as_ref());
         self.unsaved.push(position);
         id
     }
@@ -152,7 +153,7 @@ impl Ledger {
     /// Notes that the first `length` entries are on disk. Returns our own among them that were not.
     pub fn handle_saved(&mut self, length: u32) -> Vec<Entry> {
         let saved: Vec<Position> = self.unsaved.extract_if(.., |it| it.0 <= length).collect();
-        let entry = |position| self.graph().entry(position).clone();
+        let entry = |position| self.graph().entry(position);
         saved.into_iter().map(entry).collect()
     }
 
@@ -163,22 +164,26 @@ impl Ledger {
 
         let graph = self.graph();
         let saved = graph.positions().filter(|it| !self.unsaved.contains(it));
-        earlier.load(saved.map(|position| graph.entry(position).clone()));
+        earlier.load(saved.map(|position| graph.entry(position)));
         earlier.count_void_entries();
 
         // A removal that only an unsaved entry has made valid must not become a hold.
         let first_unsaved = self.unsaved.first().map_or(u32::MAX, |it| it.0);
-        let applied = self.judge.applied.iter();
-        earlier
-            .judge
-            .applied
-            .extend(applied.filter(|(_, length)| **length < first_unsaved));
+        for (entry, length) in &self.judge.applied {
+            let position = earlier.graph().position(&graph.id(*entry));
+            if let Some(position) = position.filter(|_| *length < first_unsaved) {
+                earlier.judge.applied.insert(position, *length);
+            }
+        }
         earlier.review_holds();
 
         let verdicts = [self.verdict(), earlier.verdict()];
-        let nodes = verdicts
-            .iter()
-            .flat_map(|it| it.keys.keys().chain(&it.revoked_keys));
+        let nodes = verdicts.iter().flat_map(|it| {
+            it.machines
+                .keys()
+                .chain(it.successors.keys())
+                .chain(&it.revoked_keys)
+        });
         earlier.judge.changes = Changes {
             nodes: nodes.copied().collect(),
             offices: true,

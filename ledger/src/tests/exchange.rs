@@ -7,7 +7,7 @@ use wire::{SplitMix64, cbor};
 
 use super::histories::History;
 use super::*;
-use crate::limits::VOID_ENTRIES_MAX;
+use crate::limits::{RETRY, SOURCE_ENTRIES_MIN, SPARED_MAX, VOID_ENTRIES_MAX};
 use crate::{Exchange, Note};
 
 /// Nodes in a line, each connected to its neighbours.
@@ -58,22 +58,15 @@ impl Line {
 
     fn admit(&mut self, node: usize, signer: &str, machine: &str) {
         let (view, exchange) = &mut self.nodes[node];
-        let before = view.len() as usize;
+        let before = view.len();
         view.admit(signer, machine);
-        let entries: Vec<Entry> = view.entries().skip(before).cloned().collect();
+        let entries: Vec<Entry> = view.entries_from(before).collect();
         exchange.push(&entries, None, self.now);
     }
 
     /// Delivers one message, or waits for the next deadline. Returns false if there is neither.
     fn step(&mut self) -> bool {
-        for (from, (view, exchange)) in self.nodes.iter_mut().enumerate() {
-            exchange.handle_timeout(view, self.now);
-            while let Some((to, message)) = exchange.poll_output() {
-                assert!(cbor::encode(&message).len() <= wire::record::RECORD_LENGTH_MAX);
-                self.in_flight.push((from, to.0[0].into(), message));
-            }
-        }
-
+        self.send();
         if self.in_flight.is_empty() {
             let deadline = self.nodes.iter().filter_map(|(_, it)| it.deadline()).min();
             self.now = deadline.unwrap_or(self.now);
@@ -82,6 +75,17 @@ impl Line {
         self.now += Duration::from_millis(1);
         self.deliver();
         true
+    }
+
+    /// Lets all nodes do what is due, and send their messages.
+    fn send(&mut self) {
+        for (from, (view, exchange)) in self.nodes.iter_mut().enumerate() {
+            exchange.handle_timeout(view, self.now);
+            while let Some((to, message)) = exchange.poll_output() {
+                assert!(cbor::encode(&message).len() <= wire::record::RECORD_LENGTH_MAX);
+                self.in_flight.push((from, to.0[0].into(), message));
+            }
+        }
     }
 
     fn deliver(&mut self) {
@@ -188,6 +192,67 @@ fn a_newcomer_reads_a_long_log_and_then_only_the_news() {
     line.finish();
     line.assert_converged();
     assert!(line.delivered < 12, "{} messages", line.delivered);
+}
+
+#[test]
+fn a_newcomer_with_two_peers_reads_a_long_log_about_once() {
+    let mut view = View::founded();
+    (0..2000).for_each(|number| _ = view.admit("a", &format!("m{number}")));
+    let messages = |views| {
+        let mut line = Line::new(views, 0, 0);
+        line.finish();
+        line.assert_converged();
+        line.delivered
+    };
+
+    let with_one = messages(vec![view.clone(), View::empty()]);
+    let with_two = messages(vec![view.clone(), View::empty(), view]);
+    assert!(with_two < with_one * 5 / 4, "{with_two} against {with_one}");
+}
+
+#[test]
+fn a_peer_that_drips_new_entries_does_not_keep_those_of_another_away() {
+    let mut dripping = View::founded();
+    let mut line = Line::new(vec![View::founded(); 2], 0, 0);
+    line.finish();
+
+    let end = line.now + 2 * SPARED_MAX;
+    while line.now < end {
+        let before = dripping.len();
+        for number in before..before + SOURCE_ENTRIES_MIN as u32 {
+            dripping.admit("a", &format!("m{number}"));
+        }
+        line.inject(LedgerMessage::Status(Status {
+            end: LogPosition {
+                run: 1,
+                length: u32::MAX,
+            },
+            digest: [0; 16],
+            is_request: false,
+            read: None,
+        }));
+        line.inject(LedgerMessage::Entries {
+            entries: dripping
+                .entries_from(before)
+                .map(|it| it.encode())
+                .collect(),
+            is_last: true,
+            span: Some((0, dripping.len())),
+        });
+
+        // The other peer has an entry that was not pushed.
+        if !line.nodes[1].0.accepts("web") {
+            line.nodes[1].0.admit("b", "web");
+            line.nodes[1].1.handle_connected(peer(0), line.now);
+        }
+        line.now += RETRY / 2;
+        line.send();
+        line.in_flight.retain(|(_, to, _)| *to < line.nodes.len());
+        while !line.in_flight.is_empty() {
+            line.deliver();
+        }
+    }
+    assert!(line.nodes[0].0.accepts("web"));
 }
 
 #[test]

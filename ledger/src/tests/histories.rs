@@ -104,7 +104,7 @@ impl History {
 
     /// Signs any decision, whether or not a node would permit it.
     fn decide_anything(&mut self, signer: &str, view: &mut View) {
-        let machines: Vec<&Machine> = view.verdict().machines.values().collect();
+        let machines: Vec<&Machine> = view.verdict().machines.values().map(Box::as_ref).collect();
         let target = self.pick(&machines).clone();
         let (machine, node) = (target.id, target.keys.node);
         let place = self.pick(&PLACES);
@@ -176,8 +176,8 @@ impl History {
     }
 
     fn any_entry(&mut self, view: &View, matches: fn(&Decision) -> bool) -> Option<EntryId> {
-        let entries = view.entries().map(Entry::id);
-        let entries = entries.filter(|entry| view.decision(entry).is_some_and(matches));
+        let entries = view.entries().map(|entry| entry.id());
+        let entries = entries.filter(|entry| view.decision(entry).is_some_and(|it| matches(&it)));
         self.random.one_of(&entries.collect::<Vec<_>>())
     }
 
@@ -278,7 +278,7 @@ impl History {
             |view: &View, entry: &EntryId| view.judge.counts(view.graph().position(entry).unwrap());
         let of_admin = self.all.entries().filter(|entry| entry.signer() == id("a"));
         let counted = of_admin
-            .map(Entry::id)
+            .map(|entry| entry.id())
             .filter(|entry| counts(&self.all, entry));
         let counted: Vec<EntryId> = counted.collect();
 

@@ -22,18 +22,17 @@ pub(super) fn equals_a_restart(view: &View) {
 
 pub(super) fn equals_another_order(view: &View, random: &mut SplitMix64) {
     let mut other = View::empty();
-    let mut waiting: Vec<&Entry> = view.entries().collect();
+    let mut waiting: Vec<Entry> = view.entries().collect();
     while !waiting.is_empty() {
-        let ready = (0..waiting.len()).filter(|it| other.has_parents_of(waiting[*it]));
+        let ready = (0..waiting.len()).filter(|it| other.has_parents_of(&waiting[*it]));
         let next = random.one_of(&ready.collect::<Vec<_>>()).unwrap();
-        other.receive(waiting.swap_remove(next));
+        other.receive(&waiting.swap_remove(next));
     }
     assert_agree(view, &other, "the order of arrival matters");
 }
 
 fn assert_agree(view: &View, other: &View, failure: &str) {
-    let log =
-        |view: &View| Vec::from_iter(view.history().iter().map(|it| (it.entry.id(), it.void)));
+    let log = |view: &View| Vec::from_iter(view.history().map(|it| (it.entry.id(), it.void)));
     assert_eq!(view.verdict(), other.verdict(), "{failure}");
     assert_eq!(view.all_setbacks(), other.all_setbacks(), "{failure}");
     assert_eq!(view.network_key(), other.network_key(), "{failure}");
@@ -53,20 +52,19 @@ pub(super) fn places_are_unique(view: &View) {
 }
 
 /// A decision with its entry.
-#[derive(Clone, Copy)]
-struct Taken<'a> {
+struct Taken {
     entry: EntryId,
     signer: NodeId,
-    decision: &'a Decision,
+    decision: Decision,
     is_valid: bool,
 }
 
-fn decisions(view: &View) -> Vec<Taken<'_>> {
-    let history = view.history().into_iter();
+fn decisions(view: &View) -> Vec<Taken> {
+    let history = view.history();
     let taken = history.map(|it| Taken {
         entry: it.entry.id(),
         signer: it.entry.signer(),
-        decision: &it.statement.unwrap().decision,
+        decision: it.statement.unwrap().decision,
         is_valid: it.void.is_none(),
     });
     taken.collect()
@@ -77,7 +75,7 @@ pub(super) fn decisions_are_accounted_for(view: &View) {
     let all = decisions(view);
     let mut reported = view.all_setbacks();
     for taken in all.iter().filter(|it| it.is_valid) {
-        if let Decision::Dismiss(setbacks) = taken.decision {
+        if let Decision::Dismiss(setbacks) = &taken.decision {
             reported.extend(setbacks);
         }
     }
@@ -86,7 +84,7 @@ pub(super) fn decisions_are_accounted_for(view: &View) {
         let is_replaced = || all.iter().any(|other| replaces(view, other, taken));
         let is_reported = reported.iter().any(|it| reports(it, taken));
         let is_accounted_for =
-            holds(view, taken.entry, taken.decision) || is_reported || is_replaced();
+            holds(view, taken.entry, &taken.decision) || is_reported || is_replaced();
         assert!(is_accounted_for, "undone in silence: {:?}", taken.decision);
     }
 }
@@ -120,23 +118,23 @@ fn holds(view: &View, entry: EntryId, decision: &Decision) -> bool {
     }
 }
 
-fn reports(setback: &Setback, taken: &Taken<'_>) -> bool {
+fn reports(setback: &Setback, taken: &Taken) -> bool {
     // One setback stands for all entries that give a machine the place that it has lost.
     let is_about_place = matches!(
-        (setback.reason, taken.decision),
+        (setback.reason, &taken.decision),
         (Reason::NameTaken, Decision::Rename { .. })
             | (Reason::AddressTaken, Decision::Assign { .. })
     );
     setback.entry == taken.entry || (is_about_place && setback.machine == taken.decision.machine())
 }
 
-fn replaces(view: &View, other: &Taken<'_>, taken: &Taken<'_>) -> bool {
+fn replaces(view: &View, other: &Taken, taken: &Taken) -> bool {
     use Decision::{Add, Admit, Assign, Cancel, End, Grant, Leave, Remove, Rename, Revoke};
 
     let is_later = view.precedes(&taken.entry, &other.entry);
     let overrides =
         is_later && other.is_valid && other.decision.machine() == taken.decision.machine();
-    match (taken.decision, other.decision) {
+    match (&taken.decision, &other.decision) {
         (Grant { node, .. }, End { node: ended, .. }) => is_later && node == ended,
         (
             End {
@@ -172,7 +170,7 @@ fn invites_keep_their_limits(view: &View) {
     let all = decisions(view);
     let mut uses = BTreeMap::<EntryId, u32>::new();
     for taken in all.iter().filter(|it| it.is_valid) {
-        let Decision::Admit(admission) = taken.decision else {
+        let Decision::Admit(admission) = &taken.decision else {
             continue;
         };
         let Some(entry) = admission.invite else {
@@ -191,7 +189,7 @@ fn invites_keep_their_limits(view: &View) {
             "a used-up invite admits"
         );
 
-        let cancels = |it: &&Taken<'_>| it.is_valid && *it.decision == Decision::Cancel(entry);
+        let cancels = |it: &&Taken| it.is_valid && it.decision == Decision::Cancel(entry);
         let is_timely = all
             .iter()
             .filter(cancels)
@@ -207,11 +205,11 @@ fn removals_win(view: &View) {
         let Decision::Remove { machine, .. } = removal.decision else {
             continue;
         };
-        let renews = |it: &Taken<'_>| {
+        let renews = |it: &Taken| {
             matches!(it.decision, Decision::Add { machine: tagged, .. } if tagged == machine)
                 && view.precedes(&removal.entry, &it.entry)
         };
-        let is_removed = holds(view, removal.entry, removal.decision);
+        let is_removed = holds(view, removal.entry, &removal.decision);
         assert!(
             is_removed || valid.iter().any(renews),
             "a removed tag is back"
@@ -228,8 +226,8 @@ fn only_the_root_key_changes_admins(view: &View) {
             "a removed machine is an admin"
         );
 
-        let ends = |it: &Taken<'_>| {
-            matches!(it.decision, Decision::End { node: ended, .. } if *ended == node)
+        let ends = |it: &Taken| {
+            matches!(it.decision, Decision::End { node: ended, .. } if ended == node)
                 || (matches!(it.decision, Decision::Leave { .. }) && it.signer == node)
         };
         if !all.iter().any(ends) {

@@ -79,11 +79,14 @@ fn a_long_statement_applies_with_its_last_part() {
     writer.ledger.write(&statement, key("a"), NOW_S).unwrap();
     let parts = writer.ledger.handle_saved(u32::MAX);
     assert_eq!(parts.len(), 4);
-    assert_eq!(reader.ledger.insert(parts[1].clone()), Err(Refusal::Orphan));
+    assert_eq!(
+        reader.ledger.insert(&parts[1].clone()),
+        Err(Refusal::Orphan)
+    );
 
     for part in parts {
         assert!(!reader.accepts("web"));
-        reader.ledger.insert(part).unwrap();
+        reader.ledger.insert(&part).unwrap();
     }
     assert!(reader.accepts("web"));
 
@@ -100,7 +103,7 @@ fn a_statement_of_a_later_version_is_stored_and_ignored() {
     let before = view.verdict().clone();
     let heads = view.graph().heads().iter().copied().collect();
     let entry = entry_of("a", heads, cbor::encode(&((99, ()), (2, ()))));
-    view.ledger.insert(entry.clone()).unwrap();
+    view.ledger.insert(&entry.clone()).unwrap();
 
     assert!(view.decided(&entry.id()).unwrap().statement.is_none());
     assert_eq!(*view.verdict(), before);
@@ -114,7 +117,7 @@ fn a_statement_of_a_later_version_is_void_if_its_signer_is_no_admin() {
     for (signer, void) in [("a", Some(Reason::SignerNotAdmin)), ("b", None)] {
         let heads = view.graph().heads().iter().copied().collect();
         let entry = entry_of(signer, heads, cbor::encode(&((99, ()), (2, ()))));
-        view.ledger.insert(entry.clone()).unwrap();
+        view.ledger.insert(&entry.clone()).unwrap();
 
         assert_eq!(view.decided(&entry.id()).unwrap().void, void);
     }

@@ -6,28 +6,28 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use wire::{Name, NodeId};
 
-use super::places::Place;
+use super::claims::Place;
 use super::{Judge, Machine, MachineState, Reason};
 use crate::Item;
 
 impl Judge {
     /// Gives a derived name or address to each member that has lost its own.
     pub(super) fn house_displaced(&mut self) {
-        let mut derived = BTreeSet::new();
+        // The derived places, and those that have turned out to be claimed.
+        let mut taken = BTreeSet::new();
         for (id, (mut machine, lost)) in self.displaced.clone() {
-            let mut take = |place: Place| !self.is_claimed(&place) && derived.insert(place);
-
             if lost.name {
                 let mut names = derived_names(machine.name.clone(), id);
-                let name = names.find(|name| take(Place::Name(name.clone())));
+                let name = names.find(|name| self.take(Place::Name(name.clone()), &mut taken));
                 machine.name = name.expect("there are more numbers than machines");
                 machine.former_name = None;
             }
             if lost.address {
-                let mut addresses = self.scope.addresses_from(id);
-                match addresses
-                    .find(|it| !self.is_in_block(*it) && take(Place::Addresses((*it).into())))
-                {
+                let take = |it: &Ipv4Addr| {
+                    !self.is_in_block(*it, &mut taken)
+                        && self.take(Place::Addresses((*it).into()), &mut taken)
+                };
+                match self.scope.addresses_from(id).find(take) {
                     Some(address) => machine.ipv4 = address,
                     None => machine.state = MachineState::Displaced,
                 }
@@ -36,17 +36,25 @@ impl Judge {
         }
     }
 
-    /// Whether a member claims a place, even if it has lost that.
-    fn is_claimed(&self, place: &Place) -> bool {
-        let mut claims = self.claims.get(place).into_iter().flatten();
-        claims.any(|(_, claim)| claim.releases.is_none())
+    /// Takes a place if it is free.
+    fn take(&self, place: Place, taken: &mut BTreeSet<Place>) -> bool {
+        !self.is_taken(&place, taken) && taken.insert(place)
     }
 
-    fn is_in_block(&self, address: Ipv4Addr) -> bool {
+    /// Whether a place is in `taken`, or a member claims it, even one that has lost it.
+    fn is_taken(&self, place: &Place, taken: &mut BTreeSet<Place>) -> bool {
+        let mut claims = self.claims_to(place, self.claimants.unreleased(place));
+        if !taken.contains(place) && claims.any(|(_, claim)| claim.releases.is_none()) {
+            taken.insert(place.clone());
+        }
+        taken.contains(place)
+    }
+
+    fn is_in_block(&self, address: Ipv4Addr, taken: &mut BTreeSet<Place>) -> bool {
         let blocks = std::iter::successors(Ipv4Net::from(address).supernet(), Ipv4Net::supernet);
         blocks
             .take_while(|block| self.scope.range.contains(block))
-            .any(|block| self.is_claimed(&Place::Addresses(block)))
+            .any(|block| self.is_taken(&Place::Addresses(block), taken))
     }
 
     /// The names and addresses that displaced members still claim. A new claim would lose to them.
@@ -84,7 +92,8 @@ impl Lost {
             }
             Place::Addresses(addresses) => {
                 self.address |= *addresses == machine.ipv4.into();
-                machine.items.remove(&Item::Prefix((*addresses).into()));
+                let block = Item::Prefix((*addresses).into());
+                machine.items.retain(|item| *item != block);
                 Some(Reason::AddressTaken)
             }
         }

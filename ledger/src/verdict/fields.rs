@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use wire::{ChunkId, Name, NodeId};
 
 use super::{Judge, Reason};
+use crate::decision::Kind;
 use crate::graph::{Graph, Position};
 use crate::{Admission, Decision, Item};
 
@@ -56,7 +57,7 @@ impl<T: Copy> Field<T> {
     /// The valid change that holds: the last one, and of concurrent ones that with the latest date.
     pub(super) fn current(&self, graph: &Graph) -> Option<Change<T>> {
         // Two admins may confirm one machine. The second must not undo what a person has decided.
-        let is_deliberate = |entry| !matches!(graph.decision(entry), Some(Decision::Admit(_)));
+        let is_deliberate = |entry| graph.kind(entry) != Some(Kind::Admit);
         let latest = graph.latest(self.valid().map(|change| change.entry));
         let winner = latest
             .into_iter()
@@ -107,25 +108,39 @@ impl<'a> Fields<'a> {
 }
 
 impl Judge {
-    pub(super) fn fields(&self, machine: NodeId) -> Fields<'_> {
+    /// The decisions about a machine, with their entries.
+    pub(super) fn decisions_about(&self, machine: &NodeId) -> Vec<(Position, Decision)> {
+        let entries = self.index.about_machine(machine).iter();
+        let decisions = entries.filter_map(|entry| Some((*entry, self.graph.decision(*entry)?)));
+        decisions.collect()
+    }
+
+    /// Sorts the result of [`Judge::decisions_about`].
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others change no field")]
+    pub(super) fn fields<'a>(
+        &'a self,
+        machine: NodeId,
+        decisions: &'a [(Position, Decision)],
+    ) -> Fields<'a> {
         let mut fields = Fields::default();
         if let Some(inherited) = self.index.inherited.machine(&machine) {
             fields.admit(Position::ORIGIN, &inherited.admission, None);
         }
 
-        for &entry in self.index.about_machine(&machine) {
-            let void = self.void_reason(entry);
-            match self.graph.decision(entry) {
-                Some(Decision::Admit(admission)) => fields.admit(entry, admission, void),
-                Some(Decision::Revoke { node, .. }) => fields.revocations.push(entry, *node, void),
-                Some(Decision::Leave { .. }) => {
-                    let node = self.graph.entry(entry).signer();
+        for (entry, decision) in decisions {
+            let entry = *entry;
+            let void = self.reason_against(entry, decision);
+            match decision {
+                Decision::Admit(admission) => fields.admit(entry, admission, void),
+                Decision::Revoke { node, .. } => fields.revocations.push(entry, *node, void),
+                Decision::Leave { .. } => {
+                    let node = self.graph.signer(entry);
                     fields.departures.push(entry, node, void);
                 }
-                Some(Decision::Rename { name, .. }) => fields.names.push(entry, name, void),
-                Some(Decision::Assign { ipv4, .. }) => fields.addresses.push(entry, *ipv4, void),
-                Some(Decision::Add { items, .. }) => fields.change_items(entry, items, true, void),
-                Some(Decision::Remove { items, .. }) => {
+                Decision::Rename { name, .. } => fields.names.push(entry, name, void),
+                Decision::Assign { ipv4, .. } => fields.addresses.push(entry, *ipv4, void),
+                Decision::Add { items, .. } => fields.change_items(entry, items, true, void),
+                Decision::Remove { items, .. } => {
                     fields.change_items(entry, items, false, void);
                 }
                 _ => {}
@@ -136,16 +151,18 @@ impl Judge {
 
     /// Why an entry is void; `None` if it is valid.
     pub(crate) fn void_reason(&self, entry: Position) -> Option<Reason> {
-        if !self.counts(entry) {
-            return Some(Reason::SignerNotAdmin);
+        match self.graph.decision(entry) {
+            Some(decision) => self.reason_against(entry, &decision),
+            None => (!self.counts(entry)).then_some(Reason::SignerNotAdmin),
         }
+    }
 
-        let decision = self.graph.decision(entry)?;
+    /// The same for an entry whose decision is at hand.
+    fn reason_against(&self, entry: Position, decision: &Decision) -> Option<Reason> {
         let is_of_root = self.is_of_root(entry);
-        if decision.needs_root_key() && !is_of_root {
+        if !self.counts(entry) || (decision.kind().needs_root_key() && !is_of_root) {
             return Some(Reason::SignerNotAdmin);
         }
-
         if let Decision::Policy { .. } = decision {
             let version = ChunkId(self.graph.id(entry).0);
             return (!self.verdict.versions.contains_key(&version)).then_some(Reason::RestsOnVoid);

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use wire::invite::SignedTerms;
 use wire::policy::PolicyVersion;
 use wire::record::RemovedGuest;
-use wire::{ChunkId, GuestKey, InviteId, NodeId};
+use wire::{ChunkId, EntryId, GuestKey, InviteId, NodeId};
 
 use super::{Judge, Subject};
-use crate::graph::Position;
-use crate::{Decision, Entry, Inherited, InheritedMachine, Statement};
+use crate::graph::{NumberedMap, Position};
+use crate::{Decision, Entry, Inherited, InheritedMachine, Note, Statement};
 
 /// The positions of entries, each list in ascending order.
 #[derive(Clone, Default)]
@@ -19,22 +19,28 @@ pub(crate) struct Index {
     signers: BTreeMap<NodeId, Vec<Position>>,
     /// The grants and ends of each node, its departures, and its revocations by the root key.
     pub(super) offices: BTreeMap<NodeId, Vec<Position>>,
-    pub(super) machines: BTreeMap<NodeId, Vec<Position>>,
+    /// The entries about each machine, and all machines that were inherited.
+    pub(super) machines: NumberedMap<NodeId, Vec<Position>>,
+    /// The machines to which an admission gives these keys, which are not their first ones.
+    pub(crate) successors: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// The invites with valid terms.
     pub(crate) invites: BTreeMap<Position, InviteEntries>,
     pub(crate) invite_ids: BTreeMap<InviteId, Vec<Position>>,
+    /// The invites by their expiry, in seconds since 1970.
+    pub(crate) expiries: BTreeSet<(u64, Position)>,
     pub(super) guests: BTreeMap<(Ipv6Addr, GuestKey), Vec<Position>>,
     pub(super) versions: Vec<Position>,
     pub(super) network_keys: Vec<Position>,
     /// The entries after which the network needs a new key.
-    pub(super) departures: Vec<Position>,
+    pub(crate) departures: Vec<Position>,
     pub(super) dismissals: Vec<Position>,
+    pub(crate) notes: Vec<Position>,
     pub(crate) inherited: Inheritance,
 }
 
 #[derive(Clone)]
 pub(crate) struct InviteEntries {
-    pub(crate) terms: SignedTerms,
+    pub(crate) terms: Arc<SignedTerms>,
     /// The entries that cancel or close it.
     pub(super) ends: Vec<Position>,
     pub(super) admissions: Vec<Position>,
@@ -73,7 +79,7 @@ impl Index {
             Subject::Invite(invite) => &self.invites[invite].ends,
             Subject::Guest(host, key) => self.guests.get(&(*host, *key)).map_or(&[], Vec::as_slice),
             Subject::Version(version) => std::slice::from_ref(version),
-            Subject::Office(_) | Subject::Places(_) | Subject::Dismissals => &[],
+            Subject::Office(_) | Subject::Keys(_) | Subject::Places(_) | Subject::Dismissals => &[],
         }
     }
 }
@@ -86,6 +92,11 @@ impl Inheritance {
 
     pub(crate) fn is_revoked(&self, node: &NodeId) -> bool {
         self.signed.revoked_keys.contains(node) || self.assumed.revoked_keys.contains(node)
+    }
+
+    pub(crate) fn revoked_keys(&self) -> impl Iterator<Item = NodeId> {
+        let all = self.signed.revoked_keys.union(&self.assumed.revoked_keys);
+        all.copied()
     }
 
     pub(super) fn guest(&self, guest: &(Ipv6Addr, GuestKey)) -> Option<&RemovedGuest> {
@@ -130,35 +141,42 @@ impl Facts {
 
 impl Judge {
     /// Stores an entry whose parents are stored, and marks its subjects.
-    pub(crate) fn add(&mut self, entry: Entry, statement: Option<Statement>) -> Position {
+    pub(crate) fn add(&mut self, entry: &Entry, statement: Option<&Statement>) -> Position {
         let signer = entry.signer();
         let is_of_root = signer == self.scope.root_id();
-        let decision = statement.as_ref().map(|it| it.decision.clone());
-        let position = self.graph.push(entry, statement);
-
+        let decision = statement.map(|it| &it.decision);
+        let position = self.graph.push(entry, decision.map(Decision::kind));
         self.index.signers.entry(signer).or_default().push(position);
-        if let Some(decision) = decision.filter(|it| is_of_root || !it.needs_root_key()) {
-            self.file(position, signer, &decision);
-            self.mark_subjects_of(position);
-        }
 
+        if let Some(decision) = decision.filter(|it| is_of_root || !it.kind().needs_root_key()) {
+            self.file(position, signer, decision);
+            self.mark_subjects_of(position, decision);
+        }
         if is_of_root {
             // The root key may be the first to see one of two rival claims.
-            let machines = self.rivals.iter().copied().map(Subject::Places);
-            let invites = self.limits.iter().filter(|(_, it)| it.is_exceeded());
-            self.marked.extend(machines);
-            self.marked
-                .extend(invites.map(|(invite, _)| Subject::Invite(*invite)));
+            self.marked.extend(&self.contests);
         }
         position
     }
 
     /// Enters a decision in the lists of its subjects.
     fn file(&mut self, entry: Position, signer: NodeId, decision: &Decision) {
-        let invite = self.invite_named_by(entry);
+        let invite = self.invite_named_by(entry, decision);
         let index = &mut self.index;
         if let Some(machine) = decision.machine() {
             index.machines.entry(machine).or_default().push(entry);
+        }
+        if let Decision::Admit(admission) = decision
+            && let Some(machine) = admission
+                .successor_of
+                .filter(|it| *it != admission.keys.node)
+        {
+            let node = admission.keys.node;
+            // Another machine may have begun with these keys, and must now defend them.
+            if !index.successors.contains_key(&node) && index.machines.contains_key(&node) {
+                self.marked.insert(Subject::Machine(node));
+            }
+            index.successors.entry(node).or_default().insert(machine);
         }
 
         match decision {
@@ -177,7 +195,7 @@ impl Judge {
                 }
                 index.departures.push(entry);
             }
-            Decision::Invite(terms) => self.file_invite(entry, signer, terms),
+            Decision::Invite(terms) => self.file_invite(entry, terms),
             Decision::Cancel(_) | Decision::Close(_) | Decision::Admit(_) => {
                 if let Some(invite) = invite.and_then(|it| index.invites.get_mut(&it)) {
                     let is_admission = matches!(decision, Decision::Admit(_));
@@ -209,51 +227,56 @@ impl Judge {
             | Decision::Assign { .. }
             | Decision::Add { .. }
             | Decision::Remove { .. }
-            | Decision::Note(_) => {}
+            | Decision::Note(Note::Upgraded) => {}
+            Decision::Note(_) => index.notes.push(entry),
         }
     }
 
-    fn file_invite(&mut self, entry: Position, maker: NodeId, terms: &[u8]) {
-        let Ok(terms) = SignedTerms::verify_signer(terms, &self.scope.network(), &maker) else {
+    fn file_invite(&mut self, entry: Position, terms: &[u8]) {
+        let Ok(terms) = SignedTerms::of_entry(terms) else {
             return;
         };
         let with_id = self.index.invite_ids.entry(terms.terms().id).or_default();
         with_id.push(entry);
+        self.index.expiries.insert((terms.terms().expires_s, entry));
 
         let entries = InviteEntries {
-            terms,
+            terms: Arc::new(terms),
             ends: vec![],
             admissions: vec![],
         };
         self.index.invites.insert(entry, entries);
     }
 
-    /// The invite that an entry makes, ends or uses.
-    pub(super) fn invite_named_by(&self, entry: Position) -> Option<Position> {
-        let invite = match self.graph.decision(entry) {
-            Some(Decision::Invite(_)) => entry,
-            Some(Decision::Cancel(id) | Decision::Close(id)) => self.graph.named_by(entry, id)?,
-            Some(Decision::Admit(it)) => self.graph.named_by(entry, it.invite.as_ref()?)?,
-            _ => return None,
-        };
+    /// The invite that an entry with this decision makes, ends or uses.
+    pub(super) fn invite_named_by(&self, entry: Position, decision: &Decision) -> Option<Position> {
+        if let Decision::Cancel(id) | Decision::Close(id) = decision {
+            self.invite_before(entry, id)
+        } else if let Decision::Admit(admission) = decision {
+            self.invite_before(entry, admission.invite.as_ref()?)
+        } else {
+            self.index.invites.contains_key(&entry).then_some(entry)
+        }
+    }
+
+    /// The invite with this id, if it is in the past of an entry.
+    pub(super) fn invite_before(&self, entry: Position, id: &EntryId) -> Option<Position> {
+        let invite = self.graph.named_by(entry, id)?;
         self.index.invites.contains_key(&invite).then_some(invite)
     }
 
     /// Marks the subjects that depend on an entry.
-    pub(super) fn mark_subjects_of(&mut self, entry: Position) {
-        let Some(decision) = self.graph.decision(entry) else {
-            return;
-        };
+    pub(super) fn mark_subjects_of(&mut self, entry: Position, decision: &Decision) {
         let other = match decision {
             Decision::Grant { node, .. }
             | Decision::End { node, .. }
             | Decision::Revoke { node, .. } => Some(Subject::Office(*node)),
-            Decision::Leave { .. } => Some(Subject::Office(self.graph.entry(entry).signer())),
+            Decision::Leave { .. } => Some(Subject::Office(self.graph.signer(entry))),
             Decision::RemoveGuest(guest) => Some(Subject::Guest(guest.host, guest.key)),
             Decision::Policy { .. } => Some(Subject::Version(entry)),
             Decision::Dismiss(_) => Some(Subject::Dismissals),
             Decision::Invite(_) | Decision::Cancel(_) | Decision::Close(_) | Decision::Admit(_) => {
-                self.invite_named_by(entry).map(Subject::Invite)
+                self.invite_named_by(entry, decision).map(Subject::Invite)
             }
             Decision::Rename { .. }
             | Decision::Assign { .. }
@@ -287,8 +310,7 @@ impl Judge {
         }
 
         // Another role or serial may change which of two rivals is the senior one.
-        let rivals = self.rivals.iter().copied();
-        self.marked.extend(rivals.map(Subject::Places));
+        self.marked.extend(&self.contests);
     }
 
     fn mark_fact(&mut self, fact: &Inherited) {
@@ -307,6 +329,10 @@ impl Judge {
     }
 
     fn mark_node(&mut self, node: NodeId) {
+        self.index.machines.entry(node).or_default();
+        let with_these_keys = self.index.successors.get(&node).into_iter().flatten();
+        self.marked
+            .extend(with_these_keys.copied().map(Subject::Machine));
         self.marked
             .extend([Subject::Office(node), Subject::Machine(node)]);
     }

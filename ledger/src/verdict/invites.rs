@@ -1,12 +1,14 @@
 //! Invites, and the admissions that they permit.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use wire::invite::{SignedTerms, Terms};
 use wire::{EntryId, NodeId};
 
 use super::offices::MakerEnd;
 use super::{Judge, Reason, Setback, Subject};
+use crate::decision::Kind;
 use crate::graph::Position;
 use crate::{Admission, Decision};
 
@@ -18,7 +20,7 @@ pub struct Invite {
     /// The admin that has made it.
     pub maker: NodeId,
     /// Its terms, with the maker's signature.
-    pub signed: SignedTerms,
+    pub signed: Arc<SignedTerms>,
     /// Why it admits no further machine, whatever the time.
     pub end: Option<InviteEnd>,
     /// How many more machines it admits; `None` for any number.
@@ -58,16 +60,30 @@ pub(super) struct Limits {
     surplus: BTreeSet<NodeId>,
 }
 
-impl Limits {
-    pub(super) fn is_exceeded(&self) -> bool {
-        !self.surplus.is_empty()
-    }
+/// The nodes that have used an invite, as long as there are uses left. It spares a walk over all
+/// admissions for each new one, and must be dropped when offices change.
+#[derive(Clone, Default)]
+pub(super) struct Tally {
+    users: BTreeSet<NodeId>,
+    /// The number of admissions that it covers.
+    read: usize,
 }
 
 impl Judge {
     pub(super) fn judge_invite(&mut self, entry: Position) -> Vec<Setback> {
         let judged = self.counts(entry).then(|| self.weigh_invite(entry));
         let (invite, limits) = judged.unzip();
+
+        let is_unspent = |it: &Invite| it.end.is_none() && it.uses_left != Some(0);
+        if invite.as_ref().is_some_and(is_unspent) {
+            self.unspent.insert(entry);
+        } else {
+            self.unspent.remove(&entry);
+            self.tallies.remove(&entry);
+        }
+        if limits.as_ref().is_some_and(|it| !it.surplus.is_empty()) {
+            self.contests.insert(Subject::Invite(entry));
+        }
 
         let id = self.graph.id(entry);
         self.changes.invites |= self.verdict.invites.get(&id) != invite.as_ref();
@@ -88,47 +104,69 @@ impl Judge {
         self.invite_setbacks(entry)
     }
 
-    fn weigh_invite(&self, entry: Position) -> (Invite, Limits) {
+    fn weigh_invite(&mut self, entry: Position) -> (Invite, Limits) {
         let entries = &self.index.invites[&entry];
+        let signed = entries.terms.clone();
         let ends = entries.ends.iter().filter(|end| self.counts(**end));
         let (cancellations, closings): (Vec<Position>, Vec<Position>) =
             ends.partition(|end| self.is_cancellation(**end));
         let maker_end = self.end_of_maker(entry);
-
         let end = if maker_end.is_some() || !cancellations.is_empty() {
             Some(InviteEnd::Cancelled)
         } else {
             (!closings.is_empty()).then_some(InviteEnd::Closed)
         };
+
         let mut limits = Limits {
             cancellations,
             maker_end,
             surplus: BTreeSet::new(),
         };
-
-        let uses_left = entries.terms.terms().uses.map(|uses| {
+        let uses_left = signed.terms().uses.map(|uses| {
+            if end.is_none()
+                && let Some(left) = uses.checked_sub(self.count_users(entry))
+            {
+                return left;
+            }
             let users = self.users_of(entry, &limits, uses as usize);
             limits.surplus = users.iter().skip(uses as usize).copied().collect();
             uses.saturating_sub(u32::try_from(users.len()).unwrap_or(u32::MAX))
         });
+
         let invite = Invite {
             entry: self.graph.id(entry),
-            maker: self.graph.entry(entry).signer(),
-            signed: entries.terms.clone(),
+            maker: self.graph.signer(entry),
+            signed,
             end,
             uses_left,
         };
         (invite, limits)
     }
 
+    /// The number of nodes that have used an invite that has not ended.
+    fn count_users(&mut self, invite: Position) -> u32 {
+        let mut tally = self.tallies.remove(&invite).unwrap_or_default();
+        let admissions = &self.index.invites[&invite].admissions;
+        let new = admissions[tally.read..]
+            .iter()
+            .filter(|it| self.counts(**it));
+        let new = new.filter_map(|entry| self.admission(*entry));
+        tally.users.extend(new.map(|admission| admission.keys.node));
+        tally.read = admissions.len();
+
+        let count = u32::try_from(tally.users.len()).unwrap_or(u32::MAX);
+        self.tallies.insert(invite, tally);
+        count
+    }
+
     fn is_cancellation(&self, entry: Position) -> bool {
-        matches!(self.graph.decision(entry), Some(Decision::Cancel(_)))
+        self.graph.kind(entry) == Some(Kind::Cancel)
     }
 
     /// The nodes that have used an invite, ranked if they exceed its uses. A revoked one keeps its
     /// rank, so it gives no use back.
     fn users_of(&self, invite: Position, limits: &Limits, uses: usize) -> Vec<NodeId> {
-        let is_timely = |(entry, admission): &(Position, &Admission)| {
+        let is_timely = |(entry, admission): &(Position, Admission)| {
             self.counts(*entry) && (admission.is_approved || self.is_before(*entry, limits))
         };
         let mut admissions: Vec<_> = self.admissions_of(invite).filter(is_timely).collect();
@@ -153,13 +191,18 @@ impl Judge {
     pub(crate) fn admissions_of(
         &self,
         invite: Position,
-    ) -> impl Iterator<Item = (Position, &Admission)> {
+    ) -> impl Iterator<Item = (Position, Admission)> {
         let entries = self.index.invites.get(&invite).into_iter();
         let entries = entries.flat_map(|it| it.admissions.iter().copied());
-        entries.filter_map(|entry| match self.graph.decision(entry) {
-            Some(Decision::Admit(admission)) => Some((entry, &**admission)),
-            _ => None,
-        })
+        entries.filter_map(|entry| Some((entry, self.admission(entry)?)))
+    }
+
+    /// The admission in an entry.
+    pub(crate) fn admission(&self, entry: Position) -> Option<Admission> {
+        let Decision::Admit(admission) = self.graph.decision(entry)? else {
+            return None;
+        };
+        Some(*admission)
     }
 
     /// Why the invite of an admission does not permit it.
@@ -167,7 +210,9 @@ impl Judge {
         if admission.is_approved {
             return None;
         }
-        let invite = self.invite_named_by(entry);
+        let invite = admission
+            .invite
+            .and_then(|id| self.invite_before(entry, &id));
         let Some(limits) = invite.and_then(|invite| self.limits.get(&invite)) else {
             return Some(Reason::RestsOnVoid);
         };

@@ -1,13 +1,13 @@
 //! Judges one machine by its own entries. `places` then compares its claims with those of others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use wire::credential::{FormerName, SERIAL_BITS};
 use wire::{EntryId, Name, NodeId};
 
+use super::claims::{Claim, Place};
 use super::fields::{Change, Field, Fields};
-use super::places::{Claim, Place};
 use super::{Judge, Reason, Setback};
 use crate::graph::Position;
 use crate::limits::FORMER_NAME_LIFE_S;
@@ -30,8 +30,8 @@ pub struct Machine {
     pub ipv4: Ipv4Addr,
     /// Its IPv6 mesh address.
     pub ipv6: Ipv6Addr,
-    /// Its tags, service names and prefixes.
-    pub items: BTreeSet<Item>,
+    /// Its tags, service names and prefixes, in ascending order.
+    pub items: Vec<Item>,
     /// Whether it is a member only while it runs.
     pub is_ephemeral: bool,
     /// When it joined, in seconds since 1970. For an ephemeral one, when it got its name and
@@ -59,7 +59,6 @@ pub enum MachineState {
 }
 
 /// A machine as its own entries describe it.
-#[derive(Clone)]
 pub(super) struct Draft {
     pub(super) machine: Machine,
     pub(super) claims: BTreeMap<Place, Claim>,
@@ -67,7 +66,8 @@ pub(super) struct Draft {
 
 impl Judge {
     pub(super) fn judge_machine(&mut self, id: NodeId) -> Vec<Setback> {
-        let fields = self.fields(id);
+        let decisions = self.decisions_about(&id);
+        let fields = self.fields(id, &decisions);
         let draft = self.draft(id, &fields);
 
         let is_revoked = self.index.inherited.is_revoked(&id)
@@ -82,17 +82,25 @@ impl Judge {
         setbacks.sort_unstable();
         setbacks.dedup();
 
+        let keys = fields.admissions.0.iter().map(|it| it.value.keys.node);
+        let keys: Vec<NodeId> = keys.chain([id]).collect();
+
         if is_revoked && draft.is_none() {
             self.verdict.revoked_keys.insert(id);
         } else {
             self.verdict.revoked_keys.remove(&id);
         }
         self.changes.nodes.insert(id);
-        self.replace_draft(id, draft);
+        self.replace_key_claims(id, &keys, draft.as_ref());
+        self.replace_claims(id, draft.as_ref());
         setbacks
     }
 
-    /// `None` if no valid entry has admitted the machine.
+    /// Reads a machine from its entries; `None` if no valid one has admitted it.
+    pub(super) fn draft_of(&self, id: NodeId) -> Option<Draft> {
+        self.draft(id, &self.fields(id, &self.decisions_about(&id)))
+    }
+
     fn draft(&self, id: NodeId, fields: &Fields<'_>) -> Option<Draft> {
         let admission = self.current_admission(fields)?;
         let name = fields.names.current(&self.graph)?;
@@ -220,7 +228,7 @@ impl Judge {
             return self.former_name(id, previous, &earlier);
         }
 
-        let cause = &self.graph.statement(name.entry)?.cause;
+        let cause = self.graph.statement(name.entry)?.cause;
         let (renamed_s, _) = self.graph.date(name.entry);
         (!matches!(cause, Cause::Conflict { .. })).then(|| FormerName {
             name: previous.value.clone(),
@@ -328,7 +336,7 @@ impl Judge {
         }
 
         // An admin has settled a conflict, in place of the derived name or address.
-        let cause = |entry| self.graph.statement(entry).map(|it| &it.cause);
+        let cause = |entry| self.graph.statement(entry).map(|it| it.cause);
         if let Some(Change { entry, .. }) = name
             && matches!(cause(entry), Some(Cause::Conflict { name: Some(_), .. }))
         {

@@ -2,7 +2,9 @@
 
 use wire::{EntryId, NodeId};
 
+use super::latest::Latest;
 use super::{Judge, Reason, Setback, Subject};
+use crate::decision::Kind;
 use crate::graph::{Graph, Past, Position};
 use crate::{Decision, InheritedRole};
 
@@ -52,10 +54,7 @@ impl Judge {
         let Some(signer) = self.signer(entry) else {
             return true;
         };
-        let is_personal = self
-            .graph
-            .decision(entry)
-            .is_some_and(Decision::is_personal);
+        let is_personal = self.graph.kind(entry).is_some_and(Kind::is_personal);
         is_personal
             || signer == self.scope.root_id()
             || self
@@ -65,14 +64,14 @@ impl Judge {
 
     /// `None` for the origin.
     pub(super) fn signer(&self, entry: Position) -> Option<NodeId> {
-        (entry != Position::ORIGIN).then(|| self.graph.entry(entry).signer())
+        (entry != Position::ORIGIN).then(|| self.graph.signer(entry))
     }
 
     pub(super) fn is_of_root(&self, entry: Position) -> bool {
         self.signer(entry) == Some(self.scope.root_id())
     }
 
-    fn terms_of(&self, node: &NodeId) -> impl Iterator<Item = &Term> {
+    fn terms_of(&self, node: &NodeId) -> impl Iterator<Item = &Term> + use<'_> {
         self.terms.get(node).into_iter().flatten()
     }
 
@@ -90,7 +89,7 @@ impl Judge {
 
     /// The end of the terms in which an invite was made; `None` while one of them lasts.
     pub(super) fn end_of_maker(&self, invite: Position) -> Option<MakerEnd> {
-        let maker = self.graph.entry(invite).signer();
+        let maker = self.graph.signer(invite);
         let terms = self.terms_of(&maker);
 
         let mut end = MakerEnd::default();
@@ -114,11 +113,12 @@ impl Judge {
     /// concurrently.
     pub(super) fn meets_admin(&self, entry: Position, machine: NodeId) -> bool {
         let entries = self.index.about_machine(&machine).iter();
-        let promoted = entries.filter_map(|it| match self.graph.decision(*it) {
+        let grants = entries.filter(|it| self.graph.kind(**it) == Some(Kind::Grant));
+        let promoted = grants.filter_map(|it| match self.graph.decision(*it) {
             Some(Decision::Grant { node, .. }) => Some(node),
             _ => None,
         });
-        let terms = promoted.chain([&machine]).flat_map(|it| self.terms_of(it));
+        let terms = promoted.chain([machine]).flat_map(|it| self.terms_of(&it));
 
         let is_in_past = |end: &Position| self.graph.precedes(*end, entry);
         terms.filter(|term| term.machine == machine).any(|term| {
@@ -146,6 +146,9 @@ impl Judge {
         };
         self.terms.insert(node, terms);
         self.changes.offices = true;
+        self.tallies.clear();
+        self.latest_keys = Latest::default();
+        self.latest_departures = Latest::default();
 
         for (entry, counted) in entries.into_iter().zip(counted) {
             self.review_entry(entry, counted);
@@ -171,9 +174,11 @@ impl Judge {
 
     /// Marks the subjects of an entry, if the new terms of its signer affect it.
     fn review_entry(&mut self, entry: Position, counted: bool) {
-        let is_invite = matches!(self.graph.decision(entry), Some(Decision::Invite(_)));
-        if counted != self.counts(entry) || is_invite {
-            self.mark_subjects_of(entry);
+        let is_invite = self.graph.kind(entry) == Some(Kind::Invite);
+        if (counted != self.counts(entry) || is_invite)
+            && let Some(decision) = self.graph.decision(entry)
+        {
+            self.mark_subjects_of(entry, &decision);
         }
     }
 
@@ -186,13 +191,13 @@ impl Judge {
             let Decision::Grant { machine, .. } = self.graph.decision(entry)? else {
                 return None;
             };
-            Some((entry, *machine))
+            Some((entry, machine))
         });
         let inherited = was_admin.then_some((Position::ORIGIN, node));
         inherited.into_iter().chain(granted)
     }
 
-    fn office_entries(&self, node: NodeId) -> impl Iterator<Item = Position> {
+    pub(crate) fn office_entries(&self, node: NodeId) -> impl Iterator<Item = Position> {
         self.index.offices.get(&node).into_iter().flatten().copied()
     }
 
@@ -296,12 +301,12 @@ impl Judge {
     }
 
     /// The encoded credential in a node's latest grant.
-    pub(crate) fn granted_credential(&self, node: NodeId) -> Option<&[u8]> {
+    pub(crate) fn granted_credential(&self, node: NodeId) -> Option<Vec<u8>> {
         let grants = self.grants_of(node).map(|(grant, _)| grant);
         let latest = grants.max_by_key(|it| (self.graph.depth(*it), self.graph.id(*it)))?;
         let Decision::Grant { credential, .. } = self.graph.decision(latest)? else {
             return None;
         };
-        Some(credential)
+        Some(credential.into())
     }
 }

@@ -4,238 +4,97 @@
 //! given the place up. It does not get the place back when the rival leaves: the rules of the
 //! access policy may name it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use wire::NodeId;
 
-use ipnet::{IpNet, Ipv4Net};
-use wire::{Name, NodeId};
-
+use super::claims::{Claim, Place};
 use super::displaced::Lost;
-use super::fields::{Field, Fields};
 use super::machines::Draft;
 use super::{Judge, Machine, MachineState, Setback, Subject};
-use crate::Item;
 use crate::graph::Position;
 
-/// Something that only one machine can have.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Place {
-    Keys(NodeId),
-    Name(Name),
-    /// A machine's address, or a block for its guests.
-    Addresses(Ipv4Net),
-}
-
-/// The claim of one machine to one place.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Claim {
-    /// The entry since which it has had the place without a break.
-    first: Position,
-    /// The entry that last did.
-    last: Position,
-    /// The entries that show that it has given the place up; `None` if it has not.
-    pub(super) releases: Option<Vec<Position>>,
-}
-
 impl Judge {
-    /// The places that a machine has or had.
-    pub(super) fn claims_of(
-        &self,
-        machine: &Machine,
-        fields: &Fields<'_>,
-    ) -> BTreeMap<Place, Claim> {
-        let mut claims = BTreeMap::new();
-        self.add_claims(&mut claims, &fields.admissions, &[], |it| {
-            Place::Keys(it.keys.node)
-        });
-        claims.values_mut().for_each(|claim| claim.releases = None);
-        if machine.is_ephemeral {
-            return claims;
-        }
+    /// Notes the new claims of a machine. Marks it, the machines that have lost a place to it, and those
+    /// that use one of its places.
+    pub(super) fn replace_claims(&mut self, id: NodeId, draft: Option<&Draft>) {
+        self.marked.insert(Subject::Places(id));
+        let as_winner = (id, NodeId([0; 32]))..=(id, NodeId([u8::MAX; 32]));
+        let losers = self.losses.extract_if(as_winner, |_| true);
+        self.marked
+            .extend(losers.map(|(_, machine)| Subject::Places(machine)));
 
-        let removals = self.removals_of(machine, fields);
-        self.add_claims(&mut claims, &fields.names, &removals, |it| {
-            Place::Name(it.clone())
-        });
-        self.add_claims(&mut claims, &fields.addresses, &removals, |it| {
-            Place::Addresses(it.into())
-        });
-        for (item, field) in &fields.items {
-            if let Item::Prefix(IpNet::V4(block)) = item
-                && self.scope.range.contains(block)
-                && let Some(entry) = field.addition(&self.graph)
-            {
-                let claim = Claim {
-                    first: entry,
-                    last: entry,
-                    releases: None,
-                };
-                claims.entry(Place::Addresses(*block)).or_insert(claim);
-            }
-        }
-
-        if machine.state != MachineState::Member {
-            for (_, claim) in claims
-                .iter_mut()
-                .filter(|(it, _)| !matches!(it, Place::Keys(_)))
-            {
-                claim.releases.get_or_insert_default().extend(&removals);
-            }
-        }
-        claims
-    }
-
-    /// The entries that have removed any keys of a machine.
-    fn removals_of(&self, machine: &Machine, fields: &Fields<'_>) -> Vec<Position> {
-        let is_admitted = |node| {
-            fields
-                .admissions
-                .valid()
-                .any(|it| it.value.keys.node == node)
-        };
-        let all = fields.revocations.valid().chain(fields.departures.valid());
-        let own = all.filter(|removal| is_admitted(removal.value));
-
-        let is_revoked = self.index.inherited.is_revoked(&machine.keys.node);
-        let inherited = is_revoked.then_some(Position::ORIGIN);
-        own.map(|removal| removal.entry).chain(inherited).collect()
-    }
-
-    /// Adds a claim for each value that a field has had. Later values release the earlier ones.
-    fn add_claims<T: Copy>(
-        &self,
-        claims: &mut BTreeMap<Place, Claim>,
-        field: &Field<T>,
-        removals: &[Position],
-        place_of: impl Fn(T) -> Place,
-    ) {
-        let Some(current) = field.current(&self.graph) else {
+        let Some((draft, number)) = draft.zip(self.number_of(&id)) else {
             return;
         };
-        let mut entries = BTreeMap::<Place, Vec<Position>>::new();
-        for change in field.valid() {
-            entries
-                .entry(place_of(change.value))
-                .or_default()
-                .push(change.entry);
-        }
-
-        for (place, mut entries) in entries {
-            entries.sort_by_key(|entry| (self.graph.depth(*entry), self.graph.date(*entry)));
-            let mut last = current.entry;
-            let mut releases = None;
-            if place != place_of(current.value) {
-                last = entries[entries.len() - 1];
-                let later = field.valid().map(|change| change.entry);
-                let later = later.filter(|entry| self.graph.precedes(last, *entry));
-                releases = Some(later.chain([current.entry]).collect());
-            }
-
-            // A machine that returns to a place must not take it from the one that came meanwhile.
-            let moves = field.valid().filter(|it| place_of(it.value) != place);
-            let breaks = moves.map(|it| it.entry).chain(removals.iter().copied());
-            let breaks: Vec<Position> =
-                breaks.filter(|it| self.graph.precedes(*it, last)).collect();
-            let is_unbroken =
-                |entry: &Position| !breaks.iter().any(|it| self.graph.precedes(*entry, *it));
-            let first = entries.into_iter().find(is_unbroken).unwrap_or(last);
-
-            claims.insert(
-                place,
-                Claim {
-                    first,
-                    last,
-                    releases,
-                },
-            );
+        self.claimants.update(number, draft);
+        for place in draft.claims.keys().filter(|place| !place.is_keys()) {
+            let users = self.claimants.unreleased(place);
+            let users = users.map(|number| self.index.machines.keys()[number as usize]);
+            self.marked.extend(users.map(Subject::Places));
         }
     }
 
-    /// Replaces the claims of a machine, and marks all machines with a claim to the same places.
-    pub(super) fn replace_draft(&mut self, id: NodeId, draft: Option<Draft>) {
-        let before = self
-            .drafts
-            .remove(&id)
-            .map(|it| it.claims)
-            .unwrap_or_default();
-        let after = draft
-            .as_ref()
-            .map(|it| it.claims.clone())
-            .unwrap_or_default();
-        self.drafts.extend(draft.map(|draft| (id, draft)));
-        self.marked.insert(Subject::Places(id));
+    fn number_of(&self, machine: &NodeId) -> Option<u32> {
+        u32::try_from(self.index.machines.get_index_of(machine)?).ok()
+    }
 
-        let places: BTreeSet<&Place> = before.keys().chain(after.keys()).collect();
-        for place in places {
-            if before.get(place) == after.get(place) {
-                continue;
-            }
-            let claims = self.claims.entry(place.clone()).or_default();
-            match after.get(place) {
-                Some(claim) => claims.insert(id, claim.clone()),
+    /// Notes a machine's claims to those of these keys that may belong to a machine with another id.
+    pub(super) fn replace_key_claims(
+        &mut self,
+        id: NodeId,
+        keys: &[NodeId],
+        draft: Option<&Draft>,
+    ) {
+        for node in keys
+            .iter()
+            .filter(|it| self.index.successors.contains_key(it))
+        {
+            let claim = draft.and_then(|it| it.claims.get(&Place::Keys(*node)));
+            let claims = self.key_claims.entry(*node).or_default();
+            let before = match claim {
+                Some(claim) => claims.insert(id, claim.first),
                 None => claims.remove(&id),
             };
-
-            let is_affected = |(machine, claim): &(&NodeId, &Claim)| {
-                claim.releases.is_none() || self.drafts[machine].machine.former_name.is_some()
-            };
-            let affected = claims.iter().filter(is_affected);
-            self.marked
-                .extend(affected.map(|(machine, _)| Subject::Places(*machine)));
-            if let Place::Keys(node) = place {
-                self.assign_keys(*node);
+            if before != claim.map(|claim| claim.first) {
+                self.marked.insert(Subject::Keys(*node));
             }
         }
     }
 
     /// Finds the machine to which keys belong. Only a hostile admin gives them to two.
-    fn assign_keys(&mut self, node: NodeId) {
-        let claims = self.claims.get(&Place::Keys(node)).into_iter().flatten();
-        let claims: Vec<(&NodeId, &Claim)> = claims.collect();
-        let owner = match claims[..] {
-            [only] => Some(only),
-            _ => claims
-                .iter()
-                .copied()
-                .min_by_key(|(_, it)| self.priority(it.first)),
-        };
-
-        match owner {
-            Some((machine, _)) => self.verdict.keys.insert(node, *machine),
-            None => self.verdict.keys.remove(&node),
+    pub(super) fn judge_keys(&mut self, node: NodeId) -> Vec<Setback> {
+        let claims = &self.key_claims[&node];
+        let is_contested = claims.len() > 1;
+        let rank = |first: Position| is_contested.then(|| self.priority(first));
+        let owner = claims.iter().min_by_key(|(_, first)| rank(**first));
+        match owner.filter(|(machine, _)| **machine != node) {
+            Some((machine, _)) => self.verdict.successors.insert(node, *machine),
+            None => self.verdict.successors.remove(&node),
         };
         self.changes.nodes.insert(node);
+
+        if is_contested {
+            self.contests.insert(Subject::Keys(node));
+        }
+        self.marked
+            .extend(claims.keys().copied().map(Subject::Places));
+        vec![]
     }
 
     /// Puts a machine into the verdict, without the places that it loses.
     pub(super) fn judge_places(&mut self, id: NodeId) -> Vec<Setback> {
-        self.rivals.remove(&id);
         self.displaced.remove(&id);
-        let Some(Draft {
-            mut machine,
-            claims,
-        }) = self.drafts.get(&id).cloned()
-        else {
+        let Some(draft) = self.draft_of(id) else {
             self.set_machine(id, None);
             return vec![];
         };
 
+        let mut machine = draft.machine.clone();
         let mut setbacks = vec![];
         let mut lost = Lost::default();
-        let former_name = machine.former_name.clone().map(|it| Place::Name(it.name));
-        for (place, claim) in &claims {
-            if claim.releases.is_some() && Some(place) != former_name.as_ref() {
+        for (place, claim) in &draft.claims {
+            if !draft.uses(place, claim) || !self.loses(id, place, claim) {
                 continue;
             }
-            if self.rivals_of(id, place, claim).next().is_some() {
-                self.rivals.insert(id);
-                if let Place::Keys(node) = place {
-                    self.assign_keys(*node);
-                }
-            }
-            if !self.loses(id, place, claim) {
-                continue;
-            }
-
             if let Place::Name(name) = place {
                 machine.former_name.take_if(|former| former.name == *name);
             }
@@ -254,19 +113,27 @@ impl Judge {
         setbacks
     }
 
-    fn loses(&self, id: NodeId, place: &Place, claim: &Claim) -> bool {
+    /// Whether a machine loses a place. Notes what that depends on.
+    fn loses(&mut self, id: NodeId, place: &Place, claim: &Claim) -> bool {
         match place {
-            Place::Keys(node) => self.verdict.keys.get(node) != Some(&id),
+            Place::Keys(node) => *self.verdict.successors.get(node).unwrap_or(node) != id,
             Place::Addresses(it) if it.prefix_len() == 32 && !self.scope.is_host(it.addr()) => true,
             Place::Name(_) | Place::Addresses(_) => {
-                let mut rivals = self.rivals_of(id, place, claim);
-                rivals.any(|(rival, theirs)| {
+                let mut has_rival = false;
+                let winner = self.rivals_of(id, place, claim).find(|(rival, theirs)| {
+                    has_rival = true;
                     if theirs.first == claim.first {
                         self.seniority(*rival) < self.seniority(id)
                     } else {
                         self.has_priority(theirs.first, claim.first)
                     }
-                })
+                });
+
+                self.contests
+                    .extend(has_rival.then_some(Subject::Places(id)));
+                self.losses
+                    .extend(winner.as_ref().map(|(winner, _)| (*winner, id)));
+                winner.is_some()
             }
         }
     }
@@ -282,22 +149,30 @@ impl Judge {
     fn rivals_of<'a>(
         &'a self,
         id: NodeId,
-        place: &Place,
+        place: &'a Place,
         claim: &'a Claim,
-    ) -> impl Iterator<Item = (&'a NodeId, &'a Claim)> + use<'a> {
+    ) -> impl Iterator<Item = (NodeId, Claim)> + 'a {
         let is_known = |release: &Position| self.graph.is_within(*release, &[claim.last]);
-        let claims = self.claims.get(place).into_iter().flatten();
-        claims.filter(move |(rival, theirs)| {
-            **rival != id && !theirs.releases.iter().flatten().any(is_known)
-        })
+        let own = self.number_of(&id);
+        let others = self.claimants.of(place).filter(move |(number, release)| {
+            Some(*number) != own && !release.as_ref().is_some_and(is_known)
+        });
+
+        self.claims_to(place, others.map(|(number, _)| number))
+            .filter(move |(_, theirs)| !theirs.releases.iter().flatten().any(is_known))
     }
 
     pub(super) fn set_machine(&mut self, id: NodeId, machine: Option<Machine>) {
-        let before = self.verdict.machines.remove(&id);
-        if before != machine {
-            let nodes = before.iter().chain(&machine).map(|it| it.keys.node);
-            self.changes.nodes.extend(nodes);
+        let before = self.verdict.machines.get(&id).map(Box::as_ref);
+        if before == machine.as_ref() {
+            return;
         }
-        self.verdict.machines.extend(machine.map(|it| (id, it)));
+
+        let nodes = before.into_iter().chain(&machine).map(|it| it.keys.node);
+        self.changes.nodes.extend(nodes);
+        match machine {
+            Some(machine) => self.verdict.machines.insert(id, Box::new(machine)),
+            None => self.verdict.machines.remove(&id),
+        };
     }
 }

@@ -66,17 +66,17 @@ impl Judge {
             return None;
         };
 
-        let entry = self.graph.entry(position);
+        let (signed_s, id) = self.graph.date(position);
         Some(PolicyVersion {
-            id: ChunkId(entry.id().0),
+            id: ChunkId(id.0),
             header: VersionHeader {
-                number: *number,
-                signed_s: entry.time_s(),
-                parents: parents.clone(),
+                number,
+                signed_s,
+                parents,
             },
-            author: entry.signer(),
-            files: files.clone(),
-            is_difference: *is_difference,
+            author: self.graph.signer(position),
+            files,
+            is_difference,
         })
     }
 

@@ -147,19 +147,31 @@ impl SignedTerms {
         network: &NetworkId,
         signer: &NodeId,
     ) -> Result<Self, CredentialError> {
+        let (terms, signed) = Self::parse(bytes)?;
+        if !signed.verifies(&[TERMS_LABEL, &network.0].concat(), signer) {
+            return Err(CredentialError::Signature);
+        }
+        Ok(terms)
+    }
+
+    /// Parses the terms in an entry of the ledger, whose own signature proves who has made them. The
+    /// signature inside is for joiners, which have no ledger, and they verify it.
+    ///
+    /// # Errors
+    /// [`CredentialError::Malformed`].
+    pub fn of_entry(bytes: &[u8]) -> Result<Self, CredentialError> {
+        Ok(Self::parse(bytes)?.0)
+    }
+
+    fn parse(bytes: &[u8]) -> Result<(Self, Signed), CredentialError> {
         let signed: Signed = cbor::decode(bytes).map_err(|_| CredentialError::Malformed)?;
         let terms = cbor::decode(&signed.body)
             .ok()
             .filter(Terms::is_valid)
             .ok_or(CredentialError::Malformed)?;
 
-        if !signed.verifies(&[TERMS_LABEL, &network.0].concat(), signer) {
-            return Err(CredentialError::Signature);
-        }
-        Ok(Self {
-            terms,
-            bytes: bytes.to_vec(),
-        })
+        let bytes = bytes.to_vec();
+        Ok((Self { terms, bytes }, signed))
     }
 
     /// The terms.
