@@ -52,6 +52,15 @@ impl Topology {
         self.states.get(node)
     }
 
+    /// The node that a link names, if it has a link state; see [`prefix_of`].
+    #[must_use]
+    pub fn node_with_prefix(&self, prefix: u64) -> Option<NodeId> {
+        let mut lowest = NodeId([0; 32]);
+        lowest.0[..8].copy_from_slice(&prefix.to_be_bytes());
+        let (node, _) = self.states.range(lowest..).next()?;
+        (prefix_of(node) == prefix).then_some(*node)
+    }
+
     /// Whether a node advertises that it is an anchor.
     #[must_use]
     pub fn is_anchor(&self, node: &NodeId) -> bool {

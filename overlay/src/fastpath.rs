@@ -51,8 +51,9 @@ pub enum Outbound {
     /// [`Shaper`], see [`SegmentBatches::take_queued`].
     Sealed,
     /// The peer at this position owns the destination, but has no session or has used up its exit
-    /// budget. Pass the packet to the Node, see [`whole_packets`].
-    Stage(usize),
+    /// budget. Without a position, a member that is not a peer may own it. Pass the packet to the
+    /// Node, see [`whole_packets`].
+    Stage(Option<usize>),
     /// A broadcast or multicast packet. Pass it to [`crate::BroadcastCommands::handle_broadcast`],
     /// see [`whole_packets`].
     Broadcast,

@@ -101,8 +101,20 @@ pub const DUPLICATE_REPORT_TIME: Duration = Duration::from_secs(300);
 /// it at most this often.
 pub const DUPLICATE_REPUBLISH_PAUSE: Duration = Duration::from_secs(60);
 
-/// Peers for which a node keeps state. Further members are known only from their records.
-pub const PEERS_MAX: usize = 4096;
+/// Peers that a node talks to at the same time: enough for a server of 10,000 machines, with room
+/// in the table of sessions for their rekeys.
+pub const PEERS_MAX: usize = 16_384;
+/// Idle peers that a node remembers, with their addresses and ML-KEM secrets, in about 3 kB each.
+/// It forgets those whose last session is the oldest.
+pub const IDLE_PEERS_MAX: usize = 256;
+/// Changes of members that are not peers apply to routes and rules within this time. Each update
+/// reads all members, and a joiner receives thousands of changes a second.
+pub const MEMBER_CHANGES_DELAY: Duration = Duration::from_secs(1);
+/// `status` lists the members that are not peers only up to this size of the network, and this many
+/// former ones.
+pub const MEMBERS_SHOWN_MAX: usize = 256;
+/// A limit is a problem once this many tenths of it are used.
+pub const LIMIT_WARNING_TENTHS: usize = 9;
 /// How long a node uses a cookie from a peer. This is also the minimum interval between changes of
 /// the cookie secret.
 pub const COOKIE_LIFE: Duration = Duration::from_secs(120);
@@ -333,6 +345,9 @@ pub const REPLY_BYTES_PER_SECOND: u64 = 256 * 1024;
 /// The burst for [`REPLY_BYTES_PER_SECOND`], as a duration. It equals 2 MB: all records of a
 /// thousand members with a few services each.
 pub const REPLY_BURST: Duration = Duration::from_secs(8);
+/// An invited member may get this many times as many bytes of entries. It needs all of them when it
+/// joins: 10 MB for 20,000 present and former machines.
+pub const ENTRY_REPLY_FACTOR: u64 = 16;
 /// Peers report the age of a lease without a signature. We accept at most the age that follows from
 /// its signed date, plus this tolerance for clock differences. So no peer can expire another node's
 /// service by overstating its age: the owner renews it before half of its TTL has passed.
@@ -396,9 +411,9 @@ pub const REGO_PAIRS_MAX: usize = 4096;
 pub const REGO_BATCH_MAX: usize = 256;
 /// Usual pause between two builds of the zone.
 pub const ZONE_PAUSE: Duration = Duration::from_millis(50);
-/// Additional time for each instance in the zone. Building it takes up to 3 µs per instance, a
+/// Additional time for each member and instance in the zone. Building it takes up to 3 µs for each, a
 /// tenth of this.
-pub const ZONE_PAUSE_PER_SERVICE: Duration = Duration::from_micros(30);
+pub const ZONE_PAUSE_PER_NAME: Duration = Duration::from_micros(30);
 /// Interval at which round-trip times are read, while there are instances or routes to order by
 /// them.
 pub const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(5);

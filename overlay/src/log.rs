@@ -9,7 +9,7 @@ mod verb;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ledger::{Cause, Decided, Decision};
+use ledger::{Cause, Decided};
 use policy::History;
 pub use wire::record::Action;
 use wire::{EntryId, NodeId};
@@ -74,9 +74,11 @@ impl Log {
         let mut reader = Reader::new(members, &versions);
 
         let mut events = vec![];
-        for (decided, next) in history.iter().zip(successors(&history)) {
+        for (decided, next) in history.clone().zip(successors(history)) {
+            let decided = &decided;
             let actions = if is_wanted(decided.entry.id()) {
-                reader.actions(decided, next)
+                let next = next.and_then(|entry| members.ledger.decision(&entry));
+                reader.actions(decided, next.as_ref())
             } else {
                 vec![]
             };
@@ -120,26 +122,30 @@ impl Log {
     }
 }
 
-/// For each decision, the next one of the same signer. A former admin can still sign void and
-/// personal decisions, so these form a series of their own.
-fn successors<'a>(history: &[Decided<'a>]) -> Vec<Option<&'a Decision>> {
+/// For each decision, the entry of the next one of the same signer. A former admin can still sign void
+/// and personal decisions, so these form a series of their own.
+fn successors(history: impl DoubleEndedIterator<Item = Decided>) -> Vec<Option<EntryId>> {
     let mut later = BTreeMap::new();
-    let mut successors = vec![None; history.len()];
-    for (decided, successor) in history.iter().zip(&mut successors).rev() {
-        let decision = decided.statement.map(|it| &it.decision);
-        let is_of_admin = decided.void.is_none() && !decision.is_some_and(Decision::is_personal);
+    let mut successors = vec![];
+    for decided in history.rev() {
+        let is_personal = decided
+            .statement
+            .is_some_and(|it| it.decision.is_personal());
+        let is_of_admin = decided.void.is_none() && !is_personal;
         let series = (decided.entry.signer(), is_of_admin);
-        *successor = later.insert(series, decision).flatten();
+        successors.push(later.insert(series, decided.entry.id()));
     }
+    successors.reverse();
     successors
 }
 
-fn event(decided: &Decided<'_>, action: Action, reader: &Reader<'_>) -> LogEvent {
+fn event(decided: &Decided, action: Action, reader: &Reader<'_>) -> LogEvent {
     let Decided {
         entry,
         statement,
         void,
     } = decided;
+    let statement = statement.as_ref();
     let is_of_root = entry.signer() == reader.ledger().scope().root_id();
     let signer = if is_of_root {
         statement.and_then(|it| it.through)

@@ -3,25 +3,28 @@
 //! other components read.
 
 mod founding;
+mod index;
 mod invites;
 mod open;
+mod places;
 mod provisional;
 mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::Ipv4Net;
 use ledger::{Changes, Importer, Item, Ledger, Machine, MachineState, Standing, StoredLedger};
-use routing::{AddressBook, Taken};
 use wire::{Admission, Chain, Claims, Name, NetworkId, NodeId, Revisions, Roles};
 
 pub use self::founding::{found, found_open};
 pub(crate) use self::founding::{grant, scope_of, serial};
+use self::index::Index;
+pub(crate) use self::index::Trait;
 pub(crate) use self::invites::{may_admit, seconds_left};
 pub(crate) use self::open::has_lease_ended;
 pub(crate) use self::provisional::{Objection, PROVISIONAL_OFF};
-use crate::limits::NEVER_S;
+use crate::limits::{FULL_MESH_MAX, NEVER_S};
 use crate::state::Network;
 
 /// What a node is to us.
@@ -39,6 +42,9 @@ pub(crate) enum Status {
 struct Known {
     claims: Claims,
     status: Status,
+    has_provisional_credential: bool,
+    /// Whether the ledger does not know it.
+    is_outside: bool,
 }
 
 /// All present and former members, including this node.
@@ -49,8 +55,9 @@ pub(crate) struct Members {
     pub(crate) importer: Importer,
     /// The credential that each node has shown.
     chains: BTreeMap<NodeId, Chain>,
-    known: BTreeMap<NodeId, Known>,
-    book: AddressBook<NodeId>,
+    /// All nodes, except for the machines that have left or were revoked and have no credential here.
+    known: BTreeMap<NodeId, Box<Known>>,
+    index: Index,
     /// Public members whose member record we hold, and when its credential expires, in seconds
     /// since 1970.
     listed: BTreeMap<NodeId, u64>,
@@ -76,7 +83,7 @@ impl Members {
             importer: Importer::default(),
             chains: BTreeMap::new(),
             known: BTreeMap::new(),
-            book: AddressBook::default(),
+            index: Index::default(),
             listed: BTreeMap::new(),
             changes: Changes::default(),
             has_lacked_ledger: false,
@@ -164,8 +171,7 @@ impl Members {
             nodes.extend(self.ledger.verdict().offices.keys());
         }
         if offices || invites || setbacks {
-            let is_outside = |node: &&NodeId| self.ledger.machine_of(node).is_none();
-            nodes.extend(self.chains.keys().filter(is_outside));
+            nodes.extend(self.index.with(Trait::Outside));
         }
         self.needs_review |= !nodes.is_empty();
         nodes.into_iter().for_each(|node| self.review(node));
@@ -193,34 +199,32 @@ impl Members {
 
     /// Finds the claims and the status of one node again.
     fn review(&mut self, node: NodeId) {
-        let known = self.find(node);
-        // A revoked public member may be unknown here, and still have a place.
+        let known = self.find(node).map(Box::new);
+        // A removed node may be unknown here, and still have records or a place.
         let is_unknown_and_removed = known.is_none() && self.is_removed(&node);
         if self.known.get(&node) == known.as_ref() && !is_unknown_and_removed {
             return;
         }
 
-        self.book.remove(node);
-        if let Some(Known {
-            claims,
-            status: Status::Member,
-        }) = &known
-        {
-            self.book
-                .claim(node, claims.precedence(), &claims.exclusive_prefixes());
+        if let Some(before) = self.known.remove(&node) {
+            self.index.remove(&before);
         }
-        match known {
-            Some(known) => self.known.insert(node, known),
-            None => self.known.remove(&node),
-        };
+        if let Some(known) = known {
+            self.index.insert(&known);
+            self.known.insert(node, known);
+        }
         self.changes.nodes.insert(node);
     }
 
     fn find(&self, node: NodeId) -> Option<Known> {
         let chain = self.chains.get(&node);
-        let claims = match self.ledger.machine_of(&node) {
-            // An ephemeral machine exists only while it runs.
-            Some(machine) if !machine.is_ephemeral || chain.is_some() => {
+        let machine = self.ledger.machine_of(&node);
+        // An ephemeral machine exists only while it runs, and only the ledger remembers a former one.
+        let is_lasting = |it: &Machine| {
+            !it.is_ephemeral && matches!(it.state, MachineState::Member | MachineState::Displaced)
+        };
+        let claims = match machine {
+            Some(machine) if is_lasting(machine) || chain.is_some() => {
                 self.claims_in(machine, node)
             }
             Some(_) | None => {
@@ -236,7 +240,12 @@ impl Members {
             true => Status::Member,
             false => self.status_of(&node, chain),
         };
-        Some(Known { claims, status })
+        Some(Known {
+            claims,
+            status,
+            has_provisional_credential: chain.is_some_and(Chain::is_provisional),
+            is_outside: machine.is_none(),
+        })
     }
 
     /// The claims of a machine's present or former keys.
@@ -333,6 +342,14 @@ impl Members {
             && self.ledger.standing(&own, Some(self.credential())) == Standing::Undecided
     }
 
+    /// While we lack the ledger, the only node that packets may flow with: the admin that has let us
+    /// in, whose word we take anyway. Any other may have been revoked before we joined.
+    pub(crate) fn sole_partner(&self) -> Option<&Claims> {
+        let admin = self.credential().guarantor();
+        let is_partner = self.lacks_ledger() && admin != self.own_id() && !self.is_former(&admin);
+        self.claims_of(&admin).filter(|_| is_partner)
+    }
+
     /// Those of our revisions in which peers can read our credential.
     pub(crate) fn usable(&self, supported: Revisions) -> Revisions {
         supported.at_least(self.credential().revision())
@@ -370,7 +387,14 @@ impl Members {
         (known.status == Status::Member).then_some(&known.claims)
     }
 
-    /// The claims of any node that we know, also of a former member.
+    /// The last claims of any node that is or was a permanent member, or that we know.
+    pub(crate) fn last_claims(&self, node: &NodeId) -> Option<Claims> {
+        let machine = || self.ledger.machine_of(node).filter(|it| !it.is_ephemeral);
+        let known = self.claims_of(node).cloned();
+        known.or_else(|| Some(self.claims_in(machine()?, *node)))
+    }
+
+    /// The claims of a member, or of a node that has shown a credential.
     pub(crate) fn claims_of(&self, node: &NodeId) -> Option<&Claims> {
         Some(&self.known.get(node)?.claims)
     }
@@ -422,8 +446,7 @@ impl Members {
 
     /// The ephemeral nodes, including revoked ones.
     pub(crate) fn ephemerals(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let claims = self.known.values().map(|known| &known.claims);
-        claims.filter(|it| it.roles.is_ephemeral).map(|it| it.node)
+        self.index.with(Trait::Ephemeral)
     }
 
     /// Whether a node gets no session.
@@ -469,114 +492,48 @@ impl Members {
         }
     }
 
-    /// All members, including this one, in the order of their ids.
+    /// All members, including this one, in the order of their ids. No timer may walk over them.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Claims> {
-        self.with_status(Status::Member)
+        let members = self.known.values().filter(|it| it.status == Status::Member);
+        members.map(|known| &known.claims)
     }
 
-    /// The nodes that get no session.
-    pub(crate) fn revoked(&self) -> impl Iterator<Item = &Claims> {
-        self.with_status(Status::Refused)
+    /// The members with a property, in the order of their ids.
+    pub(crate) fn with(&self, property: Trait) -> impl Iterator<Item = &Claims> {
+        let nodes = self.index.with(property);
+        nodes.filter_map(|node| self.credentials(&node))
     }
 
-    pub(crate) fn with_status(&self, status: Status) -> impl Iterator<Item = &Claims> {
-        let known = self.known.values().filter(move |it| it.status == status);
-        known.map(|known| &known.claims)
-    }
-}
-
-/// Names and addresses.
-impl Members {
-    /// Prefixes outside the network's own, and the nodes whose credentials permit them to route
-    /// each of them, in order.
-    pub(crate) fn routers(&self) -> BTreeMap<IpNet, Vec<NodeId>> {
-        let mut routers = BTreeMap::<IpNet, Vec<NodeId>>::new();
-        for claims in self.iter() {
-            for prefix in claims.routed_prefixes() {
-                routers.entry(prefix).or_default().push(claims.node);
-            }
-        }
-        routers
+    /// The same for all nodes that we know.
+    pub(crate) fn known_with(&self, property: Trait) -> impl Iterator<Item = &Claims> {
+        let nodes = self.index.with(property);
+        nodes.filter_map(|node| self.claims_of(&node))
     }
 
-    /// The first of the network's own prefixes that overlaps with a prefix.
-    pub(crate) fn overlapping_network(&self, prefix: &IpNet) -> Option<IpNet> {
-        let prefixes = self.own().network_prefixes();
-        prefixes
-            .into_iter()
-            .find(|own| own.contains(prefix) || prefix.contains(own))
+    /// The last claims of the nodes that get no session, those that were removed last first.
+    pub(crate) fn revoked(&self) -> impl Iterator<Item = Claims> {
+        let mut seen = BTreeSet::new();
+        let nodes = self
+            .ledger
+            .removed_keys()
+            .chain(self.index.with(Trait::Refused));
+        nodes
+            .filter(move |node| self.is_former(node) && seen.insert(*node))
+            .filter_map(|node| self.last_claims(&node))
     }
 
-    /// All prefixes and their owners.
-    pub(crate) fn owners(&self) -> impl Iterator<Item = (IpNet, NodeId)> + '_ {
-        self.book
-            .iter()
-            .filter(|(prefix, node)| !self.is_enclosed(*prefix, node))
+    /// The number of nodes that were invited and may get a session, including this one.
+    pub(crate) fn invited_count(&self) -> usize {
+        self.index.invited
     }
 
-    /// Whether exactly this prefix belongs to a node.
-    pub(crate) fn owns(&self, node: &NodeId, prefix: IpNet) -> bool {
-        self.book.owner(prefix) == Some(*node) && !self.is_enclosed(prefix, node)
+    /// The number of nodes that all members know, including this one.
+    pub(crate) fn listed_count(&self) -> usize {
+        self.invited_count() + self.listed.len()
     }
 
-    /// The node that owns a name. Services and guests are not considered.
-    pub(crate) fn holder_of_name(&self, name: &Name) -> Option<NodeId> {
-        self.iter()
-            .filter(|c| c.name == *name)
-            .min_by_key(|c| (c.precedence(), c.node))
-            .map(|c| c.node)
-    }
-
-    /// Whether the name or an address in these claims belongs to another node.
-    pub(crate) fn has_lost(&self, claims: &Claims) -> bool {
-        let is_others = |prefix: IpNet| !self.owns(&claims.node, prefix);
-        self.holder_of_name(&claims.name) != Some(claims.node)
-            || claims.exclusive_prefixes().into_iter().any(is_others)
-    }
-
-    /// Whether a prefix of an ephemeral member lies in a guest block that another node has got
-    /// while it was away.
-    fn is_enclosed(&self, prefix: IpNet, node: &NodeId) -> bool {
-        let claims = self.claims_of(node);
-        let Some(claims) = claims.filter(|it| it.roles.is_ephemeral && prefix.addr().is_ipv4())
-        else {
-            return false;
-        };
-        let blocks = std::iter::successors(prefix.supernet(), IpNet::supernet);
-        let mut hosts = blocks.filter_map(|block| self.claims_of(&self.book.owner(block)?));
-        hosts.any(|host| host.precedence() < claims.precedence())
-    }
-
-    /// Addresses and blocks of the network's range that are in use, or claimed in the ledger.
-    pub(crate) fn taken(&self) -> Taken {
-        let claimants = || self.iter().chain(self.held());
-        let addresses = claimants().map(|claims| claims.ipv4.addr());
-        let lost = self.ledger.displaced().map(|(.., address)| address);
-        let pools = self.ledger.scope().pools.iter().copied();
-        Taken {
-            addresses: addresses.chain(lost).collect(),
-            blocks: claimants()
-                .flat_map(Claims::guest_blocks)
-                .chain(pools)
-                .collect(),
-        }
-    }
-
-    /// The machine that claims a name in the ledger although it cannot use it: it has lost a
-    /// conflict, or we hold its revocation.
-    pub(crate) fn claimant_of_name(&self, name: &Name) -> Option<NodeId> {
-        let held = self.held().map(|claims| (claims.node, &claims.name));
-        let machines = &self.ledger.verdict().machines;
-        let lost = self.ledger.displaced();
-        let lost = lost.filter_map(|(id, name, _)| Some((machines.get(&id)?.keys.node, name)));
-        held.chain(lost)
-            .find(|(_, it)| *it == name)
-            .map(|(node, _)| node)
-    }
-
-    /// The machines whose revocation is void, but held here.
-    fn held(&self) -> impl Iterator<Item = &Claims> {
-        let undecided = self.with_status(Status::Undecided);
-        undecided.filter(|claims| self.ledger.machine_of(&claims.node).is_some())
+    /// Whether the network is so small that each node has a session with all others.
+    pub(crate) fn is_small(&self) -> bool {
+        self.listed_count() <= FULL_MESH_MAX + 1
     }
 }

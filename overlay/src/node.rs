@@ -274,6 +274,7 @@ impl Node {
             self.directory.handle_public(self.identity.node());
         }
 
+        self.review_size(now);
         self.restore_records(records, now);
         self.with_directory(
             |directory, context| directory.restore_leases(leases, context, now),
@@ -459,6 +460,7 @@ impl Node {
             now,
         );
         self.run_peering(now);
+        self.apply_postponed_changes(now);
         self.run_naming(now);
         self.run_access(now);
         self.run_certificates(now);
@@ -481,6 +483,7 @@ impl Node {
                     .map(|certificates| certificates.next_round),
                 WaitReason::Certificates,
             ),
+            due(self.tables.postponed, WaitReason::Zone),
             due(self.files.due.values().min().copied(), WaitReason::Persist),
         ];
         let next = deadlines.into_iter().flatten().min_by_key(|(at, _)| *at);

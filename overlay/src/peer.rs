@@ -474,6 +474,14 @@ impl Peer {
         !self.is_too_old && (self.keep_reason.is_kept || self.keep_reason.is_used(now))
     }
 
+    /// Whether nothing is under way with it, so that it could be forgotten.
+    pub(crate) fn is_idle(&self, now: Instant) -> bool {
+        self.connect_state == ConnectState::Idle
+            && self.sessions.expiry().is_none()
+            && self.staged.is_empty()
+            && !self.is_wanted(now)
+    }
+
     /// Whether we need a session with it and have none.
     pub(crate) fn is_missing(&self) -> bool {
         !self.is_connected() && self.connect_state != ConnectState::Idle

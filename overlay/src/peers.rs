@@ -59,6 +59,8 @@ pub(crate) struct Peers {
     /// The peers by their position in the workers' tables. Positions of removed peers are used
     /// again.
     positions: Vec<Option<NodeId>>,
+    /// Whether the network is so large that members become peers only when they are needed.
+    pub(crate) is_partial: bool,
 }
 
 /// Read access does not mark a peer as modified.

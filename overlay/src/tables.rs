@@ -186,11 +186,17 @@ impl<T: Copy> ByFamily<T> {
     }
 }
 
-/// Owners of all addresses, and our own.
+/// In [`Routes::table`], the owner of a prefix that lies inside that of a peer, but belongs to a
+/// member that is not a peer.
+pub(crate) const NO_PEER: usize = usize::MAX;
+
+/// The addresses of all peers, and our own.
 #[derive(Debug, Default)]
 pub struct Routes {
     /// Maps a prefix to the position of the peer that owns it.
     pub table: RouteTable<usize>,
+    /// Whether some members are not peers, so that `table` lacks their addresses.
+    pub(crate) is_partial: bool,
     /// Our own mesh addresses.
     pub own: Vec<IpAddr>,
     /// Mesh addresses of our guests, and the guests' positions.
@@ -261,10 +267,16 @@ impl Routes {
     #[inline]
     #[must_use]
     pub fn next(&self, destination: IpAddr) -> Option<usize> {
-        self.table.lookup(destination).or_else(|| {
-            let exit = self.exit.of(destination)?;
-            self.is_outside(destination).then_some(exit)
-        })
+        if let Some(owner) = self.table.lookup(destination) {
+            return (owner != NO_PEER).then_some(owner);
+        }
+        let exit = self.exit.of(destination)?;
+        self.is_outside(destination).then_some(exit)
+    }
+
+    /// Whether an address may belong to a member that is not a peer.
+    pub(crate) fn may_lack(&self, address: IpAddr) -> bool {
+        self.is_partial && self.network.iter().any(|own| own.contains(&address))
     }
 
     /// Whether an address is on the internet and in no subnet of the mesh.
@@ -332,7 +344,7 @@ impl Tables {
         &self.routes.own
     }
 
-    /// The owners of all addresses.
+    /// The addresses of all peers.
     #[must_use]
     pub fn routes(&self) -> Arc<Routes> {
         self.routes.clone()

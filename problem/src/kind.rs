@@ -1,5 +1,6 @@
 //! Every kind of problem.
 
+use crate::Limit;
 use serde::Serialize;
 
 use crate::{
@@ -248,6 +249,12 @@ pub enum Problem {
     },
     /// The machines cannot store all published services.
     RegistryFull,
+    /// Nine tenths of a limit are used.
+    LimitNear {
+        limit: Limit,
+        used: usize,
+        max: usize,
+    },
     /// A name has never had a certificate.
     CertificateMissing {
         name: String,

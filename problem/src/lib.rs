@@ -10,6 +10,7 @@
 mod detail;
 mod kind;
 mod ledger;
+mod limit;
 mod path;
 mod phrases;
 mod warning;
@@ -26,6 +27,7 @@ pub use detail::{
     VoidCause,
 };
 pub use kind::Problem;
+pub use limit::Limit;
 pub use path::{PathAdvice, PathReason};
 pub use phrases::{accept_setting, firewall_reason, firewall_remedy};
 pub use warning::{PolicyObstacle, Warning};

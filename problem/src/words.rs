@@ -497,6 +497,10 @@ impl Problem {
                  some cannot be found.",
             )
             .remedy("Increase `registry.full_replication_max` on all machines."),
+            Self::LimitNear { limit, used, max } => {
+                let (fact, remedy) = limit.words(*used, *max);
+                warning(fact).remedy(remedy)
+            }
             Self::CertificateMissing { name, cause } => certificate(
                 Severity::Error,
                 &format!("{name} has no certificate yet"),

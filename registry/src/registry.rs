@@ -333,6 +333,26 @@ impl Registry {
         })
     }
 
+    /// The owners that have a record of a kind, ordered by id.
+    pub fn owners_of(&self, kind: Kind) -> impl Iterator<Item = NodeId> {
+        self.of_kind(kind).map(|record| record.body().owner)
+    }
+
+    /// The first owner from this id on that has or recently had a record of a kind. After the last
+    /// owner comes the first.
+    #[must_use]
+    pub fn owner_from(&self, kind: Kind, first: NodeId) -> Option<NodeId> {
+        let later = self.owners.range((kind, first)..=*all_owners(kind).end());
+        let mut owners = later.chain(self.owners.range(all_owners(kind)));
+        owners.next().map(|((_, owner), _)| *owner)
+    }
+
+    /// How many records of a kind count against its quota for all owners.
+    #[must_use]
+    pub fn total(&self, kind: Kind) -> usize {
+        self.totals.get(&kind).copied().unwrap_or(0)
+    }
+
     /// All records of one kind from an owner.
     pub fn of_owner(&self, kind: Kind, owner: NodeId) -> impl Iterator<Item = &Record> {
         let names = self

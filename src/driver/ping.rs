@@ -73,12 +73,7 @@ impl Pings {
 }
 
 fn pong(node: &Node, peer: Selected, round_trip: Duration, remote: Remote) -> Pong {
-    let view = node
-        .status()
-        .view(clock::now())
-        .peers
-        .into_iter()
-        .find(|view| view.node == peer.node);
+    let view = node.status().peer(&peer.node, clock::now());
     let address = view
         .as_ref()
         .and_then(|view| view.addresses.first().copied());

@@ -389,9 +389,8 @@ impl HostManager {
 }
 
 fn dns_servers_of(exit: &NodeId, node: &Node) -> Vec<SocketAddr> {
-    let view = node.status().view(clock::now());
-    let peer = view.peers.iter().find(|peer| peer.node == *exit);
-    let addresses = peer.into_iter().flat_map(|peer| &peer.addresses);
+    let peer = node.status().peer(exit, clock::now());
+    let addresses = peer.iter().flat_map(|peer| &peer.addresses);
     addresses
         .map(|address| SocketAddr::new(*address, name_service::PORT))
         .collect()

@@ -75,7 +75,7 @@ pub(crate) enum ToNode {
     /// A datagram that may be the answer of a STUN server.
     Stun(SocketAddr, Vec<u8>),
     /// A packet for the peer at this position, which has no session.
-    Packet(usize, Vec<u8>),
+    Packet(Option<usize>, Vec<u8>),
     /// A broadcast or multicast packet of a local program.
     Broadcast(Vec<u8>),
     /// Datagrams to this remote had to be fragmented.

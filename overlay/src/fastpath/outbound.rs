@@ -173,7 +173,7 @@ fn take_share(
     }
     let is_new = share.got.should_notify();
     Some(if is_new {
-        Outbound::Stage(receiver)
+        Outbound::Stage(Some(receiver))
     } else {
         Outbound::Drop(DropReason::ExitBudget)
     })
@@ -194,14 +194,12 @@ fn way<'a>(
         return Err(deliver(tables, from, Port::Host, parsed, packet));
     }
     let Some(position) = tables.routes.next(destination) else {
-        let guest = tables.routes.guests.get(&destination);
-        let no_route = Outbound::Unreachable(Unreachable::NoRoute, DropReason::NoRoute);
-        return Err(guest.map_or(no_route, |guest| {
-            deliver(tables, from, Port::Guest(*guest), parsed, packet)
-        }));
+        return Err(without_peer(tables, from, parsed, packet));
     };
-    let row = tables.peer(position).ok_or(Outbound::Stage(position))?;
-    let way = PeerRoute::to(row).ok_or(Outbound::Stage(position))?;
+    let row = tables
+        .peer(position)
+        .ok_or(Outbound::Stage(Some(position)))?;
+    let way = PeerRoute::to(row).ok_or(Outbound::Stage(Some(position)))?;
     if let Some(filter) = &row.filter {
         filter.note_sent(parsed, packet);
     }
@@ -209,6 +207,18 @@ fn way<'a>(
         filter.note_sent(parsed, packet);
     }
     Ok(way)
+}
+
+/// The outcome for a packet whose destination belongs to no peer.
+#[inline(never)]
+fn without_peer(tables: &Tables, from: Port, parsed: &Packet, packet: &[u8]) -> Outbound {
+    if let Some(guest) = tables.routes.guests.get(&parsed.destination) {
+        deliver(tables, from, Port::Guest(*guest), parsed, packet)
+    } else if tables.routes.may_lack(parsed.destination) {
+        Outbound::Stage(None)
+    } else {
+        Outbound::Unreachable(Unreachable::NoRoute, DropReason::NoRoute)
+    }
 }
 
 /// Applies the access policy to a packet between two of our own ports.
@@ -252,7 +262,7 @@ pub(super) fn seal_pieces(
     // On a narrow path each packet gets two counters, because it may be sent as two halves.
     let step = if way.mtu.is_narrow { 2 } else { 1 };
     let counters = way.session.take_counters(count as u64 * step);
-    let first = counters.map_err(|_| Outbound::Stage(way.session.peer))?;
+    let first = counters.map_err(|_| Outbound::Stage(Some(way.session.peer)))?;
 
     for number in 0..count {
         let counter = first + number as u64 * step;

@@ -66,17 +66,13 @@ impl<'a> Reader<'a> {
     }
 
     /// The actions of the next decision. `next` is the one that its signer took after it.
-    pub(super) fn actions(
-        &mut self,
-        decided: &Decided<'_>,
-        next: Option<&Decision>,
-    ) -> Vec<Action> {
-        let Some(statement) = decided.statement else {
+    pub(super) fn actions(&mut self, decided: &Decided, next: Option<&Decision>) -> Vec<Action> {
+        let Some(statement) = &decided.statement else {
             return vec![Verb::Unknown.of_network()];
         };
 
         if self.founding_left(decided) == 0 {
-            self.describe(&statement.decision, decided.entry, next)
+            self.describe(&statement.decision, &decided.entry, next)
         } else if let Decision::Admit(founder) = &statement.decision {
             vec![Verb::Created.of_node(founder.keys.node, founder.name.as_str())]
         } else {
@@ -85,8 +81,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Remembers a decision for the later ones. Call it for each, after [`Reader::actions`].
-    pub(super) fn advance(&mut self, decided: &Decided<'_>) {
-        let Some(statement) = decided.statement else {
+    pub(super) fn advance(&mut self, decided: &Decided) {
+        let Some(statement) = &decided.statement else {
             return;
         };
 
@@ -101,10 +97,10 @@ impl<'a> Reader<'a> {
     }
 
     /// How many entries of the network's creation remain, including this one; 0 if it is none of them.
-    fn founding_left(&self, decided: &Decided<'_>) -> usize {
+    fn founding_left(&self, decided: &Decided) -> usize {
         if decided.entry.signer() != self.ledger().scope().root_id() {
             0
-        } else if decided.statement.is_some_and(begins_network) {
+        } else if decided.statement.as_ref().is_some_and(begins_network) {
             FOUNDING_ENTRIES
         } else {
             self.founding

@@ -110,7 +110,7 @@ fn first_entries(founder: &Chain, secret: &NetworkSecret, root: &SigningKey) -> 
         let written = ledger.write(&statement, root, claims.not_before_s);
         written.expect("the ledger is empty, and the decisions are short");
     }
-    ledger.entries().cloned().collect()
+    ledger.entries().collect()
 }
 
 /// The decision that makes the node of this credential an admin.

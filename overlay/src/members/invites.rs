@@ -26,8 +26,8 @@ impl Members {
 
     /// The invites until [`MEMORY_S`] after their expiry, by this clock in seconds since 1970.
     pub(crate) fn invites(&self, unix_s: u64) -> impl Iterator<Item = &Invite> {
-        let invites = self.ledger.verdict().invites.values();
-        invites.filter(move |invite| is_remembered(invite, unix_s))
+        self.ledger
+            .invites_expiring_after(unix_s.saturating_sub(MEMORY_S))
     }
 
     /// How an invite has ended, also by a hold or by a record of version 0.2.
@@ -49,8 +49,8 @@ impl Members {
 
     /// The terms of the invites that reserve a name or an address, except one.
     pub(crate) fn promises(&self, except: Option<&InviteId>) -> impl Iterator<Item = &Terms> {
-        let invites = self.ledger.verdict().invites.values();
-        let unused = invites.filter(|it| it.end.is_none() && it.uses_left == Some(1));
+        let invites = self.ledger.unspent_invites();
+        let unused = invites.filter(|it| it.uses_left == Some(1));
         let terms = unused.map(Invite::terms);
         terms.filter(move |terms| Some(&terms.id) != except)
     }

@@ -7,7 +7,7 @@ use ledger::{Invite, InviteEnd, Standing};
 use wire::invite::Terms;
 use wire::{Chain, Claims};
 
-use super::Members;
+use super::{Members, Trait};
 use crate::limits::PENDING_JOINS_MAX;
 
 /// The file of the access policy that switches provisional admission off. It is signed, replicated
@@ -78,7 +78,7 @@ impl Members {
     /// The pending joins with an invite. One that has left keeps its use.
     pub(crate) fn pending<'a>(&'a self, invite: &'a Invite) -> impl Iterator<Item = &'a Chain> {
         let with_id = self
-            .chains()
+            .provisional()
             .filter(|it| it.terms().is_some_and(|it| it.id == invite.terms().id));
         with_id.filter(|chain| self.invite_of(chain).is_some())
     }
@@ -100,8 +100,13 @@ impl Members {
         };
         let is_promised =
             |other: &Terms| other.name.as_ref() == Some(name) || other.address() == Some(address);
-        self.invited()
-            .any(|other| other.node != *node && !other.roles.is_provisional && has_it(other))
+        let is_confirmed = |other: &Claims| !other.roles.is_provisional && !other.roles.is_public();
+        let with_more = [Trait::FormerName, Trait::Services, Trait::Prefixes];
+        let mut others = (self.named(name))
+            .chain(self.with_address(address.into()))
+            .chain(with_more.into_iter().flat_map(|it| self.with(it)));
+
+        others.any(|other| other.node != *node && is_confirmed(other) && has_it(other))
             || self.promises(Some(&terms.id)).any(is_promised)
             || (terms.name.is_none() && self.policy_names.contains(name))
             || self
@@ -114,8 +119,14 @@ impl Members {
 
     /// The provisional chains of the nodes that the ledger does not know.
     pub(crate) fn provisional(&self) -> impl Iterator<Item = &Chain> {
-        let provisional = self.chains().filter(|chain| chain.is_provisional());
+        let provisional = self.provisional_chains();
         provisional.filter(|chain| self.ledger.machine_of(&chain.claims().node).is_none())
+    }
+
+    /// The provisional chains of all nodes.
+    pub(crate) fn provisional_chains(&self) -> impl Iterator<Item = &Chain> {
+        let nodes = self.index.with(Trait::Provisional);
+        nodes.filter_map(|node| self.chain(&node))
     }
 
     /// Checks all pending joins again, if anything has changed.

@@ -115,14 +115,11 @@ impl Node {
     /// new keys.
     #[must_use]
     pub fn abandoned_prefixes(&self, node: &NodeId) -> Vec<IpNet> {
-        let Some(claims) = self.members().claims_of(node) else {
+        let Some(claims) = self.members().last_claims(node) else {
             return vec![];
         };
         let mut prefixes = claims.exclusive_prefixes();
-        for member in self.members().iter() {
-            let theirs = member.exclusive_prefixes();
-            prefixes.retain(|prefix| !theirs.contains(prefix));
-        }
+        prefixes.retain(|prefix| self.members().owner(*prefix).is_none());
         prefixes
     }
 

@@ -137,6 +137,9 @@ impl BroadcastCommands<'_> {
         };
         let head = self.node.broadcasts.head_of(packet, &bytes);
         let may_dial = !self.node.broadcast().is_broadcast_partial();
+        if may_dial {
+            self.add_receivers(now);
+        }
         let is_reachable = |peer: &&Peer| match peer.state(now) {
             PeerState::Connected => true,
             PeerState::Idle | PeerState::Connecting => may_dial,
@@ -187,6 +190,17 @@ impl BroadcastCommands<'_> {
         if self.node.broadcasts.staged.len() > BROADCASTS_STAGED_MAX {
             self.node.broadcasts.staged.pop_front();
             self.node.drops.count(DropReason::StagedFull);
+        }
+    }
+
+    /// Makes all invited members peers.
+    fn add_receivers(&mut self, now: Instant) {
+        let members = self.node.members().invited().map(|claims| claims.node);
+        for node in members.collect::<Vec<_>>() {
+            self.node.add_peer(node, now);
+        }
+        if self.node.tables_are_old() {
+            self.node.publish_tables();
         }
     }
 
@@ -261,7 +275,8 @@ impl BroadcastQueries<'_> {
     /// Whether the network is so large that broadcasts use only the sessions that are open.
     #[must_use]
     pub fn is_broadcast_partial(self) -> bool {
-        self.node.routes_in_use().broadcast_peers.len() > BROADCAST_DIALLED_MAX
+        self.takes_part_in_broadcast()
+            && self.node.members().invited_count() > BROADCAST_DIALLED_MAX + 1
     }
 
     /// Whether a peer is known to be too old. Without a session, its report counts first: an
@@ -296,7 +311,7 @@ impl BroadcastQueries<'_> {
         is_allowed
     }
 
-    /// Adds the broadcast address and the invited members to the workers' routes.
+    /// Adds the broadcast address and the invited peers to the workers' routes.
     pub(super) fn add_broadcast_routes(self, routes: &mut Routes) {
         let range = self.node.members().range();
         // A /31 or /32 has no broadcast address (RFC 3021).
@@ -314,6 +329,9 @@ impl BroadcastQueries<'_> {
                 addresses,
             ))
         };
-        routes.broadcast_peers = self.node.members().invited().filter_map(entry).collect();
+        let peers = self.node.transport.peers.keys();
+        let members = peers.filter_map(|node| self.node.members().credentials(node));
+        let invited = members.filter(|claims| !claims.roles.is_public());
+        routes.broadcast_peers = invited.filter_map(entry).collect();
     }
 }

@@ -267,6 +267,7 @@ impl Naming {
             self.services_changed(context, now);
         }
         if guests {
+            self.outdate_routes();
             self.refresh_guest_hosts(context, now);
         }
         names
@@ -289,6 +290,7 @@ impl Naming {
         self.forget_offers(&node);
         self.services.forget_owner(node);
         if self.guests.forget_host(&node) {
+            self.outdate_routes();
             self.refresh_guest_hosts(context, now);
         }
         self.services_changed(context, now);

@@ -179,12 +179,7 @@ impl Node {
 
         let mut settings = self.membership.settings().clone();
         let lacks_pool = |admin: &NodeId| !self.membership.settings().pools.contains(admin);
-        for admin in members
-            .iter()
-            .filter(|it| it.roles.admin)
-            .map(|it| it.node)
-            .filter(lacks_pool)
-        {
+        for admin in members.admins().filter(lacks_pool) {
             let is_free = |owner| members.ledger.is_former_admin(owner);
             match settings.pools.iter().position(is_free) {
                 Some(at) => settings.pools[at] = admin,
@@ -245,6 +240,7 @@ impl Node {
             self.report_listing(node, now);
             self.files.write_by(StateFile::Records, now);
         }
+        self.review_size(now);
     }
 
     /// Forgets unlisted peers that have had no session twice in a row, or whose lease has ended.

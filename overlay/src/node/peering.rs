@@ -94,7 +94,7 @@ use ping::Pings;
 use punching::Puncher;
 use reachability::Reachability;
 pub(super) use reachability::prober::Prober;
-use roster::Roster;
+pub(super) use roster::{Roster, is_always_peer};
 use session::SessionTable;
 use staging::Staging;
 use std::net::SocketAddr;
@@ -202,7 +202,9 @@ pub(crate) enum PeeringOutput {
     /// The workers' tables have changed.
     TablesChanged,
     /// Peers were added or removed, so the workers' routes have changed.
-    RoutesChanged,
+    PeersChanged,
+    /// Establish a session with a member that may not be a peer yet.
+    NeedSession(NodeId),
     /// Give the workers new tables before the next action.
     PublishTables,
     /// Let a worker try this packet again. It had outdated tables, or the peer's exit budget was

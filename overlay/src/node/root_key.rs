@@ -115,7 +115,8 @@ impl Node {
 
     /// The name of a member that stores the root key.
     pub(super) fn root_key_holder(&self) -> Option<&Name> {
-        let mut admins = self.members().invited().filter(|claims| claims.roles.admin);
+        let members = self.members();
+        let mut admins = members.admins().filter_map(|it| members.credentials(&it));
         let holder = admins.find(|claims| self.presence().holds_root_key(&claims.node));
         holder.map(|claims| &claims.name)
     }

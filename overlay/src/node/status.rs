@@ -1,6 +1,7 @@
 //! The status of a Node, for users and programs.
 
 mod diagnosis;
+mod limits;
 mod mesh;
 mod problems;
 mod setbacks;
@@ -12,6 +13,7 @@ pub use diagnosis::{
 pub use mesh::{MeshNode, MeshView};
 
 use super::{Node, ShapingView};
+use crate::limits::MEMBERS_SHOWN_MAX;
 use crate::peer::{Peer, PeerState};
 use nat::Remote;
 use problem::Problem;
@@ -46,8 +48,11 @@ pub struct View {
     pub is_revoked: bool,
     /// Addresses where we may be reachable.
     pub candidates: Vec<Candidate>,
-    /// All other nodes that are or were members, ordered by name.
+    /// The other members and the latest former ones, ordered by name. In a network of more than
+    /// [`MEMBERS_SHOWN_MAX`], only the members that this node has recently talked to.
     pub peers: Vec<PeerView>,
+    /// The number of members that `peers` omits. All of them are idle.
+    pub omitted_members: usize,
     /// The records that we hold.
     pub held: HeldView,
     /// The known problems, the worst first.
@@ -124,11 +129,25 @@ impl StatusQueries<'_> {
     pub fn view(self, now: Instant) -> View {
         let own = self.node.claims().clone();
         let network = &self.node.members().network;
-        let others = self
-            .node
-            .members()
+        let members = self.node.members();
+        let is_complete = members.listed_count() <= MEMBERS_SHOWN_MAX;
+        let mut present: Vec<&Claims> = if is_complete {
+            members.iter().collect()
+        } else {
+            let peers = self.node.transport.peers.keys();
+            peers.filter_map(|node| members.credentials(node)).collect()
+        };
+        let partner = members.sole_partner();
+        present.extend(partner.filter(|it| members.credentials(&it.node).is_none()));
+        let former: Vec<Claims> = members.revoked().take(MEMBERS_SHOWN_MAX).collect();
+        let listed = present
             .iter()
-            .chain(self.node.members().revoked())
+            .filter(|it| members.is_listed(&it.node) && it.node != own.node)
+            .count();
+
+        let others = present
+            .into_iter()
+            .chain(&former)
             .filter(|claims| claims.node != own.node);
         let mut peers: Vec<PeerView> = others.map(|claims| self.peer_view(claims, now)).collect();
         peers.sort_by(|a, b| (&a.name, a.node).cmp(&(&b.name, b.node)));
@@ -146,8 +165,24 @@ impl StatusQueries<'_> {
             held: self.held(),
             problems: self.problems(&peers, now),
             peers,
+            omitted_members: if is_complete {
+                0
+            } else {
+                members.listed_count().saturating_sub(listed + 1)
+            },
             own,
         }
+    }
+
+    /// The status of another node; `None` if it has never been a member.
+    #[must_use]
+    pub fn peer(self, node: &NodeId, now: Instant) -> Option<PeerView> {
+        let members = self.node.members();
+        let is_partner = members.sole_partner().is_some_and(|it| it.node == *node);
+        let is_listed =
+            members.credentials(node).is_some() || members.is_former(node) || is_partner;
+        let claims = members.last_claims(node).filter(|_| is_listed)?;
+        (*node != members.own_id()).then(|| self.peer_view(&claims, now))
     }
 
     /// Summary of the records that this node holds.
@@ -175,6 +210,8 @@ impl StatusQueries<'_> {
         };
         let absent = if is_revoked {
             PeerState::Revoked
+        } else if self.node.transport.peers.is_partial && !self.node.membership.is_revoked() {
+            PeerState::Idle
         } else {
             PeerState::Offline
         };

@@ -45,6 +45,7 @@ mod service;
 mod session;
 mod setbacks;
 mod sharding;
+mod size;
 mod staged;
 mod storage;
 mod stream;

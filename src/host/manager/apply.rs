@@ -139,7 +139,7 @@ impl HostManager {
             self.reconcile(node, directory).await;
         }
         node.naming_mut()
-            .handle_exit(choice.map(|choice| choice.node));
+            .handle_exit(choice.map(|choice| choice.node), clock::now());
         Ok(())
     }
 
@@ -167,7 +167,7 @@ impl HostManager {
     pub(super) fn resume_exit(&mut self, node: &mut Node) {
         let choice = self.desired.exit.choice();
         node.naming_mut()
-            .handle_exit(choice.map(|choice| choice.node));
+            .handle_exit(choice.map(|choice| choice.node), clock::now());
         self.desired.routes.exit_bypass = self.desired.exit.bypass();
         self.desired.names.resolves_all_names = choice.is_some();
         self.refresh_exit_servers(node);

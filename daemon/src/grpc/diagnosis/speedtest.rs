@@ -66,9 +66,8 @@ pub(super) async fn start(
 /// The name and the first mesh address of a peer, and the way to it.
 fn target(driver: &Driver, selector: &str) -> Result<(String, IpAddr, Network), CommandError> {
     let Selected { node, name } = driver.node.select(selector)?;
-    let view = driver.node.status().view(clock::now());
-    let peer = view.peers.into_iter().find(|peer| peer.node == node);
-    // Every node that can be selected, except this one, is a peer.
+    let peer = driver.node.status().peer(&node, clock::now());
+    // Every node that can be selected, except this one, has a view.
     let address = peer
         .and_then(|peer| peer.addresses.first().copied())
         .ok_or(CommandError::Oneself(name.clone()))?;

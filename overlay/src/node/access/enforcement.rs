@@ -10,7 +10,6 @@ use policy::{
 };
 use problem::Problem;
 use registry::Zone;
-use routing::RouteTable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -80,11 +79,10 @@ pub(crate) fn inventory(
         .collect();
 
     // An address identifies the machine that passes the source check with it.
-    let owners: RouteTable<NodeId> = members.owners().collect();
     for machine in &mut machines {
         machine.addresses.retain(|address| {
-            owners
-                .lookup(*address)
+            members
+                .owner_around(*address)
                 .is_none_or(|owner| owner == machine.node)
         });
     }

@@ -5,7 +5,7 @@ use crate::node::CertificatesCommands;
 use crate::node::CertificatesQueries;
 use crate::node::CommandError;
 use crate::node::certificates::{Certificate, CertificateError, Certificates, SavedCertificates};
-use ledger::{AuthorityTerms, Decision, Note};
+use ledger::{AuthorityTerms, Note};
 use problem::Problem;
 use std::time::Instant;
 use wire::Name;
@@ -218,12 +218,7 @@ impl<'a> CertificatesQueries<'a> {
     /// Whether the network uses HTTPS, and no machine stores the root key.
     fn needs_paper_key(self) -> bool {
         let ledger = &self.node.members().ledger;
-        let mut decisions = ledger
-            .verdict()
-            .offices
-            .keys()
-            .flat_map(|it| ledger.signed_by(it));
-        self.node.root_key_holder().is_none()
-            && decisions.any(|it| matches!(it, Decision::Note(Note::Certified { .. })))
+        let is_certified = |(_, note)| matches!(note, Note::Certified { .. });
+        self.node.root_key_holder().is_none() && ledger.notes().any(is_certified)
     }
 }

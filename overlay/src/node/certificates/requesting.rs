@@ -153,8 +153,7 @@ impl Certificates {
                     .get(node)
                     .is_some_and(|peer| !peer.is_connected())
             };
-            let admins = context.members.iter().filter(|claims| claims.roles.admin);
-            let absent: Vec<NodeId> = admins.map(|claims| claims.node).filter(is_absent).collect();
+            let absent: Vec<NodeId> = context.members.admins().filter(is_absent).collect();
             for admin in self.round_robin(&absent, CERTIFICATE_ISSUERS_MAX) {
                 self.outputs
                     .push_back(CertificatesOutput::NeedSession(*admin));

@@ -486,23 +486,23 @@ impl Directory {
         count: usize,
     ) -> Vec<NodeId> {
         let position = ShardKey::of_name(name.as_str());
-        let place = |peer: &DirectoryPeer| {
-            let reported = if peer.is_connected() {
-                peer.reported.map(|(_, share)| share.known)
-            } else {
-                None
-            };
-            let is_outdated = peer
-                .revision()
-                .is_some_and(|revision| revision < name.revision());
+        let place = |node: NodeId| {
+            let peer = self.peers.get(&node);
+            let connected = peer.filter(|peer| peer.is_connected());
+            let reported = connected.and_then(|peer| Some(peer.reported?.1.known));
+            let revision = peer.and_then(DirectoryPeer::revision);
+            let is_outdated = revision.is_some_and(|revision| revision < name.revision());
             let lacks_shard = is_outdated || reported.is_some_and(|known| !known.covers(position));
-            let is_offline = peer.connection.state(now) == PeerState::Offline;
-            let distance = self.position_of(&peer.node).distance(position);
+            let is_offline = peer.is_some_and(|it| it.connection.state(now) == PeerState::Offline);
+            let distance = self.position_of(&node).distance(position);
             (lacks_shard, is_offline, reported.is_none(), distance)
         };
 
-        let others = self.peers.values().filter(|peer| !but.contains(&peer.node));
-        let mut others: Vec<_> = others.map(|peer| (place(peer), peer.node)).collect();
+        let others = self
+            .reachable()
+            .into_iter()
+            .filter(|node| !but.contains(node));
+        let mut others: Vec<_> = others.map(|node| (place(node), node)).collect();
         others.sort_unstable();
         others
             .into_iter()

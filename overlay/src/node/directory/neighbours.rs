@@ -4,6 +4,7 @@
 //! A small network keeps sessions with all peers, so there it looks for no neighbours and only
 //! answers. In a larger network the neighbours keep the network connected.
 
+use super::peers::DirectoryPeer;
 use super::{Directory, DirectoryOutput};
 use crate::limits::{NEIGHBOUR_SUGGESTIONS_MAX, NEIGHBOUR_TRIES};
 use crate::peer::ConnectState;
@@ -12,7 +13,7 @@ use registry::{HyParView, HyParViewOutput};
 use std::collections::BTreeSet;
 use std::time::Instant;
 use wire::control::Message;
-use wire::{NodeId, ViewMessage};
+use wire::{Kind, NodeId, ViewMessage};
 
 /// Our neighbours, and nodes that may become neighbours.
 pub(crate) struct Neighbours {
@@ -51,6 +52,14 @@ impl Directory {
         self.peers.handle_known(node);
         self.neighbours.views.handle_known(node, now);
         self.neighbours.next = now;
+    }
+
+    /// A member that may not be a peer has announced its addresses. It may become a neighbour.
+    pub(crate) fn handle_announced(&mut self, node: NodeId, now: Instant) {
+        if self.peers.get(&node).is_none() {
+            self.neighbours.views.handle_known(node, now);
+            self.neighbours.next = now;
+        }
     }
 
     /// A peer that had no session is connected.
@@ -121,28 +130,33 @@ impl Directory {
     }
 
     fn try_neighbour(&mut self, node: NodeId, now: Instant) {
-        match self.peers.get(&node) {
-            Some(peer) if self.peers.are_listed(&node) => {
-                if peer.is_connected() {
-                    self.neighbours.views.handle_connected(node, now);
-                } else {
-                    self.neighbours.tried.insert(node);
-                    self.push(DirectoryOutput::NeedNeighbour(node));
-                }
-            }
-            Some(_) | None => self.neighbours.views.handle_unreachable(&node, now),
+        let peer = self.peers.get(&node);
+        let is_known =
+            peer.is_some() || self.registry.of_owner(Kind::Member, node).next().is_some();
+        if !is_known || !self.peers.are_listed(&node) {
+            self.neighbours.views.handle_unreachable(&node, now);
+        } else if peer.is_some_and(DirectoryPeer::is_connected) {
+            self.neighbours.views.handle_connected(node, now);
+        } else {
+            self.neighbours.tried.insert(node);
+            self.push(DirectoryOutput::NeedNeighbour(node));
         }
     }
 
-    /// Offers random known peers as candidates when HyParView has run out of them.
+    /// Offers random members as candidates when HyParView has run out of them: peers, members that have
+    /// recently had links, and any that have announced addresses.
     fn find_more_peers(&mut self, random: &mut Random, now: Instant) {
-        let known: Vec<NodeId> = self
-            .peers
-            .values()
-            .map(|peer| peer.node)
-            .filter(|node| self.peers.are_listed(node))
-            .collect();
-        for node in random.some_of(known, NEIGHBOUR_SUGGESTIONS_MAX) {
+        let peers = self.peers.values().map(|peer| peer.node);
+        let peers = peers.filter(|node| self.peers.are_listed(node)).collect();
+        let mut known = BTreeSet::from_iter(random.some_of(peers, NEIGHBOUR_SUGGESTIONS_MAX));
+        if !self.peers.is_full_mesh() {
+            for kind in [Kind::LinkState, Kind::Member].repeat(NEIGHBOUR_SUGGESTIONS_MAX) {
+                known.extend(self.registry.owner_from(kind, NodeId(random.bytes())));
+            }
+        }
+
+        known.retain(|node| *node != self.own && self.peers.are_listed(node));
+        for node in random.some_of(Vec::from_iter(known), NEIGHBOUR_SUGGESTIONS_MAX) {
             self.neighbours.views.handle_known(node, now);
         }
     }

@@ -60,6 +60,8 @@ pub(super) struct DirectoryPeers {
     /// Peers that joined with the public link.
     pub(super) public: BTreeSet<NodeId>,
     are_we_public: bool,
+    /// Whether members become peers only when they are needed.
+    is_partial: bool,
 }
 
 impl DirectoryPeers {
@@ -102,7 +104,9 @@ impl DirectoryPeers {
 
     /// Whether the network is small enough to keep sessions with all peers.
     pub(super) fn is_full_mesh(&self) -> bool {
-        !self.are_we_unlisted && self.by_node.len() - self.unlisted.len() <= FULL_MESH_MAX
+        !self.are_we_unlisted
+            && !self.is_partial
+            && self.by_node.len() - self.unlisted.len() <= FULL_MESH_MAX
     }
 
     /// Connected peers whose reports may change our shard. A stranger could make us drop nearly all
@@ -228,6 +232,19 @@ impl Directory {
         self.registry.forget_owner(Kind::Member, node);
         self.registry.forget_owner(Kind::LinkState, node);
         self.registry.restrict(node, false);
+    }
+
+    /// Notes whether members become peers only when they are needed.
+    pub(crate) fn handle_size(&mut self, is_partial: bool, now: Instant) {
+        self.peers.is_partial = is_partial;
+        self.gossip_neighbours_changed(now);
+    }
+
+    /// The other nodes whose addresses we may know: our peers, and those with a member record.
+    pub(crate) fn reachable(&self) -> BTreeSet<NodeId> {
+        let peers = self.peers.by_node.keys().copied();
+        let all = peers.chain(self.registry.owners_of(Kind::Member));
+        all.filter(|node| *node != self.own).collect()
     }
 
     /// Whether this node keeps sessions with all listed peers.

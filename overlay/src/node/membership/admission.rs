@@ -200,7 +200,8 @@ impl Membership {
     ) -> Result<Chain, EnrolmentRefusal> {
         let node = verified.applicant.node;
         // A lease would outrank the credential of an invited member.
-        let was_invited = self.members.claims_of(&node).is_some() && !self.members.is_public(&node);
+        let was_invited =
+            self.members.last_claims(&node).is_some() && !self.members.is_public(&node);
         if was_invited || self.members.is_removed(&node) {
             return Err(EnrolmentRefusal::Revoked);
         }

@@ -16,7 +16,7 @@ use crate::limits::REQUESTED_ENTRIES_MAX;
 use crate::limits::{
     CLOSING_PATIENCE_S, CONFIRMATION_DELAY, RENEWAL_CHECK_INTERVAL, SYNC_DELAY, WITNESS_PAUSE,
 };
-use crate::members::{Objection, may_admit, seconds_left};
+use crate::members::{Objection, Trait, may_admit, seconds_left};
 use crate::node::CommandError;
 use crate::peer::Peer;
 use crate::state::IssuedInvite;
@@ -112,14 +112,16 @@ impl Membership {
     /// Notes the first certificate for a name that we issue to a permanent member.
     pub(crate) fn note_certificate(&mut self, node: NodeId, name: Name, context: &Context<'_>) {
         let machine = self.members.machine_id(&node);
-        let own = self.members.ledger.signed_by(&self.members.own_id());
-        let is_about_it = |it: &&Decision| matches!(it, Decision::Note(Note::Certified { machine: id, .. }) if *id == machine);
-        let earlier: Vec<&Decision> = own.filter(is_about_it).collect();
+        let notes = self.members.ledger.notes();
+        let own = notes.filter(|(signer, _)| *signer == self.members.own_id());
+        let is_about_it =
+            |it: &Note| matches!(it, Note::Certified { machine: id, .. } if *id == machine);
+        let earlier: Vec<Note> = own.map(|(_, note)| note).filter(is_about_it).collect();
 
-        let note = Decision::Note(Note::Certified { machine, name });
-        let is_event = !earlier.contains(&&note) && !self.members.is_ephemeral(&node);
+        let note = Note::Certified { machine, name };
+        let is_event = !earlier.contains(&note) && !self.members.is_ephemeral(&node);
         if is_event && earlier.len() < REQUESTED_ENTRIES_MAX {
-            let _unwritten = self.decide(note, Cause::Request(node), context);
+            let _unwritten = self.decide(Decision::Note(note), Cause::Request(node), context);
         }
     }
 
@@ -137,7 +139,7 @@ impl Membership {
                     )
             }
         };
-        let provisional = members.chains().filter(|chain| chain.is_provisional());
+        let provisional = members.provisional_chains();
         provisional
             .filter(is_due)
             .map(|chain| chain.claims().node)
@@ -179,7 +181,12 @@ impl Membership {
             let has_name = context.naming.named_node(&claims.name, members) == Some(claims.node);
             !has_name || (claims.roles.is_ephemeral && members.has_lost(claims))
         };
-        let confirmed = members.invited().filter(|it| !it.roles.is_provisional);
+        let named_like_services = context
+            .naming
+            .claimed_names()
+            .flat_map(|it| members.named(it));
+        let suspects = named_like_services.chain(members.with(Trait::Ephemeral));
+        let confirmed = suspects.filter(|it| !it.roles.is_provisional && !it.roles.is_public());
         confirmed
             .filter(has_lost)
             .map(|claims| claims.node)
@@ -244,7 +251,7 @@ impl Membership {
                 && seconds_left(expires_s, context.system_s) == 0
         };
 
-        let invites = self.members.ledger.verdict().invites.values();
+        let invites = self.members.ledger.invites_expiring_after(context.system_s);
         let entries: Vec<EntryId> = invites.filter(is_postdated).map(|it| it.entry).collect();
         for invite in entries {
             let _failed = self.end_invite(Decision::Close(invite), Cause::Duty, context);
@@ -277,8 +284,7 @@ impl Membership {
                     past_s >= CLOSING_PATIENCE_S || (!has_pending(invite) && reaches_all())
                 })
         };
-        let invites = self.members.ledger.verdict().invites.values();
-        let open = invites.filter(|it| it.end.is_none() && it.uses_left != Some(0));
+        let open = self.members.ledger.unspent_invites();
         open.filter(is_due).map(|invite| invite.entry).collect()
     }
 }

@@ -225,7 +225,7 @@ impl Membership {
     pub(crate) fn store_first_entries(&mut self, context: &Context<'_>) {
         let members = &mut self.members;
         let mut stored = members.network.entries.clone();
-        stored.retain(|entry| members.ledger.insert(entry.clone()).is_ok());
+        stored.retain(|entry| members.ledger.insert(entry).is_ok());
         if !stored.is_empty() {
             self.write_ledger();
             self.push_entries(&stored, context);

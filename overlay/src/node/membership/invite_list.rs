@@ -1,5 +1,7 @@
 //! Lists and cancels the invites of all admins, and keeps the notes about them.
 
+use std::collections::BTreeSet;
+
 use ledger::{Cause, Decision, Invite, InviteEnd, Note};
 use registry::Registry;
 use wire::record::{Content, InviteNote};
@@ -116,12 +118,9 @@ impl Membership {
             .uses_of(&invite.entry)
             .map(|it| it.keys.node);
         let pending = self.members.pending(invite).map(|it| it.claims().node);
-        let mut nodes: Vec<NodeId> = vec![];
-        for node in admitted.chain(pending) {
-            if !nodes.contains(&node) {
-                nodes.push(node);
-            }
-        }
+        let mut seen = BTreeSet::new();
+        let nodes = admitted.chain(pending).filter(|node| seen.insert(*node));
+        let mut nodes: Vec<NodeId> = nodes.collect();
 
         let mut use_count = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
         if terms.is_only_counted() {

@@ -2,7 +2,6 @@
 
 use std::net::Ipv4Addr;
 
-use ipnet::IpNet;
 use ledger::{Admission, Cause, Decision, Item, MachineState, Standing};
 use wire::invite::Terms;
 use wire::{Chain, Claims, NodeId};
@@ -218,8 +217,8 @@ impl Membership {
         let Item::Prefix(block) = item else {
             return false;
         };
-        let overlaps = |used: &IpNet| block.contains(used) || used.contains(block);
-        self.members.owners().any(|(used, _)| overlaps(&used))
+        self.members.owners_within(*block).next().is_some()
+            || self.members.owner_around(*block).is_some()
     }
 
     pub(super) fn decide_all(

@@ -45,7 +45,7 @@ impl Membership {
             return Err(EnrolmentRefusal::NeedsAdmin);
         }
 
-        let signed = if self.has_used(invite, &node) {
+        let signed = if self.members.ledger.has_used(&node, &invite.entry) {
             self.repeat_credential(invite, joiner, context)
         } else {
             self.check_use(invite, &node, context)?;
@@ -58,12 +58,6 @@ impl Membership {
             }
         };
         signed.map_err(|_| self.inability(terms))
-    }
-
-    /// Whether a machine has been admitted with this invite before.
-    fn has_used(&self, invite: &Invite, node: &NodeId) -> bool {
-        let mut uses = self.members.ledger.uses_of(&invite.entry);
-        uses.any(|admission| admission.keys.node == *node)
     }
 
     /// A credential for a machine that asks again, because the answer was lost or one of us has
@@ -102,8 +96,9 @@ impl Membership {
 
         let in_records = self.issued(&terms.id).and_then(|issued| issued.limit());
         let is_used_in_records = in_records.is_some_and(|limit| {
-            let in_ledger = self.members.ledger.uses_of(&invite.entry).count();
-            self.members.importer.use_count(&terms.id) + in_ledger >= limit as usize
+            let earlier = self.members.importer.use_count(&terms.id);
+            let in_ledger = || self.members.ledger.uses_of(&invite.entry).count();
+            earlier > 0 && earlier + in_ledger() >= limit as usize
         });
 
         if is_used_in_records || invite.uses_left.is_some_and(|left| others >= left as usize) {
@@ -223,7 +218,7 @@ impl Membership {
 
         // The invite was for other keys, or for a machine that was not an admin.
         let is_outdated = machine.keys.node != old || self.needs_end(&old) != is_admin;
-        if is_outdated || self.members.claims_of(&joiner.keys.node).is_some() {
+        if is_outdated || self.members.last_claims(&joiner.keys.node).is_some() {
             return Err(unknown());
         }
 
@@ -270,9 +265,8 @@ impl Membership {
 
     /// Whether an address belongs to this member, or is reserved for this joiner.
     pub(super) fn has_address(&self, node: &NodeId, address: Ipv4Addr) -> bool {
-        let prefix = IpNet::V4(address.into());
-        let owner = self.members.owners().find(|(owned, _)| *owned == prefix);
-        owner.map_or(self.offers.address_of(node) == Some(address), |(_, it)| {
+        let owner = self.members.owner(IpNet::V4(address.into()));
+        owner.map_or(self.offers.address_of(node) == Some(address), |it| {
             it == *node
         })
     }

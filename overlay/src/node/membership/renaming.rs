@@ -86,8 +86,8 @@ impl Membership {
             .members
             .ledger
             .history_of(&self.members.machine_id(&node));
-        let causes = history.filter_map(|it| it.statement).map(|it| &it.cause);
-        causes.filter(|it| **it == Cause::Request(node)).count() < REQUESTED_ENTRIES_MAX
+        let causes = history.filter_map(|it| it.statement).map(|it| it.cause);
+        causes.filter(|it| *it == Cause::Request(node)).count() < REQUESTED_ENTRIES_MAX
     }
 
     pub(crate) fn wants_name(&self) -> bool {
@@ -157,13 +157,7 @@ impl Membership {
         if own.name == wanted.name || now >= wanted.until {
             return;
         }
-        let is_other = |claims: &&Claims| claims.roles.admin && claims.node != own.node;
-        let mut admins: Vec<NodeId> = self
-            .members
-            .iter()
-            .filter(is_other)
-            .map(|c| c.node)
-            .collect();
+        let mut admins: Vec<NodeId> = self.members.admins().filter(|it| *it != own.node).collect();
         let is_connected = |node: &NodeId| context.peers.get(node).is_some_and(Peer::is_connected);
         admins.sort_by_key(|node| !is_connected(node));
         if let Some(admin) = admins.get(wanted.asked % admins.len().max(1)).copied() {

@@ -153,7 +153,8 @@ impl Membership {
         };
         let invites = self
             .members
-            .invites(context.system_s)
+            .ledger
+            .unspent_invites()
             .filter(|_| self.may_admit())
             .filter(is_ours);
         self.responders.stand_ins = invites.map(|invite| invite.terms().id).collect();

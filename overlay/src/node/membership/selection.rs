@@ -2,7 +2,7 @@
 
 use super::Membership;
 use crate::limits::ID_PREFIX_MIN;
-use crate::members::Status;
+use crate::members::Trait;
 use crate::node::naming::Naming;
 use crate::node::{CommandError, Selected};
 use registry::ZoneGuest;
@@ -25,7 +25,7 @@ impl Membership {
             let owns = |c: &&Claims| c.ipv4.addr() == address || c.ipv6() == address;
             return self
                 .members
-                .iter()
+                .with_address(address)
                 .find(owns)
                 .map(Selected::from)
                 .ok_or_else(no_such_node);
@@ -97,10 +97,9 @@ impl Membership {
         is_wanted: impl Fn(&NodeId) -> bool,
     ) -> Vec<Selected> {
         let members = &self.members;
-        let known = members
-            .revoked()
-            .chain(members.with_status(Status::Undecided));
-        let known = known.map(|claims| (claims.node, &claims.name));
+        let undecided = members.known_with(Trait::Undecided).cloned();
+        let known: Vec<Claims> = members.revoked().chain(undecided).collect();
+        let known = known.iter().map(|claims| (claims.node, &claims.name));
         let waiting = self.waiting();
         let waiting = waiting.iter().map(|(node, it)| (*node, &it.admission.name));
         let ephemeral = members
@@ -160,7 +159,8 @@ impl Membership {
     /// A node that we do not know, by its whole id. It may be an ephemeral member that could
     /// return.
     pub(super) fn select_unknown(&self, selector: &str) -> Option<Selected> {
-        let node = NodeId::parse(selector).filter(|node| self.members.claims_of(node).is_none())?;
+        let node =
+            NodeId::parse(selector).filter(|node| self.members.last_claims(node).is_none())?;
         Some(Selected {
             node,
             name: self.members.name_of(&node),

@@ -164,13 +164,13 @@ impl Membership {
     ) -> Result<usize, CommandError> {
         self.root_key()?;
         let ledger = &self.members.ledger;
-        let id = select_entry(ledger.entries().map(ledger::Entry::id), prefix)?;
+        let id = select_entry(ledger.entries().map(|entry| entry.id()), prefix)?;
         let end = ledger.end_including(&id);
         let end = end.ok_or_else(|| CommandError::NoSuchEntry(prefix.to_owned()))?;
 
         let count_void = |this: &Self| {
             let history = this.members.ledger.history();
-            history.iter().filter(|it| it.void.is_some()).count()
+            history.filter(|it| it.void.is_some()).count()
         };
         let before = count_void(self);
         let mut decisions = self.inheritance();

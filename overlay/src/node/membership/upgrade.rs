@@ -237,7 +237,7 @@ impl Membership {
     pub(super) fn tell_version_0_2(&mut self, entry: &Entry, context: &Context<'_>) {
         let ledger = &self.members.ledger;
         let node = match ledger.decision(&entry.id()) {
-            Some(Decision::Revoke { node, .. }) => *node,
+            Some(Decision::Revoke { node, .. }) => node,
             Some(Decision::Leave { .. }) => self.members.own_id(),
             _ => return,
         };

@@ -21,6 +21,7 @@ use crate::limits::{
     ATTEST_AFTER, ATTEST_AT_ONCE, ATTEST_PAUSE, ATTEST_STEP, ATTEST_STEPS_MAX, ATTESTATION_GRACE,
     ATTESTATION_GRACE_PERIOD,
 };
+use crate::members::Trait;
 use registry::claim::OwnershipBasis;
 use registry::limits::ATTESTATIONS_PER_CLAIM;
 use std::collections::{BTreeMap, BTreeSet};
@@ -214,10 +215,11 @@ impl Naming {
         attested
             .values()
             .for_each(|node| *counts.entry(*node).or_default() += 1);
-        let members = || context.members.iter();
-        let reserved: BTreeSet<&Name> = members()
-            .flat_map(|c| c.services.iter().chain([&c.name]))
-            .collect();
+        let delegates = context.members.with(Trait::Services);
+        let delegated: BTreeSet<&Name> = delegates.flat_map(|it| &it.services).collect();
+        let is_reserved = |name: &Name| {
+            delegated.contains(name) || context.members.holder_of_name(name).is_some()
+        };
 
         let mut unattested = vec![];
         let has_room = |name: &Name| context.has_room_for(&key_of_attestation(own, name));
@@ -239,7 +241,7 @@ impl Naming {
             let Some(ownership) = self.ownership(name, context.members) else {
                 continue;
             };
-            if ownership.hosts.is_some() || reserved.contains(name) {
+            if ownership.hosts.is_some() || is_reserved(name) {
                 continue;
             }
             let node = ownership.holder.node;
@@ -291,9 +293,9 @@ impl Naming {
         }
 
         // A machine with new keys has a new id and the old address.
-        if let Some(old) = context.members.claims_of(&holder)
+        if let Some(old) = context.members.last_claims(&holder)
             && context.credentials(&holder).is_none()
-            && let Some(successor) = context.members.iter().find(|new| new.ipv6() == old.ipv6())
+            && let Some(successor) = context.members.with_address(old.ipv6().into()).next()
         {
             return Some(successor.node);
         }
@@ -323,8 +325,11 @@ fn is_given_up(name: &Name, node: NodeId, context: Context<'_>) -> bool {
 
 fn admins_before_us(context: Context<'_>) -> u32 {
     let own = context.own();
-    let comes_before =
-        |c: &&Claims| c.roles.admin && (c.not_before_s, c.node) < (own.not_before_s, own.node);
-    let admins = context.members.iter().filter(comes_before).count();
+    let comes_before = |c: &&Claims| (c.not_before_s, c.node) < (own.not_before_s, own.node);
+    let admins = context
+        .members
+        .admins()
+        .filter_map(|it| context.credentials(&it));
+    let admins = admins.filter(comes_before).count();
     u32::try_from(admins).map_or(ATTEST_STEPS_MAX, |admins| admins.min(ATTEST_STEPS_MAX))
 }

@@ -125,7 +125,7 @@ impl<'a> NamingQueries<'a> {
     /// records, and the zone contains them. A node that knows no other member is settled, too.
     #[must_use]
     pub fn is_settled(self) -> bool {
-        let is_only_member = self.node.transport.peers.values().next().is_none();
+        let is_only_member = self.node.transport.peers.is_empty() && self.node.members().is_small();
         is_only_member
             || (self.node.naming.is_settled() && !self.node.access().policy().is_outdated)
     }
@@ -229,8 +229,11 @@ impl NamingCommands<'_> {
     }
 
     /// Sets the exit for this machine's internet traffic; `None` uses no exit.
-    pub fn handle_exit(&mut self, exit: Option<NodeId>) {
+    pub fn handle_exit(&mut self, exit: Option<NodeId>, now: Instant) {
         self.node.naming.handle_exit(exit);
+        if let Some(exit) = exit {
+            self.node.add_peer(exit, now);
+        }
     }
 }
 

@@ -320,7 +320,6 @@ impl Naming {
 
     /// Finds hosts that need addresses, after a change of guests or credentials.
     pub(crate) fn refresh_guest_hosts(&mut self, context: Context<'_>, now: Instant) {
-        self.outdate_routes();
         if !context.is_admin() {
             self.hosting.reviews.clear();
             return;

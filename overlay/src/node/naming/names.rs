@@ -6,7 +6,7 @@
 //! renames a node that has lost its name.
 
 use super::{Context, Naming};
-use crate::members::Members;
+use crate::members::{Members, Trait};
 use crate::node::CommandError;
 use crate::node::membership::is_promised;
 use registry::{Ownership, Reservations, ReservedName};
@@ -29,6 +29,11 @@ impl Naming {
             .ownership(name, |node| members.credentials(node))
     }
 
+    /// The names that services or guests may own.
+    pub(crate) fn claimed_names(&self) -> impl Iterator<Item = &Name> {
+        self.services.claimed_names()
+    }
+
     /// The reservation of this name for some hosts.
     pub(super) fn reserved(&self, name: &Name, members: &Members) -> Option<&ReservedName> {
         self.services
@@ -45,7 +50,11 @@ impl Naming {
     /// The node that uses a name: as its own name or its former name, for a service, a guest or a
     /// reservation, or because the name is delegated to it.
     pub(crate) fn user_of_name(&self, name: &Name, members: &Members) -> Option<NodeId> {
-        let delegated = || members.iter().find(|claims| claims.services.contains(name));
+        let delegated = || {
+            members
+                .with(Trait::Services)
+                .find(|it| it.services.contains(name))
+        };
         let former = || {
             let current = self.zone.current.former_names.get(name)?;
             self.named_node(current, members)

@@ -26,7 +26,7 @@ pub use host::{HostAddresses, HostRoutes};
 
 use super::{Context, Naming, NamingOutput};
 use crate::limits::ROUND_TRIP_INTERVAL;
-use crate::members::Members;
+use crate::members::{Members, Trait};
 use crate::node::Event;
 use crate::peer::{ConnectState, Peer};
 use crate::tables::Routes;
@@ -319,9 +319,8 @@ impl Naming {
 
     /// Drops the routes of a node that is no longer a member.
     pub(super) fn forget_offers(&mut self, node: &NodeId) {
-        self.subnets.offers.remove(node);
+        self.routes_are_old |= self.subnets.offers.remove(node).is_some();
         self.subnets.faults.remove(node);
-        self.outdate_routes();
     }
 
     /// A node has become reachable or unreachable. If it is one of several routers, another one may
@@ -410,7 +409,7 @@ impl Naming {
             self.subnets.emitted = host.clone();
             changes.host = Some(host);
         }
-        if !context.is_revoked {
+        if !context.is_revoked && !context.members.lacks_ledger() {
             self.add_subnets(routes, context);
         }
         self.subnets.has_choice = routes.routers.iter().any(|routers| routers.len() > 1);
@@ -512,7 +511,11 @@ impl Naming {
 
     pub(crate) fn routes(&self, members: &Members) -> Vec<RouteView> {
         let mut views = BTreeMap::<IpNet, Vec<RouterView>>::new();
-        for claims in members.iter() {
+        let approved = members.with(Trait::Prefixes).map(|claims| claims.node);
+        let nodes: BTreeSet<NodeId> = approved
+            .chain(self.subnets.offers.keys().copied())
+            .collect();
+        for claims in nodes.iter().filter_map(|node| members.credentials(node)) {
             let offers = self.subnets.offers.get(&claims.node).into_iter().flatten();
             let offered = offers
                 .filter(|offer| !offer.is_exit())

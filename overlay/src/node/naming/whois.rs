@@ -29,14 +29,7 @@ impl NamingQueries<'_> {
         }
 
         let address = address.to_canonical();
-        let owners = self
-            .node
-            .members()
-            .owners()
-            .filter(|(prefix, _)| prefix.contains(&address));
-        let owner = owners
-            .max_by_key(|(prefix, _)| prefix.prefix_len())
-            .map(|(_, node)| node);
+        let owner = self.node.members().owner_around(address);
 
         let owns_address = |claims: &&Claims| {
             [claims.ipv4.addr().into(), IpAddr::V6(claims.ipv6())].contains(&address)

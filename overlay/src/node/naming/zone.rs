@@ -2,8 +2,8 @@
 //! have changed.
 
 use super::{Context, Naming, NamingInputs, NamingOutput};
-use crate::limits::{ROUND_TRIP_INTERVAL, ZONE_PAUSE, ZONE_PAUSE_PER_SERVICE};
-use crate::members::Members;
+use crate::limits::{ROUND_TRIP_INTERVAL, ZONE_PAUSE, ZONE_PAUSE_PER_NAME};
+use crate::members::{Members, Trait};
 use crate::peer::PeerState;
 use crate::peers::Peers;
 use registry::{Zone, ZoneInputs};
@@ -52,7 +52,7 @@ impl ZoneState {
                 .is_some_and(|peer| peer.state(now) != PeerState::Offline)
         };
         self.round_trips.retain(|node, _| answers(node));
-        for peer in peers.values().filter(|peer| peer.is_connected()) {
+        for peer in peers.connected() {
             let Some(measured) = peer.paths.round_trip() else {
                 continue;
             };
@@ -97,8 +97,9 @@ impl Naming {
     }
 
     fn zone_pause_ends(&self) -> Option<Instant> {
-        let services = u32::try_from(self.services.len()).unwrap_or(u32::MAX);
-        Some(self.zone.made? + ZONE_PAUSE + ZONE_PAUSE_PER_SERVICE * services)
+        let names = self.services.len() + self.zone.current.nodes.len();
+        let names = u32::try_from(names).unwrap_or(u32::MAX);
+        Some(self.zone.made? + ZONE_PAUSE + ZONE_PAUSE_PER_NAME * names)
     }
 
     /// Builds the zone, and publishes it if it has changed.
@@ -180,7 +181,7 @@ fn former_names(members: &Members, unix_s: u64) -> BTreeMap<Name, Name> {
             .filter(|former| unix_s < former.until_s)?;
         Some((former.name.clone(), claims.name.clone()))
     };
-    members.iter().filter_map(former).collect()
+    members.with(Trait::FormerName).filter_map(former).collect()
 }
 
 /// Whether a round trip has changed by more than its usual variation.

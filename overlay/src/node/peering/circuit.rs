@@ -35,7 +35,7 @@ use wire::{Candidate, NodeId};
 pub(super) struct Circuits {
     /// Circuits of ours that are not open yet, by deadline.
     opening: BTreeSet<(Instant, u64)>,
-    /// Labels of circuits from unknown nodes, oldest first, with the addresses that their hops have
+    /// Labels of circuits from nodes that are not peers, oldest first, with the addresses that their hops have
     /// reported.
     strangers: VecDeque<(u64, Vec<Candidate>)>,
 }
@@ -173,10 +173,12 @@ impl Circuits {
             ..
         } = *request;
 
-        // Accept only peers whose record we have. Other nodes can connect when their record has
-        // arrived. Unlisted members of an open network have no record.
+        // Accept only nodes that we know. Others can connect when their entry or record has arrived.
+        // Unlisted members of an open network have neither.
         let is_stranger = !context.transport.peers.contains_key(origin);
-        if (is_stranger && !is_open_network) || passed.is_empty() {
+        let is_known =
+            context.members.claims_of(origin).is_some() && !context.members.is_former(origin);
+        if (is_stranger && !is_known && !is_open_network) || passed.is_empty() {
             return Err(CircuitEnd::Refused);
         }
 
@@ -213,7 +215,7 @@ impl Circuits {
         Ok(())
     }
 
-    /// Notes a circuit from an unknown node, and closes the oldest one if there are too many.
+    /// Notes a circuit from a node that is not a peer, and closes the oldest one if there are too many.
     fn note_stranger(&mut self, label: u64, transport: &mut Transport, now: Instant) {
         self.strangers.push_back((label, vec![]));
         if self.strangers.len() > STRANGER_CIRCUITS_MAX

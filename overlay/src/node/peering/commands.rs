@@ -5,7 +5,6 @@ use crate::StreamAddress;
 use crate::drops::DropReason;
 use crate::node::PeeringCommands;
 use crate::node::PeeringQueries;
-use crate::node::invites::{InviteState, InviteView};
 use crate::node::peering::discovery::has_helper;
 use crate::node::peering::endpoints;
 use crate::node::peering::{Carriers, DhtEvent, ShapingParams, is_cut_off, path_mtu};
@@ -13,10 +12,12 @@ use crate::node::{CommandError, Selected};
 use crate::peer::Peer;
 use crate::sent::{Handshakes, TrafficStats};
 use crate::state::Contact;
+use ledger::Invite;
 use nat::{Remote, Source};
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use wire::datagram::{AddressRecordStage, Datagram};
+use wire::packet::Packet;
 use wire::{Candidate, NodeId, StreamUrl};
 
 /// The addresses of this machine.
@@ -91,8 +92,10 @@ impl PeeringQueries<'_> {
     #[must_use]
     pub fn expects_to_be_dialled(self, now: Instant) -> bool {
         let own = self.node.claims();
+        let members = self.node.members();
+        let system_s = self.node.clock.system_s(now);
         let is_ours =
-            |invite: &InviteView| invite.state == InviteState::Open && invite.maker == own.name;
+            |invite: &Invite| invite.maker == own.node && members.is_usable(invite, system_s);
         let is_alone = self
             .node
             .members()
@@ -116,15 +119,19 @@ impl PeeringQueries<'_> {
             || is_entry_node
             || has_guests
             || is_public
-            || self.node.invites(now).iter().any(is_ours)
+            || members.ledger.unspent_invites().any(is_ours)
     }
 }
 
 /// Packets and paths.
 impl PeeringCommands<'_> {
     /// Handles a packet that a worker could not send: the peer at this position of the tables had
-    /// no session, or its budget was used up.
-    pub fn handle_packet(&mut self, position: usize, packet: Vec<u8>, now: Instant) {
+    /// no session, or its budget was used up. Without a position, no peer owns the destination.
+    pub fn handle_packet(&mut self, position: Option<usize>, packet: Vec<u8>, now: Instant) {
+        let position = position.or_else(|| {
+            let destination = Packet::parse(&packet).ok()?.destination;
+            self.node.find_route(destination, now)
+        });
         self.node.with_peering(
             |peering, context| {
                 peering
@@ -202,6 +209,7 @@ impl PeeringCommands<'_> {
         if selected.node == self.node.identity.node() {
             return Err(CommandError::Oneself(selected.name));
         }
+        self.node.add_peer(selected.node, now);
         let ticket = self
             .node
             .with_peering(

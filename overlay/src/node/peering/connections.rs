@@ -60,7 +60,9 @@ impl ConnectionManager {
     pub(crate) fn is_full_mesh(&self, peers: &Peers) -> bool {
         self.open
             .as_ref()
-            .map_or(peers.len() <= FULL_MESH_MAX, |open| open.is_full_mesh)
+            .map_or(!peers.is_partial && peers.len() <= FULL_MESH_MAX, |open| {
+                open.is_full_mesh
+            })
     }
 
     /// Whether the network is open. False until the first review.
@@ -77,18 +79,15 @@ impl ConnectionManager {
         self.next
     }
 
-    pub(super) fn handle_timeout(
+    /// The members to keep sessions with. Pass them to [`ConnectionManager::keep`] once they are peers.
+    pub(super) fn choose(
         &mut self,
         vwires: &Vwires,
         reachability: &Reachability,
         topology: &Topology,
         context: &mut Context<'_>,
         now: Instant,
-    ) {
-        if self.next.is_none_or(|at| now < at) {
-            return;
-        }
-
+    ) -> BTreeSet<NodeId> {
         let mut kept = BTreeSet::new();
         if context.members.is_open() {
             let open = self
@@ -97,12 +96,22 @@ impl ConnectionManager {
             kept = open.wanted_peers(topology, context, now);
         }
 
+        kept.extend(self.wanted_peers(vwires, reachability, topology, context, now));
+        kept
+    }
+
+    /// Keeps sessions with these peers, and proposes to end the others.
+    pub(super) fn keep(
+        &mut self,
+        kept: &BTreeSet<NodeId>,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
         // A full mesh needs no regular review. In an open network, sessions with unlisted members
         // must still end when they are unused.
         let has_idle_peers =
             !self.is_full_mesh(&context.transport.peers) || context.members.is_open();
         self.next = has_idle_peers.then_some(now + CONNECTIONS_INTERVAL);
-        kept.extend(self.wanted_peers(vwires, reachability, topology, context, now));
 
         let has_changed = |peer: &Peer| peer.keep_reason.is_kept != kept.contains(&peer.node);
         for peer in context.transport.peers.matching_mut(has_changed) {
@@ -160,9 +169,9 @@ impl ConnectionManager {
             || self.anchors.contains(node)
     }
 
-    /// Keeps the chosen anchors and fills free places: first with connected anchors, then with
-    /// those whose ids are nearest to ours. Each node has its own order, so no anchor is chosen by
-    /// all nodes. Anchors keep sessions with each other, so that circuits through them lead
+    /// Keeps the chosen anchors, and fills free places with those whose ids are nearest to ours. Each
+    /// node has its own order, so no anchor is chosen by all nodes. One place goes to an anchor that is
+    /// already connected. Anchors keep sessions with each other, so that circuits through them lead
     /// everywhere.
     fn choose_anchors(
         &mut self,
@@ -181,28 +190,23 @@ impl ConnectionManager {
             distance
         };
 
-        let is_usable = |peer: &&Peer| topology.is_anchor(&peer.node) && !is_silent(peer);
-        let mut anchors: Vec<&Peer> = context.transport.peers.values().filter(is_usable).collect();
+        let peers = &context.transport.peers;
+        let is_usable = |node: &NodeId| !peers.get(node).is_some_and(is_silent);
+        let anchors = topology.states().filter(|(_, state)| state.is_anchor);
+        let mut anchors: Vec<NodeId> = anchors.map(|(node, _)| *node).filter(is_usable).collect();
         // `false` sorts first.
-        let rank = |peer: &&Peer| {
-            (
-                !self.anchors.contains(&peer.node),
-                !peer.is_connected(),
-                distance(&peer.node),
-            )
-        };
-        anchors.sort_by_cached_key(rank);
+        anchors.sort_by_cached_key(|node| (!self.anchors.contains(node), distance(node)));
+        let is_connected = |node: &NodeId| peers.get(node).is_some_and(Peer::is_connected);
+        if let Some(first_connected) = anchors.iter().position(is_connected) {
+            anchors[..=first_connected].rotate_right(1);
+        }
 
         let count = if reachability.is_anchor {
             ANCHOR_CONNECTIONS_MAX
         } else {
             ANCHORS_TARGET
         };
-        self.anchors = anchors
-            .into_iter()
-            .take(count)
-            .map(|peer| peer.node)
-            .collect();
+        self.anchors = anchors.into_iter().take(count).collect();
     }
 
     /// Whether we have so few sessions that a new address of an idle peer justifies a handshake.
@@ -225,23 +229,20 @@ fn wanted_replicas(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
 
     let own = context.directory.registry().position();
     let near_half = Shard::around(own, shard.depth() + 1);
-    let position = |peer: &Peer| context.directory.position_of(&peer.node);
+    let position = |node: &NodeId| context.directory.position_of(node);
     // Offline peers sort last, and only fill places that would otherwise stay empty.
-    let rank = |peer: &Peer| {
+    let rank = |node: NodeId| {
+        let peer = context.transport.peers.get(&node);
         (
-            peer.state(now) == PeerState::Offline,
-            own.distance(position(peer)),
-            peer.node,
+            peer.is_some_and(|peer| peer.state(now) == PeerState::Offline),
+            own.distance(position(&node)),
+            node,
         )
     };
-
+    let reachable = context.directory.reachable();
     let nearest = |half: Shard| {
-        let in_half = context
-            .transport
-            .peers
-            .values()
-            .filter(|peer| half.covers(position(peer)));
-        let mut replicas: Vec<_> = in_half.map(rank).collect();
+        let in_half = reachable.iter().filter(|node| half.covers(position(node)));
+        let mut replicas: Vec<_> = in_half.copied().map(rank).collect();
         replicas.sort_unstable();
         replicas
             .into_iter()
@@ -396,10 +397,11 @@ impl OpenConnections {
                     .state(node)
                     .is_some_and(|it| it.is_hop && it.may_be_dialled())
             };
-            let listed = peers.keys().filter(|node| members.is_listed(node));
             // While records arrive, the best uplinks change faster than handshakes finish, so a
             // complete choice holds for a while.
             if self.chosen.len() < UPLINKS_TARGET || now >= self.next_choice {
+                let reachable = context.directory.reachable();
+                let listed = reachable.iter().filter(|node| members.is_listed(node));
                 self.chosen = self
                     .uplinks
                     .choose(listed.map(|node| (*node, serves(node))));

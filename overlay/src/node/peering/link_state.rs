@@ -180,7 +180,8 @@ impl LinkStates {
 
         let state = self.own_link_state(is_hop, advertised, connections, reachability, context);
         // Every node receives every record, so the pause grows with their number.
-        let factor = context.transport.peers.len().div_ceil(FULL_MESH_MAX).max(1) as u32;
+        let others = context.members.listed_count().saturating_sub(1);
+        let factor = others.div_ceil(FULL_MESH_MAX).max(1) as u32;
         let is_recent = now < self.last + LINK_DETAILS_PAUSE * factor;
         let is_unchanged = |advertised: &LinkState| {
             if differs_only_in_round_trips(advertised, &state) {
@@ -256,7 +257,7 @@ fn resume_absent(peers: &mut Peers, now: Instant) {
     }
 }
 
-pub(super) fn has_link(state: &LinkState, node: &NodeId) -> bool {
+fn has_link(state: &LinkState, node: &NodeId) -> bool {
     state.links.iter().any(|link| link.node == prefix_of(node))
 }
 

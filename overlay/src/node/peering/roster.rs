@@ -1,13 +1,20 @@
-//! Adds peers to the table.
+//! Adds peers to the table, and chooses those to forget.
+//!
+//! In a small network, every member is a peer. In a larger one, a member becomes a peer when there is
+//! a packet for it, an initiation from it, or another reason for a session.
 
 use super::{Context, PeeringOutput};
-use crate::limits::{FULL_MESH_MAX, PEERS_MAX};
+use crate::limits::{FULL_MESH_MAX, IDLE_PEERS_MAX, PEERS_MAX};
+use crate::members::Members;
+use crate::node::directory::Directory;
+use crate::node::naming::Naming;
+use crate::node::router::announced_candidates;
 use crate::peer::Peer;
 use crate::peers::Peers;
 use crate::state::Contact;
-use nat::Source;
+use nat::{Mtu, PathMtu, Source};
 use std::time::{Duration, Instant};
-use wire::{Candidate, NodeId, NoisePublicKey};
+use wire::{Candidate, Kind, NodeId, NoisePublicKey};
 
 /// The settings of new peers.
 pub(crate) struct Roster {
@@ -21,6 +28,11 @@ impl Roster {
             mtu_max,
             idle_interval: None,
         }
+    }
+
+    /// The MTU of a new peer, until its path is measured.
+    pub(super) fn assumed_mtu(&self) -> Mtu {
+        PathMtu::new(self.mtu_max, 0).mtu()
     }
 
     /// Interval of the keepalives; `None` until the lifetime of NAT mappings is known.
@@ -53,18 +65,24 @@ impl Roster {
         }
     }
 
-    /// Adds a member to the peers. `announced` are the addresses in its record.
-    pub(crate) fn handle_member(
-        &mut self,
+    /// Makes a node a peer, unless it is unknown or refused.
+    pub(crate) fn handle_demand(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
+        if let Some(claims) = context.members.claims_of(&node)
+            && !context.members.is_former(&node)
+        {
+            self.ensure_peer(node, claims.noise_key, context, now);
+        }
+    }
+
+    /// Handles the addresses in a node's member record, if it is a peer.
+    pub(crate) fn handle_announcement(
         node: NodeId,
-        noise_key: NoisePublicKey,
         announced: &[Candidate],
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let is_outside = |candidate: &Candidate| !context.is_inside(candidate.socket_address());
-        let outside: Vec<Candidate> = announced.iter().copied().filter(is_outside).collect();
-        if let Some(peer) = self.ensure_peer(node, noise_key, context, now) {
+        let outside = outside(announced, context);
+        if let Some(peer) = context.transport.peers.get_mut(&node) {
             let before = peer.paths.targets();
             peer.paths.candidates.replace(Source::Record, &outside);
             if !peer.is_connected() && peer.paths.targets() != before {
@@ -129,15 +147,82 @@ impl Roster {
                 now,
             );
             peer.paths.idle_interval = self.idle_interval;
-            peer.keep_reason.is_kept =
-                context.transport.peers.len() < FULL_MESH_MAX && !context.members.is_open();
+            peer.keep_reason.is_kept = context.transport.peers.len() < FULL_MESH_MAX
+                && context.members.is_small()
+                && !context.members.is_open();
+            let announced = announced_candidates(
+                &node,
+                &context.transport.peers,
+                context.directory.registry(),
+                &context.members.id(),
+            );
+            peer.paths
+                .candidates
+                .replace(Source::Record, &outside(&announced, context));
             peer.start_handshake(now);
 
             context.transport.peers.insert(node, peer);
-            context.transport.push(PeeringOutput::RoutesChanged);
+            context.transport.push(PeeringOutput::PeersChanged);
             context.transport.push(PeeringOutput::Added(node));
         }
 
         context.transport.peers.get_mut(&node)
     }
+}
+
+/// Whether a member is a peer even while nothing needs a session with it. In a large network, these
+/// are the few that this node may need at any moment: admins, routers, its exit, and members with DNS
+/// names or URLs.
+pub(crate) fn is_always_peer(
+    node: &NodeId,
+    members: &Members,
+    directory: &Directory,
+    naming: &Naming,
+) -> bool {
+    let is_router = || {
+        let claims = members.credentials(node);
+        claims.is_some_and(|it| it.routed_prefixes().next().is_some())
+    };
+    let mut endpoints = directory.registry().of_owner(Kind::Endpoints, *node);
+
+    members.is_small()
+        || members.is_admin(node)
+        || is_router()
+        || naming.is_chosen_exit(node)
+        || endpoints.next().is_some()
+}
+
+/// The idle peers to forget in a large network: those about which we have learnt nothing, and beyond
+/// [`IDLE_PEERS_MAX`] those whose last session is the oldest.
+pub(super) fn surplus_peers(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
+    let Context {
+        members,
+        directory,
+        naming,
+        transport,
+        ..
+    } = context;
+    if !transport.peers.is_partial {
+        return vec![];
+    }
+
+    let is_spare =
+        |peer: &&Peer| peer.is_idle(now) && !is_always_peer(&peer.node, members, directory, naming);
+    let is_blank =
+        |peer: &&Peer| peer.last_handshake.is_none() && peer.paths.candidates.targets().is_empty();
+    let (blank, mut others): (Vec<&Peer>, Vec<&Peer>) = transport
+        .peers
+        .values()
+        .filter(is_spare)
+        .partition(is_blank);
+
+    others.sort_by_key(|peer| std::cmp::Reverse(peer.last_handshake));
+    let oldest = others.iter().skip(IDLE_PEERS_MAX);
+    blank.iter().chain(oldest).map(|peer| peer.node).collect()
+}
+
+/// The addresses that are not inside the mesh.
+fn outside(announced: &[Candidate], context: &Context<'_>) -> Vec<Candidate> {
+    let is_outside = |candidate: &Candidate| !context.is_inside(candidate.socket_address());
+    announced.iter().copied().filter(is_outside).collect()
 }

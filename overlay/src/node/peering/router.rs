@@ -10,7 +10,7 @@ use super::{
     Circuits, ConnectionManager, Context, DiscoveredPeers, Discovery, Initiator, InterfaceMtu,
     Keepalive, LinkStates, Peering, PeeringOutput, Pings, Prober, Puncher, Reachability, Relay,
     Responder, Roster, SessionTable, ShapingParams, Staging, Streams, Transport, Vwires,
-    connections, path_mtu, secrecy, session,
+    connections, path_mtu, roster, secrecy, session,
 };
 use crate::drops::DropReason;
 use crate::node::membership::Membership;
@@ -261,7 +261,7 @@ impl Peering {
         };
         self.sessions.forget(&mut peer);
         self.staging.forget(peer, transport);
-        transport.push(PeeringOutput::RoutesChanged);
+        transport.push(PeeringOutput::PeersChanged);
         circuit::close_all_to(node, transport, now);
         self.link_changed(*node, transport, now);
         transport.push(PeeringOutput::Removed(*node));
@@ -572,10 +572,7 @@ impl Peering {
                 self.relay.handle_timeout(context.transport, now);
             }
             Step::Pings => self.pings.handle_timeout(context, now),
-            Step::Connections => {
-                self.connections
-                    .handle_timeout(&self.vwires, reachability, topology, context, now)
-            }
+            Step::Connections => self.run_connections(context, now),
             Step::Peers => {
                 steps::wake_used(context.transport);
                 let due = context.transport.peers.take_due(PROBE_SLACK, now);
@@ -623,6 +620,27 @@ impl Peering {
         }
 
         !self.steps.is_empty()
+    }
+
+    fn run_connections(&mut self, context: &mut Context<'_>, now: Instant) {
+        if self.connections.deadline().is_none_or(|at| now < at) {
+            return;
+        }
+
+        let (reachability, topology) = (self.prober.reachability(), self.link_states.topology());
+        let kept = self
+            .connections
+            .choose(&self.vwires, reachability, topology, context, now);
+        for node in &kept {
+            if !context.transport.peers.contains_key(node) {
+                self.roster.handle_demand(*node, context, now);
+            }
+        }
+        self.connections.keep(&kept, context, now);
+
+        for node in roster::surplus_peers(context, now) {
+            self.forget_peer(&node, context.transport, now);
+        }
     }
 
     fn run_streams(&mut self, context: &mut Context<'_>, now: Instant) {

@@ -20,14 +20,13 @@ impl Staging {
     /// no session, or its budget was used up.
     pub(crate) fn handle_packet(
         &mut self,
-        position: usize,
+        position: Option<usize>,
         packet: Vec<u8>,
         transport: &mut Transport,
         now: Instant,
     ) {
-        let Some(peer) = transport
-            .peers
-            .at(position)
+        let Some(peer) = position
+            .and_then(|position| transport.peers.at(position))
             .and_then(|node| transport.peers.get(&node))
         else {
             return transport.refuse_packet(packet, Unreachable::NoRoute, DropReason::NoRoute);

@@ -21,7 +21,7 @@ fn stage(world: &mut World, at: usize, other: usize) {
     world.enter(at, |peering, context, now| {
         peering
             .staging
-            .handle_packet(position, b"packet".to_vec(), context.transport, now)
+            .handle_packet(Some(position), b"packet".to_vec(), context.transport, now)
     });
 }
 

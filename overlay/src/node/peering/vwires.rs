@@ -3,6 +3,7 @@
 
 use crate::node::PeeringCommands;
 use crate::node::PeeringQueries;
+use crate::peer::Peer;
 use crate::vwire::{VwireEnd, VwirePath};
 use policy::files;
 use std::time::Instant;
@@ -16,6 +17,7 @@ impl PeeringCommands<'_> {
         if self.node.peering.vwires.ends_with(&end.peer).is_none() {
             self.node.peering.connections.handle_change(now);
         }
+        self.node.add_peer(end.peer, now);
         self.node.transport.peers.need_connection(&end.peer, now);
         self.node.peering.vwires.open(end, port)
     }
@@ -46,16 +48,18 @@ impl PeeringQueries<'_> {
             });
         }
 
-        let peer = self.node.transport.peers.get(peer)?;
+        let peer = self.node.transport.peers.get(peer);
         let is_outdated = peer
-            .revision()
+            .and_then(Peer::revision)
             .is_some_and(|revision| revision < Revision::FOURTH);
-        let is_ready = self.node.transport.can_send(peer) && !is_outdated;
+        let is_ready = peer.is_some_and(|peer| self.node.transport.can_send(peer)) && !is_outdated;
+        let assumed = || self.node.peering.roster.assumed_mtu();
+        let mtu = peer.map_or_else(assumed, |peer| peer.path_mtu.mtu());
         Some(VwirePath {
             name,
             is_ready,
             is_outdated,
-            mtu: Some(peer.path_mtu.mtu().length),
+            mtu: Some(mtu.length),
         })
     }
 

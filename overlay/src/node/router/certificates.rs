@@ -99,7 +99,7 @@ impl Node {
             CertificatesOutput::Send(to, message) => {
                 self.send(&to, &Message::Certificate(message), now)
             }
-            CertificatesOutput::NeedSession(node) => self.transport.peers.need_session(&node, now),
+            CertificatesOutput::NeedSession(node) => self.need_session(node, now),
             CertificatesOutput::Signed(node, name) => self.with_membership(
                 |membership, context| membership.note_certificate(node, name, context),
                 now,

@@ -6,8 +6,9 @@ use ledger::Changes;
 use wire::record::Kind;
 use wire::{Candidate, NodeId};
 
-use super::announced_candidates;
 use crate::limits::PERSIST_DELAY;
+use crate::members::Trait;
+use crate::node::peering::{Roster, is_always_peer};
 use crate::node::{Event, Node, Output};
 use crate::state::StateFile;
 
@@ -42,7 +43,17 @@ impl Node {
             return;
         }
 
-        self.naming.outdate_routes();
+        self.review_size(now);
+        let peers = &self.transport.peers;
+        if peers.is_partial
+            && !changes.offices
+            && !changes.nodes.iter().any(|it| peers.contains_key(it))
+        {
+            self.postpone_changes(now);
+        } else {
+            self.naming.outdate_routes();
+        }
+
         for node in &changes.nodes {
             self.review_member(*node, now);
         }
@@ -53,52 +64,81 @@ impl Node {
         }
     }
 
+    /// Notes whether members become peers only on demand. If that ends, all of them do.
+    pub(in crate::node) fn review_size(&mut self, now: Instant) {
+        let is_partial = !self.members().is_small();
+        if std::mem::replace(&mut self.transport.peers.is_partial, is_partial) == is_partial {
+            return;
+        }
+
+        self.directory.handle_size(is_partial, now);
+        self.peering.connections.handle_change(now);
+        self.naming.outdate_routes();
+        if !is_partial {
+            self.refresh_peers(now);
+        }
+    }
+
     fn review_member(&mut self, node: NodeId, now: Instant) {
         let members = self.members();
-        if members.claims_of(&node).is_some() && members.credentials(&node).is_none() {
+        let is_known = members.claims_of(&node).is_some() || members.is_removed(&node);
+        if is_known && members.credentials(&node).is_none() {
             self.forget_member(node, now);
         }
         if self.members().is_former(&node) {
             self.evict(node, now);
         } else {
-            self.refresh_peer(node, &self.announced_candidates(node), now);
+            self.review_peer(node, now);
         }
     }
 
     pub(in crate::node) fn refresh_peers(&mut self, now: Instant) {
         let members: Vec<NodeId> = self.members().iter().map(|claims| claims.node).collect();
         for node in members {
-            self.refresh_peer(node, &self.announced_candidates(node), now);
+            self.review_peer(node, now);
         }
     }
 
-    /// Adds a node to the peers, unless it is refused.
-    pub(super) fn refresh_peer(&mut self, node: NodeId, candidates: &[Candidate], now: Instant) {
-        let claims = self.members().claims_of(&node);
-        let Some(claims) = claims.filter(|_| !self.members().is_former(&node)) else {
-            return;
-        };
-        let noise_key = claims.noise_key;
-
-        self.with_peering(
-            |peering, context| {
-                peering
-                    .roster
-                    .handle_member(node, noise_key, candidates, context, now)
-            },
-            now,
-        );
+    /// Makes a member a peer if it must always be one.
+    pub(in crate::node) fn review_peer(&mut self, node: NodeId, now: Instant) {
+        if is_always_peer(&node, self.members(), &self.directory, &self.naming) {
+            self.add_peer(node, now);
+        }
         self.report_listing(node, now);
     }
 
-    fn announced_candidates(&self, node: NodeId) -> Vec<Candidate> {
-        let network = self.members().id();
-        announced_candidates(
-            &node,
-            &self.transport.peers,
-            self.directory.registry(),
-            &network,
-        )
+    /// Makes a node a peer, unless it is unknown or refused.
+    pub(in crate::node) fn add_peer(&mut self, node: NodeId, now: Instant) {
+        if !self.transport.peers.contains_key(&node) {
+            self.with_peering(
+                |peering, context| peering.roster.handle_demand(node, context, now),
+                now,
+            );
+        }
+    }
+
+    /// Starts a handshake with a member, and keeps the session for a while.
+    pub(in crate::node) fn need_session(&mut self, node: NodeId, now: Instant) {
+        self.add_peer(node, now);
+        self.transport.peers.need_session(&node, now);
+    }
+
+    /// Handles the addresses in a node's member record.
+    pub(super) fn handle_announcement(
+        &mut self,
+        node: NodeId,
+        candidates: &[Candidate],
+        now: Instant,
+    ) {
+        self.review_size(now);
+        self.review_peer(node, now);
+        self.with_peering(
+            |_, context| Roster::handle_announcement(node, candidates, context, now),
+            now,
+        );
+        if node != self.identity.node() && self.members().is_listed(&node) {
+            self.directory.handle_announced(node, now);
+        }
     }
 
     /// Drops the records of a node that is not a member.
@@ -129,9 +169,8 @@ impl Node {
 
     /// Deletes the member records that nodes no longer hold.
     pub(super) fn forget_refused(&mut self, now: Instant) {
-        let records = self.directory.registry().of_kind(Kind::Member);
-        let owners = records.map(|record| record.body().owner);
-        let refused: Vec<NodeId> = owners.filter(|it| self.members().is_former(it)).collect();
+        let refused = self.members().known_with(Trait::Refused);
+        let refused: Vec<NodeId> = refused.map(|claims| claims.node).collect();
         for node in refused {
             self.forget_if_refused(node, now);
         }

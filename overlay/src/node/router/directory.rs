@@ -80,13 +80,19 @@ impl Node {
                 }
             }
             DirectoryOutput::NeedSession(node) => {
+                self.add_peer(node, now);
                 self.transport.peers.need_connection(&node, now);
             }
             DirectoryOutput::NeedNeighbour(node) => {
+                self.add_peer(node, now);
                 self.transport.peers.need_neighbour(&node, now);
             }
             DirectoryOutput::ConnectionsChanged => self.peering.connections.handle_change(now),
-            DirectoryOutput::KnownShardChanged => self.naming.outdate_zone(),
+            DirectoryOutput::KnownShardChanged => {
+                if self.directory.known_shard() != self.naming.zone().known {
+                    self.naming.outdate_zone();
+                }
+            }
             DirectoryOutput::NamesLearnt => self.naming.review_services(now),
             DirectoryOutput::Agreed => {
                 self.with_naming(|naming, context| naming.handle_agreement(context, now), now);

@@ -55,9 +55,7 @@ impl Node {
             MembershipOutput::Transmit { remote, bytes } => {
                 self.with_peering(|_, context| context.transport.transmit(remote, bytes), now);
             }
-            MembershipOutput::NeedSession(node) => {
-                self.transport.peers.need_session(&node, now);
-            }
+            MembershipOutput::NeedSession(node) => self.need_session(node, now),
             MembershipOutput::Publish { content, key } => {
                 self.publish_record(&content, &key, None, now)
             }

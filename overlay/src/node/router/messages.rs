@@ -3,6 +3,7 @@
 //! A peer must never be able to make us send more than its budget allows; see `Directory::may_ask`.
 
 use crate::drops::DropReason;
+use crate::limits::ENTRY_REPLY_FACTOR;
 use crate::node::directory::LookupAnswer;
 use crate::node::{Event, Node, Output};
 use nat::Remote;
@@ -102,11 +103,19 @@ impl Node {
         if !self.directory.may_ask(&node, now) {
             return self.drops.count(DropReason::Control);
         }
+        let is_for_entries =
+            matches!(message, Message::Ledger(_)) && !self.members().is_public(&node);
+        let factor = if is_for_entries {
+            ENTRY_REPLY_FACTOR
+        } else {
+            1
+        };
         let before = self.transport.sent().bytes;
         self.take_message(node, message, remote, now);
         let caused = self.transport.sent().bytes - before;
         if caused > 0 {
-            self.directory.handle_answered(&node, caused, now);
+            self.directory
+                .handle_answered(&node, caused.div_ceil(factor), now);
         }
     }
 

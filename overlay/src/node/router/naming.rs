@@ -110,7 +110,7 @@ impl Node {
                         now,
                     );
                 }
-                NamingOutput::NeedSession(node) => self.transport.peers.need_session(&node, now),
+                NamingOutput::NeedSession(node) => self.need_session(node, now),
                 NamingOutput::Grant { host, blocks } => {
                     let items = blocks
                         .into_iter()

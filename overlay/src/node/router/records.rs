@@ -18,7 +18,7 @@ impl Node {
                 let node = chain.claims().node;
                 self.membership.handle_listing(&chain);
                 self.learn_chain(chain, now);
-                self.refresh_peer(node, &candidates, now);
+                self.handle_announcement(node, &candidates, now);
             }
             Content::InviteNote { by, note } => {
                 self.with_membership(|membership, _| membership.handle_note(by, &note), now);
@@ -46,12 +46,11 @@ impl Node {
             Content::MachineReport { node, .. } => {
                 self.sightings.needs_review |= node == self.identity.node()
             }
-            // A peer may return a record that we have lost. Those of other nodes are read on
-            // demand.
+            // A peer may return a record that we have lost.
             Content::Endpoints { node, .. } if node == self.identity.node() => {
                 self.peering_mut().publish_endpoints(now)
             }
-            Content::Endpoints { .. } => {}
+            Content::Endpoints { node, .. } => self.review_peer(node, now),
             Content::Sightings { .. } => self.sightings.needs_review = true,
             // See `apply_lease`.
             Content::Service { .. }

@@ -1,17 +1,25 @@
 //! Builds the snapshot that workers use, whenever its content has changed.
 
+use crate::limits::MEMBER_CHANGES_DELAY;
 use crate::node::naming::{self, RouteChanges};
 use crate::node::{Node, Output};
-use crate::tables::{Routes, Tables};
+use crate::tables::{NO_PEER, Routes, Tables};
 use ipnet::IpNet;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Instant;
+use wire::NodeId;
 
 /// The routes that the workers use, and whether they need a new snapshot.
 #[derive(Default)]
 pub(crate) struct TableState {
     routes: Arc<Routes>,
     are_old: bool,
+    /// Whether peers were added or removed since the routes were built.
+    has_other_peers: bool,
+    /// When to apply the changes of members that are not peers.
+    pub(in crate::node) postponed: Option<Instant>,
 }
 
 impl TableState {
@@ -22,6 +30,30 @@ impl TableState {
 }
 
 impl Node {
+    /// Schedules new routes, because peers were added or removed. The rules for a new peer must be
+    /// current, so nothing stays postponed.
+    pub(super) fn outdate_peers(&mut self) {
+        self.tables.has_other_peers = true;
+        self.tables.outdate();
+        if self.tables.postponed.take().is_some() {
+            self.naming.outdate_routes();
+        }
+    }
+
+    /// Notes a change of members that are not peers. No packet depends on it yet.
+    pub(super) fn postpone_changes(&mut self, now: Instant) {
+        self.tables
+            .postponed
+            .get_or_insert(now + MEMBER_CHANGES_DELAY);
+        self.naming.outdate_zone();
+    }
+
+    pub(in crate::node) fn apply_postponed_changes(&mut self, now: Instant) {
+        if self.tables.postponed.take_if(|at| now >= *at).is_some() {
+            self.naming.outdate_routes();
+        }
+    }
+
     /// Whether workers need a new snapshot.
     pub(in crate::node) fn tables_are_old(&self) -> bool {
         self.tables.are_old || self.naming.has_new_routes() || self.access.needs_inventory()
@@ -36,10 +68,13 @@ impl Node {
     #[must_use]
     pub fn snapshot(&mut self) -> Arc<Tables> {
         if self.naming.has_new_routes() {
-            self.tables.routes = Arc::new(self.build_routes());
             // Members or their names may have changed.
             self.naming.outdate_zone();
             self.access.outdate_inventory();
+            self.tables.postponed = None;
+        }
+        if std::mem::take(&mut self.tables.has_other_peers) || self.naming.has_new_routes() {
+            self.tables.routes = Arc::new(self.build_routes());
         }
         let mut tables = self.peering.tables(
             self.tables.routes.clone(),
@@ -73,26 +108,41 @@ impl Node {
         routes
     }
 
-    /// Routes to the addresses of members and guests.
+    /// Routes to the addresses of peers and guests.
     fn member_routes(&self) -> Routes {
         let mut routes = Routes::default();
-        // Without the ledger, we would accept the machines that were revoked before we joined.
-        if self.membership.is_revoked() || self.members().lacks_ledger() {
+        if self.membership.is_revoked() {
             return routes;
         }
 
-        let own = self.claims();
-        routes.own = self
-            .naming()
-            .host_addresses()
-            .own
-            .iter()
-            .map(IpNet::addr)
-            .collect();
+        let own = self.naming().host_addresses().own;
+        routes.own = own.iter().map(IpNet::addr).collect();
+        if self.members().lacks_ledger() {
+            self.add_sole_partner(&mut routes);
+            return routes;
+        }
 
-        // An admin can sign any address, also one outside the network's range.
-        let is_usable =
-            |prefix: &IpNet| own.is_of_network(prefix) && self.naming.consent().grants(prefix);
+        routes.is_partial = self.transport.peers.is_partial;
+        self.add_guests(&mut routes);
+        self.add_peers(&mut routes);
+        self.broadcast().add_broadcast_routes(&mut routes);
+        routes
+    }
+
+    fn add_sole_partner(&self, routes: &mut Routes) {
+        if let Some(claims) = self.members().sole_partner()
+            && let Some(peer) = self.transport.peers.get(&claims.node)
+        {
+            let addresses = [IpAddr::from(claims.ipv4.addr()), claims.ipv6().into()];
+            for address in addresses.map(IpNet::from) {
+                if self.is_usable(&address) {
+                    routes.table.insert(address, peer.position);
+                }
+            }
+        }
+    }
+
+    fn add_guests(&self, routes: &mut Routes) {
         for (position, guest) in self.naming().hosted_guests() {
             let addresses = guest
                 .v4
@@ -104,33 +154,82 @@ impl Node {
                 .extend(addresses.map(|address| (address, position)));
         }
 
+        // The IPv4 addresses of guests are in prefixes that belong to their hosts.
         for guest in self.naming().guests() {
-            // The IPv4 addresses of guests are in prefixes that belong to their hosts.
-            let v6 = guest
-                .addresses()
-                .into_iter()
-                .filter(IpAddr::is_ipv6)
-                .map(IpNet::from);
-            if let Some(peer) = self.transport.peers.get(&guest.host) {
-                for address in v6.filter(is_usable) {
-                    routes.table.insert(address, peer.position);
-                }
+            let address = IpNet::from(IpAddr::V6(guest.v6));
+            if let Some(peer) = self.transport.peers.get(&guest.host)
+                && self.is_usable(&address)
+                && self.members().owner(address).is_none()
+            {
+                routes.table.insert(address, peer.position);
+            }
+        }
+    }
+
+    /// Adds the prefixes of all peers, and those of other members that lie inside them.
+    fn add_peers(&self, routes: &mut Routes) {
+        let members = self.members();
+        let mut owners = BTreeMap::new();
+        for claims in self
+            .transport
+            .peers
+            .keys()
+            .filter_map(|it| members.credentials(it))
+        {
+            for prefix in claims.exclusive_prefixes() {
+                owners.extend(members.owners_within(prefix));
             }
         }
 
-        let owners = self.members().owners();
-        for (prefix, owner) in owners.filter(|(prefix, _)| is_usable(prefix)) {
-            if let (Some(peer), Some(claims)) = (
-                self.transport.peers.get(&owner),
-                self.members().credentials(&owner),
-            ) {
+        for (prefix, owner) in owners {
+            if let Some(claims) = members
+                .credentials(&owner)
+                .filter(|_| self.is_usable(&prefix))
+            {
                 for part in self.naming.without_removed_guests(prefix, claims) {
-                    routes.table.insert(part, peer.position);
+                    routes.table.insert(part, self.position_of(&owner));
                 }
             }
         }
+    }
 
-        self.broadcast().add_broadcast_routes(&mut routes);
-        routes
+    /// The position of the peer for a packet to an address that the workers' routes lack. Its owner
+    /// becomes a peer. `None` if the packet has no route.
+    pub(in crate::node) fn find_route(
+        &mut self,
+        destination: IpAddr,
+        now: Instant,
+    ) -> Option<usize> {
+        if !self.is_usable(&destination.into()) {
+            return None;
+        }
+        let host = || {
+            let mut guests = self.naming().guests().into_iter();
+            Some(guests.find(|guest| guest.v6 == destination)?.host)
+        };
+        let owner = self.members().owner_around(destination).or_else(host)?;
+        self.add_peer(owner, now);
+
+        let peer = self.transport.peers.get(&owner)?;
+        if !self.transport.can_send(peer) {
+            return Some(peer.position);
+        }
+        // The packet returns to a worker at once, and must not come back again.
+        if self.tables_are_old() {
+            self.publish_tables();
+        }
+        self.tables.routes.next(destination)
+    }
+
+    fn position_of(&self, node: &NodeId) -> usize {
+        self.transport
+            .peers
+            .get(node)
+            .map_or(NO_PEER, |peer| peer.position)
+    }
+
+    /// An admin can sign any address, also one outside the network's range.
+    fn is_usable(&self, prefix: &IpNet) -> bool {
+        self.claims().is_of_network(prefix) && self.naming.consent().grants(prefix)
     }
 }

@@ -316,11 +316,7 @@ impl StatusQueries<'_> {
     /// members.
     #[must_use]
     pub fn why(self, node: &NodeId, now: Instant) -> Option<Why> {
-        let view = self
-            .view(now)
-            .peers
-            .into_iter()
-            .find(|peer| peer.node == *node)?;
+        let view = self.peer(node, now)?;
         let peer = self.node.transport.peers.get(node);
         let targets = peer
             .map(|peer| peer.paths.candidates.targets())

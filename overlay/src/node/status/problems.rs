@@ -54,6 +54,8 @@ impl StatusQueries<'_> {
         problems.extend(node.naming.refused_routes());
         problems.extend(node.naming.lost_surroundings(node.naming_context()));
         problems.extend(node.naming.range_problem(node.members()));
+
+        problems.extend(self.near_limits(now));
         problems
     }
 

@@ -116,7 +116,7 @@ impl StatusQueries<'_> {
         }
 
         let machine = if let Some(Decision::Revoke { node, .. }) = ledger.decision(&setback.entry) {
-            Some(self.node.name_of(node).to_string())
+            Some(self.node.name_of(&node).to_string())
         } else {
             None
         };
@@ -139,7 +139,7 @@ impl StatusQueries<'_> {
             Some(Decision::Policy { .. }) => comparer
                 .possibly_changed_files(&ChunkId(entry.0))
                 .is_none_or(|changed| changed.keys().any(|name| files::can_deny(name))),
-            other => other.is_some_and(Decision::is_removal),
+            other => other.is_some_and(|it| it.is_removal()),
         };
 
         let entries = setbacks.iter().map(|setback| setback.entry);
@@ -152,7 +152,7 @@ impl StatusQueries<'_> {
         let present = ledger.verdict().machines.get(&setback.machine?)?;
         let claimed = ledger.displaced().find(|(id, ..)| *id == present.id);
         let statement = ledger.decided(&setback.entry).and_then(|it| it.statement);
-        let (name, ipv4) = match statement.map(|it| &it.cause) {
+        let (name, ipv4) = match statement.as_ref().map(|it| &it.cause) {
             Some(Cause::Conflict { name, ipv4 }) => (name.as_ref(), *ipv4),
             _ => (None, None),
         };

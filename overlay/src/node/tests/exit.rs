@@ -28,7 +28,7 @@ fn offer(lab: &mut Lab, at: usize, defaults: &[&str]) {
 
 fn choose(lab: &mut Lab, at: usize, exit: Option<usize>) {
     let exit = exit.map(|exit| lab.id(exit));
-    lab.command(at, |node, _| node.naming_mut().handle_exit(exit));
+    lab.command(at, |node, now| node.naming_mut().handle_exit(exit, now));
 }
 
 /// Sends a packet to a site, and returns the machine whose interface it left through.

@@ -36,7 +36,9 @@ fn lab(users: &[&str], rate_max: Option<u64>) -> Lab {
     lab.run(SECOND);
     let exit = lab.id(EXIT);
     for user in 2..lab.machines.len() {
-        lab.command(user, |node, _| node.naming_mut().handle_exit(Some(exit)));
+        lab.command(user, |node, now| {
+            node.naming_mut().handle_exit(Some(exit), now)
+        });
     }
     lab
 }

@@ -98,6 +98,11 @@ pub(crate) fn any_member() -> InviteRequest {
 impl Lab {
     /// A lab with the founder `a` of the network `home`, 10.7.0.0/24.
     pub(crate) fn new() -> Self {
+        Self::in_range("10.7.0.0/24")
+    }
+
+    /// The same with another range.
+    pub(crate) fn in_range(range: &str) -> Self {
         #[expect(
             clippy::disallowed_methods,
             reason = "virtual time counts from any instant"
@@ -121,7 +126,7 @@ impl Lab {
         };
         let identity = Identity::generate([1; 32]);
         let name = "home".parse().unwrap();
-        let range = "10.7.0.0/24".parse().unwrap();
+        let range = range.parse().unwrap();
         let network = crate::found(
             name,
             "a".parse().unwrap(),

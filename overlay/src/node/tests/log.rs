@@ -335,8 +335,8 @@ fn with_compound_events() -> Lab {
 fn prefixes(lab: &Lab) -> Vec<Ledger> {
     let whole = lab.ledger(0);
     let mut prefix = Ledger::new(whole.scope().clone());
-    let extend = |entry: &Entry| {
-        prefix.insert(entry.clone()).unwrap();
+    let extend = |entry: Entry| {
+        prefix.insert(&entry).unwrap();
         prefix.clone()
     };
     whole.entries().map(extend).collect()
@@ -346,7 +346,7 @@ fn prefixes(lab: &Lab) -> Vec<Ledger> {
 fn log_with(lab: &Lab, entries: Vec<Entry>) -> Log {
     let mut ledger = lab.ledger(0);
     for entry in entries {
-        ledger.insert(entry).unwrap();
+        ledger.insert(&entry).unwrap();
     }
     let network = lab.machines[0].network().clone();
     Log::of(&Members::new(network, &ledger.stored()))

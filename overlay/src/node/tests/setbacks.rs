@@ -174,7 +174,7 @@ fn an_approval_reaches_a_machine_that_knows_its_revocation_but_not_its_admission
     isolate(&mut lab, late);
     let revoke = revocation(lab.id(late));
     lab.forge(ADMIN, &mut before_admission, revoke);
-    let entries = Vec::from_iter(before_admission.entries().cloned());
+    let entries = Vec::from_iter(before_admission.entries());
     for at in [late, FOUNDER] {
         lab.deliver(ADMIN, at, &entries);
     }

@@ -48,6 +48,10 @@ impl Naming {
         self.outdate_routes();
     }
 
+    pub(crate) fn is_chosen_exit(&self, node: &NodeId) -> bool {
+        self.subnets.exit == Some(*node)
+    }
+
     /// Whether a node advertises itself as an exit.
     pub(crate) fn is_exit(&self, node: &NodeId) -> bool {
         self.families_of(node) != ByFamily::default()
@@ -105,8 +109,7 @@ impl Naming {
             ExitState::NotOffered
         } else if is_reached {
             ExitState::Reached
-        } else if !is_chosen && peer.is_some_and(|peer| !peer.is_connected() && !peer.is_missing())
-        {
+        } else if !is_chosen && peer.is_none_or(|peer| !peer.is_connected() && !peer.is_missing()) {
             ExitState::Idle
         } else {
             ExitState::Silent

@@ -117,7 +117,7 @@ impl Naming {
 
         let is_local = |address: &IpNet| local.iter().any(|part| part.contains(address));
         let within = self
-            .member_prefixes(context.members)
+            .member_prefixes(&local, context.members)
             .filter(|it| own.is_of_network(it) && is_local(it));
         let (members, contested): (Vec<IpNet>, Vec<IpNet>) =
             within.partition(|it| consent.grants(it));
@@ -153,14 +153,20 @@ impl Naming {
         }
     }
 
-    /// The addresses of members and their guests.
-    fn member_prefixes(&self, members: &Members) -> impl Iterator<Item = IpNet> {
+    /// The addresses of the members within some prefixes, and those of all guests.
+    fn member_prefixes(
+        &self,
+        within: &BTreeSet<IpNet>,
+        members: &Members,
+    ) -> impl Iterator<Item = IpNet> + use<> {
         let guests = self
             .guests(members)
             .into_iter()
             .flat_map(|guest| guest.addresses())
             .map(IpNet::from);
-        members.owners().map(|(prefix, _)| prefix).chain(guests)
+        let owners = within.iter().flat_map(|part| members.owners_within(*part));
+        let prefixes: BTreeSet<IpNet> = owners.map(|(prefix, _)| prefix).collect();
+        prefixes.into_iter().chain(guests)
     }
 
     /// Whether a datagram to this address would travel through the mesh that it is supposed to
@@ -176,7 +182,7 @@ impl Naming {
                 .iter()
                 .any(|prefix| prefix.contains(&ip))
         };
-        let belongs_to_member = || members.owners().any(|(prefix, _)| prefix.contains(&ip));
+        let belongs_to_member = || members.owner_around(ip).is_some();
         let is_ours = members.is_inside(ip)
             && consent.grants(&ip.into())
             && (!is_nearby() || belongs_to_member());

@@ -5,8 +5,7 @@ use crate::limits::{
     ABSENT_CIRCUIT_RETRY, CIRCUIT_RETRY, CIRCUIT_RETRY_MAX, CIRCUIT_TRIAL, DIRECT_DIAL_HEAD_START,
     HOP_CANDIDATES_MAX, TRIED_HOPS_MAX,
 };
-use crate::node::peering::link_state::has_link;
-use crate::node::peering::{LinkStates, Transport};
+use crate::node::peering::{LinkStates, PeeringOutput, Transport};
 use crate::peer::{ConnectState, Peer};
 use crate::peers::Peers;
 use nat::{Remote, Route, Topology};
@@ -92,7 +91,7 @@ pub(crate) fn route_if_due(
         // There is no route until links change.
         None if peer.circuit_search.tried_hops.is_empty() => {
             peer.circuit_search.next = earliest.max(now + CIRCUIT_RETRY_MAX);
-            connect_to_its_links(&node, link_states.topology(), &mut transport.peers, now);
+            connect_to_its_links(&node, link_states.topology(), transport);
         }
         // All first hops were tried: start again with the first one.
         None => peer.circuit_search.tried_hops.clear(),
@@ -174,21 +173,24 @@ fn next_request(peer: &Peer, topology: &Topology, transport: &Transport) -> Opti
     Some(search.next)
 }
 
-/// Called if there is no route to a peer. Starts handshakes with idle peers that are linked to it
+/// Called if there is no route to a peer. Starts handshakes with idle members that are linked to it
 /// and can be dialled.
-fn connect_to_its_links(node: &NodeId, topology: &Topology, peers: &mut Peers, now: Instant) {
+fn connect_to_its_links(node: &NodeId, topology: &Topology, transport: &mut Transport) {
     let Some(state) = topology.state(node) else {
         return;
     };
-    let leads = |peer: &Peer| {
-        has_link(state, &peer.node)
-            && peer.connect_state == ConnectState::Idle
-            && topology.may_be_dialled(&peer.node)
+    let is_idle = |node: &NodeId| {
+        let peer = transport.peers.get(node);
+        peer.is_none_or(|peer| peer.connect_state == ConnectState::Idle)
     };
-    peers
-        .matching_mut(leads)
-        .take(HOP_CANDIDATES_MAX)
-        .for_each(|peer| peer.need_session(now));
+    let linked = state
+        .links
+        .iter()
+        .filter_map(|link| topology.node_with_prefix(link.node));
+    let hops = linked.filter(|hop| is_idle(hop) && topology.may_be_dialled(hop));
+    for hop in hops.take(HOP_CANDIDATES_MAX).collect::<Vec<_>>() {
+        transport.push(PeeringOutput::NeedSession(hop));
+    }
 }
 
 /// Records a failed circuit. The first hop has answered, so the fault is at a later hop or at the

@@ -108,6 +108,11 @@ impl CircuitTable {
             .filter_map(|(label, circuit)| Some((label, circuit.relayed()?)))
     }
 
+    /// Number of labels in use.
+    pub(crate) fn label_count(&self) -> usize {
+        self.entries.iter().count()
+    }
+
     /// Number of circuits through us.
     #[cfg(test)]
     pub(crate) fn relayed_count(&self) -> usize {

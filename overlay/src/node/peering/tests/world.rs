@@ -8,6 +8,7 @@ use crate::members::found;
 use crate::node::directory::Directory;
 use crate::node::membership::Membership;
 use crate::node::naming::{ExitParams, Naming};
+use crate::node::peering::Roster;
 use crate::node::tests::lab::{admission, ledger_of, params_of};
 use crate::node::{Output, Params};
 use crate::peer::Peer;
@@ -195,13 +196,11 @@ impl World {
         let chain = other.membership.members().credential().clone();
         let ip = other.ip;
         let node = chain.claims().node;
-        let noise_key = chain.claims().noise_key;
         self.machines[at].membership.handle_credential(chain);
         let candidates = [Candidate::new((ip, PORT).into()).unwrap()];
         self.enter(at, |peering, context, now| {
-            peering
-                .roster
-                .handle_member(node, noise_key, &candidates, context, now);
+            peering.roster.handle_demand(node, context, now);
+            Roster::handle_announcement(node, &candidates, context, now);
         });
     }
 
@@ -260,7 +259,8 @@ impl World {
                 .connections
                 .handle_change(self.now),
             PeeringOutput::TablesChanged
-            | PeeringOutput::RoutesChanged
+            | PeeringOutput::PeersChanged
+            | PeeringOutput::NeedSession(_)
             | PeeringOutput::PublishTables => {}
             PeeringOutput::External(_)
             | PeeringOutput::Dropped(_)

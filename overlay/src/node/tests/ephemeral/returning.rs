@@ -154,7 +154,8 @@ fn it_does_not_take_addresses_from_guests() {
         assert!(overlaps(&before), "{block}");
         lab.machines[0].is_up = false;
         heal(&mut lab);
-        let mut owners = lab.machines[1].node.members().owners();
+        let members = lab.machines[1].node.members();
+        let mut owners = members.owners_within(members.range().into());
         assert!(
             owners
                 .all(|(prefix, node)| node == lab.id(1)

@@ -24,7 +24,7 @@ fn made(lab: &Lab, invite: &Invite) -> MadeInvite {
     let invite = members.invite(&invite.id).unwrap();
     MadeInvite {
         maker: members.admin_credential(invite.maker).unwrap(),
-        terms: invite.signed.clone(),
+        terms: (*invite.signed).clone(),
     }
 }
 

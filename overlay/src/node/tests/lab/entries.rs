@@ -32,7 +32,7 @@ pub(crate) fn ledger_of(
     let root = founder.root.as_ref().unwrap();
     let mut ledger = Ledger::new(scope_of(&founder.chain));
     for entry in &founder.entries {
-        ledger.insert(entry.clone()).unwrap();
+        ledger.insert(entry).unwrap();
     }
     for decision in decisions {
         sign(&mut ledger, decision, root, UNIX_S);

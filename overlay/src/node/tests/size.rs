@@ -1,0 +1,234 @@
+//! Large networks, in which most members are off.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ledger::{Admission, Decision, Item, Keys};
+use nat::Source;
+use problem::{Limit, Problem};
+use wire::icmp::Unreachable;
+use wire::{Candidate, NodeId};
+
+use super::lab::{Lab, packet};
+use crate::PeerState;
+use crate::limits::{CONNECTIONS_INTERVAL, IDLE_PEERS_MAX, USED_SESSION_LIFE};
+use crate::state::{Contact, StateFile};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The address of the absent member with this number.
+fn absent_address(number: u32) -> Ipv4Addr {
+    Ipv4Addr::from_bits(Ipv4Addr::new(10, 7, 0, 10).to_bits() + number)
+}
+
+fn absent_member(lab: &Lab, number: u32) -> Admission {
+    let founder = &lab.machines[0].network().chain;
+    let mut id = [0x77; 32];
+    id[..4].copy_from_slice(&number.to_le_bytes());
+    Admission {
+        keys: Keys {
+            node: NodeId(id),
+            ..Keys::of(founder)
+        },
+        name: format!("off-{number}").parse().unwrap(),
+        ipv4: absent_address(number),
+        ..Admission::of(founder.claims(), founder.binding())
+    }
+}
+
+/// Lets the founder learn these decisions of its own, and pass them on.
+fn decide(lab: &mut Lab, decisions: impl IntoIterator<Item = Decision>) {
+    let mut ledger = lab.ledger(0);
+    let entries = decisions
+        .into_iter()
+        .flat_map(|it| lab.forge(0, &mut ledger, it));
+    let entries: Vec<_> = entries.collect();
+    lab.deliver(0, 0, &entries);
+    lab.run(5 * SECOND);
+}
+
+/// The founder `a`, the member `b`, and this many members that have never run.
+fn crowded(range: &str, absent: u32) -> Lab {
+    let mut lab = Lab::in_range(range);
+    lab.enrol("b");
+    let admissions =
+        (0..absent).map(|number| Decision::Admit(Box::new(absent_member(&lab, number))));
+    let admissions: Vec<_> = admissions.collect();
+    decide(&mut lab, admissions);
+    lab
+}
+
+fn peer_count(lab: &Lab, at: usize) -> usize {
+    lab.machines[at].node.transport.peers.len()
+}
+
+fn send_to(lab: &mut Lab, from: usize, destination: impl Into<IpAddr>) {
+    let packet = packet(lab.mesh(from)[0], destination.into(), b"anyone?");
+    lab.outbound(from, &packet);
+    lab.command(from, |_, _| ());
+}
+
+fn reaches(lab: &mut Lab, from: usize, to: usize) -> bool {
+    lab.send(from, to, b"hello");
+    lab.run(SECOND / 2);
+    lab.received(to) == [b"hello"]
+}
+
+#[test]
+fn a_newcomer_among_five_thousand_knows_all_and_has_few_peers() {
+    let mut lab = crowded("10.7.0.0/16", 5000);
+    let c = lab.enrol("c");
+    lab.run(10 * SECOND);
+
+    assert_eq!(lab.machines[c].node.naming().zone().nodes.len(), 5003);
+    assert!(reaches(&mut lab, c, 1) && reaches(&mut lab, 1, c));
+    assert!(peer_count(&lab, c) < 30, "{} peers", peer_count(&lab, c));
+    let view = lab.view(c);
+    assert_eq!(view.peers.len() + view.omitted_members, 5002);
+    assert_eq!(view.problems, []);
+}
+
+#[test]
+fn a_newcomer_reaches_only_its_admin_while_the_ledger_arrives() {
+    let mut lab = crowded("10.7.0.0/16", 1000);
+    lab.latency = SECOND / 10;
+    let c = lab.enrol_within("c", 2 * SECOND);
+    lab.run(SECOND / 2);
+
+    lab.send(c, 0, b"to the admin");
+    lab.send(0, c, b"from the admin");
+    lab.send(1, c, b"from a member");
+    lab.run(SECOND);
+    assert!(lab.machines[c].node.members().lacks_ledger());
+    assert_eq!(lab.received(0), [b"to the admin"]);
+    assert_eq!(lab.received(c), [b"from the admin"]);
+}
+
+#[test]
+fn a_packet_makes_an_absent_member_a_peer_for_a_while() {
+    let mut lab = crowded("10.7.0.0/16", 300);
+    for number in 0..300 {
+        send_to(&mut lab, 1, absent_address(number));
+    }
+    assert_eq!(peer_count(&lab, 1), 301);
+
+    lab.run(2 * USED_SESSION_LIFE);
+    assert_eq!(peer_count(&lab, 1), 1);
+}
+
+#[test]
+fn a_node_remembers_a_limited_number_of_idle_peers() {
+    let mut lab = crowded("10.7.0.0/16", 400);
+    for number in 0..400 {
+        let Keys {
+            node, noise_key, ..
+        } = absent_member(&lab, number).keys;
+        let candidates = Vec::from_iter(Candidate::new(([198, 51, 100, 1], 7000).into()));
+        let contact = Contact {
+            node,
+            noise_key,
+            candidates,
+        };
+        lab.command(1, |node, now| {
+            node.peering_mut()
+                .learn_contact(&contact, Source::Remembered, now)
+        });
+    }
+
+    lab.run(2 * CONNECTIONS_INTERVAL);
+    let peers = lab.machines[1].node.transport.peers.values();
+    let idle = peers.filter(|peer| peer.is_idle(lab.now)).count();
+    assert!(
+        (IDLE_PEERS_MAX / 2..=IDLE_PEERS_MAX).contains(&idle),
+        "{idle}"
+    );
+    assert!(reaches(&mut lab, 1, 0));
+}
+
+#[test]
+fn a_packet_for_a_free_address_is_refused_and_makes_no_peer() {
+    let mut lab = crowded("10.7.0.0/16", 30);
+    let before = peer_count(&lab, 1);
+    send_to(&mut lab, 1, Ipv4Addr::new(10, 7, 9, 9));
+
+    let reasons = lab.machines[1]
+        .unreachable
+        .iter()
+        .map(|(_, reason)| *reason);
+    assert_eq!(Vec::from_iter(reasons), [Unreachable::NoRoute]);
+    assert_eq!(peer_count(&lab, 1), before);
+}
+
+#[test]
+fn the_host_of_a_block_does_not_get_the_address_of_an_absent_member_inside_it() {
+    let mut lab = crowded("10.7.0.0/16", 60);
+    let block = Decision::Add {
+        machine: lab.id(1),
+        items: vec![Item::Prefix("10.7.0.64/28".parse().unwrap())],
+    };
+    decide(&mut lab, [block]);
+
+    let routes = lab.machines[0].tables.routes();
+    let host = routes.next(lab.mesh(1)[0]).unwrap();
+    let (of_member, of_guest) = (absent_address(59).into(), absent_address(60).into());
+    assert!(routes.permits(of_guest, host));
+    assert!(!routes.permits(of_member, host) && routes.next(of_member).is_none());
+}
+
+#[test]
+fn a_revoked_member_that_was_never_a_peer_is_shown_and_has_no_name() {
+    let mut lab = crowded("10.7.0.0/16", 300);
+    let node = absent_member(&lab, 299).keys.node;
+    decide(
+        &mut lab,
+        [Decision::Revoke {
+            machine: node,
+            node,
+        }],
+    );
+
+    let shown = lab.view(1).peers.into_iter().find(|peer| peer.node == node);
+    assert_eq!(shown.map(|peer| peer.state), Some(PeerState::Revoked));
+    assert_eq!(lab.machines[1].node.naming().zone().nodes.len(), 301);
+}
+
+#[test]
+fn all_members_become_peers_when_a_network_shrinks() {
+    let mut lab = crowded("10.7.0.0/16", 30);
+    lab.machines[0].files.remove(&StateFile::Contacts);
+    lab.restart(0);
+    assert!(peer_count(&lab, 0) < 5);
+
+    let nodes = (0..20).map(|number| absent_member(&lab, number).keys.node);
+    let revocations: Vec<_> = nodes
+        .map(|node| Decision::Revoke {
+            machine: node,
+            node,
+        })
+        .collect();
+    decide(&mut lab, revocations);
+    assert_eq!(peer_count(&lab, 0), 11);
+}
+
+#[test]
+fn an_idle_admin_builds_no_routes() {
+    let mut lab = crowded("10.7.0.0/16", 100);
+    lab.run(300 * SECOND);
+    let before = lab.machines[0].tables.routes();
+
+    lab.run(600 * SECOND);
+    assert!(Arc::ptr_eq(&before, &lab.machines[0].tables.routes()));
+}
+
+#[test]
+fn an_admin_is_told_before_the_addresses_run_out() {
+    let lab = crowded("10.7.0.0/24", 230);
+    let problem = Problem::LimitNear {
+        limit: Limit::Addresses,
+        used: 232,
+        max: 254,
+    };
+    assert_eq!(lab.view(0).problems, [problem]);
+    assert_eq!(lab.view(1).problems, []);
+}
