@@ -7,3 +7,5 @@ mod many;
 mod open;
 mod scenarios;
 mod seeds;
+mod size;
+mod years;

@@ -37,7 +37,10 @@ impl Scenario {
                 cause: Cause::Command { user: None },
                 through: None,
             };
-            let latest_s = ledger.entries().last().map_or(0, ledger::Entry::time_s);
+            let latest_s = ledger
+                .entries()
+                .next_back()
+                .map_or(0, |entry| entry.time_s());
             let unix_s = latest_s.saturating_sub(self.random.u64() % BACKDATING_S);
             let written = ledger.write(&statement, &forger.signing, unix_s);
             written.expect("the ledger is small, and the decisions are short");

@@ -7,7 +7,7 @@ mod decisions;
 mod ends;
 
 use super::World;
-use ledger::{Entry, Ledger, MachineState, Setback, Verdict};
+use ledger::{Ledger, MachineState, Setback, Verdict};
 use overlay::{Node, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -38,7 +38,7 @@ impl World {
         let now = self.now();
         let audited = &self.machines[machine];
         let Some(node) = audited.node() else { return };
-        if self.machines.len() > AUDITED_MACHINES_MAX {
+        if !self.is_audited || self.machines.len() > AUDITED_MACHINES_MAX {
             return;
         }
 
@@ -73,7 +73,7 @@ impl Audit {
         if ledger.has_unsaved() || run.entries.len() == ledger.len() as usize {
             return Ok(());
         }
-        run.entries = ledger.entries().map(Entry::id).collect();
+        run.entries = ledger.entries().map(|entry| entry.id()).collect();
 
         let view = node.status().view(now);
         run.applied.extend(decisions::valid_removals(ledger));

@@ -24,6 +24,7 @@ pub(super) fn hold_or_are_reported(ledger: &Ledger) -> Result<(), String> {
     setbacks.extend(dismissed(ledger));
 
     for (entry, decision) in ledger.entries().filter_map(|it| decided(ledger, it.id())) {
+        let decision = &decision;
         // One setback stands for all entries that give a machine the place that it has lost.
         let is_reported = setbacks.iter().any(|setback| {
             setback.entry == entry
@@ -89,7 +90,7 @@ fn is_replaced(ledger: &Ledger, entry: EntryId, decision: &Decision) -> bool {
 
     others.any(|(id, other)| {
         let is_later = ledger.precedes(&entry, &id);
-        match (decision, other) {
+        match (decision, &other) {
             // Unless a person has approved the machine, any removal makes its admission pointless.
             (Decision::Admit(it), Decision::Revoke { .. } | Decision::Leave { .. }) => {
                 is_later || !it.is_approved || !is_valid(ledger, &entry)
@@ -98,7 +99,7 @@ fn is_replaced(ledger: &Ledger, entry: EntryId, decision: &Decision) -> bool {
             (Decision::End { grants, .. }, Decision::Grant { .. }) => {
                 is_later || (ledger.precedes(&id, &entry) && !grants.contains(&id))
             }
-            _ => is_later && is_valid(ledger, &id) && fields_of(other).contains(field),
+            _ => is_later && is_valid(ledger, &id) && fields_of(&other).contains(field),
         }
     })
 }
@@ -137,7 +138,7 @@ pub(super) fn invites_keep_their_limits(ledger: &Ledger) -> Result<(), String> {
     for invite in ledger.verdict().invites.values() {
         let cancellations = valid
             .iter()
-            .filter(|(_, it)| **it == Decision::Cancel(invite.entry));
+            .filter(|(_, it)| *it == Decision::Cancel(invite.entry));
         let mut nodes = BTreeSet::new();
         for (entry, decision) in &valid {
             if let Decision::Admit(admission) = decision
@@ -203,13 +204,13 @@ pub(super) fn removals_stay(
         .difference(&dismissed)
         .filter_map(|id| decided(ledger, *id))
     {
-        if let Decision::Revoke { node, .. } = removal
+        if let Decision::Revoke { node, .. } = &removal
             && is_routed(view, *node)
         {
             let may_return = ledger.is_admin(node) || is_approved_after(ledger, node, &entry);
             ensure(may_return, "a revoked machine has returned")?;
         }
-        if let Decision::Cancel(invite) = removal
+        if let Decision::Cancel(invite) = &removal
             && let Some(terms) = ledger.terms_in(invite)
         {
             let mut invites = node.invites(now).into_iter();
@@ -237,10 +238,10 @@ fn dismissed(ledger: &Ledger) -> impl Iterator<Item = Setback> {
         };
         is_valid(ledger, &id).then_some(setbacks)
     });
-    lists.flatten().copied()
+    lists.flatten()
 }
 
-fn decided(ledger: &Ledger, id: EntryId) -> Option<(EntryId, &Decision)> {
+fn decided(ledger: &Ledger, id: EntryId) -> Option<(EntryId, Decision)> {
     Some((id, ledger.decision(&id)?))
 }
 

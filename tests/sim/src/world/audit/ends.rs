@@ -6,9 +6,7 @@ use std::collections::BTreeSet;
 use wire::{EntryId, NodeId};
 
 pub(super) fn former_admins_change_nothing(ledger: &Ledger) -> Result<(), String> {
-    let history = ledger.history();
-    let late = history.iter().filter(|it| is_late(it, ledger));
-    let late: Vec<&Decided<'_>> = late.collect();
+    let late: Vec<Decided> = ledger.history().filter(|it| is_late(it, ledger)).collect();
     if late.is_empty() {
         return Ok(());
     }
@@ -18,14 +16,14 @@ pub(super) fn former_admins_change_nothing(ledger: &Ledger) -> Result<(), String
 
     // The parents of other entries must stay.
     let mut dropped: BTreeSet<EntryId> = late.iter().map(|it| it.entry.id()).collect();
-    let entries: Vec<&Entry> = ledger.entries().collect();
+    let entries: Vec<Entry> = ledger.entries().collect();
     for entry in entries.iter().rev() {
         if !dropped.contains(&entry.id()) {
             dropped.retain(|id| !entry.parents().contains(id));
         }
     }
 
-    let kept = entries.into_iter().filter(|it| !dropped.contains(&it.id()));
+    let kept = entries.iter().filter(|it| !dropped.contains(&it.id()));
     let stored = StoredLedger::of(kept.map(Entry::encode));
     let without = Ledger::restore(ledger.scope().clone(), &stored);
     let is_equal =
@@ -34,7 +32,7 @@ pub(super) fn former_admins_change_nothing(ledger: &Ledger) -> Result<(), String
 }
 
 /// Whether each grant of a statement's signer has an end that does not know the statement.
-fn is_late(decided: &Decided<'_>, ledger: &Ledger) -> bool {
+fn is_late(decided: &Decided, ledger: &Ledger) -> bool {
     let (entry, signer) = (decided.entry.id(), decided.entry.signer());
     let is_departure = matches!(ledger.decision(&entry), Some(Decision::Leave { .. }));
     if is_departure || signer == ledger.scope().root_id() {
@@ -59,7 +57,7 @@ fn ends_of(ledger: &Ledger, admin: NodeId, grant: &EntryId) -> Vec<EntryId> {
     let mut ends = signed_by(ledger, root, is_end);
     ends.retain(|end| {
         let is_concurrent = !ledger.precedes(grant, end) && !ledger.precedes(end, grant);
-        is_concurrent || ledger.decision(end).is_some_and(names_grant)
+        is_concurrent || ledger.decision(end).is_some_and(|it| names_grant(&it))
     });
 
     if ends.is_empty() {
@@ -75,7 +73,7 @@ fn signed_by(
     is_wanted: impl Fn(&Decision) -> bool,
 ) -> Vec<EntryId> {
     let entries = ledger.entries().filter(|entry| entry.signer() == signer);
-    let ids = entries.map(Entry::id);
-    ids.filter(|id| ledger.decision(id).is_some_and(&is_wanted))
+    let ids = entries.map(|entry| entry.id());
+    ids.filter(|id| ledger.decision(id).is_some_and(|it| is_wanted(&it)))
         .collect()
 }
