@@ -47,6 +47,9 @@ pub(crate) const CHALLENGE_RETRY: Duration = Duration::from_millis(100);
 /// lost a challenge may be the only one left a moment later, and traffic must resume within a
 /// second.
 pub(crate) const CHALLENGE_INTERVAL: Duration = Duration::from_millis(500);
+/// Probes of a lossy primary path in a challenge. With a tenth of the datagrams lost, all of them
+/// fail in one of 750 challenges.
+pub(crate) const LOSSY_CHALLENGE_PROBES: usize = 4;
 /// Maximum number of challengers within [`CHALLENGE_INTERVAL`]: one address per family, and one
 /// circuit from each side.
 pub(crate) const CHALLENGERS_MAX: usize = 4;

@@ -4,6 +4,7 @@
 use super::{Paths, WaitReason};
 use crate::limits::{
     CHALLENGE_INTERVAL, CHALLENGE_RETRY, CHALLENGE_TIME, CHALLENGERS_MAX, FAILED_CHALLENGER_PAUSE,
+    LOSSY_CHALLENGE_PROBES,
 };
 use crate::remote::Remote;
 use std::time::{Duration, Instant};
@@ -82,8 +83,15 @@ impl Paths {
             probed: now,
             outcome: ChallengeOutcome::Open,
         });
-        self.queue
-            .extend(self.primary().into_iter().chain([remote]));
+        // Another path of the same kind is usually on the same link, and must not win by chance.
+        let is_lossy = self.primary.is_some_and(|it| it.quality.is_lossy());
+        let probes = if is_lossy && !differs {
+            LOSSY_CHALLENGE_PROBES
+        } else {
+            1
+        };
+        let defence = std::iter::repeat_n(self.primary(), probes).flatten();
+        self.queue.extend(defence.chain([remote]));
     }
 
     fn has_lost_challenge(&self, remote: Remote, now: Instant) -> bool {

@@ -459,9 +459,16 @@ impl Paths {
             && let Some((fallback, _)) = stall.fallback.take_if(|(_, at)| now >= *at)
         {
             stall.is_over = true;
-            // A path that has stalled must answer again before it is chosen again.
+            // A path that has stalled must answer again before it is chosen again. So must the
+            // other circuits, which may have the same hop.
             if let Some((left, _)) = self.choice.chosen {
-                self.choice.other_or_insert(left).quality.note(false);
+                self.choice.other_or_insert(left);
+                for other in &mut self.choice.others {
+                    let is_doubtful = !other.remote.is_direct() && other.remote != fallback;
+                    if other.remote == left || is_doubtful {
+                        other.quality.note(false);
+                    }
+                }
             }
             self.choice.chosen =
                 (self.primary() != Some(fallback)).then_some((fallback, Diversion::Stall));
