@@ -80,7 +80,7 @@ fn admit(network: &mut Network, member: &Chain, founder: &Identity) {
         pools: vec![],
     });
     for entry in &network.entries {
-        ledger.insert(entry.clone()).expect("parents come first");
+        ledger.insert(entry).expect("parents come first");
     }
 
     let admission = Admission::of(member.claims(), member.binding());
@@ -91,7 +91,7 @@ fn admit(network: &mut Network, member: &Chain, founder: &Identity) {
     };
     let written = ledger.write(&statement, &founder.signing, UNIX_S);
     written.expect("the ledger has room");
-    network.entries = ledger.entries().cloned().collect();
+    network.entries = ledger.entries().collect();
 }
 
 impl Pair {

@@ -65,7 +65,10 @@ impl<N> Default for AddressBook<N> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::net;
+
+    fn net(text: &str) -> IpNet {
+        text.parse().unwrap()
+    }
 
     #[test]
     fn the_lower_serial_and_then_the_lower_node_owns_a_prefix() {

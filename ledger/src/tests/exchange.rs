@@ -246,9 +246,12 @@ fn a_peer_that_drips_new_entries_does_not_keep_those_of_another_away() {
             line.nodes[1].1.handle_connected(peer(0), line.now);
         }
         line.now += RETRY / 2;
-        line.send();
-        line.in_flight.retain(|(_, to, _)| *to < line.nodes.len());
-        while !line.in_flight.is_empty() {
+        loop {
+            line.send();
+            line.in_flight.retain(|(_, to, _)| *to < line.nodes.len());
+            if line.in_flight.is_empty() {
+                break;
+            }
             line.deliver();
         }
     }

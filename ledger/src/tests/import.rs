@@ -227,3 +227,17 @@ fn a_failed_write_makes_no_hold_of_a_late_revocation() {
 
     assert!(node.view.accepts("laptop"));
 }
+
+#[test]
+fn a_revocation_of_later_keys_counts_only_while_it_is_assumed() {
+    let mut view = View::founded();
+    view.admit("a", "web");
+    view.replace_keys("a", &view.machine("web"), "new");
+    let before = view.verdict().clone();
+
+    view.ledger.assume(vec![Inherited::RevokedKeys(id("new"))]);
+    assert!(!view.accepts("new"));
+
+    view.ledger.assume(vec![]);
+    assert_eq!(*view.verdict(), before);
+}

@@ -309,6 +309,17 @@ fn a_revoked_machine_keeps_everything_with_new_keys() {
 }
 
 #[test]
+fn a_machine_is_found_by_its_new_keys_although_its_first_admission_is_missing() {
+    let mut elsewhere = View::founded();
+    elsewhere.admit("a", "web");
+
+    let mut view = View::founded();
+    view.replace_keys("b", &elsewhere.machine("web"), "new");
+    assert_eq!(view.machine("new").name, name("web"));
+    assert_eq!(view.verdict(), view.restarted().verdict());
+}
+
+#[test]
 fn each_departure_exposes_the_network_key() {
     let mut view = View::founded();
     for epoch in 1..=20 {

@@ -15,7 +15,7 @@ use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 use std::net::Ipv4Addr;
 
-/// Highest limit for the uses of an invite. Every node ranks them again after each one.
+/// Highest limit for the uses of an invite. It bounds the damage from an invite that leaks.
 pub const USES_MAX: u32 = 1000;
 /// Nodes forget an invite this many seconds after its expiry. Until then its holders receive an
 /// explanation, and an admin can confirm its provisional members.
@@ -115,7 +115,7 @@ impl Terms {
     }
 }
 
-/// Terms with a verified signature.
+/// Terms whose maker is proved, by their own signature or by that of their entry in the ledger.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("{terms:?}")]
 pub struct SignedTerms {

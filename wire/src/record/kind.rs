@@ -64,8 +64,8 @@ const LOG_ENTRIES_MAX: usize = 64 * OWNER_LOG_ENTRIES_MAX;
 pub const OWNER_INVITES_MAX: usize = 1024;
 /// Maximum number of provisional admissions per member. An admin may have to revoke each of them.
 pub const OWNER_PROVISIONAL_MAX: usize = 256;
-/// Maximum number of records of a kind from all owners, if every node holds them: more than twice
-/// the maximum number of members that a node communicates with.
+/// Maximum number of records of a kind from all owners, if every node holds them. Only members
+/// that have run recently have such records.
 pub const KIND_RECORDS_MAX: usize = 10_000;
 
 /// The type of a record.

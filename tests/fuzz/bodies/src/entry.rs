@@ -58,7 +58,7 @@ pub(crate) fn entry(bytes: &[u8]) -> bool {
         } else if let Ok(entry) = Entry::verify(step, &world::network()) {
             assert_eq!(entry.encode().as_slice(), step);
             assert!(step.len() <= ENTRY_LENGTH_MAX);
-            _ = ledger.insert(entry);
+            _ = ledger.insert(&entry);
         }
     }
 
@@ -80,7 +80,7 @@ fn apply_statement(ledger: &mut Ledger, kind: u8, bytes: &[u8]) {
         write(ledger, &statement, &key);
     } else {
         for entry in write(&mut FOUNDED.clone(), &statement, &key) {
-            _ = ledger.insert(entry);
+            _ = ledger.insert(&entry);
         }
     }
 }
@@ -90,7 +90,7 @@ fn check_verdict(ledger: &Ledger) {
     assert_eq!(ledger.verdict(), restored.verdict());
     assert!(ledger.setbacks().eq(restored.setbacks()));
     assert_eq!(ledger.network_key(), restored.network_key());
-    assert!(ledger.history().len() <= ledger.entries().count());
+    assert!(ledger.history().count() <= ledger.entries().count());
 
     let (mut names, mut addresses) = (BTreeSet::new(), BTreeSet::new());
     for machine in ledger.verdict().machines.values() {
