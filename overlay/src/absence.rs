@@ -6,6 +6,7 @@
 
 use crate::limits::{ABSENT_AFTER, HANDSHAKE_RETRY};
 use crate::peer::{ConnectState, Peer};
+use nat::Remote;
 use std::time::Instant;
 
 /// What we know about a peer that does not answer.
@@ -13,8 +14,10 @@ use std::time::Instant;
 pub(crate) struct Absence {
     /// Until then, we have a reason to expect an answer.
     expected_until: Instant,
-    /// Whether the latest attempt was a knock that has not been answered.
-    has_knocked: bool,
+    /// The addresses whose knock of this round has no answer.
+    pub(crate) knocked: Vec<Remote>,
+    /// Those that have answered, and wait for their initiation.
+    pub(crate) answered: Vec<Remote>,
     /// Whether its latest handshake used TCP, so that knocks may not find it.
     pub(crate) needs_stream: bool,
 }
@@ -23,7 +26,8 @@ impl Absence {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             expected_until: now,
-            has_knocked: false,
+            knocked: vec![],
+            answered: vec![],
             needs_stream: false,
         }
     }
@@ -31,11 +35,14 @@ impl Absence {
     /// Starts the whole search again.
     pub(crate) fn restart(&mut self, now: Instant) {
         self.expected_until = now + ABSENT_AFTER;
+        self.knocked.clear();
+        self.answered.clear();
     }
 
     /// Lets the next attempt be a full one. It is due within [`HANDSHAKE_RETRY`].
     pub(crate) fn interrupt(&mut self, now: Instant) {
         self.expected_until = self.expected_until.max(now + 2 * HANDSHAKE_RETRY);
+        self.answered.clear();
     }
 }
 
@@ -59,21 +66,24 @@ impl Peer {
         }
     }
 
-    /// Notes an attempt while it is absent, and the time of the next one.
-    pub(crate) fn note_absent_attempt(&mut self, has_knocked: bool, next_round: Instant) {
-        self.absence.has_knocked = has_knocked;
+    /// Sets the time of the next attempt.
+    pub(crate) fn attempt_at(&mut self, at: Instant) {
         if let ConnectState::Handshaking { next, .. } = &mut self.connect_state {
-            *next = next_round;
+            *next = at;
         }
     }
 
-    /// Repeats the latest attempt with an initiation, because a node has answered its knock.
-    pub(crate) fn handle_knock_answer(&mut self, now: Instant) {
-        if std::mem::take(&mut self.absence.has_knocked)
-            && let ConnectState::Handshaking { attempts, .. } = &mut self.connect_state
+    /// Repeats the latest attempt with an initiation to an address that has answered its knock.
+    /// The peer stays absent, because another node may have that address now.
+    pub(crate) fn handle_knock_answer(&mut self, remote: Remote, now: Instant) {
+        self.absence.knocked.retain(|knocked| *knocked != remote);
+        if self.absence.answered.is_empty()
+            && let ConnectState::Handshaking { attempts, next, .. } = &mut self.connect_state
         {
             *attempts = attempts.saturating_sub(1);
-            self.retry_now(now);
+            let earliest = self.last_initiation.map(|sent| sent + HANDSHAKE_RETRY);
+            *next = earliest.map_or(now, |earliest| earliest.max(now));
         }
+        self.absence.answered.push(remote);
     }
 }

@@ -342,8 +342,8 @@ impl Members {
             && self.ledger.standing(&own, Some(self.credential())) == Standing::Undecided
     }
 
-    /// While we lack the ledger, the only node that packets may flow with: the admin that has let us
-    /// in, whose word we take anyway. Any other may have been revoked before we joined.
+    /// While we lack the ledger, the only node that packets may flow with: the admin that admitted
+    /// us, which we trust anyway. Any other may have been revoked before we joined.
     pub(crate) fn sole_partner(&self) -> Option<&Claims> {
         let admin = self.credential().guarantor();
         let is_partner = self.lacks_ledger() && admin != self.own_id() && !self.is_former(&admin);
@@ -510,7 +510,7 @@ impl Members {
         nodes.filter_map(|node| self.claims_of(&node))
     }
 
-    /// The last claims of the nodes that get no session, those that were removed last first.
+    /// The last claims of the nodes that get no session, starting with the latest removal.
     pub(crate) fn revoked(&self) -> impl Iterator<Item = Claims> {
         let mut seen = BTreeSet::new();
         let nodes = self

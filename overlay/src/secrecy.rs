@@ -68,6 +68,20 @@ impl Secrecy {
         (self.asks, self.asked, self.answers) = (0, None, 0);
     }
 
+    /// Drops the messages of an unfinished exchange. The secrets and the grace remain.
+    pub(crate) fn without_exchange(self) -> Self {
+        Self {
+            agreed: self.agreed,
+            grace: self.grace,
+            ..Self::default()
+        }
+    }
+
+    /// Whether there has been a session that had a secret or lacked one.
+    pub(crate) fn has_had_session(&self) -> bool {
+        !matches!(self.grace, Grace::Unused)
+    }
+
     /// Notes the session that encrypts from now on, unless the peer is too old for ML-KEM.
     pub(crate) fn note_session(&mut self, is_post_quantum: bool, now: Instant) {
         if is_post_quantum {

@@ -240,11 +240,15 @@ impl Directory {
         self.gossip_neighbours_changed(now);
     }
 
-    /// The other nodes whose addresses we may know: our peers, and those with a member record.
+    /// The other nodes whose addresses we may know: our peers, and in a large network all that have a
+    /// member record.
     pub(crate) fn reachable(&self) -> BTreeSet<NodeId> {
-        let peers = self.peers.by_node.keys().copied();
-        let all = peers.chain(self.registry.owners_of(Kind::Member));
-        all.filter(|node| *node != self.own).collect()
+        let mut nodes: BTreeSet<NodeId> = self.peers.by_node.keys().copied().collect();
+        if self.peers.is_partial {
+            nodes.extend(self.registry.owners_of(Kind::Member));
+            nodes.remove(&self.own);
+        }
+        nodes
     }
 
     /// Whether this node keeps sessions with all listed peers.

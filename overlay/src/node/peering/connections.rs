@@ -30,7 +30,7 @@ use crate::peer::{Peer, PeerState};
 use crate::peers::Peers;
 use crate::vwire::Vwires;
 use nat::Topology;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::{NodeId, Shard};
@@ -42,6 +42,8 @@ pub(crate) struct ConnectionManager {
     /// Peers that are kept for another reason, for example as neighbours or for a circuit, do not
     /// displace these.
     anchors: BTreeSet<NodeId>,
+    /// When each anchor was last given up. All others are tried before it.
+    silent_anchors: BTreeMap<NodeId, Instant>,
 
     /// Present in an open network, from the first review on.
     open: Option<OpenConnections>,
@@ -52,6 +54,7 @@ impl ConnectionManager {
         Self {
             next: Some(now),
             anchors: BTreeSet::new(),
+            silent_anchors: BTreeMap::new(),
             open: None,
         }
     }
@@ -152,7 +155,7 @@ impl ConnectionManager {
         }
         let mut kept: BTreeSet<NodeId> = vwires.nodes().collect();
         if context.members.is_listed(&context.own) {
-            self.choose_anchors(reachability, topology, context);
+            self.choose_anchors(reachability, topology, context, now);
             kept.extend(&self.anchors);
             kept.extend(wanted_replicas(context, now));
             kept.extend(context.directory.neighbours().wanted());
@@ -178,6 +181,7 @@ impl ConnectionManager {
         reachability: &Reachability,
         topology: &Topology,
         context: &Context<'_>,
+        now: Instant,
     ) {
         let own = context.own;
         // The XOR distance of Kademlia.
@@ -192,11 +196,19 @@ impl ConnectionManager {
 
         let peers = &context.transport.peers;
         let is_usable = |node: &NodeId| !peers.get(node).is_some_and(is_silent);
+        let is_connected = |node: &NodeId| peers.get(node).is_some_and(Peer::is_connected);
+        let silent = self.anchors.iter().filter(|node| !is_usable(node));
+        self.silent_anchors.extend(silent.map(|node| (*node, now)));
+        self.silent_anchors
+            .retain(|node, _| topology.is_anchor(node) && !is_connected(node));
+
         let anchors = topology.states().filter(|(_, state)| state.is_anchor);
         let mut anchors: Vec<NodeId> = anchors.map(|(node, _)| *node).filter(is_usable).collect();
-        // `false` sorts first.
-        anchors.sort_by_cached_key(|node| (!self.anchors.contains(node), distance(node)));
-        let is_connected = |node: &NodeId| peers.get(node).is_some_and(Peer::is_connected);
+        // `false` and `None` sort first.
+        anchors.sort_by_cached_key(|node| {
+            let given_up_at = self.silent_anchors.get(node);
+            (!self.anchors.contains(node), given_up_at, distance(node))
+        });
         if let Some(first_connected) = anchors.iter().position(is_connected) {
             anchors[..=first_connected].rotate_right(1);
         }

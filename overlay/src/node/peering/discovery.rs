@@ -202,6 +202,7 @@ impl Discovery {
         context: &mut Context<'_>,
         now: Instant,
     ) {
+        self.knocks.own.clone_from(&reachability.local);
         if self.carriers.dht {
             context.transport.emit(Output::Dht(DhtRequest::Refresh));
         }

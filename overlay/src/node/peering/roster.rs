@@ -11,8 +11,10 @@ use crate::node::naming::Naming;
 use crate::node::router::announced_candidates;
 use crate::peer::Peer;
 use crate::peers::Peers;
+use crate::secrecy::Secrecy;
 use crate::state::Contact;
 use nat::{Mtu, PathMtu, Source};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use wire::{Candidate, Kind, NodeId, NoisePublicKey};
 
@@ -20,6 +22,15 @@ use wire::{Candidate, Kind, NodeId, NoisePublicKey};
 pub(crate) struct Roster {
     mtu_max: u16,
     idle_interval: Option<Duration>,
+    /// At most one for each member of the ledger.
+    dormant: BTreeMap<NodeId, Dormant>,
+}
+
+/// What remains of an idle peer that has had a session. Without it, an attacker could replay the
+/// peer's initiations, and get a second grace period without a post-quantum secret.
+struct Dormant {
+    highest_timestamp: u64,
+    secrecy: Secrecy,
 }
 
 impl Roster {
@@ -27,6 +38,7 @@ impl Roster {
         Self {
             mtu_max,
             idle_interval: None,
+            dormant: BTreeMap::new(),
         }
     }
 
@@ -47,6 +59,37 @@ impl Roster {
                 .values_mut()
                 .for_each(|peer| peer.paths.idle_interval = Some(interval));
         }
+    }
+
+    /// The highest timestamp in a node's initiations; 0 if we have accepted none.
+    pub(super) fn highest_timestamp(&self, node: &NodeId, peers: &Peers) -> u64 {
+        let of_peer = peers.get(node).map(|peer| peer.highest_timestamp);
+        let of_dormant = || Some(self.dormant.get(node)?.highest_timestamp);
+        of_peer.or_else(of_dormant).unwrap_or(0)
+    }
+
+    /// Whether a node is a peer, or was one until it became idle.
+    pub(crate) fn has_met(&self, node: &NodeId, peers: &Peers) -> bool {
+        peers.contains_key(node) || self.dormant.contains_key(node)
+    }
+
+    /// Keeps what protects the later handshakes with a peer that was removed because it is idle.
+    pub(super) fn keep_dormant(&mut self, peer: &mut Peer, members: &Members) {
+        // Anybody can create any number of public members.
+        let is_member = members.credentials(&peer.node).is_some() && !members.is_public(&peer.node);
+        let has_answered = peer.highest_timestamp > 0 || peer.secrecy.has_had_session();
+        if is_member && has_answered {
+            let dormant = Dormant {
+                highest_timestamp: peer.highest_timestamp,
+                secrecy: std::mem::take(&mut peer.secrecy).without_exchange(),
+            };
+            self.dormant.insert(peer.node, dormant);
+        }
+    }
+
+    /// Drops what [`Self::keep_dormant`] has kept.
+    pub(super) fn forget_dormant(&mut self, node: &NodeId) {
+        self.dormant.remove(node);
     }
 
     /// Adds a peer whose keys are known without a record, such as a stored contact. Ignores revoked
@@ -146,6 +189,10 @@ impl Roster {
                 self.mtu_max,
                 now,
             );
+            if let Some(dormant) = self.dormant.remove(&node) {
+                peer.highest_timestamp = dormant.highest_timestamp;
+                peer.secrecy = dormant.secrecy;
+            }
             peer.paths.idle_interval = self.idle_interval;
             peer.keep_reason.is_kept = context.transport.peers.len() < FULL_MESH_MAX
                 && context.members.is_small()
@@ -193,7 +240,7 @@ pub(crate) fn is_always_peer(
 }
 
 /// The idle peers to forget in a large network: those about which we have learnt nothing, and beyond
-/// [`IDLE_PEERS_MAX`] those whose last session is the oldest.
+/// [`IDLE_PEERS_MAX`] those that were added or had a session longest ago.
 pub(super) fn surplus_peers(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
     let Context {
         members,
@@ -216,7 +263,7 @@ pub(super) fn surplus_peers(context: &Context<'_>, now: Instant) -> Vec<NodeId> 
         .filter(is_spare)
         .partition(is_blank);
 
-    others.sort_by_key(|peer| std::cmp::Reverse(peer.last_handshake));
+    others.sort_by_key(|peer| std::cmp::Reverse(peer.last_handshake.unwrap_or(peer.added_at)));
     let oldest = others.iter().skip(IDLE_PEERS_MAX);
     blank.iter().chain(oldest).map(|peer| peer.node).collect()
 }

@@ -256,6 +256,11 @@ impl Peering {
 
     /// Drops all state of a node that is no longer a peer.
     pub(crate) fn forget_peer(&mut self, node: &NodeId, transport: &mut Transport, now: Instant) {
+        self.roster.forget_dormant(node);
+        self.remove_peer(node, transport, now);
+    }
+
+    fn remove_peer(&mut self, node: &NodeId, transport: &mut Transport, now: Instant) {
         let Some(mut peer) = transport.peers.remove(node) else {
             return;
         };
@@ -639,7 +644,10 @@ impl Peering {
         self.connections.keep(&kept, context, now);
 
         for node in roster::surplus_peers(context, now) {
-            self.forget_peer(&node, context.transport, now);
+            if let Some(peer) = context.transport.peers.get_mut(&node) {
+                self.roster.keep_dormant(peer, context.members);
+            }
+            self.remove_peer(&node, context.transport, now);
         }
     }
 

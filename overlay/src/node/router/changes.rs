@@ -154,7 +154,7 @@ impl Node {
     /// Ends the sessions with a node that is refused.
     fn evict(&mut self, node: NodeId, now: Instant) {
         self.membership.handle_refused(&node);
-        if self.transport.peers.contains_key(&node) {
+        if self.peering.roster.has_met(&node, &self.transport.peers) {
             self.with_peering(
                 |peering, context| peering.forget_peer(&node, context.transport, now),
                 now,

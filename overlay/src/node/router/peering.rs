@@ -125,7 +125,11 @@ impl Node {
     }
 
     fn handle_added(&mut self, node: NodeId, now: Instant) {
-        self.peering.connections.handle_change(now);
+        // In a large network, a peer that is added on demand is no reason to choose others.
+        let peers = &self.transport.peers;
+        if !peers.is_partial || peers.is_alone() {
+            self.peering.connections.handle_change(now);
+        }
         if self.membership.members().is_listed(&node) {
             self.directory.handle_known(node, now);
         } else {

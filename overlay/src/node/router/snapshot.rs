@@ -17,7 +17,7 @@ pub(crate) struct TableState {
     routes: Arc<Routes>,
     are_old: bool,
     /// Whether peers were added or removed since the routes were built.
-    has_other_peers: bool,
+    have_peers_changed: bool,
     /// When to apply the changes of members that are not peers.
     pub(in crate::node) postponed: Option<Instant>,
 }
@@ -33,7 +33,7 @@ impl Node {
     /// Schedules new routes, because peers were added or removed. The rules for a new peer must be
     /// current, so nothing stays postponed.
     pub(super) fn outdate_peers(&mut self) {
-        self.tables.has_other_peers = true;
+        self.tables.have_peers_changed = true;
         self.tables.outdate();
         if self.tables.postponed.take().is_some() {
             self.naming.outdate_routes();
@@ -73,7 +73,7 @@ impl Node {
             self.access.outdate_inventory();
             self.tables.postponed = None;
         }
-        if std::mem::take(&mut self.tables.has_other_peers) || self.naming.has_new_routes() {
+        if std::mem::take(&mut self.tables.have_peers_changed) || self.naming.has_new_routes() {
             self.tables.routes = Arc::new(self.build_routes());
         }
         let mut tables = self.peering.tables(
@@ -204,6 +204,9 @@ impl Node {
             return None;
         }
         let host = || {
+            let IpAddr::V6(destination) = destination else {
+                return None;
+            };
             let mut guests = self.naming().guests().into_iter();
             Some(guests.find(|guest| guest.v6 == destination)?.host)
         };

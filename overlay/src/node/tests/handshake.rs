@@ -13,7 +13,7 @@ use wire::mac::{MAC_LENGTH, MacKeys};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn is_initiation(flight: &Flight) -> bool {
+pub(super) fn is_initiation(flight: &Flight) -> bool {
     matches!(
         Datagram::parse(&flight.bytes),
         Some(Datagram::Initiation(_))

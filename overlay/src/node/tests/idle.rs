@@ -135,3 +135,15 @@ fn a_founder_without_peers_wakes_only_to_check_credentials() {
         lab.machines[0].wake_ups
     );
 }
+
+#[test]
+fn a_node_does_not_answer_its_own_knock_at_the_former_address_of_a_peer() {
+    let mut lab = Lab::with(&["b"]);
+    lab.machines[1].is_up = false;
+    lab.carry(0, 10);
+    assert_eq!(lab.machines[0].remote, lab.machines[1].remote);
+    lab.run(TEN_MINUTES);
+    lab.sent.clear();
+    lab.run(TEN_MINUTES);
+    assert!(lab.sent.is_empty(), "{} datagrams", lab.sent.len());
+}

@@ -10,10 +10,12 @@ use problem::{Limit, Problem};
 use wire::icmp::Unreachable;
 use wire::{Candidate, NodeId};
 
-use super::lab::{Lab, packet};
-use crate::PeerState;
+use super::handshake::is_initiation;
+use super::lab::{Flight, Lab, packet};
+use crate::drops::DropReason;
 use crate::limits::{CONNECTIONS_INTERVAL, IDLE_PEERS_MAX, USED_SESSION_LIFE};
 use crate::state::{Contact, StateFile};
+use crate::{Event, PeerState};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -117,13 +119,12 @@ fn a_packet_makes_an_absent_member_a_peer_for_a_while() {
     assert_eq!(peer_count(&lab, 1), 1);
 }
 
-#[test]
-fn a_node_remembers_a_limited_number_of_idle_peers() {
-    let mut lab = crowded("10.7.0.0/16", 400);
+/// Gives `b` an address for each of the first 400 absent members, which makes them idle peers.
+fn learn_many_contacts(lab: &mut Lab) {
     for number in 0..400 {
         let Keys {
             node, noise_key, ..
-        } = absent_member(&lab, number).keys;
+        } = absent_member(lab, number).keys;
         let candidates = Vec::from_iter(Candidate::new(([198, 51, 100, 1], 7000).into()));
         let contact = Contact {
             node,
@@ -135,6 +136,64 @@ fn a_node_remembers_a_limited_number_of_idle_peers() {
                 .learn_contact(&contact, Source::Remembered, now)
         });
     }
+}
+
+/// Adds a member that talks to `b` and is then switched off, until `b` has forgotten it as a peer.
+/// Returns its index and its last initiation to `b`.
+fn forgotten_peer(lab: &mut Lab) -> (usize, Flight) {
+    let c = lab.enrol("c");
+    lab.run(10 * SECOND);
+    lab.restart(c);
+    assert!(reaches(lab, c, 1));
+    let (from, to) = (lab.machines[c].remote, lab.machines[1].remote);
+    let is_to_b = |it: &&Flight| it.from == from && it.to == to;
+    let sent = lab.sent.iter().filter(is_to_b);
+    let initiation = sent.filter(|it| is_initiation(it)).next_back().cloned();
+
+    lab.machines[c].is_up = false;
+    lab.run(2 * USED_SESSION_LIFE);
+    learn_many_contacts(lab);
+    let is_peer = |lab: &Lab| {
+        lab.machines[1]
+            .node
+            .transport
+            .peers
+            .contains_key(&lab.id(c))
+    };
+    let has_forgotten = (0..3600).any(|_| {
+        lab.run(SECOND);
+        !is_peer(lab)
+    });
+    assert!(has_forgotten);
+    (c, initiation.unwrap())
+}
+
+#[test]
+fn the_initiation_of_a_forgotten_peer_cannot_be_replayed() {
+    let mut lab = crowded("10.7.0.0/16", 400);
+    let (_, initiation) = forgotten_peer(&mut lab);
+
+    let refused = lab.drops(1, DropReason::Handshake);
+    lab.arrive(&initiation);
+    assert_eq!(lab.drops(1, DropReason::Handshake), refused + 1);
+}
+
+#[test]
+fn the_revocation_of_a_forgotten_peer_is_reported() {
+    let mut lab = crowded("10.7.0.0/16", 400);
+    let (c, _) = forgotten_peer(&mut lab);
+
+    let node = lab.id(c);
+    let machine = node;
+    decide(&mut lab, [Decision::Revoke { machine, node }]);
+    let is_report = |event: &Event| matches!(event, Event::Revoked(revoked, _) if *revoked == node);
+    assert!(lab.machines[1].events.iter().any(is_report));
+}
+
+#[test]
+fn a_node_remembers_a_limited_number_of_idle_peers() {
+    let mut lab = crowded("10.7.0.0/16", 400);
+    learn_many_contacts(&mut lab);
 
     lab.run(2 * CONNECTIONS_INTERVAL);
     let peers = lab.machines[1].node.transport.peers.values();

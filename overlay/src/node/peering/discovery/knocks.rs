@@ -15,7 +15,7 @@ use nat::{Remote, stun};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
-use wire::NodeId;
+use wire::{Candidate, NodeId};
 
 /// The start of the transaction ids of the current round, for the workers; 0 before the first one.
 #[derive(Clone, Default)]
@@ -34,6 +34,8 @@ impl KnockToken {
 #[derive(Default)]
 pub(crate) struct Knocks {
     pub(super) token: KnockToken,
+    /// The addresses of this machine.
+    pub(super) own: Vec<Candidate>,
     next_round: Option<Instant>,
 }
 
@@ -58,10 +60,18 @@ impl Knocks {
             return;
         };
 
+        peer.attempt_at(next_round);
+        // A peer in another home may have had the same private address as we have.
+        targets.retain(|remote| remote.candidate().is_none_or(|it| !self.own.contains(&it)));
+        let answered = std::mem::take(&mut peer.absence.answered);
+        if !answered.is_empty() {
+            return targets.retain(|remote| answered.contains(remote));
+        }
+
         let may_knock = !attempt.is_multiple_of(ABSENT_INITIATION_EVERY);
         let is_replaced = |remote: &mut Remote| may_knock && was_reached_at(peer, *remote);
         let knocked: Vec<Remote> = targets.extract_if(.., is_replaced).collect();
-        peer.note_absent_attempt(!knocked.is_empty(), next_round);
+        peer.absence.knocked.clone_from(&knocked);
 
         for remote in knocked {
             let mut id: [u8; 12] = context.random.bytes();
@@ -86,10 +96,11 @@ impl Knocks {
 
 /// Handles the answer to a knock.
 pub(crate) fn handle_answer(remote: Remote, peers: &mut Peers, now: Instant) {
-    let there = peers.missing().filter(|peer| was_reached_at(peer, remote));
+    let is_there = |peer: &&Peer| peer.is_absent(now) && peer.absence.knocked.contains(&remote);
+    let there = peers.missing().filter(is_there);
     for node in there.map(|peer| peer.node).collect::<Vec<_>>() {
         if let Some(peer) = peers.get_mut(&node) {
-            peer.handle_knock_answer(now);
+            peer.handle_knock_answer(remote, now);
         }
     }
 }

@@ -110,8 +110,7 @@ impl Responder {
         check_sender(&chain, remote, context)?;
 
         let keys = MacKeys::of_receiver(secret, &chain.claims().noise_key);
-        let known = context.transport.peers.get(&node);
-        let latest = known.map_or(0, |peer| peer.highest_timestamp);
+        let latest = roster.highest_timestamp(&node, &context.transport.peers);
         let is_stale = payload.timestamp <= latest;
         if is_stale && (payload.timestamp == latest || payload.run.is_none()) {
             // This is a copy from another path, or its sender's revision does not know the refusal
