@@ -122,7 +122,12 @@ impl Command {
 
 fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     let request = api::StatusRequest { former_members };
-    let StatusReply { peers, guests, .. } = client::call(context, async |client| {
+    let StatusReply {
+        peers,
+        omitted_members,
+        guests,
+        ..
+    } = client::call(context, async |client| {
         client.diagnosis().status(request).await
     })?;
 
@@ -142,16 +147,22 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
         lines.push(format!("provisional until an admin is online: {names}").into());
     }
 
+    if omitted_members > 0 {
+        let machines = context.command_line("machines");
+        lines.push(format!("and {omitted_members} idle members: `{machines}` lists all").into());
+    }
+
     if !guests.is_empty() {
         lines.push(Line::default());
         lines.extend(super::guest::table(&guests, context.screen));
-    } else if peers.is_empty() {
+    } else if peers.is_empty() && omitted_members == 0 {
         let invite = context.command_line("invite");
         lines
             .push(format!("no peers yet: `{invite}` prints an invite for the next machine").into());
     }
 
-    context.print(&json!({ "peers": peers, "guests": guests }), lines)
+    let listed = json!({ "peers": peers, "omitted_members": omitted_members, "guests": guests });
+    context.print(&listed, lines)
 }
 
 fn whois_table(reply: &api::WhoIsReply) -> Table<2> {

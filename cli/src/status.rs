@@ -199,7 +199,7 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
         );
     }
 
-    row("peers", peer_counts(&reply.peers));
+    row("peers", peer_counts(reply));
     if !reply.guests.is_empty() {
         row("guests", guest_counts(&reply.guests));
     }
@@ -301,9 +301,13 @@ fn records(held: &api::RegistryStats) -> String {
     format!("{}  {part}", held.records)
 }
 
-fn peer_counts(peers: &[Peer]) -> String {
+fn peer_counts(reply: &StatusReply) -> String {
     use PeerState::{Connected, Connecting, Idle, Offline, Revoked};
-    let count = |state| peers.iter().filter(|peer| peer.state() == state).count() as u64;
+    let shown = |state| reply.peers.iter().filter(|it| it.state() == state).count() as u64;
+    let count = |state| match state {
+        Idle => shown(state) + u64::from(reply.omitted_members),
+        _ => shown(state),
+    };
     let states =
         [Connected, Connecting, Idle, Offline, Revoked].map(|state| (count(state), state.name()));
     counts(&states).unwrap_or("none yet".to_owned())

@@ -57,11 +57,12 @@ fn state(node: &Node) -> String {
         .iter()
         .filter(|peer| peer.state == PeerState::Connected)
         .count();
-    let known = view
+    let shown = view
         .peers
         .iter()
         .filter(|peer| peer.state != PeerState::Revoked)
         .count();
+    let known = shown + view.omitted_members;
     let name = &view.own.name;
     let address = view.own.ipv4.addr();
     let network = &view.network_name;

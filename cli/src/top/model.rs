@@ -246,7 +246,7 @@ fn headline(status: &StatusReply) -> String {
         .iter()
         .filter(|peer| peer.state() == api::PeerState::Connected)
         .count();
-    let peers = status.peers.len();
+    let peers = status.peers.len() + status.omitted_members as usize;
     clean(&format!(
         "{network}  {node}  {address}  up {up}  {peers} peers, {connected} connected"
     ))

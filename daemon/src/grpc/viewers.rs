@@ -129,6 +129,7 @@ pub(super) fn visible_status(
         listen: full.listen,
         uptime_s: full.uptime_s,
         peers: full.peers,
+        omitted_members: full.omitted_members,
         drops: full.drops,
         problems: full.problems,
         problem_details: full.problem_details,

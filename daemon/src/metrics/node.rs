@@ -66,7 +66,11 @@ pub(crate) struct Observed<'a> {
 pub(crate) fn render(observed: &Observed<'_>) -> String {
     let mut out = Exposition::default();
     node(&mut out, observed);
-    peers(&mut out, &observed.view.peers);
+    peers(
+        &mut out,
+        &observed.view.peers,
+        observed.view.omitted_members,
+    );
     busiest_peers(&mut out, &observed.view.peers);
     changes(&mut out, observed);
     control(&mut out, observed.sent);
@@ -152,8 +156,12 @@ fn path_of(path: &PathView) -> &'static str {
     }
 }
 
-fn peers(out: &mut Exposition, peers: &[PeerView]) {
+fn peers(out: &mut Exposition, peers: &[PeerView], omitted_members: usize) {
     let in_state = |state| peers.iter().filter(move |peer| peer.state == state);
+    let count = |state| match state {
+        PeerState::Idle => in_state(state).count() + omitted_members,
+        _ => in_state(state).count(),
+    };
     let states = [
         ("connected", PeerState::Connected),
         ("connecting", PeerState::Connecting),
@@ -162,10 +170,7 @@ fn peers(out: &mut Exposition, peers: &[PeerView]) {
         ("revoked", PeerState::Revoked),
     ];
     out.gauge("hopmesh_peers", "Other nodes of the network, by state.")
-        .by(
-            "state",
-            states.map(|(label, state)| (label, in_state(state).count())),
-        );
+        .by("state", states.map(|(label, state)| (label, count(state))));
 
     let on_path = |kind| {
         in_state(PeerState::Connected)

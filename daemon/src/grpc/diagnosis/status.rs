@@ -83,6 +83,7 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
         peers: peers
             .map(|view| peer(view, &presence, &report.reachability))
             .collect(),
+        omitted_members: u32::try_from(view.omitted_members).unwrap_or(u32::MAX),
         drops: driver
             .node
             .drops()
