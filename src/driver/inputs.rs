@@ -42,11 +42,12 @@ pub(super) enum InputKind {
 
 impl InputKind {
     /// Whether this may only be the result of routine work, so that no program waits for its
-    /// effects.
+    /// effects. The messages of workers are judged one by one.
     pub(super) fn is_routine(&self) -> bool {
         matches!(
             self,
-            Self::Discovery(_)
+            Self::Worker(_)
+                | Self::Discovery(_)
                 | Self::Reachability(_)
                 | Self::Firewall
                 | Self::Service(ServiceEvent::Verdict(_))

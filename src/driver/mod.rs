@@ -356,6 +356,7 @@ impl Driver {
                     .broadcast_mut()
                     .handle_broadcast(packet, clock::now()),
                 ToNode::Packet(position, packet) => {
+                    self.pace.note_input(clock::now());
                     self.node
                         .peering_mut()
                         .handle_packet(position, packet, clock::now())

@@ -12,8 +12,8 @@ use netns_tests::{DEADLINE, Internet, Machine, NatKind, wait_until};
 
 use crate::arguments::Arguments;
 
-/// By then, the nodes have measured their NATs, and have noticed the peers that are off.
-const SETTLING: Duration = Duration::from_secs(130);
+/// By then, the nodes have measured their NATs, and the peers that are off count as absent.
+const SETTLING: Duration = Duration::from_secs(240);
 /// The part of that time without a network.
 const SETTLING_OFFLINE: Duration = Duration::from_secs(20);
 const MEASUREMENT: Duration = Duration::from_secs(200);
