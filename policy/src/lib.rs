@@ -10,6 +10,7 @@
 //! Packets, explanations and previews all use the same [`Table`], so they cannot disagree. Rules
 //! only allow, so their order does not matter.
 
+mod addresses;
 mod check;
 mod compare;
 mod comparer;

@@ -7,6 +7,7 @@
 //!
 //! Parties are numbered, and the first numbers are the positions of the machines in the inventory.
 
+use crate::addresses::Addresses;
 use crate::nodes::{Nodes, matches};
 use crate::resource::Links;
 use crate::row_set::RowSet;
@@ -14,7 +15,6 @@ use crate::selector::{Destination, Selector};
 use crate::{Document, Grant, Inventory, Machine, Party, Ports, Traffic};
 use ipnet::IpNet;
 use problem::Warning;
-use routing::RouteTable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -83,8 +83,7 @@ pub struct Table {
     pub(crate) matches: BTreeMap<Selector, Vec<usize>>,
     nodes: Nodes,
     services: BTreeMap<usize, Vec<(Name, Traffic)>>,
-    /// `None` for mesh addresses that no machine has.
-    addresses: RouteTable<Option<usize>>,
+    addresses: Addresses,
     pub(crate) rows: Vec<Row>,
     pub(crate) as_source: Vec<RowSet>,
     pub(crate) as_destination: Vec<RowSet>,
@@ -107,7 +106,7 @@ impl Table {
         let matches = matches(&inventory, &parties, &nodes, &services);
 
         let mut table = Self {
-            addresses: addresses(&inventory, &parties),
+            addresses: Addresses::of(&inventory, &parties),
             rows: vec![],
             as_source: vec![RowSet::default(); parties.len()],
             as_destination: vec![RowSet::default(); parties.len()],
@@ -334,7 +333,7 @@ impl Table {
     /// to `internet`.
     #[must_use]
     pub fn party_at(&self, address: IpAddr, internet: Option<usize>) -> Option<usize> {
-        self.addresses.lookup(address).unwrap_or(internet)
+        self.addresses.party_at(address, internet)
     }
 
     /// Whether one party may send this traffic to another. Allocates nothing.
@@ -419,33 +418,6 @@ impl Table {
             Party::Internet(at) => format!("exit:{}", self.inventory.machines[at].name),
         }
     }
-}
-
-fn addresses(inventory: &Inventory, parties: &[Party]) -> RouteTable<Option<usize>> {
-    let prefixes = |party: &Party| match party {
-        Party::Machine(at) => inventory.machines[*at]
-            .addresses
-            .iter()
-            .map(|ip| IpNet::from(*ip))
-            .collect(),
-        Party::Subnet(prefix) => vec![*prefix],
-        Party::Internet(_) => vec![],
-    };
-
-    // Later entries replace earlier ones.
-    let owned = parties.iter().enumerate().rev();
-    let owned = owned.flat_map(|(number, party)| {
-        prefixes(party)
-            .into_iter()
-            .map(move |it| (it, Some(number)))
-    });
-
-    inventory
-        .mesh
-        .iter()
-        .map(|prefix| (*prefix, None))
-        .chain(owned)
-        .collect()
 }
 
 fn dns() -> Ports {
