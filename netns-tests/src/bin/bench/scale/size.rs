@@ -137,16 +137,15 @@ fn run(machine: &Machine, line: &str) -> String {
     machine.start(&words).done(PATIENCE).ok()
 }
 
-/// Each round follows a pause that is longer than the console keeps a reply.
+/// After each round, it waits for longer than the console keeps a reply.
 fn median_seconds(rounds: usize, work: impl Fn()) -> f64 {
     let mut seconds = vec![];
-    let mut last = Duration::ZERO;
     for _ in 0..rounds {
-        sleep(Duration::from_secs(1) + 4 * last);
         let begun = Instant::now();
         work();
-        last = begun.elapsed();
-        seconds.push(last.as_secs_f64());
+        let duration = begun.elapsed();
+        seconds.push(duration.as_secs_f64());
+        sleep(Duration::from_secs(1) + 4 * duration);
     }
     median(&seconds)
 }
