@@ -97,8 +97,8 @@ fn sessions_per_node_are_bounded_and_every_packet_arrives() {
 #[test]
 fn used_sessions_stay_and_idle_ones_close_at_both_ends() {
     let mut world = idle();
-    let resting = |world: &World, of: usize| {
-        let view = world.view(0).unwrap();
+    let is_idle = |world: &World, at: usize, of: usize| {
+        let view = world.view(at).unwrap();
         let peer = view
             .peers
             .iter()
@@ -106,6 +106,7 @@ fn used_sessions_stay_and_idle_ones_close_at_both_ends() {
             .unwrap();
         peer.state == PeerState::Idle
     };
+    let resting = |world: &World, other: usize| is_idle(world, 0, other);
     let others: Vec<usize> = (1..MACHINES)
         .filter(|machine| resting(&world, *machine))
         .take(3)
@@ -125,7 +126,10 @@ fn used_sessions_stay_and_idle_ones_close_at_both_ends() {
         assert!(others.iter().all(|other| !resting(&world, *other)));
     }
     // A machine that has become a neighbour in the meantime can remain one for hours.
-    let rested = |world: &World| others.iter().copied().find(|other| resting(world, *other));
+    let rested = |world: &World| {
+        let is_closed = |other: &usize| is_idle(world, 0, *other) && is_idle(world, *other, 0);
+        others.iter().copied().find(is_closed)
+    };
     assert!(
         world
             .run_until(600 * SECOND, |world| rested(world).is_some())
