@@ -202,7 +202,10 @@ impl Discovery {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        self.knocks.own.clone_from(&reachability.local);
+        // An interface that is switched off keeps its address, and datagrams to that still arrive.
+        if !reachability.local.is_empty() {
+            self.knocks.own.clone_from(&reachability.local);
+        }
         if self.carriers.dht {
             context.transport.emit(Output::Dht(DhtRequest::Refresh));
         }

@@ -34,7 +34,7 @@ impl KnockToken {
 #[derive(Default)]
 pub(crate) struct Knocks {
     pub(super) token: KnockToken,
-    /// The addresses of this machine.
+    /// The latest addresses of this machine.
     pub(super) own: Vec<Candidate>,
     next_round: Option<Instant>,
 }
