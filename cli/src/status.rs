@@ -304,10 +304,14 @@ fn records(held: &api::RegistryStats) -> String {
 fn peer_counts(reply: &StatusReply) -> String {
     use PeerState::{Connected, Connecting, Idle, Offline, Revoked};
     let shown = |state| reply.peers.iter().filter(|it| it.state() == state).count() as u64;
-    let count = |state| match state {
-        Idle => shown(state) + u64::from(reply.omitted_members),
-        _ => shown(state),
+    let omitted = |state| {
+        if state == Idle {
+            reply.omitted_members
+        } else {
+            0
+        }
     };
+    let count = |state| shown(state) + u64::from(omitted(state));
     let states =
         [Connected, Connecting, Idle, Offline, Revoked].map(|state| (count(state), state.name()));
     counts(&states).unwrap_or("none yet".to_owned())

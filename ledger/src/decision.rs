@@ -322,7 +322,6 @@ impl Item {
 
 /// A fact from the records of version 0.2. It lies before all entries.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-#[expect(clippy::large_enum_variant, reason = "most facts are machines")]
 pub enum Inherited {
     /// A machine.
     #[n(0)]

@@ -402,7 +402,7 @@ impl Members {
     /// A node's tags, service names and prefixes, also those whose removal is only held here.
     pub(crate) fn granted_items(&self, node: &NodeId) -> Vec<Item> {
         match self.ledger.machine_of(node) {
-            Some(machine) => machine.items.iter().cloned().collect(),
+            Some(machine) => machine.items.clone(),
             None => self
                 .claims_of(node)
                 .into_iter()

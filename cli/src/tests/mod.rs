@@ -116,6 +116,7 @@ pub(super) fn status() -> api::StatusReply {
         ..api::Path::default()
     };
     api::StatusReply {
+        omitted_members: 0,
         newer_version: None,
         nat64_prefix: None,
         exit: Some(exit()),

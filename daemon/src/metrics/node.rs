@@ -158,10 +158,14 @@ fn path_of(path: &PathView) -> &'static str {
 
 fn peers(out: &mut Exposition, peers: &[PeerView], omitted_members: usize) {
     let in_state = |state| peers.iter().filter(move |peer| peer.state == state);
-    let count = |state| match state {
-        PeerState::Idle => in_state(state).count() + omitted_members,
-        _ => in_state(state).count(),
+    let omitted = |state| {
+        if state == PeerState::Idle {
+            omitted_members
+        } else {
+            0
+        }
     };
+    let count = |state| in_state(state).count() + omitted(state);
     let states = [
         ("connected", PeerState::Connected),
         ("connecting", PeerState::Connecting),

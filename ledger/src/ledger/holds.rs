@@ -28,7 +28,7 @@ impl Ledger {
     fn replace_holds(&mut self, held: &BTreeSet<EntryId>) {
         let before: BTreeSet<EntryId> = self.holds.0.keys().copied().collect();
 
-        for entry in before.symmetric_difference(&held) {
+        for entry in before.symmetric_difference(held) {
             let Some(decision) = self.decision(entry) else {
                 continue;
             };

@@ -1,5 +1,7 @@
 //! Networks of many machines.
 
+#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
+
 use overlay::{InviteRequest, Node};
 use sim::nat::Kind;
 use sim::{Conditions, Family, World, any_member};

@@ -1,5 +1,7 @@
 //! A network that changes every day. Its nodes must keep nothing but the entries of the ledger.
 
+#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
+
 use std::alloc::System;
 use std::time::Duration;
 

@@ -147,8 +147,8 @@ fn forgotten_peer(lab: &mut Lab) -> (usize, Flight) {
     assert!(reaches(lab, c, 1));
     let (from, to) = (lab.machines[c].remote, lab.machines[1].remote);
     let is_to_b = |it: &&Flight| it.from == from && it.to == to;
-    let sent = lab.sent.iter().filter(is_to_b);
-    let initiation = sent.filter(|it| is_initiation(it)).next_back().cloned();
+    let mut sent = lab.sent.iter().filter(is_to_b);
+    let initiation = sent.rfind(|it| is_initiation(it)).cloned();
 
     lab.machines[c].is_up = false;
     lab.run(2 * USED_SESSION_LIFE);
