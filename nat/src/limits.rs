@@ -13,8 +13,11 @@ pub(crate) const SILENCE_MARGIN: Duration = Duration::from_millis(100);
 /// Minimum timeout of such a probe. If other traffic arrives meanwhile, the path was only slow.
 pub(crate) const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 /// A node that is awake anyway probes an idle path up to this much early. The probes of many idle
-/// peers then coincide, and the machine can sleep in between.
-pub const PROBE_SLACK: Duration = Duration::from_millis(600);
+/// peers, and those of both ends, then coincide, and the machine can sleep in between. It is less
+/// than the interval of the caller's review, which would otherwise shorten every pause.
+pub const PROBE_SLACK: Duration = Duration::from_secs(4);
+/// The slack is at most this part of the probe interval, so that it adds few probes.
+pub(crate) const PROBE_SLACK_PARTS: u32 = 5;
 /// Probe interval for an idle path: Linux drops an idle UDP mapping after 30 s.
 pub const PROBE_IDLE_INTERVAL: Duration = Duration::from_secs(25);
 /// Maximum time to wait for an answer; longer than any round trip on earth, satellites included.

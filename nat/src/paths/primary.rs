@@ -5,8 +5,8 @@ use super::quality::Quality;
 use super::{Output, Paths, WaitReason};
 use crate::limits::{
     CHALLENGE_MARGIN, CHALLENGE_TIME, PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_IDLE_INTERVAL,
-    PROBE_IDLE_PAUSE, PROBE_MARGIN, PROBE_SLACK, PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, PROBE_TRIES,
-    SILENCE_MARGIN, SILENCE_TIMEOUT_MIN, TRAFFIC_CHECK_ACTIVE,
+    PROBE_IDLE_PAUSE, PROBE_MARGIN, PROBE_SLACK, PROBE_SLACK_PARTS, PROBE_TIMEOUT,
+    PROBE_TIMEOUT_MIN, PROBE_TRIES, SILENCE_MARGIN, SILENCE_TIMEOUT_MIN, TRAFFIC_CHECK_ACTIVE,
 };
 use crate::remote::Remote;
 use std::time::{Duration, Instant};
@@ -146,10 +146,11 @@ impl Paths {
         let Some(mut primary) = self.primary else {
             return Output::Wait;
         };
-        let idle_due = primary.last_probe + self.idle_interval.unwrap_or(PROBE_IDLE_INTERVAL);
+        let interval = self.idle_interval.unwrap_or(PROBE_IDLE_INTERVAL);
+        let idle_due = primary.last_probe + interval;
         match primary.liveness {
             Liveness::Alive { .. } if self.is_resting(traffic) => {
-                let is_due = now + PROBE_SLACK >= idle_due;
+                let is_due = now + PROBE_SLACK.min(interval / PROBE_SLACK_PARTS) >= idle_due;
                 self.check_traffic(primary, if is_due { now } else { idle_due }, traffic, now)
             }
             Liveness::Alive { next } if now < next => {
