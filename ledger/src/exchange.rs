@@ -51,6 +51,8 @@ struct Peer {
     acknowledged: Option<u32>,
     /// Whether we wait for the answer to a request.
     is_asked: bool,
+    /// Where in its log our latest request for it begins.
+    asked_from: u32,
     /// The new entries in that answer so far.
     gained: usize,
     /// Since when we have left it alone in favour of the source.
@@ -292,7 +294,10 @@ impl Exchange {
             self.rewind(now);
         }
         let peer = self.peers.entry(node).or_default();
-        if is_last && std::mem::take(&mut peer.is_asked) {
+        // If the answer to a repeated request caused another request, all later ones would be sent
+        // twice: the Sorcerer's Apprentice Syndrome (RFC 1123, section 4.2.3.1).
+        let is_outdated = span.is_some_and(|(_, end)| end <= peer.asked_from);
+        if is_last && !is_outdated && std::mem::take(&mut peer.is_asked) {
             peer.retry = Some((now + RETRY, RETRY));
             if peer.gained >= SOURCE_ENTRIES_MIN {
                 self.source = Some((node, now + RETRY));
@@ -327,6 +332,7 @@ impl Exchange {
         if !has_other_source || now >= *peer.spared.get_or_insert(now) + SPARED_MAX {
             peer.spared = None;
             peer.is_asked = true;
+            peer.asked_from = peer.read;
             peer.gained = 0;
             self.outputs.push_back((node, request));
         }

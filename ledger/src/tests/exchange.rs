@@ -211,6 +211,27 @@ fn a_newcomer_with_two_peers_reads_a_long_log_about_once() {
 }
 
 #[test]
+fn one_late_answer_does_not_double_the_rest_of_a_log() {
+    let mut view = View::founded();
+    (0..2000).for_each(|number| _ = view.admit("a", &format!("m{number}")));
+    let messages = |delay: Duration| {
+        let mut line = Line::new(vec![view.clone(), View::empty()], 0, 0);
+        let is_answer = |message: &LedgerMessage| matches!(message, LedgerMessage::Entries { .. });
+        while !line.in_flight.iter().any(|(.., it)| is_answer(it)) {
+            line.step();
+        }
+
+        line.now += delay;
+        line.finish();
+        line.assert_converged();
+        line.delivered
+    };
+
+    let (prompt, late) = (messages(Duration::ZERO), messages(2 * RETRY));
+    assert!(late < prompt * 5 / 4, "{late} against {prompt}");
+}
+
+#[test]
 fn a_peer_that_drips_new_entries_does_not_keep_those_of_another_away() {
     let mut dripping = View::founded();
     let mut line = Line::new(vec![View::founded(); 2], 0, 0);
