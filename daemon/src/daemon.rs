@@ -325,6 +325,8 @@ impl Extension for Daemon {
         if now >= self.history.deadline() {
             self.history
                 .record(history::read(driver, now), clock::unix_s(), now);
+            // In a large network, the start and some replies need tens of megabytes for a moment.
+            platform::process::release_free_memory();
         }
 
         self.renaming.review(&driver.node);

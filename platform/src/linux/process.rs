@@ -92,6 +92,18 @@ pub fn set_realtime(is_realtime: bool) -> bool {
     }
 }
 
+/// Returns freed memory to the kernel. By itself, glibc returns only the end of its heap.
+#[cfg(target_env = "gnu")]
+#[expect(unsafe_code, reason = "neither rustix nor nix wraps this call")]
+pub fn release_free_memory() {
+    // SAFETY: the call has no preconditions, and takes the allocator's locks itself.
+    unsafe { nix::libc::malloc_trim(0) };
+}
+
+/// Does nothing: musl returns freed memory by itself.
+#[cfg(not(target_env = "gnu"))]
+pub fn release_free_memory() {}
+
 /// A command that runs this program. It still works after an upgrade has replaced the program's
 /// file.
 #[must_use]

@@ -57,6 +57,9 @@ pub fn limit_memory(bytes: u64) -> io::Result<()> {
         .map(drop)
 }
 
+/// Does nothing: the system's allocator returns freed memory by itself.
+pub fn release_free_memory() {}
+
 /// Gives the calling thread the highest quality of service, or the normal one. Returns false if the
 /// kernel refuses.
 #[expect(unsafe_code, reason = "neither rustix nor nix wraps this call")]

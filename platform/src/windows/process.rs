@@ -130,6 +130,9 @@ pub fn limit_further_cpu(seconds: u64) -> io::Result<()> {
     job::limit_cpu((ticks(user) + seconds * 1_000_000_000 / TICK_NS).cast_signed())
 }
 
+/// Does nothing: the system's allocator returns freed memory by itself.
+pub fn release_free_memory() {}
+
 /// Gives the calling thread a high priority, or the normal one. Returns false if the system
 /// refuses.
 #[must_use]
