@@ -83,7 +83,6 @@ impl Scans {
 }
 
 #[cfg(test)]
-#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

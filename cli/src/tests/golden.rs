@@ -43,6 +43,7 @@ fn status_and_peers() {
             "listen": ["0.0.0.0:41641", "[::]:41641"],
             "uptime_s": 7500,
             "peers": peers,
+            "omitted_members": 0,
             "drops": { "no route": 30, "replay": 2 },
             "dns": { "domain": "home.internal", "listen": ["10.7.0.1:53"],
                      "host_resolver": "names under home.internal are resolved by systemd-resolved" },
@@ -72,7 +73,7 @@ fn status_and_peers() {
     );
     assert_eq!(
         daemon.run(&["--json", "peers"]).json(),
-        json!({ "peers": peers, "guests": [] })
+        json!({ "peers": peers, "omitted_members": 0, "guests": [] })
     );
 }
 
