@@ -53,7 +53,9 @@ struct Peer {
     is_asked: bool,
     /// Where in its log our latest request for it begins.
     asked_from: u32,
-    /// The new entries in that answer so far.
+    /// Whether the parts that now arrive answer an earlier request.
+    is_answer_outdated: bool,
+    /// The new entries in the answer so far.
     gained: usize,
     /// Since when we have left it alone in favour of the source.
     spared: Option<Instant>,
@@ -296,8 +298,12 @@ impl Exchange {
         let peer = self.peers.entry(node).or_default();
         // If the answer to a repeated request caused another request, all later ones would be sent
         // twice: the Sorcerer's Apprentice Syndrome (RFC 1123, section 4.2.3.1).
-        let is_outdated = span.is_some_and(|(_, end)| end <= peer.asked_from);
-        if is_last && !is_outdated && std::mem::take(&mut peer.is_asked) {
+        peer.is_answer_outdated |= span.is_some_and(|(start, _)| start < peer.asked_from);
+        if !is_last || std::mem::take(&mut peer.is_answer_outdated) {
+            return;
+        }
+
+        if std::mem::take(&mut peer.is_asked) {
             peer.retry = Some((now + RETRY, RETRY));
             if peer.gained >= SOURCE_ENTRIES_MIN {
                 self.source = Some((node, now + RETRY));
@@ -333,6 +339,7 @@ impl Exchange {
             peer.spared = None;
             peer.is_asked = true;
             peer.asked_from = peer.read;
+            peer.is_answer_outdated = false;
             peer.gained = 0;
             self.outputs.push_back((node, request));
         }

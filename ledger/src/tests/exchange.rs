@@ -214,12 +214,13 @@ fn a_newcomer_with_two_peers_reads_a_long_log_about_once() {
 fn one_late_answer_does_not_double_the_rest_of_a_log() {
     let mut view = View::founded();
     (0..2000).for_each(|number| _ = view.admit("a", &format!("m{number}")));
-    let messages = |delay: Duration| {
+    let messages = |parts_in_time: usize, delay: Duration| {
         let mut line = Line::new(vec![view.clone(), View::empty()], 0, 0);
         let is_answer = |message: &LedgerMessage| matches!(message, LedgerMessage::Entries { .. });
         while !line.in_flight.iter().any(|(.., it)| is_answer(it)) {
             line.step();
         }
+        (0..parts_in_time).for_each(|_| _ = line.step());
 
         line.now += delay;
         line.finish();
@@ -227,8 +228,11 @@ fn one_late_answer_does_not_double_the_rest_of_a_log() {
         line.delivered
     };
 
-    let (prompt, late) = (messages(Duration::ZERO), messages(2 * RETRY));
-    assert!(late < prompt * 5 / 4, "{late} against {prompt}");
+    let prompt = messages(0, Duration::ZERO);
+    for parts_in_time in [0, 16] {
+        let late = messages(parts_in_time, 2 * RETRY);
+        assert!(late < prompt * 5 / 4, "{late} against {prompt}");
+    }
 }
 
 #[test]
