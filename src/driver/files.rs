@@ -115,7 +115,10 @@ impl StateFiles {
     fn append(&self, file: StateFile, offset: usize, bytes: &[u8]) -> Result<(), StoreError> {
         self.directory.append(file, offset, bytes).or_else(|error| {
             tracing::debug!(%error, "cannot append to a state file");
-            self.replace(file, &self.directory.continued(file, offset, bytes)?)
+            self.replace(
+                file,
+                &self.directory.read_with_appended(file, offset, bytes)?,
+            )
         })
     }
 

@@ -104,7 +104,7 @@ impl StateDirectory {
     ///
     /// # Errors
     /// [`StoreError`]; [`StoreError::Changed`] unless its content has `offset` bytes.
-    pub fn continued(
+    pub fn read_with_appended(
         &self,
         file: StateFile,
         offset: usize,
@@ -122,7 +122,7 @@ fn write_tail(mut file: File, size: u64, bytes: &[u8]) -> io::Result<()> {
     file.seek(SeekFrom::Start(size))?;
     let written = file.write_all(bytes).and_then(|()| file.sync_data());
     if written.is_err() {
-        let _readers_ignore_a_torn_frame = file.set_len(size);
+        let _readers_ignore_a_torn_frame = file.set_len(size).and_then(|()| file.sync_all());
     }
     written
 }
@@ -185,7 +185,7 @@ mod tests {
                 assert_eq!(appended.is_ok(), tail.is_empty(), "byte {at}");
                 if appended.is_err() {
                     assert_eq!(
-                        *directory.continued(LEDGER, 11, b"4th").unwrap(),
+                        *directory.read_with_appended(LEDGER, 11, b"4th").unwrap(),
                         b"firstsecond4th"
                     );
                 }
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_before_an_intact_frame_is_reported_and_the_file_is_kept() {
+    fn damage_before_an_intact_frame_makes_the_whole_file_corrupt() {
         let (_folder, directory) = two_frames();
         let path = LEDGER.path_in(directory.path());
         let mut bytes = fs::read(&path).unwrap();
@@ -206,16 +206,8 @@ mod tests {
             survey(directory.path()).unwrap()[0].1,
             Found::Damaged(Damage::Digest)
         );
-        for _ in 0..2 {
-            assert_eq!(content(&directory), b"first");
-        }
-        directory.write(LEDGER, b"new").unwrap();
-        let found = survey(directory.path()).unwrap().into_iter().map(|it| it.1);
-        assert!(found.eq([Found::Whole, Found::SetAside]));
-        assert_eq!(
-            fs::read(path.with_extension("state.corrupt-1")).unwrap(),
-            bytes
-        );
+        let read = directory.read(LEDGER);
+        assert!(matches!(read, Err(StoreError::Corrupt { .. })));
     }
 
     #[test]
@@ -229,7 +221,7 @@ mod tests {
             )
         };
         assert!(is_refused(5));
-        directory.continued(LEDGER, 5, b"x").unwrap_err();
+        directory.read_with_appended(LEDGER, 5, b"x").unwrap_err();
 
         fs::hard_link(&path, folder.path().join("backup")).unwrap();
         assert!(is_refused(11));

@@ -9,13 +9,10 @@ use zeroize::Zeroizing;
 
 use super::append::Ends;
 use super::error::StoreError;
-use super::frame::Tail;
 use super::memory::{IN_MEMORY, Memory};
 use super::reserve::is_reserve;
-use super::{CONTENT_SIZE_MAX, Damage, EXTENSION, StateFile, frame};
-use platform::file::{
-    give_to_root, has_other_names, is_open_to_others, make_directory_private, mode, owner,
-};
+use super::{CONTENT_SIZE_MAX, EXTENSION, StateFile, frame};
+use platform::file::{give_to_root, is_open_to_others, make_directory_private, mode, owner};
 use platform::lock::{LOCK_FILE, StateLock};
 use platform::process::effective_uid;
 
@@ -140,7 +137,7 @@ impl StateDirectory {
     }
 
     /// Returns the last content written to `file`, or `None` if the file does not exist. The content
-    /// ends before an appended part that is torn or damaged.
+    /// ends before an appended part that is torn.
     ///
     /// # Errors
     /// [`StoreError`]; [`StoreError::Corrupt`] if the content differs from what was written.
@@ -172,26 +169,14 @@ impl StateDirectory {
         };
         let opened = frame::open_file(file.name(), bytes).map_err(corrupt)?;
 
-        let is_whole = opened.tail == Tail::None && copy.is_none();
+        if opened.is_torn {
+            tracing::warn!("ignoring the incomplete last change in {}", path.display());
+        }
+
+        let is_whole = !opened.is_torn && copy.is_none();
         let end = is_whole.then_some((&metadata, opened.content.len()));
         self.ends.set(file, end);
-        if let Tail::Damaged(damage) = opened.tail {
-            self.keep_damaged(file, damage);
-        }
         Ok(Some(opened.content))
-    }
-
-    /// Gives a file with a damaged part a second name, like one that is set aside. It keeps that
-    /// when the next write replaces it.
-    fn keep_damaged(&self, file: StateFile, damage: Damage) {
-        let path = self.path_of(file);
-        tracing::warn!(
-            "{} is damaged ({damage}); the changes after the damage will be fetched from other nodes",
-            path.display()
-        );
-        if fs::metadata(&path).is_ok_and(|it| !has_other_names(&it)) {
-            let _disk_may_be_read_only = fs::hard_link(&path, self.aside_path(file));
-        }
     }
 
     /// Atomically replaces the content of `file`. After an error, a crash or a power failure, the

@@ -63,21 +63,12 @@ pub(super) fn head(file: StateFile, content: &[u8]) -> Vec<u8> {
     head
 }
 
-/// A file whose first frame is intact.
+/// A file whose frames are intact, except perhaps an appended one at its end.
 pub(super) struct Opened {
-    /// The content of all frames before the first that does not verify.
+    /// The content of the intact frames.
     pub(super) content: Zeroizing<Vec<u8>>,
-    pub(super) tail: Tail,
-}
-
-/// The bytes of a file that are not part of its content.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tail {
-    None,
-    /// An append was interrupted, so it was never acknowledged.
-    Torn,
-    /// An intact frame follows, so the damaged one was complete.
-    Damaged(Damage),
+    /// Whether the last append was interrupted, and so never acknowledged.
+    pub(super) is_torn: bool,
 }
 
 /// Verifies a single frame of `file` and returns its content.
@@ -92,12 +83,12 @@ pub(super) fn open(file: StateFile, frame: &[u8]) -> Result<Zeroizing<Vec<u8>>, 
 pub(super) fn open_file(name: &str, mut bytes: Zeroizing<Vec<u8>>) -> Result<Opened, Damage> {
     let mut read = 0;
     let mut kept = 0;
-    let tail = loop {
+    let is_torn = loop {
         let (length, left) = match split(name.as_bytes(), &bytes[read..]) {
             Ok((content, rest)) => (content.len(), rest.len()),
-            Err(damage) if read == 0 => return Err(damage),
-            Err(damage) if has_frame(name, &bytes[read..]) => break Tail::Damaged(damage),
-            Err(_) => break Tail::Torn,
+            // The frames before the damage could pass for a whole ledger, without its later revocations.
+            Err(damage) if read == 0 || has_frame(name, &bytes[read..]) => return Err(damage),
+            Err(_) => break true,
         };
         if left > 0 && !grows(name) {
             return Err(Damage::Trailing);
@@ -107,14 +98,14 @@ pub(super) fn open_file(name: &str, mut bytes: Zeroizing<Vec<u8>>) -> Result<Ope
         bytes.copy_within(read - length..read, kept);
         kept += length;
         if left == 0 {
-            break Tail::None;
+            break false;
         }
     };
 
     bytes.truncate(kept);
     Ok(Opened {
         content: bytes,
-        tail,
+        is_torn,
     })
 }
 

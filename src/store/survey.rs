@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::directory::{is_ours, is_temporary, read_frame};
-use super::frame::{self, Tail};
+use super::frame;
 use super::{Damage, EXTENSION};
 use platform::file::{is_open_to_others, mode};
 
@@ -74,12 +74,10 @@ fn inspect(path: &Path, name: &str) -> io::Result<Option<Found>> {
         return Ok(Some(Found::Exposed(mode(path, &metadata))));
     }
     let bytes = read_frame(File::open(path)?, &metadata)?;
-    Ok(Some(
-        match frame::open_file(stem, bytes).map(|it| it.tail) {
-            Ok(Tail::None | Tail::Torn) => Found::Whole,
-            Ok(Tail::Damaged(damage)) | Err(damage) => Found::Damaged(damage),
-        },
-    ))
+    Ok(Some(match frame::open_file(stem, bytes) {
+        Ok(_) => Found::Whole,
+        Err(damage) => Found::Damaged(damage),
+    }))
 }
 
 #[cfg(test)]
