@@ -60,6 +60,8 @@ pub(crate) enum Input {
     Rego(RegoResults, RegoRequest),
     /// A guest or a wire has reached its deadline.
     Deadline,
+    /// The service manager expects a sign of life, which the review sends.
+    Heartbeat,
 }
 
 /// Runs a node until it shuts down.
@@ -278,8 +280,12 @@ impl Extension for Daemon {
             request = self.signals.next() => Input::Signal(request),
             Some(Ok((results, request))) = self.rego.join_next() => Input::Rego(results, request),
             () = sleep_until(deadline) => Input::Deadline,
-            () = sleep_until(self.supervisor.deadline()) => Input::Deadline,
+            () = sleep_until(self.supervisor.deadline()) => Input::Heartbeat,
         }
+    }
+
+    fn is_routine(input: &Input) -> bool {
+        matches!(input, Input::Heartbeat)
     }
 
     async fn handle(&mut self, input: Input, driver: &mut Driver) {
@@ -291,7 +297,7 @@ impl Extension for Daemon {
             Input::Rego(results, request) => {
                 driver.node.access_mut().handle_rego(&request, results)
             }
-            Input::Deadline => {}
+            Input::Deadline | Input::Heartbeat => {}
         }
 
         // A job cannot wait, so it only requests a reload.

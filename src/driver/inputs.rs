@@ -41,8 +41,8 @@ pub(super) enum InputKind {
 }
 
 impl InputKind {
-    /// Whether this may only be the result of routine work, so that no program waits for its
-    /// effects. The messages of workers are judged one by one.
+    /// Whether no program waits for the effects of this input. For the messages of workers, the
+    /// driver decides that when it handles each of them.
     pub(super) fn is_routine(&self) -> bool {
         matches!(
             self,

@@ -226,7 +226,13 @@ impl Reachability {
             Err(error) => return tracing::warn!("{error}; using the previous list of addresses"),
         };
 
-        self.has_link = local.iter().any(|address| address.has_carrier);
+        // The list omits addresses that nobody can dial, such as a container's 169.254.0.2.
+        let is_omitted = |source: &IpAddr| local.iter().all(|address| address.ip != *source);
+        self.has_link = local.iter().any(|address| address.has_carrier)
+            || platform::mark::addresses_to_internet()
+                .iter()
+                .any(is_omitted);
+
         let from_others = local
             .iter()
             .filter(|address| !address.is_answered_from)

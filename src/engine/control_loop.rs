@@ -15,6 +15,12 @@ pub trait Extension {
     /// [`Driver::stop`].
     fn handle(&mut self, input: Self::Input, driver: &mut Driver) -> impl Future<Output = ()>;
 
+    /// Whether an input is only a timer for routine work. After any other, a node without a network
+    /// stays awake for a while.
+    fn is_routine(_input: &Self::Input) -> bool {
+        false
+    }
+
     /// Handles an event of the node.
     fn handle_event(&mut self, event: Event, driver: &mut Driver);
 
@@ -28,7 +34,7 @@ pub trait Extension {
 
 /// Runs a node until it fails, gets new keys, or the extension calls [`Driver::stop`]. Pass the
 /// result to [`Driver::close`].
-pub async fn run(driver: &mut Driver, extension: &mut impl Extension) -> Shutdown {
+pub async fn run<E: Extension>(driver: &mut Driver, extension: &mut E) -> Shutdown {
     loop {
         apply_changes(driver, extension).await;
         if let Some(shutdown) = driver.ending() {
@@ -38,7 +44,9 @@ pub async fn run(driver: &mut Driver, extension: &mut impl Extension) -> Shutdow
         tokio::select! {
             input = driver.wait() => driver.handle(input).await,
             input = extension.wait() => {
-                driver.begin_command();
+                if !E::is_routine(&input) {
+                    driver.begin_command();
+                }
                 extension.handle(input, driver).await;
             }
         }
