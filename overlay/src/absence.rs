@@ -33,14 +33,14 @@ impl Absence {
     }
 
     /// Starts the whole search again.
-    pub(crate) fn restart(&mut self, now: Instant) {
+    pub(crate) fn restart_search(&mut self, now: Instant) {
         self.expected_until = now + ABSENT_AFTER;
         self.knocked.clear();
         self.answered.clear();
     }
 
     /// Lets the next attempt be a full one. It is due within [`HANDSHAKE_RETRY`].
-    pub(crate) fn interrupt(&mut self, now: Instant) {
+    pub(crate) fn allow_full_attempt(&mut self, now: Instant) {
         self.expected_until = self.expected_until.max(now + 2 * HANDSHAKE_RETRY);
         self.answered.clear();
     }

@@ -247,7 +247,7 @@ pub const INTERFACE_MTU_HOLD_TIME: Duration = Duration::from_secs(600);
 /// Interval of the regular review. It is the only periodic wake-up of an idle node besides its
 /// probes: other routine work sets no deadline, and is done at the first poll after it is due. The
 /// driver's own routine work follows it too, and health checks need it this often.
-pub const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+pub const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An ephemeral member renews its lease at this age. Each renewal goes to every node, so it is as
 /// late as possible: the remaining two minutes suffice for probes to find a renewal that got lost.

@@ -507,7 +507,7 @@ impl Peer {
             (false, _) => self.connect_state = ConnectState::Idle,
             (true, ConnectState::Handshaking { .. }) => {}
             (true, ConnectState::Established | ConnectState::Idle) => {
-                self.absence.restart(now);
+                self.absence.restart_search(now);
                 self.connect_state = ConnectState::Handshaking {
                     attempts: 0,
                     since: now,
@@ -521,7 +521,7 @@ impl Peer {
     /// [`HANDSHAKE_RETRY`].
     pub(crate) fn retry_now(&mut self, now: Instant) {
         self.start_handshake(now);
-        self.absence.interrupt(now);
+        self.absence.allow_full_attempt(now);
         self.circuit_search.resume_by(now, now);
         let soon = self
             .last_initiation
@@ -533,7 +533,7 @@ impl Peer {
 
     /// Restarts the retry schedule, because there is a new address to try.
     pub(crate) fn reset_backoff(&mut self, now: Instant) {
-        self.absence.restart(now);
+        self.absence.restart_search(now);
         self.retry_now(now);
         if let ConnectState::Handshaking { attempts, .. } = &mut self.connect_state {
             *attempts = 0;

@@ -272,6 +272,11 @@ impl Peers {
         Some(self.modified.mark(self.by_node.get_mut(node)?))
     }
 
+    /// Makes a peer due, as if it had been modified.
+    pub(crate) fn mark_due(&mut self, node: &NodeId) {
+        self.get_mut(node);
+    }
+
     /// Mutable access to all peers, which marks all of them as modified.
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
         self.matching_mut(|_| true)

@@ -179,8 +179,7 @@ fn quick_checker() -> Checker {
 
 #[test]
 fn a_dead_service_is_detected_within_the_promised_time() {
-    let noticed =
-        overlay::limits::RENEWAL_CHECK_INTERVAL * limits::FAILURES_MAX + limits::CHECK_TIMEOUT;
+    let noticed = overlay::limits::REVIEW_INTERVAL * limits::FAILURES_MAX + limits::CHECK_TIMEOUT;
     assert!(noticed <= Duration::from_secs(12), "{noticed:?}");
 }
 

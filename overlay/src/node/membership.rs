@@ -53,7 +53,7 @@ use super::{Event, WaitReason};
 use crate::drops::DropReason;
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::identity::Identity;
-use crate::limits::RENEWAL_CHECK_INTERVAL;
+use crate::limits::REVIEW_INTERVAL;
 use crate::members::Members;
 use crate::node::Params;
 use crate::peers::Peers;
@@ -180,7 +180,7 @@ pub(super) struct Membership {
     lease: lease::Lease,
     wanted_name: Option<WantedName>,
     /// When the next regular review is due.
-    next_renewal: Instant,
+    next_review: Instant,
     outputs: VecDeque<MembershipOutput>,
 }
 
@@ -210,7 +210,7 @@ impl Membership {
             link_joiners: VecDeque::new(),
             lease: lease::Lease::default(),
             wanted_name: None,
-            next_renewal: now + RENEWAL_CHECK_INTERVAL,
+            next_review: now + REVIEW_INTERVAL,
             outputs: VecDeque::new(),
         }
     }
@@ -280,8 +280,8 @@ impl Membership {
         self.run_renaming(context, now);
         self.notify_relaying_members(context, now);
         self.forget_relayed_invites(now);
-        if now >= self.next_renewal {
-            self.next_renewal = now + RENEWAL_CHECK_INTERVAL;
+        if now >= self.next_review {
+            self.next_review = now + REVIEW_INTERVAL;
             self.review(context);
         }
         self.run_lease(context, now);
@@ -289,7 +289,7 @@ impl Membership {
 
     /// When the next regular review is due.
     pub(super) fn next_review(&self) -> Instant {
-        self.next_renewal
+        self.next_review
     }
 
     /// Does the regular upkeep.
@@ -324,7 +324,7 @@ impl Membership {
                 self.lease.attempt.as_ref().map(|(_, next)| *next),
                 WaitReason::Enrolment,
             ),
-            (Some(self.next_renewal), WaitReason::CredentialRenewal),
+            (Some(self.next_review), WaitReason::CredentialRenewal),
         ];
         deadlines
             .into_iter()

@@ -14,7 +14,7 @@ use wire::{Chain, Claims, EntryId, NodeId};
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::REQUESTED_ENTRIES_MAX;
 use crate::limits::{
-    CLOSING_PATIENCE_S, CONFIRMATION_DELAY, RENEWAL_CHECK_INTERVAL, SYNC_DELAY, WITNESS_PAUSE,
+    CLOSING_PATIENCE_S, CONFIRMATION_DELAY, REVIEW_INTERVAL, SYNC_DELAY, WITNESS_PAUSE,
 };
 use crate::members::{Objection, Trait, may_admit, seconds_left};
 use crate::node::CommandError;
@@ -36,7 +36,7 @@ impl Membership {
     /// Does the duties that are due. One that fails is due again at the next review.
     pub(super) fn review_duties(&mut self, context: &mut Context<'_>) {
         let now = context.now;
-        let turn = RENEWAL_CHECK_INTERVAL * self.stagger();
+        let turn = REVIEW_INTERVAL * self.stagger();
         self.witness(context);
         self.close_postdated_invites(context);
         self.cancel_invites_without_root_key(context);

@@ -66,7 +66,7 @@ pub(super) const ROUND: [Step; 12] = [
 pub(crate) fn wake_connected(transport: &mut Transport, matches: impl Fn(&Peer) -> bool) {
     let matching = transport.peers.connected().filter(|peer| matches(peer));
     for node in matching.map(|peer| peer.node).collect::<Vec<_>>() {
-        transport.peers.get_mut(&node);
+        transport.peers.mark_due(&node);
     }
 }
 

@@ -441,7 +441,7 @@ impl World {
                 peering.handle_timeout(context, now)
             }) {}
             let deadline = self.enter(at, |peering, context, now| peering.deadline(context, now));
-            let review = self.now + crate::limits::RENEWAL_CHECK_INTERVAL;
+            let review = self.now + crate::limits::REVIEW_INTERVAL;
             let deadline = deadline.map_or(review, |(at, _)| at.min(review));
             if deadline > self.now {
                 return deadline;
