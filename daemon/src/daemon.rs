@@ -129,6 +129,10 @@ impl<F: FnOnce(api::StatusReply, Option<String>) -> ControlFlow<()>> Extension
         self.daemon.wait().await
     }
 
+    fn is_routine(input: &Input) -> bool {
+        Daemon::is_routine(input)
+    }
+
     async fn handle(&mut self, input: Input, driver: &mut Driver) {
         self.daemon.handle(input, driver).await;
     }
