@@ -84,9 +84,6 @@ pub struct World {
     pub trace: Trace,
     /// Whether the machines that start from now on shape their packets.
     pub shapes: bool,
-    /// Whether the ledgers of a small world are checked after each change. That takes too long for
-    /// thousands of entries.
-    pub is_audited: bool,
     machines: Vec<Machine>,
     underlay: Underlay,
     /// Number of public addresses that were assigned.
@@ -119,7 +116,6 @@ impl World {
             network: Network::new(random.u64()),
             trace: Trace::default(),
             shapes: false,
-            is_audited: true,
             machines: vec![],
             underlay: Underlay::default(),
             public_addresses: 0,

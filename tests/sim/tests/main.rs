@@ -8,4 +8,3 @@ mod open;
 mod scenarios;
 mod seeds;
 mod size;
-mod years;

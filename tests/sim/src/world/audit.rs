@@ -38,7 +38,7 @@ impl World {
         let now = self.now();
         let audited = &self.machines[machine];
         let Some(node) = audited.node() else { return };
-        if !self.is_audited || self.machines.len() > AUDITED_MACHINES_MAX {
+        if self.machines.len() > AUDITED_MACHINES_MAX {
             return;
         }
 
