@@ -215,15 +215,13 @@ impl StateDirectory {
         if file.is_precious {
             return Err(StoreError::Precious(path));
         }
-        let aside = self.aside_path(file);
+        let numbered = |n| self.path.join(format!("{}{CORRUPT}{n}", file.file_name()));
+        let aside = (1..CORRUPT_MAX)
+            .map(numbered)
+            .find(|path| !path.exists())
+            .unwrap_or(numbered(CORRUPT_MAX));
         durable::rename(&path, &aside).map_err(|error| StoreError::new(&path, error))?;
         Ok(aside)
-    }
-
-    fn aside_path(&self, file: StateFile) -> PathBuf {
-        let numbered = |n| self.path.join(format!("{}{CORRUPT}{n}", file.file_name()));
-        let free = (1..CORRUPT_MAX).map(numbered).find(|path| !path.exists());
-        free.unwrap_or(numbered(CORRUPT_MAX))
     }
 
     /// Removes `file` if it exists.
