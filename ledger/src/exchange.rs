@@ -57,7 +57,7 @@ struct Peer {
     is_answer_outdated: bool,
     /// The new entries in the answer so far.
     gained: usize,
-    /// Since when we have left it alone in favour of the source.
+    /// Since when we have postponed our request to it, because another peer is the source.
     spared: Option<Instant>,
     /// When to look for unfinished work, and the pause after that.
     retry: Option<(Instant, Duration)>,

@@ -9,7 +9,7 @@ use crate::peer::{ConnectState, Peer};
 use nat::Remote;
 use std::time::Instant;
 
-/// What we know about a peer that does not answer.
+/// The state of the search for a peer that does not answer.
 #[derive(Debug)]
 pub(crate) struct Absence {
     /// Until then, we have a reason to expect an answer.

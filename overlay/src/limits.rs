@@ -104,8 +104,8 @@ pub const DUPLICATE_REPUBLISH_PAUSE: Duration = Duration::from_secs(60);
 /// Peers that a node talks to at the same time: enough for a server of 10,000 machines, with room
 /// in the table of sessions for their rekeys.
 pub const PEERS_MAX: usize = 16_384;
-/// Idle peers that a node remembers, with their addresses and ML-KEM secrets, in about 3 kB each.
-/// It forgets those whose last session is the oldest.
+/// Idle peers that a node remembers, with their addresses and paths, in about 3 kB each. It
+/// removes those that were added or had a session longest ago.
 pub const IDLE_PEERS_MAX: usize = 256;
 /// Changes of members that are not peers apply to routes and rules within this time. Each update
 /// reads all members, and a joiner receives thousands of changes a second.

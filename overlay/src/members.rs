@@ -20,7 +20,7 @@ use wire::{Admission, Chain, Claims, Name, NetworkId, NodeId, Revisions, Roles};
 pub use self::founding::{found, found_open};
 pub(crate) use self::founding::{grant, scope_of, serial};
 use self::index::Index;
-pub(crate) use self::index::Trait;
+pub(crate) use self::index::Property;
 pub(crate) use self::invites::{may_admit, seconds_left};
 pub(crate) use self::open::has_lease_ended;
 pub(crate) use self::provisional::{Objection, PROVISIONAL_OFF};
@@ -171,7 +171,7 @@ impl Members {
             nodes.extend(self.ledger.verdict().offices.keys());
         }
         if offices || invites || setbacks {
-            nodes.extend(self.index.with(Trait::Outside));
+            nodes.extend(self.index.with(Property::Outside));
         }
         self.needs_review |= !nodes.is_empty();
         nodes.into_iter().for_each(|node| self.review(node));
@@ -446,7 +446,7 @@ impl Members {
 
     /// The ephemeral nodes, including revoked ones.
     pub(crate) fn ephemerals(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.index.with(Trait::Ephemeral)
+        self.index.with(Property::Ephemeral)
     }
 
     /// Whether a node gets no session.
@@ -499,13 +499,13 @@ impl Members {
     }
 
     /// The members with a property, in the order of their ids.
-    pub(crate) fn with(&self, property: Trait) -> impl Iterator<Item = &Claims> {
+    pub(crate) fn with(&self, property: Property) -> impl Iterator<Item = &Claims> {
         let nodes = self.index.with(property);
         nodes.filter_map(|node| self.credentials(&node))
     }
 
     /// The same for all nodes that we know.
-    pub(crate) fn known_with(&self, property: Trait) -> impl Iterator<Item = &Claims> {
+    pub(crate) fn known_with(&self, property: Property) -> impl Iterator<Item = &Claims> {
         let nodes = self.index.with(property);
         nodes.filter_map(|node| self.claims_of(&node))
     }
@@ -516,7 +516,7 @@ impl Members {
         let nodes = self
             .ledger
             .removed_keys()
-            .chain(self.index.with(Trait::Refused));
+            .chain(self.index.with(Property::Refused));
         nodes
             .filter(move |node| self.is_former(node) && seen.insert(*node))
             .filter_map(|node| self.last_claims(&node))

@@ -90,7 +90,7 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     changes
 }
 
-/// What the rows of two tables allow, whatever their numbers.
+/// The access that the rows of two tables grant, independent of their row numbers.
 struct Effects {
     /// The groups of destinations of each effect.
     destinations: Vec<Vec<usize>>,

@@ -27,7 +27,7 @@ pub enum Limit {
 }
 
 impl Limit {
-    /// What is nearly used up and what happens then, and the remedy.
+    /// The problem's summary and its remedy.
     pub(crate) fn words(self, used: usize, max: usize) -> (String, &'static str) {
         let (used_mb, max_mb) = (used >> 20, max >> 20);
         match self {

@@ -35,7 +35,7 @@ pub(super) struct Reachability {
     interface: String,
     /// Addresses from the configuration that others may dial.
     advertised: Vec<Candidate>,
-    /// Whether an interface with a link has an address; true as long as that is unknown.
+    /// See [`Self::has_link`]; true as long as that is unknown.
     has_link: bool,
     mapping: Option<PortMapping>,
     mapping_view: PortMappingView,
@@ -152,7 +152,8 @@ impl Reachability {
         &self.advertised
     }
 
-    /// Whether an interface with a link has an address.
+    /// Whether an interface with a carrier has an address, or an address that nobody can dial has a
+    /// route to the internet.
     pub(super) fn has_link(&self) -> bool {
         self.has_link
     }

@@ -9,7 +9,7 @@ use super::{Known, Status};
 
 /// A property that most members of a large network lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Trait {
+pub(crate) enum Property {
     /// It has subnets, or blocks of addresses for its guests.
     Prefixes,
     /// Names of services are delegated to it.
@@ -33,7 +33,7 @@ pub(super) struct Index {
     pub(super) addresses: AddressBook<NodeId>,
     /// The name of each member, with its precedence. The first one with a name holds it.
     names: BTreeSet<(Name, u64, NodeId)>,
-    traits: BTreeSet<(Trait, NodeId)>,
+    properties: BTreeSet<(Property, NodeId)>,
     /// The number of nodes that were invited and may get a session.
     pub(super) invited: usize,
 }
@@ -41,7 +41,8 @@ pub(super) struct Index {
 impl Index {
     pub(super) fn insert(&mut self, known: &Known) {
         let (node, precedence) = (known.claims.node, known.claims.precedence());
-        self.traits.extend(known.traits().map(|it| (it, node)));
+        self.properties
+            .extend(known.properties().map(|it| (it, node)));
         self.invited += usize::from(known.is_invited());
 
         if known.status == Status::Member {
@@ -56,8 +57,8 @@ impl Index {
     /// Undoes [`Index::insert`].
     pub(super) fn remove(&mut self, known: &Known) {
         let (node, precedence) = (known.claims.node, known.claims.precedence());
-        for property in known.traits() {
-            self.traits.remove(&(property, node));
+        for property in known.properties() {
+            self.properties.remove(&(property, node));
         }
         self.invited -= usize::from(known.is_invited());
 
@@ -75,8 +76,10 @@ impl Index {
     }
 
     /// The nodes with a property, in the order of their ids.
-    pub(super) fn with(&self, property: Trait) -> impl Iterator<Item = NodeId> + '_ {
-        let nodes = self.traits.range((property, LOWEST)..=(property, HIGHEST));
+    pub(super) fn with(&self, property: Property) -> impl Iterator<Item = NodeId> + '_ {
+        let nodes = self
+            .properties
+            .range((property, LOWEST)..=(property, HIGHEST));
         nodes.map(|(_, node)| *node)
     }
 }
@@ -85,17 +88,17 @@ const LOWEST: NodeId = NodeId([0; 32]);
 const HIGHEST: NodeId = NodeId([u8::MAX; 32]);
 
 impl Known {
-    fn traits(&self) -> impl Iterator<Item = Trait> {
+    fn properties(&self) -> impl Iterator<Item = Property> {
         let claims = &self.claims;
         let all = [
-            (Trait::Prefixes, !claims.prefixes.is_empty()),
-            (Trait::Services, !claims.services.is_empty()),
-            (Trait::FormerName, claims.former_name.is_some()),
-            (Trait::Ephemeral, claims.roles.is_ephemeral),
-            (Trait::Provisional, self.has_provisional_credential),
-            (Trait::Outside, self.is_outside),
-            (Trait::Undecided, self.status == Status::Undecided),
-            (Trait::Refused, self.status == Status::Refused),
+            (Property::Prefixes, !claims.prefixes.is_empty()),
+            (Property::Services, !claims.services.is_empty()),
+            (Property::FormerName, claims.former_name.is_some()),
+            (Property::Ephemeral, claims.roles.is_ephemeral),
+            (Property::Provisional, self.has_provisional_credential),
+            (Property::Outside, self.is_outside),
+            (Property::Undecided, self.status == Status::Undecided),
+            (Property::Refused, self.status == Status::Refused),
         ];
         all.into_iter().filter(|(_, has)| *has).map(|(it, _)| it)
     }

@@ -7,14 +7,14 @@ use ipnet::IpNet;
 use routing::Taken;
 use wire::{Claims, Name, NodeId};
 
-use super::{Members, Trait};
+use super::{Members, Property};
 
 impl Members {
     /// Prefixes outside the network's own, and the nodes whose credentials permit them to route
     /// each of them, in order.
     pub(crate) fn routers(&self) -> BTreeMap<IpNet, Vec<NodeId>> {
         let mut routers = BTreeMap::<IpNet, Vec<NodeId>>::new();
-        for claims in self.with(Trait::Prefixes) {
+        for claims in self.with(Property::Prefixes) {
             for prefix in claims.routed_prefixes() {
                 routers.entry(prefix).or_default().push(claims.node);
             }
@@ -126,7 +126,7 @@ impl Members {
 
     /// The machines whose revocation is void, but held here.
     fn held(&self) -> impl Iterator<Item = &Claims> {
-        let undecided = self.known_with(Trait::Undecided);
+        let undecided = self.known_with(Property::Undecided);
         undecided.filter(|claims| self.ledger.machine_of(&claims.node).is_some())
     }
 }

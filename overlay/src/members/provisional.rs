@@ -7,7 +7,7 @@ use ledger::{Invite, InviteEnd, Standing};
 use wire::invite::Terms;
 use wire::{Chain, Claims};
 
-use super::{Members, Trait};
+use super::{Members, Property};
 use crate::limits::PENDING_JOINS_MAX;
 
 /// The file of the access policy that switches provisional admission off. It is signed, replicated
@@ -101,7 +101,7 @@ impl Members {
         let is_promised =
             |other: &Terms| other.name.as_ref() == Some(name) || other.address() == Some(address);
         let is_confirmed = |other: &Claims| !other.roles.is_provisional && !other.roles.is_public();
-        let with_more = [Trait::FormerName, Trait::Services, Trait::Prefixes];
+        let with_more = [Property::FormerName, Property::Services, Property::Prefixes];
         let mut others = (self.named(name))
             .chain(self.with_address(address.into()))
             .chain(with_more.into_iter().flat_map(|it| self.with(it)));
@@ -125,7 +125,7 @@ impl Members {
 
     /// The provisional chains of all nodes.
     pub(crate) fn provisional_chains(&self) -> impl Iterator<Item = &Chain> {
-        let nodes = self.index.with(Trait::Provisional);
+        let nodes = self.index.with(Property::Provisional);
         nodes.filter_map(|node| self.chain(&node))
     }
 

@@ -16,7 +16,7 @@ use crate::limits::REQUESTED_ENTRIES_MAX;
 use crate::limits::{
     CLOSING_PATIENCE_S, CONFIRMATION_DELAY, REVIEW_INTERVAL, SYNC_DELAY, WITNESS_PAUSE,
 };
-use crate::members::{Objection, Trait, may_admit, seconds_left};
+use crate::members::{Objection, Property, may_admit, seconds_left};
 use crate::node::CommandError;
 use crate::peer::Peer;
 use crate::state::IssuedInvite;
@@ -185,7 +185,7 @@ impl Membership {
             .naming
             .claimed_names()
             .flat_map(|it| members.named(it));
-        let suspects = named_like_services.chain(members.with(Trait::Ephemeral));
+        let suspects = named_like_services.chain(members.with(Property::Ephemeral));
         let confirmed = suspects.filter(|it| !it.roles.is_provisional && !it.roles.is_public());
         confirmed
             .filter(has_lost)

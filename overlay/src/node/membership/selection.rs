@@ -2,7 +2,7 @@
 
 use super::Membership;
 use crate::limits::ID_PREFIX_MIN;
-use crate::members::Trait;
+use crate::members::Property;
 use crate::node::naming::Naming;
 use crate::node::{CommandError, Selected};
 use registry::ZoneGuest;
@@ -97,7 +97,7 @@ impl Membership {
         is_wanted: impl Fn(&NodeId) -> bool,
     ) -> Vec<Selected> {
         let members = &self.members;
-        let undecided = members.known_with(Trait::Undecided).cloned();
+        let undecided = members.known_with(Property::Undecided).cloned();
         let known: Vec<Claims> = members.revoked().chain(undecided).collect();
         let known = known.iter().map(|claims| (claims.node, &claims.name));
         let waiting = self.waiting();

@@ -21,7 +21,7 @@ use crate::limits::{
     ATTEST_AFTER, ATTEST_AT_ONCE, ATTEST_PAUSE, ATTEST_STEP, ATTEST_STEPS_MAX, ATTESTATION_GRACE,
     ATTESTATION_GRACE_PERIOD,
 };
-use crate::members::Trait;
+use crate::members::Property;
 use registry::claim::OwnershipBasis;
 use registry::limits::ATTESTATIONS_PER_CLAIM;
 use std::collections::{BTreeMap, BTreeSet};
@@ -215,7 +215,7 @@ impl Naming {
         attested
             .values()
             .for_each(|node| *counts.entry(*node).or_default() += 1);
-        let delegates = context.members.with(Trait::Services);
+        let delegates = context.members.with(Property::Services);
         let delegated: BTreeSet<&Name> = delegates.flat_map(|it| &it.services).collect();
         let is_reserved = |name: &Name| {
             delegated.contains(name) || context.members.holder_of_name(name).is_some()

@@ -6,7 +6,7 @@
 //! renames a node that has lost its name.
 
 use super::{Context, Naming};
-use crate::members::{Members, Trait};
+use crate::members::{Members, Property};
 use crate::node::CommandError;
 use crate::node::membership::is_promised;
 use registry::{Ownership, Reservations, ReservedName};
@@ -52,7 +52,7 @@ impl Naming {
     pub(crate) fn user_of_name(&self, name: &Name, members: &Members) -> Option<NodeId> {
         let delegated = || {
             members
-                .with(Trait::Services)
+                .with(Property::Services)
                 .find(|it| it.services.contains(name))
         };
         let former = || {

@@ -26,7 +26,7 @@ pub use host::{HostAddresses, HostRoutes};
 
 use super::{Context, Naming, NamingOutput};
 use crate::limits::ROUND_TRIP_INTERVAL;
-use crate::members::{Members, Trait};
+use crate::members::{Members, Property};
 use crate::node::Event;
 use crate::peer::{ConnectState, Peer};
 use crate::tables::Routes;
@@ -511,7 +511,7 @@ impl Naming {
 
     pub(crate) fn routes(&self, members: &Members) -> Vec<RouteView> {
         let mut views = BTreeMap::<IpNet, Vec<RouterView>>::new();
-        let approved = members.with(Trait::Prefixes).map(|claims| claims.node);
+        let approved = members.with(Property::Prefixes).map(|claims| claims.node);
         let nodes: BTreeSet<NodeId> = approved
             .chain(self.subnets.offers.keys().copied())
             .collect();

@@ -3,7 +3,7 @@
 
 use super::{Context, Naming, NamingInputs, NamingOutput};
 use crate::limits::{ROUND_TRIP_INTERVAL, ZONE_PAUSE, ZONE_PAUSE_PER_NAME};
-use crate::members::{Members, Trait};
+use crate::members::{Members, Property};
 use crate::peer::PeerState;
 use crate::peers::Peers;
 use registry::{Zone, ZoneInputs};
@@ -181,7 +181,10 @@ fn former_names(members: &Members, unix_s: u64) -> BTreeMap<Name, Name> {
             .filter(|former| unix_s < former.until_s)?;
         Some((former.name.clone(), claims.name.clone()))
     };
-    members.with(Trait::FormerName).filter_map(former).collect()
+    members
+        .with(Property::FormerName)
+        .filter_map(former)
+        .collect()
 }
 
 /// Whether a round trip has changed by more than its usual variation.

@@ -26,7 +26,7 @@ pub(crate) struct Roster {
     dormant: BTreeMap<NodeId, Dormant>,
 }
 
-/// What remains of an idle peer that has had a session. Without it, an attacker could replay the
+/// The handshake state of a removed idle peer. Without it, an attacker could replay the
 /// peer's initiations, and get a second grace period without a post-quantum secret.
 struct Dormant {
     highest_timestamp: u64,
@@ -73,7 +73,7 @@ impl Roster {
         peers.contains_key(node) || self.dormant.contains_key(node)
     }
 
-    /// Keeps what protects the later handshakes with a peer that was removed because it is idle.
+    /// Keeps the highest timestamp and the secrets of an idle peer that is about to be removed.
     pub(super) fn keep_dormant(&mut self, peer: &mut Peer, members: &Members) {
         // Anybody can create any number of public members.
         let is_member = members.credentials(&peer.node).is_some() && !members.is_public(&peer.node);
@@ -87,7 +87,7 @@ impl Roster {
         }
     }
 
-    /// Drops what [`Self::keep_dormant`] has kept.
+    /// Drops the state from [`Self::keep_dormant`].
     pub(super) fn forget_dormant(&mut self, node: &NodeId) {
         self.dormant.remove(node);
     }

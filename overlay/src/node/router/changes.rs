@@ -7,7 +7,7 @@ use wire::record::Kind;
 use wire::{Candidate, NodeId};
 
 use crate::limits::PERSIST_DELAY;
-use crate::members::Trait;
+use crate::members::Property;
 use crate::node::peering::{Roster, is_always_peer};
 use crate::node::{Event, Node, Output};
 use crate::state::StateFile;
@@ -169,7 +169,7 @@ impl Node {
 
     /// Deletes the member records that nodes no longer hold.
     pub(super) fn forget_refused(&mut self, now: Instant) {
-        let refused = self.members().known_with(Trait::Refused);
+        let refused = self.members().known_with(Property::Refused);
         let refused: Vec<NodeId> = refused.map(|claims| claims.node).collect();
         for node in refused {
             self.forget_if_refused(node, now);

@@ -8,7 +8,7 @@ use registry::limits::quota;
 use wire::{Claims, Kind};
 
 use crate::limits::{INVITES_MAX, LABELS_MAX, LIMIT_WARNING_TENTHS, PEERS_MAX};
-use crate::members::Trait;
+use crate::members::Property;
 use crate::node::StatusQueries;
 
 /// A limit, how much of it is used, and its maximum.
@@ -67,7 +67,9 @@ impl StatusQueries<'_> {
         let size = |block: ipnet::Ipv4Net| block.hostmask().to_bits() as usize + 1;
         let members = self.node.members();
         let pools: usize = members.ledger.scope().pools.iter().copied().map(size).sum();
-        let blocks = members.with(Trait::Prefixes).flat_map(Claims::guest_blocks);
+        let blocks = members
+            .with(Property::Prefixes)
+            .flat_map(Claims::guest_blocks);
 
         let used = members.invited_count() + blocks.map(size).sum::<usize>();
         let hosts = size(members.range()).saturating_sub(2);
