@@ -28,6 +28,8 @@ pub enum MachineState {
 pub struct Joining {
     pub(crate) joiner: Joiner,
     pub(crate) invite: Invite,
+    /// Whether the Node starts after the enrolment.
+    pub(crate) starts_node: bool,
 }
 
 /// A running Node, with the state that workers share with it.
@@ -59,6 +61,8 @@ pub struct Disk {
     pub slowness: Option<Duration>,
     /// Whether the last write of each file succeeded.
     pub(crate) went_well: BTreeMap<StateFile, bool>,
+    /// A file whose writes succeed, but are not kept.
+    discarded: Option<StateFile>,
 }
 
 impl Disk {
@@ -76,8 +80,17 @@ impl Disk {
         self.files.extend(files);
     }
 
+    /// Stops keeping a file, to save memory in a large world. The next start will not find it.
+    pub fn discard(&mut self, file: StateFile) {
+        self.files.remove(&file);
+        self.discarded = Some(file);
+    }
+
     /// Carries out a write. Returns false if it continues other content.
     pub(crate) fn write(&mut self, write: &Write) -> bool {
+        if self.discarded == Some(write.file) {
+            return true;
+        }
         (write.offset == 0 || self.files.contains_key(&write.file))
             && state::write_at(
                 self.files.entry(write.file).or_default(),

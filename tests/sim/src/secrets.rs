@@ -3,43 +3,67 @@
 
 use std::collections::BTreeMap;
 
-/// Byte strings, indexed by their first two bytes.
-#[derive(Default)]
-pub(crate) struct Secrets(BTreeMap<[u8; 2], Vec<(&'static str, Vec<u8>)>>, Vec<u64>);
+/// The filter has 2^20 bits, so that it stays sparse with the keys of thousands of machines.
+const FILTER_BITS: u32 = 20;
+
+/// The first bytes of a secret.
+type Head = [u8; 4];
+
+/// Byte strings with their descriptions.
+pub(crate) struct Secrets {
+    by_head: BTreeMap<Head, Vec<(&'static str, Vec<u8>)>>,
+    /// One bit for the hash of each head.
+    filter: Vec<u64>,
+}
+
+impl Default for Secrets {
+    fn default() -> Self {
+        Self {
+            by_head: BTreeMap::new(),
+            filter: vec![0; (1 << FILTER_BITS) / 64],
+        }
+    }
+}
 
 impl Secrets {
-    /// Adds a byte string of at least two bytes.
+    /// Adds a byte string of at least four bytes.
     pub(crate) fn add(&mut self, what: &'static str, bytes: &[u8]) {
-        let head = [bytes[0], bytes[1]];
-        let list = self.0.entry(head).or_default();
+        let head = *bytes.first_chunk().expect("a secret has four bytes");
+        let list = self.by_head.entry(head).or_default();
         if !list.iter().any(|(_, known)| known == bytes) {
             list.push((what, bytes.to_vec()));
         }
-        self.1.resize(1024, 0);
-        let bit = usize::from(u16::from_be_bytes(head));
-        self.1[bit / 64] |= 1 << (bit % 64);
+        let (word, bit) = place_in_filter(head);
+        self.filter[word] |= bit;
     }
 
     /// Returns the description of a secret that `bytes` contains.
     pub(crate) fn found_in(&self, bytes: &[u8]) -> Option<&'static str> {
-        let mut bit = 0usize;
+        let mut head = 0_u32;
         for (at, byte) in bytes.iter().enumerate() {
-            bit = (bit << 8 | usize::from(*byte)) & 0xffff;
-            if at > 0
-                && self
-                    .1
-                    .get(bit / 64)
-                    .is_some_and(|word| word >> (bit % 64) & 1 == 1)
+            head = head << 8 | u32::from(*byte);
+            let (word, bit) = place_in_filter(head.to_be_bytes());
+            if self.filter[word] & bit != 0
+                && let Some(start) = at.checked_sub(size_of::<Head>() - 1)
+                && let Some(what) = self.at_start_of(&bytes[start..])
             {
-                let rest = &bytes[at - 1..];
-                let list = self.0.get(&[rest[0], rest[1]]).into_iter().flatten();
-                if let Some((what, _)) = list.clone().find(|(_, secret)| rest.starts_with(secret)) {
-                    return Some(what);
-                }
+                return Some(what);
             }
         }
         None
     }
+
+    fn at_start_of(&self, bytes: &[u8]) -> Option<&'static str> {
+        let mut list = self.by_head.get(bytes.first_chunk()?)?.iter();
+        let (what, _) = list.find(|(_, secret)| bytes.starts_with(secret))?;
+        Some(what)
+    }
+}
+
+/// The word and the bit of a head, by Fibonacci hashing.
+fn place_in_filter(head: Head) -> (usize, u64) {
+    let hash = u32::from_be_bytes(head).wrapping_mul(0x9e37_79b9) >> (u32::BITS - FILTER_BITS);
+    (hash as usize / 64, 1 << (hash % 64))
 }
 
 #[cfg(test)]

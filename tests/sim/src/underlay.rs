@@ -9,9 +9,13 @@
 //! This module decides where a datagram goes and which addresses it has, but not whether or when it
 //! arrives. `network` does that.
 
+mod index;
+
 use crate::machine::Machine;
 use crate::nat::{Behaviour, Nat};
+use index::Index;
 use overlay::SocketId;
+use std::cell::OnceCell;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
@@ -45,8 +49,8 @@ struct Router {
     outer: Realm,
 }
 
-/// The owner of an address within a segment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The owner of an address within a segment. If several have it, the least one gets the datagrams.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Holder {
     Machine(usize),
     Router(usize),
@@ -68,13 +72,20 @@ pub(crate) struct Transit {
 #[derive(Default)]
 pub(crate) struct Underlay {
     routers: Vec<Router>,
+    index: OnceCell<Index>,
 }
 
 impl Underlay {
     /// Adds a router to a segment and returns the new segment behind it.
     pub(crate) fn add_router(&mut self, nat: Nat, outer: Realm) -> Realm {
+        self.handle_change();
         self.routers.push(Router { nat, outer });
         Realm::behind(self.routers.len() - 1)
+    }
+
+    /// Call this when a machine is added, or changes its segment or its addresses.
+    pub(crate) fn handle_change(&mut self) {
+        self.index.take();
     }
 
     /// The router in front of a segment.
@@ -83,6 +94,7 @@ impl Underlay {
     }
 
     pub(crate) fn nat_mut(&mut self, realm: Realm) -> Option<&mut Nat> {
+        self.handle_change();
         Some(&mut self.routers.get_mut(realm.router()?)?.nat)
     }
 
@@ -151,38 +163,18 @@ impl Underlay {
                 .map(|_| machine)
                 .into_iter()
                 .collect(),
-            Some(Holder::Router(router)) => {
-                let behind = Realm::behind(router);
-                (0..machines.len())
-                    .filter(|machine| self.is_within(machines[*machine].realm, behind))
-                    .collect()
-            }
+            Some(Holder::Router(router)) => self.index(machines).machines_behind(router).to_vec(),
             None => vec![],
         }
     }
 
-    /// Whether `inner` is the segment `outer` or behind it.
-    fn is_within(&self, inner: Realm, outer: Realm) -> bool {
-        let further = |realm: &Realm| Some(self.routers[realm.router()?].outer);
-        std::iter::successors(Some(inner), further).any(|realm| realm == outer)
+    fn holder(&self, machines: &[Machine], realm: Realm, ip: IpAddr) -> Option<Holder> {
+        self.index(machines).holder(realm, ip)
     }
 
-    /// The owner of an address in a segment. A router without translation answers for all machines
-    /// behind it.
-    fn holder(&self, machines: &[Machine], realm: Realm, ip: IpAddr) -> Option<Holder> {
-        let is_machine = |machine: &Machine| machine.realm == realm && machine.has_address(ip);
-        if let Some(machine) = machines.iter().position(is_machine) {
-            return Some(Holder::Machine(machine));
-        }
-        let is_router = |(number, router): &(usize, &Router)| {
-            router.outer == realm
-                && router.nat.wan().map_or_else(
-                    || self.holder(machines, Realm::behind(*number), ip).is_some(),
-                    |wan| wan == ip,
-                )
-        };
-        let router = self.routers.iter().enumerate().find(is_router)?;
-        Some(Holder::Router(router.0))
+    fn index(&self, machines: &[Machine]) -> &Index {
+        self.index
+            .get_or_init(|| Index::new(machines, &self.routers))
     }
 }
 

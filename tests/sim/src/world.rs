@@ -84,6 +84,8 @@ pub struct World {
     pub trace: Trace,
     /// Whether the machines that start from now on shape their packets.
     pub shapes: bool,
+    /// Number of /16 networks from which public addresses are assigned, in turn.
+    pub providers: u8,
     machines: Vec<Machine>,
     underlay: Underlay,
     /// Number of public addresses that were assigned.
@@ -116,6 +118,7 @@ impl World {
             network: Network::new(random.u64()),
             trace: Trace::default(),
             shapes: false,
+            providers: 2,
             machines: vec![],
             underlay: Underlay::default(),
             public_addresses: 0,
@@ -158,6 +161,7 @@ impl World {
     /// # Panics
     /// If there is no machine with this number.
     pub fn machine_mut(&mut self, machine: usize) -> &mut Machine {
+        self.underlay.handle_change();
         &mut self.machines[machine]
     }
 

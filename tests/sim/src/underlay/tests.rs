@@ -45,6 +45,7 @@ impl Place {
         let identity = Identity::generate([self.machines.len() as u8 + 1; 32]);
         self.machines
             .push(Machine::new(name, identity, realm, vec![address]));
+        self.underlay.handle_change();
         self.machines.len() - 1
     }
 

@@ -98,22 +98,20 @@ impl World {
             ));
         }
         let sender = self.machines[from].id();
-        let Some(view) = self.view(machine) else {
+        let Some(node) = self.machines[machine].node() else {
             return;
         };
+        let own = node.claims();
+        let own = [IpAddr::V4(own.ipv4.addr()), IpAddr::V6(own.ipv6())];
+        let peer = node.status().peer(&sender, self.now());
         // The owner of an address may just have changed, but no machine accepts packets for an
         // address that is not its own.
-        if ![
-            IpAddr::V4(view.own.ipv4.addr()),
-            IpAddr::V6(view.own.ipv6()),
-        ]
-        .contains(&destination)
-        {
+        if !own.contains(&destination) {
             self.violate(format!(
                 "packet {number} for {destination} came to machine {machine}"
             ));
         }
-        let Some(peer) = view.peers.iter().find(|peer| peer.node == sender) else {
+        let Some(peer) = peer else {
             self.violate(format!(
                 "packet {number} comes from machine {from}, which {machine} does not know"
             ));

@@ -312,6 +312,7 @@ impl World {
             return false;
         };
         let invite = joining.invite.id;
+        let starts_node = joining.starts_node;
         match joining.joiner.poll_output(now) {
             JoinOutput::Transmit { remote, bytes, .. } => {
                 self.transmit(machine, remote, None, bytes)
@@ -338,7 +339,9 @@ impl World {
                 member.write_membership(&network, &contacts);
                 member.joined = Some(Ok(id));
                 member.state = MachineState::Off;
-                self.start(machine);
+                if starts_node {
+                    self.start(machine);
+                }
                 return false;
             }
         }

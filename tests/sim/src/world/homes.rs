@@ -103,17 +103,21 @@ impl World {
         }
     }
 
-    /// An unused public IPv4 address, alternately from the two halves of the benchmarking network
-    /// (RFC 2544): a node believes in its own public address only if observers in two networks
-    /// report it. Each address is in a separate /24 while there are enough of them.
+    /// An unused public IPv4 address, from each of the [`World::providers`] in turn: a node believes
+    /// in its own public address only if observers in two networks report it. The first two are the
+    /// benchmarking network (RFC 2544). Each address is in a separate /24 while there are enough of
+    /// them.
+    ///
+    /// # Panics
+    /// If a provider has assigned 2,048 addresses.
     pub fn new_public_address(&mut self) -> IpAddr {
         self.public_addresses += 1;
-        let [round, subnet] = (self.public_addresses / 2).to_be_bytes();
-        IpAddr::from([
-            198,
-            18 + (self.public_addresses % 2) as u8,
-            subnet,
-            1 + 32 * round,
-        ])
+        let providers = u16::from(self.providers);
+        let provider = (self.public_addresses % providers) as u8;
+        let [round, subnet] = (self.public_addresses / providers).to_be_bytes();
+        let first_host = round
+            .checked_mul(32)
+            .expect("the world has enough providers");
+        IpAddr::from([198, 18 + provider, subnet, 1 + first_host])
     }
 }

@@ -70,6 +70,7 @@ impl World {
         self.secrets.add("an inner packet", &canary);
         self.machines
             .push(Machine::new(name, identity, realm, addresses));
+        self.underlay.handle_change();
         self.machines.len() - 1
     }
 
@@ -197,6 +198,7 @@ impl World {
         self.trace
             .note(self.at, machine, &format!("roams to {addresses:?}"), &[]);
         let now = self.now();
+        self.underlay.handle_change();
         let roamed = &mut self.machines[machine];
         roamed.addresses = addresses;
         if notices {
@@ -269,9 +271,18 @@ impl World {
         joiner.state = MachineState::Joining(Box::new(Joining {
             joiner: state,
             invite: invite.clone(),
+            starts_node: true,
         }));
         self.trace.note(self.at, machine, "wants to join", &[]);
         self.drive(machine);
+    }
+
+    /// Like [`World::join`], but the machine is off again when it has its credentials.
+    pub fn enrol(&mut self, machine: usize, invite: &Invite) {
+        self.join(machine, invite);
+        if let MachineState::Joining(joining) = &mut self.machines[machine].state {
+            joining.starts_node = false;
+        }
     }
 
     /// The status of a machine's Node; `None` if it does not run.
@@ -285,7 +296,7 @@ impl World {
     /// A machine's mesh address.
     #[must_use]
     pub fn mesh_address(&self, machine: usize, family: Family) -> Option<IpAddr> {
-        let own = self.view(machine)?.own;
+        let own = self.machines[machine].node()?.claims();
         Some(match family {
             Family::V4 => IpAddr::V4(own.ipv4.addr()),
             Family::V6 => IpAddr::V6(own.ipv6()),
