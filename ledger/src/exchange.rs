@@ -12,9 +12,10 @@
 //! others are asked only now and then, so a new member receives each entry about once.
 
 mod orphans;
+mod retries;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use minicbor::bytes::ByteVec;
 use wire::ledger::{ENTRY_LENGTH_MAX, HAVE_MAX, LedgerMessage, LogPosition, Status};
@@ -22,6 +23,7 @@ use wire::secret::sha256;
 use wire::{EntryId, NodeId};
 
 use self::orphans::Orphans;
+use self::retries::Retries;
 use crate::graph::Position;
 use crate::limits::{
     ANSWER_PARTS_MAX, ORPHANS_MAX, RETRY, RETRY_MAX, SOURCE_ENTRIES_MIN, SPARED_MAX,
@@ -35,6 +37,7 @@ const ENTRY_OVERHEAD: usize = 3;
 pub struct Exchange {
     run: u32,
     peers: BTreeMap<NodeId, Peer>,
+    retries: Retries,
     /// The peer whose last answer had many new entries, and until when we wait for its next one
     /// before we ask others.
     source: Option<(NodeId, Instant)>,
@@ -59,8 +62,6 @@ struct Peer {
     gained: usize,
     /// Since when we have postponed our request to it, because another peer is the source.
     spared: Option<Instant>,
-    /// When to look for unfinished work, and the pause after that.
-    retry: Option<(Instant, Duration)>,
     orphans: Orphans,
 }
 
@@ -71,6 +72,7 @@ impl Exchange {
         Self {
             run,
             peers: BTreeMap::new(),
+            retries: Retries::default(),
             source: None,
             outputs: VecDeque::new(),
         }
@@ -80,12 +82,13 @@ impl Exchange {
     pub fn handle_connected(&mut self, node: NodeId, now: Instant) {
         let peer = self.peers.entry(node).or_default();
         peer.acknowledged = None;
-        peer.retry = Some((now, RETRY));
+        self.retries.set(node, now, RETRY);
     }
 
     /// Forgets a peer.
     pub fn handle_disconnected(&mut self, node: &NodeId) {
         self.peers.remove(node);
+        self.retries.remove(node);
     }
 
     /// Sends new entries to all peers except the one that they came from.
@@ -117,7 +120,9 @@ impl Exchange {
     }
 
     fn retry_all(&mut self, now: Instant) {
-        self.peers.values_mut().for_each(|it| it.retry_soon(now));
+        for node in self.peers.keys() {
+            self.retries.set_soon(*node, now);
+        }
     }
 
     /// Handles a message of a peer. Returns false if it was invalid.
@@ -128,7 +133,8 @@ impl Exchange {
         ledger: &mut Ledger,
         now: Instant,
     ) -> bool {
-        self.peers.entry(node).or_default().retry_soon(now);
+        self.peers.entry(node).or_default();
+        self.retries.set_soon(node, now);
         match message {
             LedgerMessage::Status(status) => self.handle_status(node, status, ledger, now),
             LedgerMessage::Want { have, .. } if have.len() > HAVE_MAX => return false,
@@ -158,10 +164,7 @@ impl Exchange {
         let peer = self.peers.entry(node).or_default();
         if peer.end.is_none_or(|end| end.run != status.end.run) {
             // A restored peer may no longer have the ancestors of what it has sent before.
-            *peer = Peer {
-                retry: peer.retry,
-                ..Peer::default()
-            };
+            *peer = Peer::default();
         }
 
         let length = peer.end.map_or(0, |end| end.length).max(status.end.length);
@@ -257,7 +260,9 @@ impl Exchange {
                 Err(Refusal::Known) => {}
             }
         }
-        self.limit_orphans();
+        if orphans.len() > 0 {
+            self.limit_orphans();
+        }
         Some(stored)
     }
 
@@ -286,7 +291,7 @@ impl Exchange {
         {
             if end > peer.read && peer.is_asked {
                 // On a slow link, the rest of the answer is still on its way.
-                peer.retry = Some((now + RETRY, RETRY));
+                self.retries.set(node, now + RETRY, RETRY);
             }
             peer.read = peer.read.max(end);
         }
@@ -304,7 +309,7 @@ impl Exchange {
         }
 
         if std::mem::take(&mut peer.is_asked) {
-            peer.retry = Some((now + RETRY, RETRY));
+            self.retries.set(node, now + RETRY, RETRY);
             if peer.gained >= SOURCE_ENTRIES_MIN {
                 self.source = Some((node, now + RETRY));
             }
@@ -369,19 +374,16 @@ impl Exchange {
 
     /// Repeats what is unanswered. It may be called at any time.
     pub fn handle_timeout(&mut self, ledger: &Ledger, now: Instant) {
-        let is_due = |peer: &Peer| peer.retry.is_some_and(|(at, _)| now >= at);
-        let due = self.peers.iter().filter(|(_, peer)| is_due(peer));
-        for node in due.map(|(node, _)| *node).collect::<Vec<_>>() {
+        while let Some((node, pause)) = self.retries.take_due(now) {
             let peer = self.peers.entry(node).or_default();
-            let pause = peer.retry.take().map_or(RETRY, |(_, pause)| pause);
             let is_behind = peer.acknowledged < Some(ledger.len());
             peer.is_asked = false;
 
             // A peer that has restarted may have a shorter log, which only its status shows.
             if self.ask(node, ledger, now) || is_behind {
                 self.send_status(node, true, ledger);
-                let peer = self.peers.entry(node).or_default();
-                peer.retry = Some((now + pause, (pause * 2).min(RETRY_MAX)));
+                self.retries
+                    .set(node, now + pause, (pause * 2).min(RETRY_MAX));
             }
         }
     }
@@ -389,8 +391,7 @@ impl Exchange {
     /// When to call [`Exchange::handle_timeout`].
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        let retries = self.peers.values().filter_map(|peer| peer.retry);
-        retries.map(|(at, _)| at).min()
+        self.retries.deadline()
     }
 
     /// Returns the next message to send. Call it after each input, until there is none.
@@ -405,14 +406,6 @@ impl Exchange {
         };
         let peers = self.peers.iter().filter(move |(_, peer)| is_read(peer));
         peers.map(|(node, _)| *node)
-    }
-}
-
-impl Peer {
-    fn retry_soon(&mut self, now: Instant) {
-        if self.retry.is_none_or(|(at, _)| at > now + RETRY) {
-            self.retry = Some((now + RETRY, RETRY));
-        }
     }
 }
 
