@@ -37,6 +37,14 @@ pub fn prefix_of(node: &NodeId) -> u64 {
     )
 }
 
+/// The lowest node id that has this result of [`prefix_of`].
+#[must_use]
+pub fn lowest_with_prefix(prefix: u64) -> NodeId {
+    let mut lowest = NodeId([0; 32]);
+    lowest.0[..8].copy_from_slice(&prefix.to_be_bytes());
+    lowest
+}
+
 impl Topology {
     /// Stores a node's link state; `None` removes a node that is no longer a member.
     pub fn handle_state(&mut self, node: NodeId, state: Option<LinkState>) {
@@ -55,9 +63,7 @@ impl Topology {
     /// The node that a link names, if it has a link state; see [`prefix_of`].
     #[must_use]
     pub fn node_with_prefix(&self, prefix: u64) -> Option<NodeId> {
-        let mut lowest = NodeId([0; 32]);
-        lowest.0[..8].copy_from_slice(&prefix.to_be_bytes());
-        let (node, _) = self.states.range(lowest..).next()?;
+        let (node, _) = self.states.range(lowest_with_prefix(prefix)..).next()?;
         (prefix_of(node) == prefix).then_some(*node)
     }
 

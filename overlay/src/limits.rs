@@ -581,3 +581,27 @@ pub const FAST_REPAIR_SHARE: f64 = 1e-4;
 /// Shaping sleeps for this long after such a second, so that it does not wake between two
 /// transfers.
 pub const FAST_HOLD: Duration = Duration::from_secs(30);
+
+/// A network with more members than this is large: it has lighthouses, and the other nodes no longer
+/// hold the soft state of all members. Up to here, that state is smaller than 100 kB.
+pub const LARGE_NETWORK_MEMBERS: usize = 64;
+/// A large network has one lighthouse for this many members, up to [`LIGHTHOUSES_MAX`].
+pub(crate) const MEMBERS_PER_LIGHTHOUSE: usize = 16;
+/// Maximum number of lighthouses that a network wants. Each keeps sessions with all others.
+pub const LIGHTHOUSES_MAX: usize = ANCHOR_CONNECTIONS_MAX;
+/// Lifetime of a lighthouse's record in seconds. It is renewed at half of that. The place of a
+/// lighthouse that has crashed stays empty for so long, unless hardly any others answer.
+pub(crate) const LIGHTHOUSE_TTL_S: u32 = 1800;
+/// While lighthouses are missing, a member's chance to volunteer grows by this factor in each
+/// review. One of 10,000 members then volunteers within half a minute, and if all can, few do.
+pub(crate) const VOLUNTEER_FACTOR: u64 = 4;
+/// A leaf that has peers but no lighthouse for so long holds all soft state itself. That is long
+/// enough to give up the lighthouses that have crashed, and to elect others.
+pub(crate) const LIGHTHOUSE_PATIENCE: Duration = Duration::from_secs(150);
+/// After a person has asked about all machines, a node holds their soft state for so long.
+pub(crate) const SURVEY_LIFE: Duration = Duration::from_secs(600);
+/// After this time, a node trusts the soft state that it has fetched, even if the network changes so
+/// fast that no comparison has found it equal to a peer's.
+pub(crate) const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of members whose next location one leaf waits for. New ones displace the oldest.
+pub(crate) const AWAITED_LOCATIONS_MAX: usize = 32;

@@ -24,7 +24,7 @@ pub(crate) use self::index::Property;
 pub(crate) use self::invites::{may_admit, seconds_left};
 pub(crate) use self::open::has_lease_ended;
 pub(crate) use self::provisional::{Objection, PROVISIONAL_OFF};
-use crate::limits::{FULL_MESH_MAX, NEVER_S};
+use crate::limits::{FULL_MESH_MAX, LARGE_NETWORK_MEMBERS, NEVER_S};
 use crate::state::Network;
 
 /// What a node is to us.
@@ -530,6 +530,20 @@ impl Members {
     /// The number of nodes that all members know, including this one.
     pub(crate) fn listed_count(&self) -> usize {
         self.invited_count() + self.listed.len()
+    }
+
+    /// Whether only lighthouses and admins hold the soft state of all members. Version 0.2 expects
+    /// every node to hold it, and an open network bounds it by listing few members.
+    pub(crate) fn is_large(&self) -> bool {
+        self.invited_count() > LARGE_NETWORK_MEMBERS
+            && self.ledger.verdict().is_upgraded
+            && !self.is_open()
+    }
+
+    /// Whether a credential makes its node a member although the ledger does not name it yet.
+    pub(crate) fn is_pending(&self, chain: &Chain) -> bool {
+        let standing = self.ledger.standing(&chain.claims().node, Some(chain));
+        matches!(standing, Standing::Pending(_))
     }
 
     /// Whether the network is so small that each node has a session with all others.

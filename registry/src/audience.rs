@@ -1,6 +1,6 @@
 //! The records that two nodes exchange with each other.
 
-use wire::{Kind, Record, Revision};
+use wire::{Kind, NodeId, Record, Revision};
 
 /// Selects the records that both ends of a session hold. All others are neither sent nor included
 /// in digests.
@@ -10,10 +10,29 @@ pub struct Audience {
     pub revision: Revision,
     /// Whether one of the two nodes is a public member of an open network.
     pub is_public: bool,
+    /// The two nodes, if at least one of them is a leaf. They then exchange only their own soft state.
+    pub ends: Option<[End; 2]>,
+}
+
+/// One of the two nodes of an [`Audience`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct End {
+    /// Its id.
+    pub node: NodeId,
+    /// Whether it holds only the soft state that it needs itself.
+    pub is_leaf: bool,
 }
 
 impl Audience {
-    /// Whether both nodes can hold this record.
+    /// Whether the two nodes exchange an owner's soft state of this kind. Leaves need no sightings.
+    pub(crate) fn includes_soft_state(self, kind: Kind, owner: NodeId) -> bool {
+        let goes =
+            |from: End, to: End| from.node == owner && !(kind == Kind::Sightings && to.is_leaf);
+        self.ends.is_none_or(|[a, b]| goes(a, b) || goes(b, a))
+    }
+
+    /// Whether both nodes can hold this record. [`crate::Registry::is_exchanged`] also considers
+    /// whether they need it.
     #[must_use]
     pub fn includes(self, record: &Record) -> bool {
         record.revision() <= self.revision && self.includes_kind(record.body().kind)
@@ -32,6 +51,7 @@ impl From<Revision> for Audience {
         Self {
             revision,
             is_public: false,
+            ends: None,
         }
     }
 }

@@ -45,7 +45,7 @@ pub mod zone;
 pub mod zone_change;
 
 pub use anti_entropy::Difference;
-pub use audience::Audience;
+pub use audience::{Audience, End};
 pub use guests::{Guest, Guests, ZoneGuest};
 pub use hyparview::{HyParView, HyParViewOutput};
 pub use plumtree::{Plumtree, PlumtreeOutput};

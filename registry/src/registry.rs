@@ -4,6 +4,7 @@ mod entry;
 mod lease;
 mod revision_digests;
 mod shard_state;
+mod soft_state;
 mod unsaved;
 
 pub use lease::Sequence;
@@ -46,6 +47,8 @@ pub struct Registry {
     shard_state: ShardState,
     /// Owners whose quota is [`RESTRICTED_RECORDS_MAX`].
     restricted: BTreeSet<NodeId>,
+    /// Owners whose location every node holds; see [`Registry::set_prominent`].
+    prominent: BTreeSet<NodeId>,
     unsaved: Unsaved,
 }
 
@@ -107,6 +110,7 @@ impl Registry {
             totals: BTreeMap::new(),
             records: 0,
             restricted: BTreeSet::new(),
+            prominent: BTreeSet::new(),
             unsaved: Unsaved::default(),
             revision_digests: RevisionDigests::default(),
             quota,
@@ -239,7 +243,8 @@ impl Registry {
     fn add(&mut self, hash: u64, entry: Entry) {
         let key = entry.key();
         if let Some(record) = entry.record() {
-            self.revision_digests.toggle(hash, record);
+            self.revision_digests
+                .toggle(hash, record, self.is_soft_state(record));
             self.records += 1;
             self.unsaved.handle_added(hash, record);
         }
@@ -261,7 +266,8 @@ impl Registry {
             .remove(&hash)
             .expect("the caller has just found the entry");
         if let Some(record) = entry.record() {
-            self.revision_digests.toggle(hash, record);
+            self.revision_digests
+                .toggle(hash, record, self.is_soft_state(record));
             self.records -= 1;
             self.unsaved.handle_removed(hash, record);
         }
@@ -387,7 +393,9 @@ impl Registry {
     pub fn digest_in(&self, shard: Shard, audience: impl Into<Audience>) -> u64 {
         let audience = audience.into();
         match shard {
-            Shard::WHOLE => self.revision_digests.digest(audience),
+            Shard::WHOLE => {
+                self.revision_digests.digest(audience) ^ self.digest_of_ends(Range::ALL, audience)
+            }
             Shard::NOTHING => self.digest_of(Range::UNSHARDED, audience),
             _ => {
                 self.digest_of(Range::UNSHARDED, audience)
@@ -433,7 +441,9 @@ impl Registry {
         };
         self.revision_digests
             .digest_of(range, audience)
-            .unwrap_or_else(computed)
+            .map_or_else(computed, |digest| {
+                digest ^ self.digest_of_ends(range, audience)
+            })
     }
 
     /// As [`Registry::in_range`], as far as an audience holds them.
@@ -444,7 +454,7 @@ impl Registry {
         audience: Audience,
     ) -> impl Iterator<Item = (u64, &Record)> {
         self.in_range(from, to)
-            .filter(move |(_, record)| audience.includes(record))
+            .filter(move |(_, record)| self.is_exchanged(record, audience))
     }
 
     /// The record with this key hash.

@@ -38,6 +38,10 @@ pub struct ShardReport {
     /// records. It excludes ranges that the node has not finished fetching.
     #[n(2)]
     pub known: Shard,
+    /// Whether the node holds the soft state of all members although the network is large. Since
+    /// [`crate::Revision::NINTH`].
+    #[cbor(n(3), skip_if = "std::ops::Not::not")]
+    pub holds_soft_state: bool,
 }
 
 impl ShardReport {
@@ -46,6 +50,7 @@ impl ShardReport {
         shard: Shard::WHOLE,
         scope: Shard::WHOLE,
         known: Shard::WHOLE,
+        holds_soft_state: false,
     };
 
     /// The report as a message field, which is omitted if it equals [`ShardReport::ALL`].
@@ -405,6 +410,18 @@ pub enum Message {
         #[n(0)]
         chain: ByteVec,
     },
+    /// Asks how to reach a member. The receiver sends the records of [`crate::Kind::LOCATION`] that are
+    /// newer than the sender's, now and once more when they change. Since
+    /// [`crate::Revision::NINTH`].
+    #[n(34)]
+    Locate {
+        /// The member.
+        #[n(0)]
+        node: NodeId,
+        /// The sequences of the sender's records, in the same order; 0 for a missing one.
+        #[n(1)]
+        sequences: [u64; 2],
+    },
 }
 
 /// Maximum number of addresses in a [`Message::Observed`].
@@ -488,6 +505,7 @@ mod tests {
                     shard: Shard::WHOLE,
                     scope: Shard::NOTHING,
                     known: Shard::NOTHING,
+                    holds_soft_state: false,
                 }),
             },
             Message::Pong {

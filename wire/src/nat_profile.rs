@@ -74,6 +74,14 @@ pub struct NatProfile {
     pub ports: Ports,
 }
 
+impl NatProfile {
+    /// Whether the node is behind a NAT, or does not know yet.
+    #[must_use]
+    pub fn may_translate(&self) -> bool {
+        self.translates || self.mapping == Dependence::Unknown
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -46,8 +46,8 @@ pub use log::{
 };
 pub use lookup_name::LookupName;
 pub use machine::{
-    MachineReport, PAGE_SIGHTINGS_MAX, REPORT_TEXT_LENGTH_MAX, SIGHTING_PAGES_MAX, Sighting,
-    root_key_holder_message,
+    MachineReport, PAGE_SIGHTINGS_MAX, REPORT_TEXT_LENGTH_MAX, SIGHTING_PAGES, SIGHTING_PAGES_MAX,
+    Sighting, root_key_holder_message,
 };
 pub use payload::revocation_of_admin_message;
 pub use removal::RemovedGuest;
@@ -303,6 +303,16 @@ impl Key {
     #[must_use]
     pub fn hash(&self) -> u64 {
         hash_of_key(self.kind, &self.owner, &self.name)
+    }
+
+    /// The key of a kind of which each owner has one record.
+    #[must_use]
+    pub fn only(kind: Kind, owner: NodeId) -> Self {
+        Self {
+            kind,
+            owner,
+            name: String::new(),
+        }
     }
 
     /// The shard key of a sharded record, which is that of its lookup name; `None` for other

@@ -308,6 +308,7 @@ impl Node {
         self.with_naming(|naming, context| naming.withdraw_instances(context), now);
         self.naming.cancel_refresh();
         self.end_own_lease(now);
+        self.with_directory(|directory, context| directory.resign(context, now), now);
         // Send the withdrawals before the sessions end.
         self.with_directory(|directory, _| directory.run_gossip(now), now);
         self.write_file(StateFile::Leases, now);

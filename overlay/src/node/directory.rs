@@ -12,6 +12,8 @@
 //! * `sync` compares records with peers and finds those that got lost.
 //! * `sharding` decides which shard this node holds, and `lookup` queries the nodes of other
 //!   shards.
+//! * `soft_state` decides whose addresses, links and reports this node holds in a large network, and
+//!   `lighthouses` elects the members that hold all of them.
 //! * `app_records` publishes records of other programs.
 //! * `commands` contains the public functions.
 //! * `peers` stores the state of each peer, and keeps unlisted members of an open network at the
@@ -26,14 +28,17 @@ mod commands;
 mod ephemeral;
 mod gossip;
 mod leases;
+mod lighthouses;
 mod lookup;
 mod neighbours;
 mod peers;
 mod records;
 mod sharding;
+mod soft_state;
 mod sync;
 
 pub use app_records::AppRecordError;
+pub(super) use lighthouses::Candidacy;
 pub(super) use lookup::LookupAnswer;
 
 use super::Node;
@@ -47,11 +52,13 @@ use crate::state::StateFile;
 use app_records::Applications;
 use ed25519_dalek::SigningKey;
 use gossip::Gossip;
+use lighthouses::Lighthouses;
 use lookup::Lookups;
 use neighbours::Neighbours;
 use peers::DirectoryPeers;
 use registry::Registry;
 use sharding::Sharding;
+use soft_state::SoftState;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
@@ -113,7 +120,9 @@ pub(super) enum DirectoryOutput {
     NeedSession(NodeId),
     /// Establish a session with a node that may become a neighbour.
     NeedNeighbour(NodeId),
-    /// Review which sessions are needed, because our neighbours or shards have changed.
+    /// We no longer hold the link state of this node.
+    LinkStateDropped(NodeId),
+    /// Review which sessions are needed, because our neighbours, lighthouses or shards have changed.
     ConnectionsChanged,
     /// The shard of which we hold all records may have changed.
     KnownShardChanged,
@@ -147,6 +156,8 @@ pub(super) struct Directory {
     registry: Registry,
     sync: Sync,
     sharding: Sharding,
+    soft_state: SoftState,
+    lighthouses: Lighthouses,
     lookups: Lookups,
     gossip: Gossip,
     /// Limits how often new records of public members are accepted.
@@ -175,10 +186,12 @@ impl Directory {
             started: now,
             revision,
             is_closing: false,
-            peers: DirectoryPeers::default(),
+            peers: DirectoryPeers::new(own),
             registry: Registry::of_node(own, full_replication_max),
             sync: Sync::new(now),
             sharding: Sharding::new(now),
+            soft_state: SoftState::new(now),
+            lighthouses: Lighthouses::default(),
             lookups: Lookups::new(random.u64()),
             gossip: Gossip::default(),
             public_rate: registry::RateLimiter::default(),
@@ -230,7 +243,7 @@ impl Directory {
         self.run_neighbours(random, now);
         self.run_sharding(context, now);
         self.run_gossip(now);
-        self.run_leases(now);
+        self.run_leases(context, now);
         self.run_lookups(context, now);
         self.run_app_records(context, now);
     }

@@ -205,6 +205,8 @@ pub(crate) enum PeeringOutput {
     PeersChanged,
     /// Establish a session with a member that may not be a peer yet.
     NeedSession(NodeId),
+    /// Ask for the addresses and links of a peer, after this many unanswered initiations.
+    Locate { node: NodeId, attempt: u32 },
     /// Give the workers new tables before the next action.
     PublishTables,
     /// Let a worker try this packet again. It had outdated tables, or the peer's exit budget was

@@ -2,8 +2,8 @@
 //!
 //! In a small network, a node is online if we have a session with it. In a larger one, most
 //! sessions exist only on demand, so a node is also online if links lead from us to it, and no
-//! member has reported it or the nodes between as gone. A guest is online if its host is, and says
-//! so.
+//! member has reported it or the nodes between as gone. A leaf knows that only of its peers. A guest
+//! is online if its host is, and says so.
 
 mod machines;
 mod sightings;
@@ -37,7 +37,8 @@ pub struct PresenceQueries<'a> {
 /// Whether a machine is online, and when it last was.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Presence {
-    /// `None` for a guest whose host is online, but too old to report its guests.
+    /// `None` for a guest whose host is online, but too old to report its guests, and for most
+    /// machines of a large network until [`crate::DirectoryCommands::survey`] has returned true.
     pub is_online: Option<bool>,
     /// When it was last online, in seconds since 1970; `None` if we do not know of any such time.
     pub last_seen_s: Option<u64>,
@@ -99,12 +100,18 @@ impl PresenceQueries<'_> {
             }
         };
 
+        let knows_all = self.node.directory.has_all_soft_state(now);
         let mut all = BTreeMap::new();
         let mut nodes = BTreeMap::new();
         for claims in self.node.members().iter() {
             let address = claims.ipv6();
             let seen_s = reports.nodes.get(&claims.node).copied();
-            let of_node = presence(address, Some(online.contains(&claims.node)), seen_s);
+            let is_online = online.contains(&claims.node);
+            let of_node = presence(
+                address,
+                (is_online || knows_all).then_some(is_online),
+                seen_s,
+            );
             nodes.insert(claims.node, of_node);
             all.insert(address, of_node);
         }
@@ -112,6 +119,7 @@ impl PresenceQueries<'_> {
         for guest in self.node.naming().guests() {
             let host = nodes.get(&guest.host).copied().unwrap_or_default();
             let (is_online, seen_s) = self.guest_presence(&guest, host, &reports);
+            let is_online = is_online.filter(|_| knows_all || guest.host == own);
             all.insert(guest.v6, presence(guest.v6, is_online, seen_s));
         }
 
@@ -121,7 +129,8 @@ impl PresenceQueries<'_> {
     fn online_nodes(self, reported: &[(NodeId, Sighting)], now: Instant) -> BTreeSet<NodeId> {
         let peers = &self.node.transport.peers;
         let mut online: BTreeSet<NodeId> = peers.connected().map(|peer| peer.node).collect();
-        if !online.is_empty() && !self.node.peering.connections.is_full_mesh(peers) {
+        let needs_links = !online.is_empty() && !self.node.peering.connections.is_full_mesh(peers);
+        if needs_links && self.node.directory.has_all_soft_state(now) {
             let absent = reported
                 .iter()
                 .filter_map(|(_, sighting)| self.absent_node(sighting));

@@ -8,9 +8,18 @@ use crate::range::Range;
 use std::collections::BTreeMap;
 use wire::{Record, Revision};
 
-/// Digests by [`Record::revision`]: first of the kinds for all members, then of private ones.
+/// Digests by [`Record::revision`].
 #[derive(Debug, Clone, Default)]
-pub(super) struct RevisionDigests([[Digests; 2]; Revision::CURRENT.number() as usize]);
+pub(super) struct RevisionDigests([OfRevision; Revision::CURRENT.number() as usize]);
+
+#[derive(Debug, Clone, Default)]
+struct OfRevision {
+    common: Digests,
+    /// Of the kinds that public members do not hold.
+    private: Digests,
+    /// Of the records that leaves do not hold.
+    soft: Digests,
+}
 
 #[derive(Debug, Clone, Default)]
 struct Digests {
@@ -22,11 +31,17 @@ struct Digests {
 }
 
 impl RevisionDigests {
-    /// Adds or removes a record.
-    pub(super) fn toggle(&mut self, key_hash: u64, record: &Record) {
+    /// Adds or removes a record. `is_soft` is the result of [`crate::Registry::is_soft_state`].
+    pub(super) fn toggle(&mut self, key_hash: u64, record: &Record, is_soft: bool) {
         let version_hash = record.version_hash();
         let of_revision = &mut self.0[usize::from(record.revision().number()) - 1];
-        let digests = &mut of_revision[usize::from(record.body().kind.is_private())];
+        let digests = if is_soft {
+            &mut of_revision.soft
+        } else if record.body().kind.is_private() {
+            &mut of_revision.private
+        } else {
+            &mut of_revision.common
+        };
         digests.total ^= version_hash;
         let digest = digests.ranges.entry(prefix(key_hash)).or_default();
         *digest ^= version_hash;
@@ -35,7 +50,7 @@ impl RevisionDigests {
         }
     }
 
-    /// The digest of all records that an audience holds.
+    /// The digest of all records that an audience holds, without the soft state of its ends.
     pub(super) fn digest(&self, audience: Audience) -> u64 {
         self.known(audience)
             .fold(0, |digest, digests| digest ^ digests.total)
@@ -54,12 +69,10 @@ impl RevisionDigests {
     /// kinds.
     fn known(&self, audience: Audience) -> impl Iterator<Item = &Digests> {
         let revisions = self.0.iter().take(audience.revision.number().into());
-        revisions.flat_map(move |both| {
-            if audience.is_public {
-                &both[..1]
-            } else {
-                &both[..]
-            }
+        revisions.flat_map(move |digests| {
+            let private = (!audience.is_public).then_some(&digests.private);
+            let soft = audience.ends.is_none().then_some(&digests.soft);
+            [&digests.common].into_iter().chain(private).chain(soft)
         })
     }
 }

@@ -3,6 +3,7 @@
 mod battery;
 mod idle;
 mod large_network;
+mod lighthouses;
 mod many;
 mod open;
 mod scenarios;

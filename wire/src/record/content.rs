@@ -9,8 +9,8 @@ use super::{ForwardingFault, MachineReport, RemovedGuest, Sighting};
 use crate::policy::PolicyChunk;
 use crate::service::{Protocol, Sharing, Version};
 use crate::{
-    Candidate, Chain, ChunkId, Commitment, Dependence, Endpoint, GuestKey, InviteId, Name,
-    NatProfile, NodeId, Revision,
+    Candidate, Chain, ChunkId, Commitment, Endpoint, GuestKey, InviteId, Name, NatProfile, NodeId,
+    Revision,
 };
 use ed25519_dalek::SigningKey;
 use minicbor::{Decode, Encode};
@@ -217,6 +217,20 @@ pub enum Content {
         /// Its note.
         note: InviteNote,
     },
+    /// A member serves as a lighthouse.
+    Lighthouse {
+        /// The node. The reader must check that it is an invited member.
+        node: NodeId,
+        /// Whether it is an anchor. Anchors are preferred.
+        is_anchor: bool,
+    },
+    /// Whether a machine has IPv6 disabled.
+    Ipv4Only {
+        /// The node. The reader must check that it is a member.
+        node: NodeId,
+        /// As in [`LinkState::is_ipv4_only`].
+        is_ipv4_only: bool,
+    },
     /// The record with this key was withdrawn (a tombstone).
     Withdrawn {
         /// The key of the withdrawn record.
@@ -278,7 +292,7 @@ impl LinkState {
     /// Whether the node is behind a NAT, or does not know yet.
     #[must_use]
     pub fn may_translate(&self) -> bool {
-        self.profile.translates || self.profile.mapping == Dependence::Unknown
+        self.profile.may_translate()
     }
 }
 

@@ -64,6 +64,9 @@ const LOG_ENTRIES_MAX: usize = 64 * OWNER_LOG_ENTRIES_MAX;
 pub const OWNER_INVITES_MAX: usize = 1024;
 /// Maximum number of provisional admissions per member. An admin may have to revoke each of them.
 pub const OWNER_PROVISIONAL_MAX: usize = 256;
+/// Maximum number of lighthouse records. A network needs at most 16, but those of members that have
+/// resigned count for two hours.
+const LIGHTHOUSE_RECORDS_MAX: usize = 256;
 /// Maximum number of records of a kind from all owners, if every node holds them. Only members
 /// that have run recently have such records.
 pub const KIND_RECORDS_MAX: usize = 10_000;
@@ -159,6 +162,12 @@ pub enum Kind {
     /// A permanent application record that reserves a name. Every node holds it.
     #[n(29)]
     Reservation = 29,
+    /// The owner holds the soft state of all members, and answers questions about it.
+    #[n(30)]
+    Lighthouse = 30,
+    /// Whether the owner's machine has IPv6 disabled. Small networks read that from link states.
+    #[n(31)]
+    Ipv4Only = 31,
 }
 
 /// The rules for the records of one kind.
@@ -276,7 +285,7 @@ const ALL_NODES: Holders = Everyone(KIND_RECORDS_MAX);
 
 /// One row for each kind, in the order of their numbers.
 #[rustfmt::skip]
-static KINDS: [Row; 29] = [
+static KINDS: [Row; 31] = [
     // kind             revision authority  life                            holders                 per owner                stored spread    component
     (Kind::Member,      FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
     (Kind::Revocation,  FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
@@ -307,9 +316,23 @@ static KINDS: [Row; 29] = [
     (Kind::ForwardingFaults, SEVENTH, AnyMember, Replaced,                  ALL_NODES,              1,                       false, Gossip,   Naming),
     (Kind::InviteNote,  NINTH,   AnyAdmin,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
     (Kind::Reservation, NINTH,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Everyone(RESERVATIONS_MAX), OWNER_RESERVATIONS_MAX, true, Gossip, Applications),
+    (Kind::Lighthouse,  NINTH,   AnyMember, Leased(TTL_S_MAX),              Everyone(LIGHTHOUSE_RECORDS_MAX), 1,             false, Gossip,   Peering),
+    (Kind::Ipv4Only,    NINTH,   AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Naming),
 ];
 
 impl Kind {
+    /// The kinds of soft state; see [`Kind::is_soft_state`].
+    pub const SOFT_STATE: [Self; 5] = [
+        Self::LinkState,
+        Self::Member,
+        Self::PolicyReport,
+        Self::MachineReport,
+        Self::Sightings,
+    ];
+    /// The kinds of soft state that tell how to reach their owner. The link state comes first, because
+    /// it tells whether the addresses may be dialled.
+    pub const LOCATION: [Self; 2] = [Self::LinkState, Self::Member];
+
     /// All kinds, in the order of their numbers.
     pub fn all() -> impl Iterator<Item = Self> {
         KINDS.iter().map(|row| row.0)
@@ -371,6 +394,13 @@ impl Kind {
     #[must_use]
     pub fn is_sharded(self) -> bool {
         matches!(self.rules().holders, Shard(_))
+    }
+
+    /// Whether records of this kind are soft state: they describe a running node, and in a large
+    /// network only its peers and the lighthouses need them.
+    #[must_use]
+    pub fn is_soft_state(self) -> bool {
+        Self::SOFT_STATE.contains(&self)
     }
 
     /// Whether records of this kind are withheld from the public members of an open network.

@@ -126,6 +126,9 @@ impl Record {
                 .map(|_: AppRecordName| ())
                 .map_err(|_| RecordError::Malformed);
         }
+        if *kind == Kind::Lighthouse {
+            return name.is_empty().then_some(()).ok_or(RecordError::Malformed);
+        }
         split_name(*kind, name).map(|_| ())
     }
 }

@@ -186,6 +186,8 @@ impl Content {
                 (key.kind, key.name)
             }
             Self::InviteNote { note, .. } => (Kind::InviteNote, note.invite.to_string()),
+            Self::Lighthouse { .. } => (Kind::Lighthouse, String::new()),
+            Self::Ipv4Only { .. } => (Kind::Ipv4Only, String::new()),
             Self::Withdrawn { key } => (key.kind, key.name.clone()),
         }
     }
@@ -263,6 +265,8 @@ impl Content {
             Self::LogEntry { entry } => cbor::encode(entry),
             Self::Invite { invite, fact, .. } => fact.payload(invite),
             Self::InviteNote { note, .. } => cbor::encode(note),
+            Self::Lighthouse { is_anchor, .. } => cbor::encode(is_anchor),
+            Self::Ipv4Only { is_ipv4_only, .. } => cbor::encode(is_ipv4_only),
             Self::Withdrawn { .. } => vec![],
         }
     }
@@ -313,6 +317,12 @@ impl Record {
         let report: PolicyReport = cbor::decode(&self.body.payload).ok()?;
         (self.body.kind == Kind::PolicyReport && report.versions.len() <= REPORTED_VERSIONS_MAX)
             .then_some(report)
+    }
+
+    /// Whether this record says that its owner's machine has IPv6 disabled.
+    #[must_use]
+    pub fn is_ipv4_only(&self) -> bool {
+        self.body.kind == Kind::Ipv4Only && cbor::decode(&self.body.payload) == Ok(true)
     }
 
     /// The chunk in a policy record. Unlike [`Record::content`], this does not verify the owner's
@@ -460,6 +470,14 @@ impl Record {
             Kind::InviteNote => Content::InviteNote {
                 by: owner,
                 note: cbor::decode(payload)?,
+            },
+            Kind::Lighthouse => Content::Lighthouse {
+                node: owner,
+                is_anchor: cbor::decode(payload)?,
+            },
+            Kind::Ipv4Only => Content::Ipv4Only {
+                node: owner,
+                is_ipv4_only: cbor::decode(payload)?,
             },
             Kind::Sightings => self.sightings()?,
             Kind::GuestRemoval => self.guest_removal(network, signatures)?,

@@ -7,10 +7,19 @@ use crate::node::DirectoryCommands;
 use crate::node::DirectoryQueries;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use wire::Name;
 use wire::record::AppRecordName;
+use wire::{Name, NodeId};
 
 impl DirectoryCommands<'_> {
+    /// Fetches and follows the addresses, links and reports of all members for ten minutes. In a large
+    /// network, most nodes otherwise know only those of their peers. Returns whether they have arrived;
+    /// call it again until they have.
+    pub fn survey(&mut self, now: Instant) -> bool {
+        self.node
+            .with_directory(|directory, context| directory.survey(context, now), now);
+        self.node.directory.has_all_soft_state(now)
+    }
+
     /// Publishes an application record, or replaces the one with this name. With a time to live, it
     /// ends after this time unless it is put again. Otherwise it is permanent, and written to disk
     /// before later outputs.
@@ -75,6 +84,18 @@ impl DirectoryCommands<'_> {
 }
 
 impl DirectoryQueries<'_> {
+    /// The members that hold the soft state of all others, ordered by id; none in a small network.
+    #[must_use]
+    pub fn lighthouses(self) -> Vec<NodeId> {
+        self.node.directory.lighthouses().collect()
+    }
+
+    /// Whether this node holds only its own soft state and that of its peers.
+    #[must_use]
+    pub fn is_leaf(self) -> bool {
+        self.node.directory.is_leaf()
+    }
+
     /// The application records that this node holds. Changes arrive as
     /// [`crate::Output::AppRecords`].
     #[must_use]

@@ -108,6 +108,10 @@ impl Directory {
 
     /// Notes a record that we already had.
     pub(super) fn note_duplicate(&mut self, have: &HaveEntry, from: NodeId, now: Instant) {
+        let held = self.registry.by_hash(have.key);
+        if held.is_some_and(|record| self.goes_through_lighthouses(record)) {
+            return;
+        }
         self.gossip.broadcast.handle_duplicate(have, from);
         self.gossip.next = Some(now);
     }
@@ -138,7 +142,11 @@ impl Directory {
             match self.gossip.broadcast.poll_output(now) {
                 PlumtreeOutput::SendRecord(node, have) => {
                     // The record may have expired or been evicted.
-                    if let Some((record, age_s)) = self.record_with_age(have.key, now) {
+                    if let Some((record, age_s)) = self.record_with_age(have.key, now)
+                        && self
+                            .registry
+                            .is_exchanged(&record, self.peers.audience(&node))
+                    {
                         self.send_record(&node, &record, age_s);
                     }
                 }
@@ -168,7 +176,7 @@ impl Directory {
         let audience = self.peers.audience(node);
         have.retain(|have| {
             self.gossiped(have.key)
-                .is_some_and(|record| audience.includes(record))
+                .is_some_and(|record| self.registry.is_exchanged(record, audience))
         });
         (!have.is_empty()).then_some(GossipMessage::IHave { have })
     }

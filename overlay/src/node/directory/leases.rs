@@ -39,7 +39,7 @@ impl Directory {
             .as_ref()
             .is_ok_and(|new| self.registry.get(key).map(contents) != Some(contents(new)));
         self.merge_own(signed, content.clone(), context, now);
-        if is_changed && key.kind.can_be_withdrawn() {
+        if is_changed && key.kind.can_be_withdrawn() && key.kind != Kind::Lighthouse {
             self.check_later(key.lookup_name(), context, now);
         }
     }
@@ -85,7 +85,7 @@ impl Directory {
     }
 
     /// Ends the leases that have expired.
-    pub(super) fn run_leases(&mut self, now: Instant) {
+    pub(super) fn run_leases(&mut self, context: &Context<'_>, now: Instant) {
         if self.lease_deadline().is_some_and(|at| now >= at) {
             let ended = self.registry.end_leases(now);
             if !ended.is_empty() {
@@ -93,6 +93,9 @@ impl Directory {
                     file: StateFile::Leases,
                     at: now + LEASES_DELAY,
                 });
+            }
+            for key in ended.iter().filter(|key| key.kind == Kind::Lighthouse) {
+                self.review_owner(key.owner, context, now);
             }
             self.leases_gone(ended, now);
         }

@@ -64,6 +64,7 @@ impl Directory {
 
     /// A peer that had no session is connected.
     pub(crate) fn handle_connected(&mut self, node: NodeId, now: Instant) {
+        self.introduce_to(&node, now);
         self.neighbours.tried.remove(&node);
         if self.peers.are_listed(&node) {
             self.neighbours.views.handle_connected(node, now);
@@ -131,8 +132,8 @@ impl Directory {
 
     fn try_neighbour(&mut self, node: NodeId, now: Instant) {
         let peer = self.peers.get(&node);
-        let is_known =
-            peer.is_some() || self.registry.of_owner(Kind::Member, node).next().is_some();
+        let has_addresses = self.registry.of_owner(Kind::Member, node).next().is_some();
+        let is_known = peer.is_some() || has_addresses || self.peers.are_we_leaf;
         if !is_known || !self.peers.are_listed(&node) {
             self.neighbours.views.handle_unreachable(&node, now);
         } else if peer.is_some_and(DirectoryPeer::is_connected) {

@@ -8,8 +8,8 @@
 use super::{Context, Directory};
 use crate::limits::{FULL_MESH_MAX, PUBLIC_RECORD_WEIGHT, REPLY_BURST, REPLY_BYTES_PER_SECOND};
 use crate::peer::Connection;
-use registry::Audience;
-use std::collections::{BTreeMap, BTreeSet};
+use registry::{Audience, End};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 use wire::control::ShardReport;
 use wire::limiter::{Rate, TokenBucket, Window};
@@ -29,6 +29,10 @@ pub(super) struct DirectoryPeer {
     pub(super) reported: Option<(u64, ShardReport)>,
     /// Whether one of its reports in this session has matched our records.
     pub(super) has_agreed: bool,
+    /// Whether it has reported that it holds all soft state of a large network.
+    pub(super) holds_soft_state: bool,
+    /// The members whose next location it waits for, oldest first.
+    pub(super) awaited: VecDeque<NodeId>,
     /// When we last sent it a summary.
     pub(super) last_summary: Option<Instant>,
     /// Records that we sent in reply to its lookups in the current second.
@@ -49,8 +53,8 @@ impl DirectoryPeer {
 }
 
 /// All peers.
-#[derive(Default)]
 pub(super) struct DirectoryPeers {
+    own: NodeId,
     by_node: BTreeMap<NodeId, DirectoryPeer>,
     /// Most peers of a large network are idle, so the connected ones are listed separately.
     connected: BTreeSet<NodeId>,
@@ -62,15 +66,35 @@ pub(super) struct DirectoryPeers {
     are_we_public: bool,
     /// Whether members become peers only when they are needed.
     is_partial: bool,
+    /// Whether nodes are leaves unless they report that they hold all soft state.
+    pub(super) is_large: bool,
+    pub(super) are_we_leaf: bool,
 }
 
 impl DirectoryPeers {
+    pub(super) fn new(own: NodeId) -> Self {
+        Self {
+            own,
+            by_node: BTreeMap::new(),
+            connected: BTreeSet::new(),
+            unlisted: BTreeSet::new(),
+            are_we_unlisted: false,
+            public: BTreeSet::new(),
+            are_we_public: false,
+            is_partial: false,
+            is_large: false,
+            are_we_leaf: false,
+        }
+    }
+
     pub(super) fn handle_known(&mut self, node: NodeId) {
         self.by_node.entry(node).or_insert_with(|| DirectoryPeer {
             node,
             connection: Connection::default(),
             reported: None,
             has_agreed: false,
+            holds_soft_state: false,
+            awaited: VecDeque::new(),
             last_summary: None,
             lookup_replies: Window::default(),
             reply_budget: TokenBucket::default(),
@@ -124,10 +148,24 @@ impl DirectoryPeers {
     /// The records that we exchange with a peer.
     pub(super) fn audience(&self, node: &NodeId) -> Audience {
         let is_public = self.are_we_public || self.public.contains(node);
+        let ours = End {
+            node: self.own,
+            is_leaf: self.are_we_leaf,
+        };
+        let theirs = End {
+            node: *node,
+            is_leaf: self.is_leaf(node),
+        };
         Audience {
             revision: self.revision_with(node),
             is_public,
+            ends: (ours.is_leaf || theirs.is_leaf).then_some([ours, theirs]),
         }
+    }
+
+    /// Whether a peer holds only the soft state that it needs itself.
+    pub(super) fn is_leaf(&self, node: &NodeId) -> bool {
+        self.is_large && !self.get(node).is_some_and(|peer| peer.holds_soft_state)
     }
 
     /// The revision of the session with a peer; the first one if there is no session.
@@ -161,6 +199,10 @@ impl Directory {
     /// The session with a peer was closed.
     pub(crate) fn handle_disconnected(&mut self, node: &NodeId, now: Instant) {
         self.forget_report(node);
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.holds_soft_state = false;
+            peer.awaited = VecDeque::new();
+        }
         self.handle_unreachable(node, now);
     }
 
@@ -241,11 +283,14 @@ impl Directory {
     }
 
     /// The other nodes whose addresses we may know: our peers, and in a large network all that have a
-    /// member record.
+    /// member record. A leaf can locate any member that it has counted for its shard.
     pub(crate) fn reachable(&self) -> BTreeSet<NodeId> {
         let mut nodes: BTreeSet<NodeId> = self.peers.by_node.keys().copied().collect();
         if self.peers.is_partial {
             nodes.extend(self.registry.owners_of(Kind::Member));
+            if self.peers.are_we_leaf {
+                nodes.extend(self.sharding.counted_members());
+            }
             nodes.remove(&self.own);
         }
         nodes

@@ -49,6 +49,7 @@ impl Directory {
             // Apply an ended lease too: the Node then removes the other stored records of its
             // member.
             let age = self.stored_age(record, context);
+            self.note_credential(&content, context);
             self.registry.insert(record.clone(), age, now);
             let content = Box::new(content);
             self.push(DirectoryOutput::Changed { content, is_lease });
@@ -174,6 +175,7 @@ impl Directory {
             }
         }
 
+        self.note_credential(&content, context);
         let is_renewal = was_there && key.kind == Kind::Member && record.ttl().is_some();
         let write_at = if is_renewal {
             Some(now + LEASES_DELAY)
@@ -195,6 +197,8 @@ impl Directory {
             self.note_unforwarded(&have, now);
         } else if is_flooded {
             self.flood_record(&record, from, now);
+        } else if self.goes_through_lighthouses(&record) {
+            self.spread_soft_state(&record, from, now);
         } else {
             self.broadcast(have, from, now);
         }
@@ -204,11 +208,16 @@ impl Directory {
         let is_routine = (key.kind == Kind::LinkState || is_renewal || self.peers.are_we_unlisted)
             && was_there
             && !self.peers.is_full_mesh();
-        if !self.peers.is_alone() && !is_routine {
+        let is_of_few =
+            self.goes_through_lighthouses(&record) && (was_there || self.peers.are_we_leaf);
+        if !self.peers.is_alone() && !is_routine && !is_of_few {
             self.sync.handle_new_record(now);
         }
 
         let is_outdated = from.is_some() && key.owner == self.own;
+        if key.kind == Kind::Lighthouse {
+            return self.review_owner(key.owner, context, now);
+        }
         if key.kind.can_be_withdrawn() {
             self.lease_changed(record, content, was_there, now);
             self.fit(context, now);

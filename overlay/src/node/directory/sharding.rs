@@ -55,6 +55,11 @@ impl Sharding {
         }
     }
 
+    /// The members whose positions we have computed; none unless the network is sharded.
+    pub(super) fn counted_members(&self) -> impl Iterator<Item = NodeId> {
+        self.positions.keys().copied()
+    }
+
     fn doubt(&mut self, now: Instant) {
         self.incomplete_since = now;
         self.next = Some(now);
@@ -85,6 +90,7 @@ impl Directory {
             shard,
             scope,
             known: self.sharding.known,
+            holds_soft_state: self.peers.is_large && !self.peers.are_we_leaf,
         };
         (
             self.registry.digest_in(scope, self.peers.audience(node)),
@@ -198,7 +204,8 @@ impl Directory {
         share: ShardReport,
         now: Instant,
     ) {
-        if before != Some(share) && (before.is_some() || share != ShardReport::ALL) {
+        let shards = |report: ShardReport| (report.shard, report.scope, report.known);
+        if shards(before.unwrap_or(ShardReport::ALL)) != shards(share) {
             self.sharding.next = Some(now);
             self.push(DirectoryOutput::KnownShardChanged);
         }

@@ -76,11 +76,15 @@ impl Directory {
             .map(|peer| peer.node)
             .collect();
 
-        // Records of the latest kinds are held only by peers that use the latest revision, and
-        // private ones only by invited members.
+        // Records of the latest kinds are held only by peers that use the latest revision, private
+        // ones only by invited members, and soft state is compared only if neither node is a leaf.
         let rank = |peer: &DirectoryPeer| {
             let audience = self.peers.audience(&peer.node);
-            (audience.revision, !audience.is_public)
+            (
+                audience.revision,
+                !audience.is_public,
+                audience.ends.is_none(),
+            )
         };
         let latest = self.peers.connected().map(rank).max();
         let is_latest = |peer: &&&DirectoryPeer| Some(rank(peer)) == latest;
@@ -122,6 +126,7 @@ impl Directory {
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
+        peer.holds_soft_state = share.holds_soft_state;
         let before = peer
             .reported
             .replace((digest, share))
@@ -162,6 +167,7 @@ impl Directory {
 
         if digest == own {
             self.note_known(share, now);
+            self.note_equal_soft_state(&node);
             self.push(DirectoryOutput::Agreed);
             return;
         }

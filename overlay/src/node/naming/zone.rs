@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::credential::Claims;
-use wire::{Name, NodeId, Shard};
+use wire::{Kind, Name, NodeId, Shard};
 
 /// The current zone, and when to rebuild it.
 pub(super) struct ZoneState {
@@ -169,7 +169,12 @@ fn ipv4_only(context: Context<'_>) -> BTreeSet<NodeId> {
         .states()
         .filter(|(_, state)| state.is_ipv4_only)
         .map(|(node, _)| *node);
-    others.chain(own).collect()
+    // A leaf holds few link states.
+    let records = context.registry.of_kind(Kind::Ipv4Only);
+    let announced = records
+        .filter(|it| it.is_ipv4_only())
+        .map(|it| it.body().owner);
+    others.chain(announced).chain(own).collect()
 }
 
 /// Former names of members, with their current names.

@@ -18,7 +18,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use wire::datagram::{AddressRecordStage, Datagram};
 use wire::packet::Packet;
-use wire::{Candidate, NodeId, StreamUrl};
+use wire::record::{Content, Key};
+use wire::{Candidate, Kind, NodeId, Record, StreamUrl};
 
 /// The addresses of this machine.
 impl PeeringCommands<'_> {
@@ -51,6 +52,21 @@ impl PeeringCommands<'_> {
     pub fn handle_ipv4_only(&mut self, is_ipv4_only: bool, now: Instant) {
         self.node
             .with_prober(|prober, _| prober.handle_ipv4_only(is_ipv4_only), now);
+        self.publish_ipv4_only(now);
+    }
+
+    /// Tells the leaves of a large network whether IPv6 is off here. They lack our link state when
+    /// they answer for our name. A missing record means that it is on.
+    pub(crate) fn publish_ipv4_only(&mut self, now: Instant) {
+        let node = self.node.identity.node();
+        let is_ipv4_only = self.node.peering.reachability().is_ipv4_only;
+        let key = Key::only(Kind::Ipv4Only, node);
+        let held = self.node.directory.registry().get(&key);
+        let is_needed = held.is_some() || self.node.members().is_large();
+        if is_needed && held.is_some_and(Record::is_ipv4_only) != is_ipv4_only {
+            let content = Content::Ipv4Only { node, is_ipv4_only };
+            self.node.publish_record(&content, &key, None, now);
+        }
     }
 
     /// Sets the TCP port on which this host accepts datagrams in WebSockets.

@@ -1,7 +1,7 @@
 //! Connection manager: chooses the peers that a node keeps sessions with. All others become idle.
 //!
 //! ```text
-//! kept     small network: all peers; larger one: neighbours, some anchors, hops of circuits, some members of our shard,
+//! kept     small network: all peers; larger one: neighbours, some anchors or lighthouses, hops of circuits, some members of our shard,
 //!          the other ends of wires
 //! wanted   kept peers, and peers with recent traffic
 //! idle     all others: no session and no probes, until there is a packet, a ping or an initiation from the peer
@@ -199,11 +199,11 @@ impl ConnectionManager {
         let is_connected = |node: &NodeId| peers.get(node).is_some_and(Peer::is_connected);
         let silent = self.anchors.iter().filter(|node| !is_usable(node));
         self.silent_anchors.extend(silent.map(|node| (*node, now)));
+        let candidates = anchor_candidates(topology, context);
         self.silent_anchors
-            .retain(|node, _| topology.is_anchor(node) && !is_connected(node));
+            .retain(|node, _| candidates.contains(node) && !is_connected(node));
 
-        let anchors = topology.states().filter(|(_, state)| state.is_anchor);
-        let mut anchors: Vec<NodeId> = anchors.map(|(node, _)| *node).filter(is_usable).collect();
+        let mut anchors: Vec<NodeId> = candidates.into_iter().filter(is_usable).collect();
         // `false` and `None` sort first.
         anchors.sort_by_cached_key(|node| {
             let given_up_at = self.silent_anchors.get(node);
@@ -213,12 +213,22 @@ impl ConnectionManager {
             anchors[..=first_connected].rotate_right(1);
         }
 
-        let count = if reachability.is_anchor {
+        let is_met_at = if context.directory.lighthouses().next().is_some() {
+            context.directory.is_lighthouse(&own)
+        } else {
+            reachability.is_anchor
+        };
+        let count = if is_met_at {
             ANCHOR_CONNECTIONS_MAX
         } else {
             ANCHORS_TARGET
         };
         self.anchors = anchors.into_iter().take(count).collect();
+    }
+
+    /// The anchors that have ignored our initiations.
+    pub(super) fn silent_anchors(&self) -> impl Iterator<Item = NodeId> {
+        self.silent_anchors.keys().copied()
     }
 
     /// Whether we have so few sessions that a new address of an idle peer justifies a handshake.
@@ -228,6 +238,17 @@ impl ConnectionManager {
         }
         !self.is_full_mesh(peers) && peers.connected().count() < ANCHORS_TARGET
     }
+}
+
+/// The other members at which nodes meet: the lighthouses, or without those all anchors.
+fn anchor_candidates(topology: &Topology, context: &Context<'_>) -> BTreeSet<NodeId> {
+    let mut candidates: BTreeSet<NodeId> = context.directory.lighthouses().collect();
+    if candidates.is_empty() {
+        let anchors = topology.states().filter(|(_, state)| state.is_anchor);
+        candidates.extend(anchors.map(|(node, _)| *node));
+    }
+    candidates.remove(&context.own);
+    candidates
 }
 
 /// Members of our shard to keep sessions with: the nearest ones in each half of it. Between them

@@ -183,12 +183,17 @@ impl LinkStates {
         let others = context.members.listed_count().saturating_sub(1);
         let factor = others.div_ceil(FULL_MESH_MAX).max(1) as u32;
         let is_recent = now < self.last + LINK_DETAILS_PAUSE * factor;
+        let has_same_lighthouses = |advertised: &LinkState| {
+            let mut lighthouses = context.directory.lighthouses();
+            lighthouses.all(|node| has_link(advertised, &node) == has_link(&state, &node))
+        };
         let is_unchanged = |advertised: &LinkState| {
             if differs_only_in_round_trips(advertised, &state) {
                 is_recent || is_equivalent(advertised, &state)
             } else {
                 is_recent
                     && !connections.is_full_mesh(&context.transport.peers)
+                    && has_same_lighthouses(advertised)
                     && is_advertisement_still_useful(advertised, &state)
             }
         };
@@ -216,10 +221,12 @@ impl LinkStates {
     ) -> LinkState {
         let mut links = context.transport.peers.links();
         links.retain(|(node, _)| connections.is_long_lived(node, context));
-        // Anchors first, because they lead to the other nodes.
+        // Lighthouses and anchors first, because they lead to the other nodes.
         let is_advertised = |node: &NodeId| advertised.is_some_and(|state| has_link(state, node));
         links.sort_by_cached_key(|(node, ms)| {
-            (!self.topology.is_anchor(node), !is_advertised(node), *ms)
+            let is_lighthouse = context.directory.is_lighthouse(node);
+            let is_anchor = self.topology.is_anchor(node);
+            (!is_lighthouse, !is_anchor, !is_advertised(node), *ms)
         });
         let link = |(node, ms): &(NodeId, u32)| Link {
             node: prefix_of(node),

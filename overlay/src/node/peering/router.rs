@@ -13,6 +13,7 @@ use super::{
     connections, path_mtu, roster, secrecy, session,
 };
 use crate::drops::DropReason;
+use crate::node::directory::Candidacy;
 use crate::node::membership::Membership;
 use crate::node::{Output, Params, WaitReason, due};
 use crate::random::Random;
@@ -54,6 +55,17 @@ impl Peering {
     /// How other nodes can reach us.
     pub(crate) fn reachability(&self) -> &Reachability {
         self.prober.reachability()
+    }
+
+    /// What the election of lighthouses needs to know.
+    pub(crate) fn candidacy(&self) -> Candidacy {
+        let reachability = self.reachability();
+        let may_be_dialled = reachability.is_anchor || !reachability.profile.may_translate();
+        Candidacy {
+            is_fit: may_be_dialled && self.relay.is_enabled(),
+            is_anchor: reachability.is_anchor,
+            silent: self.connections.silent_anchors().collect(),
+        }
     }
 
     /// The current tables, with these routes and without the access policy.

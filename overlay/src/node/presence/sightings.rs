@@ -8,7 +8,8 @@
 //!
 //! This is the suspicion of SWIM (Das, Gupta, Motivala, DSN 2002), with the sequence of the link
 //! state as the incarnation number. Nodes of every revision publish link states, so it also works
-//! for older ones.
+//! for older ones. In a large network the leaves report no absences: each has sessions with
+//! lighthouses, which do.
 
 use crate::limits::{
     GUEST_ONLINE_TIME, LAST_SEEN_DELAY, LAST_SEEN_INTERVAL, OFFLINE_AFTER, REFUTATION_PAUSE,
@@ -19,7 +20,7 @@ use crate::state::{LastSeen, StateFile};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
-use wire::record::{Content, Key, PAGE_SIGHTINGS_MAX, SIGHTING_PAGES_MAX, Sighting};
+use wire::record::{Content, Key, PAGE_SIGHTINGS_MAX, SIGHTING_PAGES, Sighting};
 use wire::{Kind, NodeId, Record};
 
 /// This node's observations of other machines.
@@ -95,6 +96,7 @@ impl PresenceCommands<'_> {
     /// Notes that a peer is online now.
     pub(crate) fn handle_peer_seen(&mut self, node: &NodeId, now: Instant) {
         self.node.sightings.losses.remove(node);
+        self.node.sightings.needs_review |= self.node.sightings.absences.contains_key(node);
         let members = self.node.members();
         if let Some(claims) = members.credentials(node)
             && members.is_listed(node)
@@ -187,6 +189,8 @@ impl PresenceCommands<'_> {
             self.refute_absence(now);
         }
 
+        self.tell_absent_leaves(now);
+
         if !self.node.membership.is_revoked() && !self.node.membership.is_public() {
             self.publish_sightings(&reported, now);
             self.report_machine(now);
@@ -218,7 +222,8 @@ impl PresenceCommands<'_> {
             };
 
             // If all peers are gone, it is probably this machine that has lost its connection.
-            if !has_restarted && !self.node.transport.peers.is_alone() {
+            let is_alone = self.node.transport.peers.is_alone();
+            if !has_restarted && !is_alone && !self.node.directory.is_leaf() {
                 self.node.sightings.absences.insert(
                     node,
                     Sighting::NodeGone {
@@ -230,6 +235,36 @@ impl PresenceCommands<'_> {
                 self.node.sightings.observed.insert(node, link_sequence);
                 self.node.sightings.needs_review = true;
             }
+        }
+    }
+
+    /// Shows the leaves that we have sessions with the reports of their absence, so that they refute
+    /// them.
+    fn tell_absent_leaves(&mut self, now: Instant) {
+        let presence = self.node.presence();
+        let is_answering = |node: &NodeId| {
+            let peer = self.node.transport.peers.get(node);
+            peer.is_some_and(|peer| peer.is_connected() && !peer.paths.is_overdue())
+        };
+        if !self.node.sightings.absences.keys().any(is_answering) {
+            return;
+        }
+
+        let mut reports = BTreeMap::new();
+        for record in self.node.directory.registry().of_kind(Kind::Sightings) {
+            let sightings = presence.sightings_in(record);
+            let absent = sightings.iter().filter_map(|it| presence.absent_node(it));
+            reports.extend(
+                absent
+                    .filter(is_answering)
+                    .map(|node| (node, record.clone())),
+            );
+        }
+        for (node, record) in reports {
+            self.node.with_directory(
+                |directory, _| directory.send_to_leaf(&node, &record, now),
+                now,
+            );
         }
     }
 
@@ -274,10 +309,12 @@ impl PresenceCommands<'_> {
         let by_others = absent_in(&others);
 
         // We report only absences that we have observed ourselves. Otherwise a member could make
-        // all nodes publish, by withdrawing its reports again and again.
+        // all nodes publish, by withdrawing its reports again and again. Lighthouses are few, and
+        // take over the reports of those that have resigned.
         let is_observed = |node: &NodeId| {
-            self.node.sightings.observed.get(node)
-                == Some(&self.node.presence().link_sequence(*node))
+            self.node.directory.is_lighthouse(&own)
+                || self.node.sightings.observed.get(node)
+                    == Some(&self.node.presence().link_sequence(*node))
         };
         let is_unreported =
             |node: &NodeId| is_observed(node) && !by_us.contains(node) && !by_others.contains(node);
@@ -301,38 +338,69 @@ impl PresenceCommands<'_> {
 
         let absences = self.node.sightings.absences.iter();
         let absences = absences.filter(|(node, _)| by_us.contains(*node) || is_unreported(node));
-        let guests = self.node.sightings.guests.iter();
-        let all: Vec<Sighting> = guests.chain(absences.map(|(_, it)| it)).copied().collect();
+        let pages = paginate(
+            &self.node.sightings.guests,
+            absences,
+            self.node.members().is_large(),
+        );
+        self.publish_pages(pages, now);
+    }
 
-        let mut pages = all.chunks(PAGE_SIGHTINGS_MAX);
-        // Visit all pages, so that those that are no longer needed become empty.
-        for page in 0..SIGHTING_PAGES_MAX {
+    /// Publishes the pages that have changed. Those that are no longer needed become empty.
+    fn publish_pages(&mut self, mut pages: BTreeMap<usize, Vec<Sighting>>, now: Instant) {
+        let node = self.node.identity.node();
+        let held = self
+            .node
+            .directory
+            .registry()
+            .of_owner(Kind::Sightings, node);
+        for page in held.filter_map(|record| record.body().name.parse().ok()) {
+            pages.entry(page).or_default();
+        }
+
+        for (page, sightings) in pages {
             let key = Key {
                 kind: Kind::Sightings,
-                owner: own,
+                owner: node,
                 name: page.to_string(),
             };
-            let sightings = pages.next().unwrap_or_default().to_vec();
-            let held = self
-                .node
-                .directory
-                .registry()
-                .get(&key)
-                .map(|record| self.node.presence().sightings_in(record));
+            let held = self.node.directory.registry().get(&key);
+            let held = held.map(|record| self.node.presence().sightings_in(record));
             if held.unwrap_or_default() != sightings {
-                self.node.publish_record(
-                    &Content::Sightings {
-                        node: own,
-                        page,
-                        sightings,
-                    },
-                    &key,
-                    None,
-                    now,
-                );
+                let content = Content::Sightings {
+                    node,
+                    page,
+                    sightings,
+                };
+                self.node.publish_record(&content, &key, None, now);
             }
         }
     }
+}
+
+/// Divides sightings into pages, and leaves out those that do not fit. In a large network, an absence
+/// has a fixed page, so that it changes no other.
+fn paginate<'a>(
+    guests: &[Sighting],
+    absences: impl Iterator<Item = (&'a NodeId, &'a Sighting)>,
+    is_large: bool,
+) -> BTreeMap<usize, Vec<Sighting>> {
+    let mut pages = BTreeMap::<usize, Vec<Sighting>>::new();
+    let mut in_sequence = guests.to_vec();
+    for (node, sighting) in absences {
+        if is_large {
+            let page = pages
+                .entry(SIGHTING_PAGES + usize::from(node.0[0]))
+                .or_default();
+            page.extend((page.len() < PAGE_SIGHTINGS_MAX).then_some(*sighting));
+        } else {
+            in_sequence.push(*sighting);
+        }
+    }
+
+    let first_pages = in_sequence.chunks(PAGE_SIGHTINGS_MAX).take(SIGHTING_PAGES);
+    pages.extend(first_pages.map(<[Sighting]>::to_vec).enumerate());
+    pages
 }
 
 impl PresenceQueries<'_> {

@@ -14,12 +14,13 @@ use crate::state::StateFile;
 
 /// The records that only a member may have. Nodes that have learnt of its removal first never had
 /// them, so records would differ forever.
-const OF_MEMBERS: [Kind; 5] = [
+const OF_MEMBERS: [Kind; 6] = [
     Kind::LinkState,
     Kind::PolicyReport,
     Kind::MachineReport,
     Kind::Sightings,
     Kind::Endpoints,
+    Kind::Ipv4Only,
 ];
 
 impl Node {
@@ -64,8 +65,13 @@ impl Node {
         }
     }
 
-    /// Notes whether members become peers only on demand. If that ends, all of them do.
+    /// Notes whether the network is large, and whether members become peers only on demand. If that
+    /// ends, all of them do.
     pub(in crate::node) fn review_size(&mut self, now: Instant) {
+        self.with_directory(
+            |directory, context| directory.review_holding(context, now),
+            now,
+        );
         let is_partial = !self.members().is_small();
         if std::mem::replace(&mut self.transport.peers.is_partial, is_partial) == is_partial {
             return;
@@ -90,6 +96,7 @@ impl Node {
         } else {
             self.review_peer(node, now);
         }
+        self.review_owner(node, now);
     }
 
     pub(in crate::node) fn refresh_peers(&mut self, now: Instant) {

@@ -87,6 +87,7 @@ impl Node {
                 self.add_peer(node, now);
                 self.transport.peers.need_neighbour(&node, now);
             }
+            DirectoryOutput::LinkStateDropped(node) => self.peering.link_states.forget(node),
             DirectoryOutput::ConnectionsChanged => self.peering.connections.handle_change(now),
             DirectoryOutput::KnownShardChanged => {
                 if self.directory.known_shard() != self.naming.zone().known {
@@ -110,6 +111,29 @@ impl Node {
                 .push_back(Output::AppRecords(records)),
             DirectoryOutput::Dropped(reason) => self.drops.count(reason),
         }
+    }
+
+    /// Decides whether this node is a lighthouse or a leaf, and drops the soft state that it does not
+    /// need.
+    pub(super) fn review_soft_state(&mut self, now: Instant) {
+        let candidacy = self.peering.candidacy();
+        self.call_directory(
+            |directory, context, random| {
+                directory.review_holding(context, now);
+                directory.review_candidacy(&candidacy, context, random, now);
+                directory.drop_unneeded_soft_state(now);
+            },
+            now,
+        );
+        self.peering_mut().publish_ipv4_only(now);
+    }
+
+    /// Tells the directory that a node's standing may have changed.
+    pub(super) fn review_owner(&mut self, node: NodeId, now: Instant) {
+        self.with_directory(
+            |directory, context| directory.review_owner(node, context, now),
+            now,
+        );
     }
 
     pub(in crate::node) fn publish_record(

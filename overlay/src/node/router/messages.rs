@@ -157,6 +157,13 @@ impl Node {
             Message::Want { keys } if keys.len() <= WANT_KEYS_MAX => {
                 self.with_directory(|directory, _| directory.handle_want(node, &keys, now), now);
             }
+            Message::Locate {
+                node: sought,
+                sequences,
+            } => self.with_directory(
+                |directory, context| directory.handle_locate(node, sought, sequences, context, now),
+                now,
+            ),
             Message::Record { bytes, age_s } => self.consume_record(&bytes, age_s, Some(node), now),
             Message::Close => self.consume_close(node, now),
             Message::View(message) => {
@@ -293,6 +300,7 @@ fn may_trigger_long_replies(message: &Message) -> bool {
             | Message::Want { .. }
             | Message::Digests { .. }
             | Message::Find { .. }
+            | Message::Locate { .. }
             | Message::Gossip(_)
             | Message::Ledger(LedgerMessage::Want { .. } | LedgerMessage::Fetch { .. })
     )

@@ -60,6 +60,9 @@ impl Node {
             PeeringOutput::TablesChanged => self.tables.outdate(),
             PeeringOutput::PeersChanged => self.outdate_peers(),
             PeeringOutput::NeedSession(node) => self.need_session(node, now),
+            PeeringOutput::Locate { node, attempt } => {
+                self.with_directory(|directory, _| directory.locate(node, attempt), now);
+            }
             PeeringOutput::PublishTables => self.publish_tables(),
             PeeringOutput::Retry { node, packet } => self.retry_packet(node, packet, now),
             PeeringOutput::Added(node) => self.handle_added(node, now),

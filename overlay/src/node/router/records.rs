@@ -52,6 +52,9 @@ impl Node {
             }
             Content::Endpoints { node, .. } => self.review_peer(node, now),
             Content::Sightings { .. } => self.sightings.needs_review = true,
+            Content::Ipv4Only { .. } => self.naming.outdate_zone(),
+            // The directory reads it.
+            Content::Lighthouse { .. } => {}
             // See `apply_lease`.
             Content::Service { .. }
             | Content::Claim { .. }
@@ -116,6 +119,7 @@ impl Node {
         for kind in Kind::all().filter(|kind| kind.can_be_withdrawn()) {
             self.directory.forget_owner(kind, node);
         }
+        self.review_owner(node, now);
         self.with_naming(
             |naming, context| naming.handle_removal(node, context, now),
             now,

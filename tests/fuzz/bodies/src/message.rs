@@ -65,6 +65,7 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
         | Message::Gossip(_)
         | Message::Epoch(_)
         | Message::Ledger(_)
+        | Message::Locate { .. }
         | Message::WantCredential
         | Message::Credential { .. }
         | Message::Rest { .. }

@@ -126,6 +126,8 @@ fn kind_of(choice: u8) -> Kind {
         _ if choice & 227 == 194 => Kind::ForwardingFaults,
         _ if choice & 227 == 195 => Kind::InviteNote,
         _ if choice & 227 == 224 => Kind::Reservation,
+        _ if choice & 227 == 225 => Kind::Lighthouse,
+        _ if choice & 227 == 226 => Kind::Ipv4Only,
         98.. => Kind::Routes,
         97 => Kind::LogSeal,
         96.. => Kind::Guest,
@@ -214,6 +216,9 @@ fn judge(record: &Record) -> Option<Content> {
                         .bytes()
                         .all(|byte| (b' '..=b'~').contains(&byte))
             );
+        }
+        Content::Lighthouse { node, .. } | Content::Ipv4Only { node, .. } => {
+            assert!(*node == owner)
         }
         Content::Endpoints { node, endpoints } => {
             assert!(*node == owner && endpoints.len() <= wire::endpoint::ENDPOINTS_MAX);

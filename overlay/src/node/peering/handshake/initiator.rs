@@ -106,6 +106,13 @@ impl Initiator {
         };
 
         let secrets = secrets_for(peer, attempts as usize, &context.members.network.secrets);
+        // The peer may have moved, unless this is the first attempt of a rekey.
+        if !peer.is_connected() || attempts > 0 {
+            context.transport.push(PeeringOutput::Locate {
+                node,
+                attempt: attempts,
+            });
+        }
         let avoids_nat = attempts <= DIRECT_INITIATION_AFTER
             && has_hop_to_nat(&node, link_states, &context.transport.peers, now);
         let is_alone = context.transport.peers.is_alone();

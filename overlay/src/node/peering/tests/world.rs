@@ -259,6 +259,7 @@ impl World {
                 .connections
                 .handle_change(self.now),
             PeeringOutput::TablesChanged
+            | PeeringOutput::Locate { .. }
             | PeeringOutput::PeersChanged
             | PeeringOutput::NeedSession(_)
             | PeeringOutput::PublishTables => {}

@@ -35,6 +35,7 @@ fn a_stranger_cannot_make_the_network_look_sharded() {
             shard,
             scope: shard,
             known: shard,
+            holds_soft_state: false,
         }),
     };
     lab.command(1, |node, now| node.send(&to, &lie, now));

@@ -1,0 +1,75 @@
+//! Soft state: the records that a leaf exchanges only with their owner.
+
+use super::Registry;
+use crate::Audience;
+use crate::range::Range;
+use wire::{Kind, NodeId, Record};
+
+impl Registry {
+    /// Whether a record is soft state. The lease of an ephemeral member is not, because it makes its
+    /// owner a member, and neither is the location of a prominent owner.
+    #[must_use]
+    pub fn is_soft_state(&self, record: &Record) -> bool {
+        let body = record.body();
+        let is_prominent =
+            || Kind::LOCATION.contains(&body.kind) && self.prominent.contains(&body.owner);
+        body.kind.is_soft_state() && record.ttl().is_none() && !is_prominent()
+    }
+
+    /// Whether the two nodes of an audience send each other this record, and include it in digests.
+    #[must_use]
+    pub fn is_exchanged(&self, record: &Record, audience: Audience) -> bool {
+        let body = record.body();
+        audience.includes(record)
+            && (audience.includes_soft_state(body.kind, body.owner) || !self.is_soft_state(record))
+    }
+
+    /// Sets whether every node holds the location of an owner ([`Kind::LOCATION`]). All nodes must
+    /// eventually choose the same, or anti-entropy never terminates.
+    pub fn set_prominent(&mut self, owner: NodeId, is_prominent: bool) {
+        if self.prominent.contains(&owner) == is_prominent {
+            return;
+        }
+
+        self.toggle_location(owner);
+        if is_prominent {
+            self.prominent.insert(owner);
+        } else {
+            self.prominent.remove(&owner);
+        }
+        self.toggle_location(owner);
+    }
+
+    /// Removes an owner's location from the digests, or adds it again.
+    fn toggle_location(&mut self, owner: NodeId) {
+        let records = Kind::LOCATION
+            .into_iter()
+            .flat_map(|kind| self.of_owner(kind, owner));
+        for record in records.cloned().collect::<Vec<_>>() {
+            let is_soft = self.is_soft_state(&record);
+            self.revision_digests
+                .toggle(record.key_hash(), &record, is_soft);
+        }
+    }
+
+    /// The soft state of an owner that the two nodes of an audience exchange.
+    pub fn soft_state_of(
+        &self,
+        owner: NodeId,
+        audience: Audience,
+    ) -> impl Iterator<Item = &Record> {
+        Kind::SOFT_STATE
+            .into_iter()
+            .filter(move |kind| audience.includes_soft_state(*kind, owner))
+            .flat_map(move |kind| self.of_owner(kind, owner))
+            .filter(move |record| audience.includes(record) && self.is_soft_state(record))
+    }
+
+    /// XOR of [`Record::version_hash`] over the soft state of an audience's ends in a range.
+    pub(super) fn digest_of_ends(&self, range: Range, audience: Audience) -> u64 {
+        let ends = audience.ends.into_iter().flatten();
+        ends.flat_map(|end| self.soft_state_of(end.node, audience))
+            .filter(|record| (range.first()..=range.last()).contains(&record.key_hash()))
+            .fold(0, |digest, record| digest ^ record.version_hash())
+    }
+}

@@ -1,0 +1,331 @@
+//! Networks that are just large enough for lighthouses. Most members are off.
+
+#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
+
+use overlay::limits::LARGE_NETWORK_MEMBERS;
+use overlay::{InviteRequest, Node};
+use sim::nat::Kind;
+use sim::{Conditions, Family, World, any_member};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+
+const ADMIN: usize = 0;
+/// The running machines: first those with public addresses, then those behind NATs.
+const PUBLIC: Range<usize> = 0..14;
+const RUNNING: Range<usize> = 0..26;
+/// A machine that has not joined yet.
+const NEWCOMER: usize = LARGE_NETWORK_MEMBERS + 1;
+/// One for 16 members.
+const LIGHTHOUSES: usize = 4;
+
+fn run(world: &mut World, duration: Duration) {
+    world.run_for(duration).unwrap();
+}
+
+fn node(world: &World, machine: usize) -> &Node {
+    world.machines()[machine].node().unwrap()
+}
+
+/// A network that has elected its lighthouses. `prepare` sees each running machine once before.
+fn network_with(seed: u64, prepare: impl Fn(&mut World, usize)) -> World {
+    let mut world = World::new(seed);
+    let nats = [Kind::PortRestricted, Kind::SymRandom, Kind::FullCone];
+    let mut plan = vec![(Kind::Open, 1); PUBLIC.len()];
+    plan.extend((PUBLIC.end..RUNNING.end).map(|machine| (nats[machine % nats.len()], 1)));
+    plan.extend(vec![(Kind::Open, 1); NEWCOMER + 1 - RUNNING.end]);
+    world.homes(&plan);
+    world.network.conditions = Conditions {
+        delay: SECOND / 50,
+        jitter: SECOND / 100,
+        loss: 0,
+        duplication: 0,
+        damage: 0,
+    };
+
+    world.found(ADMIN, "10.77.0.0/16");
+    prepare(&mut world, ADMIN);
+    for machine in (1..NEWCOMER).rev() {
+        let invite = world.invite(ADMIN, &any_member()).unwrap();
+        world.join(machine, &invite);
+        assert!(world.run_until(MINUTE, |it| it.is_up(machine)).unwrap());
+        if RUNNING.contains(&machine) {
+            prepare(&mut world, machine);
+        } else {
+            world.kill(machine);
+        }
+    }
+    run(&mut world, 4 * MINUTE);
+    world
+}
+
+fn network(seed: u64) -> World {
+    network_with(seed, |_, _| {})
+}
+
+fn running(world: &World) -> Vec<usize> {
+    RUNNING.filter(|machine| world.is_up(*machine)).collect()
+}
+
+fn leaves(world: &World) -> Vec<usize> {
+    let is_leaf = |machine: &usize| node(world, *machine).directory().is_leaf();
+    running(world).into_iter().filter(is_leaf).collect()
+}
+
+/// The lighthouses that run. All running machines must know the same.
+fn lighthouses(world: &World) -> Vec<usize> {
+    let known_to = |machine| node(world, machine).directory().lighthouses();
+    let known = BTreeSet::from_iter(running(world).into_iter().map(known_to));
+    assert_eq!(known.len(), 1, "{known:?}");
+    let machines = known.first().unwrap().iter();
+    let machines = machines.map(|id| world.machine_of(id).unwrap());
+    machines.filter(|machine| world.is_up(*machine)).collect()
+}
+
+fn is_connected(world: &World, from: usize, to: usize) -> bool {
+    let id = world.machines()[to].id();
+    let peers = world.view(from).unwrap().peers;
+    peers
+        .iter()
+        .any(|peer| peer.node == id && peer.state == overlay::PeerState::Connected)
+}
+
+/// Two leaves behind NATs that have no session with each other.
+fn strangers(world: &World) -> (usize, usize) {
+    let mut leaves = leaves(world);
+    leaves.retain(|machine| !PUBLIC.contains(machine));
+    let mut pairs = leaves
+        .iter()
+        .flat_map(|a| leaves.iter().map(move |b| (*a, *b)));
+    pairs
+        .find(|(a, b)| a != b && !is_connected(world, *a, *b))
+        .unwrap()
+}
+
+/// Whether one packet arrives within this time.
+fn arrives(world: &mut World, from: usize, to: usize, within: Duration) -> bool {
+    let packet = world.send(from, to, Family::V4).unwrap();
+    let has_arrived = |world: &World| world.packets().get(packet).arrived.is_some();
+    world.run_until(within, has_arrived).unwrap()
+}
+
+/// Sends one packet from each running machine to some others. The very first one must arrive.
+fn assert_connected(world: &mut World) {
+    let running = running(world);
+    for distance in [1, 7, 12] {
+        for (place, from) in running.iter().enumerate() {
+            let to = running[(place + distance) % running.len()];
+            assert!(arrives(world, *from, to, 3 * SECOND), "{from} to {to}");
+        }
+    }
+}
+
+/// Bytes of records and of their comparisons that all running machines have sent.
+fn replicated_bytes(world: &World) -> u64 {
+    let sent = running(world)
+        .into_iter()
+        .flat_map(|it| node(world, it).peering().sent().iter());
+    sent.filter(|(kind, _)| ["record", "have", "digests", "want"].contains(kind))
+        .map(|(_, counter)| counter.bytes)
+        .sum()
+}
+
+/// Anti-entropy has finished: nothing is compared in five minutes, apart from a few link states.
+fn assert_quiet(world: &mut World) {
+    let before = replicated_bytes(world);
+    run(world, 5 * MINUTE);
+    let per_node = (replicated_bytes(world) - before) / running(world).len() as u64;
+    assert!(per_node < 6000, "{per_node} bytes");
+}
+
+/// The machines that one machine shows as online after it has asked about all.
+fn online_at(world: &mut World, machine: usize) -> Vec<usize> {
+    let mut has_arrived = false;
+    for _ in 0..30 {
+        let survey = world.command(machine, |node, now| Ok(node.directory_mut().survey(now)));
+        has_arrived = survey.unwrap().unwrap();
+        run(world, SECOND / 10);
+    }
+    assert!(has_arrived);
+
+    let views = node(world, machine).presence().machines(world.now());
+    assert!(views.iter().all(|view| view.presence.is_online.is_some()));
+    let is_online = |other: &usize| {
+        let name = &world.machines()[*other].name;
+        views
+            .iter()
+            .any(|it| it.name == *name && it.presence.is_online == Some(true))
+    };
+    (0..NEWCOMER).filter(is_online).collect()
+}
+
+#[test]
+fn leaves_hold_few_records_and_reach_every_member() {
+    let mut world = network(1);
+    let lighthouses = lighthouses(&world);
+    assert_eq!(lighthouses.len(), LIGHTHOUSES);
+    let others = RUNNING.filter(|it| *it != ADMIN && !lighthouses.contains(it));
+    assert_eq!(leaves(&world), Vec::from_iter(others));
+
+    let records = |machine| world.view(machine).unwrap().held.records;
+    let (leaf, _) = strangers(&world);
+    let peers = world.view(leaf).unwrap().peers.len();
+    assert!(records(leaf) < records(ADMIN), "{peers} peers");
+
+    assert_quiet(&mut world);
+    assert_connected(&mut world);
+}
+
+#[test]
+fn new_lighthouses_replace_those_that_have_crashed_together() {
+    let mut world = network(2);
+    for machine in lighthouses(&world).into_iter().chain([ADMIN]) {
+        world.kill(machine);
+    }
+    run(&mut world, 2 * MINUTE);
+
+    let lighthouses = lighthouses(&world);
+    assert!(lighthouses.len() >= 3, "{lighthouses:?}");
+    assert_eq!(
+        leaves(&world).len() + lighthouses.len(),
+        running(&world).len()
+    );
+    assert_connected(&mut world);
+}
+
+#[test]
+fn a_network_finds_together_after_all_machines_have_restarted() {
+    let mut world = network(3);
+    RUNNING.for_each(|machine| world.kill(machine));
+    RUNNING.skip(1).for_each(|machine| world.start(machine));
+    run(&mut world, MINUTE);
+    assert_connected(&mut world);
+}
+
+#[test]
+fn all_nodes_hold_everything_if_none_can_be_a_lighthouse() {
+    let mut world = network_with(4, |world, machine| {
+        let hop = overlay::HopParams {
+            enabled: false,
+            rate_max: None,
+        };
+        let rekey_after = overlay::limits::REKEY_AFTER;
+        world.command(machine, |node, now| {
+            node.handle_settings(rekey_after, hop, overlay::ExitParams::default(), now);
+            Ok(())
+        });
+    });
+    assert!(lighthouses(&world).is_empty());
+    assert!(leaves(&world).is_empty());
+
+    for from in RUNNING.skip(1) {
+        let to = (from + 5) % PUBLIC.end;
+        assert!(arrives(&mut world, from, to, 3 * SECOND), "{from} to {to}");
+    }
+}
+
+#[test]
+fn a_leaf_learns_at_once_that_a_sought_member_has_returned_elsewhere() {
+    let mut world = network(5);
+    let (seeker, _) = strangers(&world);
+    let is_stranger = |it: &usize| PUBLIC.contains(it) && !is_connected(&world, seeker, *it);
+    let sought = leaves(&world).into_iter().find(is_stranger).unwrap();
+    let address = world.mesh_address(sought, Family::V4).unwrap();
+    world.kill(sought);
+    world.command(seeker, |node, now| {
+        node.peering_mut()
+            .ping(&address.to_string(), SECOND, now)
+            .map(drop)
+    });
+    // The pauses between its attempts are long by now.
+    run(&mut world, 100 * SECOND);
+
+    let elsewhere = SocketAddr::new(world.new_public_address(), 41641);
+    world.roam(sought, vec![elsewhere], true);
+    world.start(sought);
+    let has_met = |world: &World| is_connected(world, seeker, sought);
+    assert!(world.run_until(3 * SECOND, has_met).unwrap());
+}
+
+#[test]
+fn a_leaf_that_asks_learns_who_is_online() {
+    let mut world = network(6);
+    let (asker, gone) = strangers(&world);
+    let unknown = node(&world, asker).presence().machines(world.now());
+    assert!(
+        unknown
+            .iter()
+            .all(|it| it.presence.is_online != Some(false))
+    );
+    assert_eq!(online_at(&mut world, asker), running(&world));
+
+    world.kill(gone);
+    run(&mut world, 90 * SECOND);
+    assert_eq!(online_at(&mut world, asker), running(&world));
+
+    run(&mut world, 11 * MINUTE);
+    assert!(leaves(&world).contains(&asker));
+}
+
+#[test]
+fn a_leaf_that_was_cut_off_is_online_again_for_all() {
+    let mut world = network(7);
+    let (asker, away) = strangers(&world);
+    let count = world.machines().len();
+    world.network.groups = (0..count).map(|it| usize::from(it == away)).collect();
+    run(&mut world, 2 * MINUTE);
+    assert!(!online_at(&mut world, ADMIN).contains(&away));
+
+    world.network.heal();
+    run(&mut world, 2 * MINUTE);
+    assert_eq!(online_at(&mut world, asker), running(&world));
+}
+
+#[test]
+fn leaves_reach_a_machine_that_joins_while_the_admin_is_off() {
+    let mut world = network(8);
+    let request = InviteRequest {
+        life: 60 * MINUTE,
+        ..any_member()
+    };
+    let invite = world.invite(ADMIN, &request).unwrap();
+    run(&mut world, 10 * SECOND);
+    world.stop(ADMIN);
+    world.join(NEWCOMER, &invite);
+    assert!(world.run_until(MINUTE, |it| it.is_up(NEWCOMER)).unwrap());
+    run(&mut world, 10 * SECOND);
+
+    for leaf in leaves(&world) {
+        assert!(
+            arrives(&mut world, leaf, NEWCOMER, 3 * SECOND),
+            "from {leaf}"
+        );
+    }
+
+    // Its record then becomes soft state, on all nodes alike.
+    world.start(ADMIN);
+    run(&mut world, 6 * MINUTE);
+    let id = world.machines()[NEWCOMER].id();
+    assert!(node(&world, ADMIN).ledger().machine_of(&id).is_some());
+    assert_quiet(&mut world);
+}
+
+#[test]
+fn leaves_give_no_ipv6_address_for_a_stranger_without_ipv6() {
+    let mut world = network(9);
+    let (asker, other) = strangers(&world);
+    let id = world.machines()[other].id();
+    for is_ipv4_only in [true, false] {
+        world.command(other, |node, now| {
+            node.peering_mut().handle_ipv4_only(is_ipv4_only, now);
+            Ok(())
+        });
+        run(&mut world, 3 * SECOND);
+        let zone = node(&world, asker).naming().zone();
+        assert_eq!(zone.ipv4_only.contains(&id), is_ipv4_only);
+    }
+}
