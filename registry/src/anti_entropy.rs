@@ -15,8 +15,9 @@
 //!
 //! Claims of the other node have no effect beyond this exchange. A digest message causes at most
 //! [`DIGESTS_ANSWERS_MAX`] answers; a summary causes at most [`NEWER_RECORDS_MAX`] records and
-//! [`WANT_KEYS_MAX`] requested keys. If there are more differences, the first ones are handled, so
-//! that the next round continues after them.
+//! [`WANT_KEYS_MAX`] requested keys. If there are more differences, each round handles those from
+//! another place on ([`Registry::begin_round`]). Records that the other node refuses, perhaps only
+//! until it has some later ones, therefore block no others.
 
 use crate::limits::{DIGESTS_ANSWERS_MAX, NEWER_RECORDS_MAX};
 use crate::range::{Range, STEP_BITS};
@@ -36,7 +37,21 @@ pub struct Difference {
     pub wanted: Vec<u64>,
 }
 
+/// 2^64 divided by the golden ratio. Its multiples are spread evenly (Knuth, TAOCP 3, section 6.4).
+const GOLDEN_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+
 impl Registry {
+    /// Moves the place at which the answers to summaries and digests begin. Call it before each
+    /// comparison.
+    pub fn begin_round(&mut self) {
+        self.round_start = self.round_start.wrapping_add(GOLDEN_STEP);
+    }
+
+    /// The place at which this round begins, among the numbers from 0 to `last`.
+    fn start_up_to(&self, last: u64) -> u64 {
+        ((u128::from(self.round_start) * (u128::from(last) + 1)) >> u64::BITS) as u64
+    }
+
     /// The first messages to a node whose digest differs. They cover the records that every node
     /// replicates and the common shard. Each of the two is sent as [`Message::Have`] if it fits,
     /// and otherwise as digests of its ranges. If both nodes hold everything, one message covers
@@ -73,8 +88,11 @@ impl Registry {
 
         let mut answers = Vec::new();
         let mut parts = Vec::new();
-        let named = ranges
+        let start = self.start_up_to(ranges.len().saturating_sub(1) as u64);
+        let (before, after) = ranges.split_at(start as usize);
+        let named = after
             .iter()
+            .chain(before)
             .filter_map(|named| Some((Range::new(bits, named.prefix)?, named.digest)));
         let ours = named.filter(|(range, _)| self.is_comparable(*range));
         for (range, _) in ours.filter(|(range, digest)| self.digest_of(*range, audience) != *digest)
@@ -165,8 +183,11 @@ impl Registry {
         }
 
         // Records that we keep outside our shard are not offered, and none are requested there.
+        let start = from + self.start_up_to(to - from);
+        let before = self.known_in_range(from, to, audience);
         let newer = self
-            .known_in_range(from, to, audience)
+            .known_in_range(start, to, audience)
+            .chain(before.take_while(|(hash, _)| *hash < start))
             .filter(|(hash, _)| self.is_in_shard(*hash))
             .filter(|(hash, record)| {
                 theirs

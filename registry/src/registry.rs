@@ -49,6 +49,8 @@ pub struct Registry {
     restricted: BTreeSet<NodeId>,
     /// Owners whose location every node holds; see [`Registry::set_prominent`].
     prominent: BTreeSet<NodeId>,
+    /// Where anti-entropy begins in this round, as a fraction of 2^64.
+    pub(crate) round_start: u64,
     unsaved: Unsaved,
 }
 
@@ -111,6 +113,7 @@ impl Registry {
             records: 0,
             restricted: BTreeSet::new(),
             prominent: BTreeSet::new(),
+            round_start: 0,
             unsaved: Unsaved::default(),
             revision_digests: RevisionDigests::default(),
             quota,

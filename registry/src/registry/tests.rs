@@ -505,3 +505,117 @@ fn a_flood_of_one_kind_leaves_the_others_alone() {
         "an admin can revoke every peer"
     );
 }
+
+/// Copies records into an empty registry that accepts only some of them. Returns the number of rounds
+/// after which it has `expected` records.
+fn rounds_with_refusals(
+    records: Vec<Record>,
+    accepts: impl Fn(&Registry, &Record) -> bool,
+    expected: usize,
+) -> usize {
+    let mut full = filled(many, records);
+    let mut empty = filled(many, []);
+    for round in 1..=200 {
+        full.begin_round();
+        empty.begin_round();
+        let mut to_full = empty.summary(Shard::WHOLE, NEWEST);
+        while let Some(message) = to_full.pop() {
+            for answer in consume(&mut full, message) {
+                let is_refused = matches!(&answer, Message::Record { bytes, .. }
+                    if !accepts(&empty, &Record::verify(bytes).unwrap()));
+                if !is_refused {
+                    to_full.extend(consume(&mut empty, answer));
+                }
+            }
+        }
+        if empty.len() == expected {
+            return round;
+        }
+    }
+    panic!("stuck at {} of {expected} records", empty.len());
+}
+
+/// Ten member records, and a hundred other records of each of these members.
+fn members_with_guests() -> Vec<Record> {
+    let of_member = |owner| {
+        let guests =
+            (0..100).map(move |name| record(Kind::Guest, owner, &name.to_string(), 1, b"x"));
+        guests.chain([record(Kind::Member, owner, "", 1, b"x")])
+    };
+    (1..=10).flat_map(of_member).collect()
+}
+
+#[test]
+fn records_that_wait_for_others_do_not_block_them() {
+    let is_of_member = |registry: &Registry, record: &Record| {
+        let member = Key::only(Kind::Member, record.body().owner);
+        record.key() == member || registry.get(&member).is_some()
+    };
+    let mut records = members_with_guests();
+    // The worst order: no member is among the first records.
+    let is_late = |owner| Key::only(Kind::Member, owner).hash() > u64::MAX / 8;
+    records.retain(|record| is_late(record.body().owner));
+    let count = records.len();
+    assert!(rounds_with_refusals(records, is_of_member, count) < 30);
+}
+
+#[test]
+fn records_that_are_refused_for_ever_block_no_others() {
+    let is_member = |_: &Registry, record: &Record| record.body().kind == Kind::Member;
+    assert!(rounds_with_refusals(members_with_guests(), is_member, 10) < 30);
+}
+
+/// A session between the owners with these numbers, and whether each is a leaf.
+fn between(ends: [(u8, bool); 2]) -> Audience {
+    let end = |(owner, is_leaf)| crate::End {
+        node: record(Kind::Member, owner, "", 1, b"x").body().owner,
+        is_leaf,
+    };
+    Audience {
+        ends: Some(ends.map(end)),
+        ..NEWEST.into()
+    }
+}
+
+#[test]
+fn a_leaf_and_a_lighthouse_compare_only_their_own_soft_state_and_prominent_locations() {
+    let soft = |owner, kinds: &[Kind]| -> Vec<Record> {
+        kinds
+            .iter()
+            .map(|kind| record(*kind, owner, "", 1, b"x"))
+            .collect()
+    };
+    let without_sightings = &Kind::SOFT_STATE[..4];
+    let (leaf, lighthouse, prominent, other) = (1, 2, 3, 4);
+    let everything = [leaf, lighthouse, prominent, other].map(|it| soft(it, &Kind::SOFT_STATE));
+    let needed = [
+        soft(leaf, &Kind::SOFT_STATE),
+        soft(lighthouse, without_sightings),
+        soft(prominent, &Kind::LOCATION),
+    ];
+
+    let audience = between([(leaf, true), (lighthouse, false)]);
+    let owner = needed[2][0].body().owner;
+    let mut all = filled(many, everything.concat());
+    all.set_prominent(owner, true);
+    let mut few = filled(many, []);
+    few.set_prominent(owner, true);
+    insert_all(&mut few, needed.concat());
+
+    let offered = all.compare(0, u64::MAX, &[], audience).newer;
+    assert_eq!(set(&filled(many, offered)), set(&few));
+    for shard in [Shard::WHOLE, Shard::NOTHING] {
+        assert_eq!(
+            all.digest_in(shard, audience),
+            few.digest_in(shard, audience)
+        );
+    }
+
+    let whole = all.digest();
+    all.set_prominent(owner, false);
+    assert_ne!(
+        all.digest_in(Shard::WHOLE, audience),
+        few.digest_in(Shard::WHOLE, audience)
+    );
+    assert_eq!(all.digest(), whole);
+}

@@ -173,6 +173,7 @@ impl Directory {
         }
 
         self.sync.schedule_comparison(now);
+        self.registry.begin_round();
         // With few peers, send the summary at once: a peer that could forward a record may be gone
         // in a moment.
         let are_many = self.peers.connected().nth(SYNC_AGREED).is_some();
