@@ -1060,6 +1060,13 @@ fn example_ledger_messages() -> Vec<(&'static str, Vec<u8>)> {
         ),
         ("want credential", Message::WantCredential),
         (
+            "locate",
+            Message::Locate {
+                node: NodeId([7; 32]),
+                sequences: [3, 0],
+            },
+        ),
+        (
             "credential message",
             Message::Credential {
                 chain: vec![1].into(),

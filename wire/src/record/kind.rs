@@ -67,8 +67,10 @@ pub const OWNER_PROVISIONAL_MAX: usize = 256;
 /// Maximum number of lighthouse records. A network needs at most 16, but those of members that have
 /// resigned count for two hours.
 const LIGHTHOUSE_RECORDS_MAX: usize = 256;
-/// Maximum number of records of a kind from all owners, if every node holds them. Only members
-/// that have run recently have such records.
+/// Maximum number of records of a kind of which each member may have one: as many as a /16 has
+/// addresses. In a network of that size, only lighthouses and admins hold them all.
+const MEMBER_RECORDS_MAX: usize = 65_536;
+/// Maximum number of records of any other kind from all owners, if every node holds them.
 pub const KIND_RECORDS_MAX: usize = 10_000;
 
 /// The type of a record.
@@ -227,8 +229,8 @@ pub enum Validity {
 /// Which nodes hold the records of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holders {
-    /// Every node, because it needs them to validate other records or to reach members. There are
-    /// at most this many of all owners.
+    /// Every node, because it needs them to validate other records or to reach members, but see
+    /// [`Kind::is_soft_state`]. There are at most this many of all owners.
     Everyone(usize),
     /// In large networks, the nodes of a shard. These are the kinds whose number grows with the use
     /// of the network. If a shard is full and cannot be made smaller, this many tenths of it are
@@ -282,15 +284,17 @@ const SEVENTH: Revision = Revision::SEVENTH;
 const NINTH: Revision = Revision::NINTH;
 /// The usual [`Holders`].
 const ALL_NODES: Holders = Everyone(KIND_RECORDS_MAX);
+/// The [`Holders`] of the kinds of which each member may have a record.
+const EACH_MEMBER: Holders = Everyone(MEMBER_RECORDS_MAX);
 
 /// One row for each kind, in the order of their numbers.
 #[rustfmt::skip]
 static KINDS: [Row; 31] = [
     // kind             revision authority  life                            holders                 per owner                stored spread    component
-    (Kind::Member,      FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
+    (Kind::Member,      FIRST,   Proven,    Replaced,                       EACH_MEMBER,            OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
     (Kind::Revocation,  FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
     (Kind::Reissue,     FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
-    (Kind::LinkState,   FIRST,   AnyMember, Replaced,                       ALL_NODES,              1,                       false, Gossip,   Peering),
+    (Kind::LinkState,   FIRST,   AnyMember, Replaced,                       EACH_MEMBER,            1,                       false, Gossip,   Peering),
     (Kind::Service,     FIRST,   AnyMember, Leased(TTL_S_MAX),              Shard(7),               OWNER_SERVICES_MAX,      false, Gossip,   Naming),
     (Kind::Claim,       FIRST,   AnyMember, Leased(TTL_S_MAX),              Shard(2),               OWNER_CLAIMS_MAX,        true,  Gossip,   Naming),
     (Kind::Epoch,       FIRST,   Proven,    Replaced,                       Everyone(EPOCHS_MAX),   OWNER_EPOCHS_MAX,        true,  Flooding, Membership),
@@ -300,11 +304,11 @@ static KINDS: [Row; 31] = [
     (Kind::Routes,      SECOND,  AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Naming),
     (Kind::AppLease,    THIRD,   AnyMember, Leased(APP_LEASE_TTL_S_MAX),    Shard(0),               OWNER_APP_LEASES_MAX,    false, Gossip,   Applications),
     (Kind::AppRecord,   THIRD,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Shard(0),               OWNER_APP_RECORDS_MAX,   true,  Gossip,   Applications),
-    (Kind::PolicyReport, FIFTH,  AnyMember, Replaced,                       ALL_NODES,              1,                       false, Gossip,   Access),
+    (Kind::PolicyReport, FIFTH,  AnyMember, Replaced,                       EACH_MEMBER,            1,                       false, Gossip,   Access),
     (Kind::LogSeal,     SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
     (Kind::LogEntry,    SIXTH,   AdminOrSealed, Replaced,                   Everyone(LOG_ENTRIES_MAX), OWNER_LOG_ENTRIES_MAX, true, Gossip,   Membership),
-    (Kind::MachineReport, SIXTH, AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Membership),
-    (Kind::Sightings,   SIXTH,   AnyMember, Replaced,                       ALL_NODES,              SIGHTING_PAGES_MAX,      false, Gossip,   Peering),
+    (Kind::MachineReport, SIXTH, AnyMember, Replaced,                       EACH_MEMBER,            1,                       true,  Gossip,   Membership),
+    (Kind::Sightings,   SIXTH,   AnyMember, Replaced,                       EACH_MEMBER,            SIGHTING_PAGES_MAX,      false, Gossip,   Peering),
     (Kind::GuestRemoval, SIXTH,  Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Naming),
     (Kind::Demotion,    SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
     (Kind::Invite,      SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
@@ -317,7 +321,7 @@ static KINDS: [Row; 31] = [
     (Kind::InviteNote,  NINTH,   AnyAdmin,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
     (Kind::Reservation, NINTH,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Everyone(RESERVATIONS_MAX), OWNER_RESERVATIONS_MAX, true, Gossip, Applications),
     (Kind::Lighthouse,  NINTH,   AnyMember, Leased(TTL_S_MAX),              Everyone(LIGHTHOUSE_RECORDS_MAX), 1,             false, Gossip,   Peering),
-    (Kind::Ipv4Only,    NINTH,   AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Naming),
+    (Kind::Ipv4Only,    NINTH,   AnyMember, Replaced,                       EACH_MEMBER,            1,                       true,  Gossip,   Naming),
 ];
 
 impl Kind {
