@@ -5845,6 +5845,9 @@ pub struct ListMachinesRequest {
     /// Name, mesh address or ID prefix of the only machine to return; absent: all. NOT_FOUND: there is no such machine.
     #[prost(string, optional, tag = "1")]
     pub machine: ::core::option::Option<::prost::alloc::string::String>,
+    /// The caller does not need to know who is online. Otherwise a node in a large network first fetches that, for up to 3 s.
+    #[prost(bool, tag = "2")]
+    pub is_names_only: bool,
 }
 /// The machines, by name.
 #[derive(serde::Serialize)]
