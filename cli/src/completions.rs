@@ -170,7 +170,10 @@ fn names(kind: Kind, globals: &[String]) -> Option<Vec<String>> {
 
     let mut names: Vec<String> = match kind {
         Kind::Node | Kind::Guest => {
-            let request = api::ListMachinesRequest::default();
+            let request = api::ListMachinesRequest {
+                machine: None,
+                is_names_only: true,
+            };
             let reply = daemon.call_within(NAMES_TIMEOUT, async |client| {
                 client.machines().list(request).await
             });

@@ -87,6 +87,7 @@ fn short_name(name: &str, status: &StatusReply) -> String {
 fn machine(name: &str, daemon: &Daemon) -> Result<Option<api::Machine>, Failure> {
     let request = api::ListMachinesRequest {
         machine: Some(name.to_owned()),
+        is_names_only: true,
     };
     // The daemon also accepts the beginning of an ID, which a member could choose to look like the
     // name of a service.

@@ -94,7 +94,10 @@ pub(super) fn list(
     client::call(context, async |client| {
         client
             .machines()
-            .list(api::ListMachinesRequest { machine })
+            .list(api::ListMachinesRequest {
+                machine,
+                is_names_only: false,
+            })
             .await
     })
 }

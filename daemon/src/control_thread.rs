@@ -28,8 +28,8 @@ const ROOT_RESERVE_DIVISOR: usize = 8;
 /// Viewers get a place only while fewer jobs than this wait, so that they cannot lock out operators
 /// and programs.
 const VIEWER_REQUESTS_MAX: usize = 16;
-/// How long a command waits for the ledger of a peer. A node that has just started needs a handshake
-/// and a few round trips.
+/// How long a command waits for the ledger or the records of a peer. A node that has just started
+/// needs a handshake and a few round trips.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between two checks during that wait.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
@@ -129,8 +129,19 @@ impl ControlThread {
     /// Waits a moment for the entries that this node has missed. The end of an admin makes those of
     /// its entries void that have not arrived.
     pub(crate) async fn catch_up(&self) -> Result<(), Status> {
+        self.wait_briefly(|driver| driver.node.is_caught_up()).await
+    }
+
+    /// Waits a moment for the addresses, links and reports of all members, which most nodes of a large
+    /// network do not hold.
+    pub(crate) async fn survey(&self) -> Result<(), Status> {
+        self.wait_briefly(|driver| driver.node.directory_mut().survey(clock::now()))
+            .await
+    }
+
+    async fn wait_briefly(&self, is_done: fn(&mut Driver) -> bool) -> Result<(), Status> {
         let until = clock::now() + CATCH_UP_TIMEOUT;
-        while clock::now() < until && !self.run(|driver| Ok(driver.node.is_caught_up())).await? {
+        while clock::now() < until && !self.run(move |driver| Ok(is_done(driver))).await? {
             tokio::time::sleep(CATCH_UP_INTERVAL).await;
         }
         Ok(())

@@ -71,6 +71,7 @@ fn commands_name_their_machine() {
         &["machines", "show", "b"],
         api::ListMachinesRequest {
             machine: Some(node()),
+            is_names_only: false,
         },
     );
     assert_sends::<_, api::RoleReply>(&["promote", "b"], api::PromoteRequest { node: node() });

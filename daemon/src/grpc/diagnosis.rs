@@ -61,6 +61,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
     }
 
     async fn mesh(&self, _: Request<api::MeshRequest>) -> Reply<api::MeshReply> {
+        self.survey().await?;
         self.run(|driver| Ok(netcheck::mesh(&driver.node.status().mesh())))
             .await
             .map(Response::new)

@@ -12,7 +12,12 @@ use crate::control_thread::ControlThread;
 #[tonic::async_trait]
 impl api::machines_server::Machines for ControlThread {
     async fn list(&self, call: Request<api::ListMachinesRequest>) -> Reply<api::ListMachinesReply> {
-        let selector = call.into_inner().machine.map(parse_node).transpose()?;
+        let request = call.into_inner();
+        let selector = request.machine.map(parse_node).transpose()?;
+        if !request.is_names_only {
+            self.survey().await?;
+        }
+
         let machines = self.run(move |driver| {
             driver.report_guest_sessions();
             list(&driver.node, selector.as_deref())

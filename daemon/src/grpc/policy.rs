@@ -100,6 +100,7 @@ impl api::policy_server::Policy for ControlThread {
         &self,
         _: Request<api::PolicyMachinesRequest>,
     ) -> Reply<api::PolicyMachinesReply> {
+        self.survey().await?;
         let (latest, machines) = self
             .run(|driver| {
                 Ok((
