@@ -81,12 +81,17 @@ fn join(column: &mut Column, admin: &Machine, joiner: &Machine, network: Crowded
 
     let begun = Instant::now();
     let words = ["join", &invite, "--node-name", joiner.name()];
-    await_up(joiner, joiner.launch(&[], &words, None));
-    let ping = joiner.ping_on(network.founder.into(), 20);
+    let daemon = joiner.launch(&[], &words, None);
+    // The tunnel works before the command reports it, because that waits up to 2 s for all names.
+    let script = format!(
+        "until ping -n -c 1 -W 0.1 {}; do sleep 0.02; done",
+        network.founder
+    );
+    let ping = joiner.start(&["sh", "-c", &script]);
     let reply = ping.wait_stdout(PATIENCE, |text| text.find("bytes from"));
     reply.expect("the joiner must reach the admin");
     column.add("join until a ping, s", begun.elapsed().as_secs_f64(), 2);
-    drop(ping);
+    await_up(joiner, daemon);
 
     wait_until("the joiner knows all members", PATIENCE, || {
         joiner.knows(network.last).then_some(())
