@@ -908,6 +908,7 @@ fn example_replication_messages() -> Vec<(&'static str, Vec<u8>)> {
         shard,
         scope: Shard::NOTHING,
         known: shard,
+        holds_soft_state: false,
     };
     let ranges = vec![
         RangeDigest {
@@ -1058,6 +1059,13 @@ fn example_ledger_messages() -> Vec<(&'static str, Vec<u8>)> {
             Message::Ledger(entries(true, Some((1, 2)))),
         ),
         ("want credential", Message::WantCredential),
+        (
+            "locate",
+            Message::Locate {
+                node: NodeId([7; 32]),
+                sequences: [3, 0],
+            },
+        ),
         (
             "credential message",
             Message::Credential {

@@ -64,8 +64,13 @@ const LOG_ENTRIES_MAX: usize = 64 * OWNER_LOG_ENTRIES_MAX;
 pub const OWNER_INVITES_MAX: usize = 1024;
 /// Maximum number of provisional admissions per member. An admin may have to revoke each of them.
 pub const OWNER_PROVISIONAL_MAX: usize = 256;
-/// Maximum number of records of a kind from all owners, if every node holds them. Only members
-/// that have run recently have such records.
+/// Maximum number of lighthouse records. A network needs at most 16, but those of members that have
+/// resigned count for two hours.
+const LIGHTHOUSE_RECORDS_MAX: usize = 256;
+/// Maximum number of records of a kind of which each member may have one: as many as a /16 has
+/// addresses. In a network of that size, only lighthouses and admins hold them all.
+const MEMBER_RECORDS_MAX: usize = 65_536;
+/// Maximum number of records of any other kind from all owners, if every node holds them.
 pub const KIND_RECORDS_MAX: usize = 10_000;
 
 /// The type of a record.
@@ -159,6 +164,12 @@ pub enum Kind {
     /// A permanent application record that reserves a name. Every node holds it.
     #[n(29)]
     Reservation = 29,
+    /// The owner holds the soft state of all members, and answers questions about it.
+    #[n(30)]
+    Lighthouse = 30,
+    /// Whether the owner's machine has IPv6 disabled. Small networks read that from link states.
+    #[n(31)]
+    Ipv4Only = 31,
 }
 
 /// The rules for the records of one kind.
@@ -218,8 +229,8 @@ pub enum Validity {
 /// Which nodes hold the records of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holders {
-    /// Every node, because it needs them to validate other records or to reach members. There are
-    /// at most this many of all owners.
+    /// Every node, because it needs them to validate other records or to reach members, but see
+    /// [`Kind::is_soft_state`]. There are at most this many of all owners.
     Everyone(usize),
     /// In large networks, the nodes of a shard. These are the kinds whose number grows with the use
     /// of the network. If a shard is full and cannot be made smaller, this many tenths of it are
@@ -273,15 +284,17 @@ const SEVENTH: Revision = Revision::SEVENTH;
 const NINTH: Revision = Revision::NINTH;
 /// The usual [`Holders`].
 const ALL_NODES: Holders = Everyone(KIND_RECORDS_MAX);
+/// The [`Holders`] of the kinds of which each member may have a record.
+const EACH_MEMBER: Holders = Everyone(MEMBER_RECORDS_MAX);
 
 /// One row for each kind, in the order of their numbers.
 #[rustfmt::skip]
-static KINDS: [Row; 29] = [
+static KINDS: [Row; 31] = [
     // kind             revision authority  life                            holders                 per owner                stored spread    component
-    (Kind::Member,      FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
+    (Kind::Member,      FIRST,   Proven,    Replaced,                       EACH_MEMBER,            OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
     (Kind::Revocation,  FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
     (Kind::Reissue,     FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
-    (Kind::LinkState,   FIRST,   AnyMember, Replaced,                       ALL_NODES,              1,                       false, Gossip,   Peering),
+    (Kind::LinkState,   FIRST,   AnyMember, Replaced,                       EACH_MEMBER,            1,                       false, Gossip,   Peering),
     (Kind::Service,     FIRST,   AnyMember, Leased(TTL_S_MAX),              Shard(7),               OWNER_SERVICES_MAX,      false, Gossip,   Naming),
     (Kind::Claim,       FIRST,   AnyMember, Leased(TTL_S_MAX),              Shard(2),               OWNER_CLAIMS_MAX,        true,  Gossip,   Naming),
     (Kind::Epoch,       FIRST,   Proven,    Replaced,                       Everyone(EPOCHS_MAX),   OWNER_EPOCHS_MAX,        true,  Flooding, Membership),
@@ -291,11 +304,11 @@ static KINDS: [Row; 29] = [
     (Kind::Routes,      SECOND,  AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Naming),
     (Kind::AppLease,    THIRD,   AnyMember, Leased(APP_LEASE_TTL_S_MAX),    Shard(0),               OWNER_APP_LEASES_MAX,    false, Gossip,   Applications),
     (Kind::AppRecord,   THIRD,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Shard(0),               OWNER_APP_RECORDS_MAX,   true,  Gossip,   Applications),
-    (Kind::PolicyReport, FIFTH,  AnyMember, Replaced,                       ALL_NODES,              1,                       false, Gossip,   Access),
+    (Kind::PolicyReport, FIFTH,  AnyMember, Replaced,                       EACH_MEMBER,            1,                       false, Gossip,   Access),
     (Kind::LogSeal,     SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
     (Kind::LogEntry,    SIXTH,   AdminOrSealed, Replaced,                   Everyone(LOG_ENTRIES_MAX), OWNER_LOG_ENTRIES_MAX, true, Gossip,   Membership),
-    (Kind::MachineReport, SIXTH, AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Membership),
-    (Kind::Sightings,   SIXTH,   AnyMember, Replaced,                       ALL_NODES,              SIGHTING_PAGES_MAX,      false, Gossip,   Peering),
+    (Kind::MachineReport, SIXTH, AnyMember, Replaced,                       EACH_MEMBER,            1,                       true,  Gossip,   Membership),
+    (Kind::Sightings,   SIXTH,   AnyMember, Replaced,                       EACH_MEMBER,            SIGHTING_PAGES_MAX,      false, Gossip,   Peering),
     (Kind::GuestRemoval, SIXTH,  Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Naming),
     (Kind::Demotion,    SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
     (Kind::Invite,      SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
@@ -307,9 +320,23 @@ static KINDS: [Row; 29] = [
     (Kind::ForwardingFaults, SEVENTH, AnyMember, Replaced,                  ALL_NODES,              1,                       false, Gossip,   Naming),
     (Kind::InviteNote,  NINTH,   AnyAdmin,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
     (Kind::Reservation, NINTH,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Everyone(RESERVATIONS_MAX), OWNER_RESERVATIONS_MAX, true, Gossip, Applications),
+    (Kind::Lighthouse,  NINTH,   AnyMember, Leased(TTL_S_MAX),              Everyone(LIGHTHOUSE_RECORDS_MAX), 1,             false, Gossip,   Peering),
+    (Kind::Ipv4Only,    NINTH,   AnyMember, Replaced,                       EACH_MEMBER,            1,                       true,  Gossip,   Naming),
 ];
 
 impl Kind {
+    /// The kinds of soft state; see [`Kind::is_soft_state`].
+    pub const SOFT_STATE: [Self; 5] = [
+        Self::LinkState,
+        Self::Member,
+        Self::PolicyReport,
+        Self::MachineReport,
+        Self::Sightings,
+    ];
+    /// The kinds of soft state that tell how to reach their owner. The link state comes first, because
+    /// it tells whether the addresses may be dialled.
+    pub const LOCATION: [Self; 2] = [Self::LinkState, Self::Member];
+
     /// All kinds, in the order of their numbers.
     pub fn all() -> impl Iterator<Item = Self> {
         KINDS.iter().map(|row| row.0)
@@ -371,6 +398,13 @@ impl Kind {
     #[must_use]
     pub fn is_sharded(self) -> bool {
         matches!(self.rules().holders, Shard(_))
+    }
+
+    /// Whether records of this kind are soft state: they describe a running node, and in a large
+    /// network only its peers and the lighthouses need them.
+    #[must_use]
+    pub fn is_soft_state(self) -> bool {
+        Self::SOFT_STATE.contains(&self)
     }
 
     /// Whether records of this kind are withheld from the public members of an open network.
