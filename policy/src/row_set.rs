@@ -2,12 +2,25 @@
 
 /// The rows that name one party.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RowSet(Vec<u64>);
+pub(crate) struct RowSet {
+    /// The first 64 rows. Most tables have no more, so their parties need no allocation.
+    first: u64,
+    others: Box<[u64]>,
+}
 
 impl RowSet {
     pub(crate) fn insert(&mut self, row: usize) {
-        self.0.resize(self.0.len().max(row / 64 + 1), 0);
-        self.0[row / 64] |= 1 << (row % 64);
+        let bit = 1 << (row % 64);
+        let Some(word) = (row / 64).checked_sub(1) else {
+            self.first |= bit;
+            return;
+        };
+        if word >= self.others.len() {
+            let mut others = std::mem::take(&mut self.others).into_vec();
+            others.resize(word + 1, 0);
+            self.others = others.into();
+        }
+        self.others[word] |= bit;
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = usize> {
@@ -15,9 +28,8 @@ impl RowSet {
     }
 
     pub(crate) fn intersection(&self, other: &Self) -> impl Iterator<Item = usize> {
-        self.0
-            .iter()
-            .zip(&other.0)
+        self.words()
+            .zip(other.words())
             .enumerate()
             .flat_map(|(word, (ours, theirs))| {
                 let rests = std::iter::successors(Some(ours & theirs), |bits| {
@@ -27,5 +39,9 @@ impl RowSet {
                     .take_while(|bits| *bits != 0)
                     .map(move |bits| word * 64 + bits.trailing_zeros() as usize)
             })
+    }
+
+    fn words(&self) -> impl Iterator<Item = &u64> {
+        std::iter::once(&self.first).chain(&self.others)
     }
 }

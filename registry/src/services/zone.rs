@@ -5,6 +5,7 @@ use crate::claim::OwnershipBasis;
 use crate::guests::Guests;
 use crate::limits::{ANSWER_TTL_S_MAX, GUEST_ANSWER_TTL_S_MAX};
 use crate::zone::{GUEST_LABEL, Instance, TYPE_LABEL, Zone, ZoneNode, ZoneService};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -24,6 +25,14 @@ pub struct ZoneInputs<'a> {
     pub guests: &'a Guests,
     /// Known round trips to other nodes.
     pub round_trips: &'a BTreeMap<NodeId, Duration>,
+}
+
+fn node_of(claims: &Claims) -> ZoneNode {
+    ZoneNode {
+        node: claims.node,
+        v4: claims.ipv4.addr(),
+        v6: claims.ipv6(),
+    }
 }
 
 /// Adds reverse entries for guests whose names resolve to them.
@@ -48,25 +57,22 @@ impl Services {
         let mut zone = Zone::empty(inputs.network.clone(), inputs.own);
         zone.silent_hosts.clone_from(&self.silent_hosts);
 
-        // The first claim to a name or an address keeps it, so sort by precedence.
+        // `collect` fills the maps densely, and keeps the last of equal keys. So the claim with
+        // precedence comes last.
         let mut members: Vec<&Claims> = inputs.members.values().copied().collect();
-        members.sort_unstable_by_key(|claims| (claims.precedence(), claims.node));
+        members.sort_unstable_by_key(|claims| Reverse((claims.precedence(), claims.node)));
+        let members: Vec<_> = members.into_iter().map(|it| (it, node_of(it))).collect();
         let credentials = |node: &NodeId| inputs.members.get(node).copied();
-        for claims in members {
-            let node = ZoneNode {
-                node: claims.node,
-                v4: claims.ipv4.addr(),
-                v6: claims.ipv6(),
-            };
-            for address in [IpAddr::V4(node.v4), IpAddr::V6(node.v6)] {
-                zone.addresses
-                    .entry(address)
-                    .or_insert_with(|| claims.name.clone());
-            }
-            if !self.outranks_node(claims, credentials) {
-                zone.nodes.entry(claims.name.clone()).or_insert(node);
-            }
-        }
+
+        let addresses = members.iter().flat_map(|(claims, node)| {
+            [IpAddr::V4(node.v4), IpAddr::V6(node.v6)].map(|it| (it, claims.name.clone()))
+        });
+        zone.addresses = addresses.collect();
+        zone.nodes = members
+            .into_iter()
+            .filter(|(claims, _)| !self.outranks_node(claims, credentials))
+            .map(|(claims, node)| (claims.name.clone(), node))
+            .collect();
 
         zone.guests = inputs.guests.by_name(credentials);
         for (name, guests) in &mut zone.guests {
@@ -104,12 +110,7 @@ impl Services {
     pub fn zone_of(&mut self, name: Option<&Name>, inputs: ZoneInputs<'_>) -> Zone {
         let mut zone = Zone::empty(inputs.network.clone(), inputs.own);
         for claims in inputs.members.values() {
-            let node = ZoneNode {
-                node: claims.node,
-                v4: claims.ipv4.addr(),
-                v6: claims.ipv6(),
-            };
-            zone.nodes.insert(claims.name.clone(), node);
+            zone.nodes.insert(claims.name.clone(), node_of(claims));
         }
 
         let credentials = |node: &NodeId| inputs.members.get(node).copied();
