@@ -7,13 +7,12 @@
 mod archive;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use wire::{EntryId, NodeId, cbor};
 
 use self::archive::Archive;
-pub(crate) use self::archive::NumberedMap;
 use crate::decision::Kind;
+use crate::growth::Grow;
 use crate::limits::ITEMS_MAX;
 use crate::{Decision, Entry, Statement};
 
@@ -44,8 +43,8 @@ struct Stored {
     depth: u32,
     /// The kind of the decision that ends in it.
     kind: Option<Kind>,
-    /// Its past in the other lanes. A line of single parents shares one.
-    clock: Arc<[u32]>,
+    /// The number of its clock. A line of single parents shares one.
+    clock: u32,
 }
 
 impl Stored {
@@ -59,6 +58,8 @@ impl Stored {
 pub(crate) struct Graph {
     archive: Archive,
     entries: Vec<Stored>,
+    /// The past of entries in other lanes than their own.
+    clocks: Vec<Box<[u32]>>,
     /// The number of entries in each lane.
     lanes: Vec<u32>,
     heads: BTreeSet<EntryId>,
@@ -79,6 +80,7 @@ impl Graph {
         }
         self.heads.insert(entry.id());
 
+        self.entries.grow_for(1);
         let depths = parents.iter().map(|parent| self.depth(*parent));
         self.entries.push(Stored {
             lane: u32::try_from(lane).expect("there are no more lanes than entries"),
@@ -90,19 +92,22 @@ impl Graph {
         self.archive.push(entry, &parents)
     }
 
-    /// A lane whose last entry is in the past of a new one, and the clock of the new one.
-    fn choose_lane(&self, parents: &[Position]) -> (usize, Arc<[u32]>) {
+    /// A lane whose last entry is in the past of a new one, and the number of the new one's clock.
+    fn choose_lane(&mut self, parents: &[Position]) -> (usize, u32) {
         if let [parent] = parents {
             let parent = self.stored(*parent);
             if self.lanes[parent.lane()] == parent.index {
-                return (parent.lane(), parent.clock.clone());
+                return (parent.lane(), parent.clock);
             }
         }
 
         let Past(clock) = self.past_of(parents);
         let mut lanes = clock.iter().zip(&self.lanes);
         let complete = lanes.position(|(seen, length)| seen == length);
-        (complete.unwrap_or(self.lanes.len()), clock.into())
+        let number =
+            u32::try_from(self.clocks.len()).expect("there are no more clocks than entries");
+        self.clocks.push(clock.into());
+        (complete.unwrap_or(self.lanes.len()), number)
     }
 
     /// The statement that ends in an entry whose parents are stored.
@@ -203,7 +208,9 @@ impl Graph {
             (Some(earlier), Some(later)) if earlier.lane() == later.lane() => {
                 earlier.index < later.index
             }
-            (Some(earlier), Some(later)) => later.clock.get(earlier.lane()) >= Some(&earlier.index),
+            (Some(earlier), Some(later)) => {
+                self.clock(later).get(earlier.lane()) >= Some(&earlier.index)
+            }
         }
     }
 
@@ -227,9 +234,12 @@ impl Graph {
     pub(crate) fn past_of(&self, entries: &[Position]) -> Past {
         let mut counts = vec![];
         for entry in entries.iter().map(|entry| self.stored(*entry)) {
-            let width = counts.len().max(entry.clock.len()).max(entry.lane() + 1);
+            let width = counts
+                .len()
+                .max(self.clock(entry).len())
+                .max(entry.lane() + 1);
             counts.resize(width, 0);
-            for (count, seen) in counts.iter_mut().zip(entry.clock.iter()) {
+            for (count, seen) in counts.iter_mut().zip(self.clock(entry)) {
                 *count = (*count).max(*seen);
             }
             counts[entry.lane()] = counts[entry.lane()].max(entry.index);
@@ -250,6 +260,10 @@ impl Graph {
             .rev()
             .filter(|it| !self.contains(past, *it));
         outside.take(count as usize)
+    }
+
+    fn clock(&self, entry: &Stored) -> &[u32] {
+        &self.clocks[entry.clock as usize]
     }
 
     /// `None` for the origin.

@@ -15,10 +15,10 @@ pub use self::storing::Refusal;
 use self::storing::Usage;
 pub use self::writing::WriteError;
 use crate::graph::{Graph, Position};
-use crate::verdict::Judge;
+use crate::verdict::{Judge, Summary};
 use crate::{
-    Admission, Decision, Entry, Inherited, Invite, Machine, NetworkKey, Note, Office, Reason,
-    Setback, Statement, StoredLedger, Verdict,
+    Admission, Decision, Entry, Inherited, Invite, Machine, MachineState, NetworkKey, Note, Office,
+    Reason, Setback, Statement, StoredLedger, Verdict,
 };
 
 /// What is fixed when a network is created.
@@ -90,6 +90,13 @@ pub struct Decided {
     pub statement: Option<Statement>,
     /// Why it is void; `None` if it is valid.
     pub void: Option<Reason>,
+}
+
+/// A copy of everything that the entries decide. Nodes with the same entries have equal ones.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FullVerdict {
+    machines: Vec<Machine>,
+    others: Verdict,
 }
 
 /// The entries that a node holds, and what follows from them.
@@ -216,6 +223,15 @@ impl Ledger {
         &self.judge.verdict
     }
 
+    /// The verdict with all machines, for comparisons.
+    #[must_use]
+    pub fn full_verdict(&self) -> FullVerdict {
+        FullVerdict {
+            machines: self.machines().collect(),
+            others: self.verdict().clone(),
+        }
+    }
+
     /// Whether a node is an admin now.
     #[must_use]
     pub fn is_admin(&self, node: &NodeId) -> bool {
@@ -228,11 +244,60 @@ impl Ledger {
         self.verdict().offices.contains_key(node) && !self.is_admin(node)
     }
 
-    /// The machine that has or had these keys, or is named after them.
+    /// The present and former members, in the order of their ids.
+    pub fn machines(&self) -> impl Iterator<Item = Machine> {
+        let ids: BTreeSet<NodeId> = self.judge.summaries().map(|(id, _)| id).collect();
+        ids.into_iter().filter_map(|id| self.machine(&id))
+    }
+
+    /// The IPv4 addresses of [`Ledger::machines`].
     #[must_use]
-    pub fn machine_of(&self, node: &NodeId) -> Option<&Machine> {
-        let machine = self.verdict().successors.get(node).unwrap_or(node);
-        self.verdict().machines.get(machine).map(Box::as_ref)
+    pub fn addresses(&self) -> BTreeSet<Ipv4Addr> {
+        self.judge.summaries().map(|(_, it)| it.ipv4).collect()
+    }
+
+    /// The machine whose first keys have this id.
+    #[must_use]
+    pub fn machine(&self, id: &NodeId) -> Option<Machine> {
+        self.judge.machine(id)
+    }
+
+    /// The machine that has or had these keys, or is named after them. It is usually read from its
+    /// entries, so the next queries are faster.
+    #[must_use]
+    pub fn machine_of(&self, node: &NodeId) -> Option<Machine> {
+        self.machine(&self.machine_id(node))
+    }
+
+    /// The id of that machine, or else of the node.
+    #[must_use]
+    pub fn machine_id(&self, node: &NodeId) -> NodeId {
+        *self.verdict().successors.get(node).unwrap_or(node)
+    }
+
+    /// Whether there is such a machine.
+    #[must_use]
+    pub fn has_machine(&self, node: &NodeId) -> bool {
+        self.summary_of(node).is_some()
+    }
+
+    /// The state of that machine.
+    #[must_use]
+    pub fn state_of(&self, node: &NodeId) -> Option<MachineState> {
+        Some(self.summary_of(node)?.state)
+    }
+
+    /// Whether these keys have left, or were revoked or replaced.
+    #[must_use]
+    pub fn is_removed(&self, node: &NodeId) -> bool {
+        match self.summary_of(node) {
+            Some(it) => it.node != *node || it.state != MachineState::Member,
+            None => self.verdict().revoked_keys.contains(node),
+        }
+    }
+
+    fn summary_of(&self, node: &NodeId) -> Option<Summary> {
+        self.judge.summary(&self.machine_id(node))
     }
 
     /// The credential in an admin's grant; `None` if it has inherited its role.
@@ -287,7 +352,7 @@ impl Ledger {
     /// Whether these keys have a valid admission with an invite.
     #[must_use]
     pub fn has_used(&self, node: &NodeId, invite: &EntryId) -> bool {
-        let machine = self.machine_of(node).map_or(*node, |machine| machine.id);
+        let machine = self.machine_id(node);
         let is_use = |it: Admission| it.keys.node == *node && it.invite == Some(*invite);
         let entries = self.judge.index.about_machine(&machine).iter();
         entries
@@ -455,6 +520,39 @@ impl Ledger {
         let mut positions: Vec<Position> = graph.positions().filter(ends_statement).collect();
         positions.sort_by_key(|it| (times_s[it.0 as usize], graph.depth(*it), graph.id(*it)));
         positions.into_iter().map(|it| self.decided_at(it))
+    }
+
+    /// The statements in some entries, and those that explain them: the ones about their machines and
+    /// signers, and those of the root key. Each comes after those in its past.
+    pub fn background_of(&self, entries: &[EntryId]) -> impl Iterator<Item = Decided> {
+        let (graph, index) = (self.graph(), &self.judge.index);
+        let mut positions = index.entries_of(&self.scope().root_id()).to_vec();
+        for entry in graph.positions_of(entries) {
+            let machine = graph.decision(entry).and_then(|it| it.machine());
+            let signer = self.machine_id(&graph.signer(entry));
+            positions.push(entry);
+            positions.extend(index.about_machine(&signer));
+            positions.extend(machine.iter().flat_map(|it| index.about_machine(it)));
+        }
+
+        positions.retain(|it| graph.part_count(*it) > 0);
+        positions.sort_unstable_by_key(|it| (graph.depth(*it), graph.date(*it)));
+        positions.dedup();
+        positions.into_iter().map(|it| self.decided_at(it))
+    }
+
+    /// The statements that the signer of an entry has made in knowledge of it, parents first.
+    pub fn signed_after(&self, id: &EntryId) -> impl Iterator<Item = Decided> + use<'_> {
+        let graph = self.graph();
+        graph.position(id).into_iter().flat_map(move |entry| {
+            let all = self.judge.index.entries_of(&graph.signer(entry));
+            let later = all[all.partition_point(|it| *it <= entry)..]
+                .iter()
+                .copied();
+            later
+                .filter(move |it| graph.part_count(*it) > 0 && graph.precedes(entry, *it))
+                .map(|it| self.decided_at(it))
+        })
     }
 
     fn decided_at(&self, position: Position) -> Decided {

@@ -4,6 +4,7 @@ mod decision;
 mod entry;
 mod exchange;
 mod graph;
+mod growth;
 mod import;
 mod ledger;
 pub mod limits;
@@ -18,7 +19,7 @@ pub use decision::{
 pub use entry::{Entry, EntryError};
 pub use exchange::Exchange;
 pub use import::Importer;
-pub use ledger::{Changes, Decided, Ledger, Refusal, Scope, WriteError};
+pub use ledger::{Changes, Decided, FullVerdict, Ledger, Refusal, Scope, WriteError};
 pub use standing::Standing;
 pub use stored::StoredLedger;
 pub use verdict::{

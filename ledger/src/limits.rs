@@ -24,6 +24,12 @@ pub const VOID_ENTRIES_MAX: usize = 1024;
 /// Entries of a member that was never an admin. It reports its upgrade, and it leaves.
 pub const MEMBER_ENTRIES_MAX: usize = 4;
 
+/// A full list grows by this fraction of its length. That bounds the waste, and each item is still
+/// copied only so many times on average.
+pub(crate) const GROWTH_DIVISOR: usize = 16;
+/// A machine with at most so many entries is read from them for each query, in some microseconds.
+pub(crate) const REREAD_ENTRIES_MAX: usize = 8;
+
 /// A machine's previous name keeps working for this many seconds.
 pub const FORMER_NAME_LIFE_S: u64 = 30 * 24 * 3600;
 

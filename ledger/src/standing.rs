@@ -4,13 +4,13 @@ use wire::Revision;
 use wire::{Chain, NodeId};
 
 use crate::Decision;
-use crate::{Invite, InviteEnd, Ledger, Machine, MachineState};
+use crate::{Invite, InviteEnd, Ledger};
 
 /// What a node is to this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing<'a> {
     /// The ledger has admitted it.
-    Member(&'a Machine),
+    Member,
     /// It has a lease from an admin. Its credential has its claims, and it is a member until the
     /// lease ends.
     Leased,
@@ -29,13 +29,11 @@ impl Ledger {
     /// The standing of a node. `credential` is the one that it has shown, if any.
     #[must_use]
     pub fn standing(&self, node: &NodeId, credential: Option<&Chain>) -> Standing<'_> {
-        let standing = match (self.machine_of(node), credential) {
-            (Some(machine), _) if machine.keys.node != *node => Standing::Refused,
-            (Some(machine), _) if machine.state != MachineState::Member => Standing::Refused,
-            (Some(machine), _) => Standing::Member(machine),
-            (None, _) if self.verdict().revoked_keys.contains(node) => Standing::Refused,
-            (None, Some(credential)) => self.standing_by(credential),
-            (None, None) => Standing::Undecided,
+        let standing = match credential {
+            _ if self.is_removed(node) => Standing::Refused,
+            _ if self.has_machine(node) => Standing::Member,
+            Some(credential) => self.standing_by(credential),
+            None => Standing::Undecided,
         };
 
         if standing == Standing::Undecided && self.has_void_admission(node) {
@@ -102,7 +100,7 @@ impl Ledger {
             return Standing::Undecided;
         }
 
-        let Some(leased) = claims.invite else {
+        let Some(leased) = &claims.invite else {
             // Only public members and those of version 0.2 have neither an invite nor an admission.
             return if claims.roles.needs_ledger {
                 Standing::Undecided

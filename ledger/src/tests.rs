@@ -185,7 +185,7 @@ impl View {
     }
 
     fn promote(&mut self, node: &str) -> EntryId {
-        let known = self.machine_of(&id(node)).map(approval);
+        let known = self.machine_of(&id(node)).as_ref().map(approval);
         self.submit(ROOT, known.unwrap_or_else(|| admission(node)));
         let grant = Decision::Grant {
             machine: id(node),
@@ -320,7 +320,7 @@ impl View {
     }
 
     fn machine(&self, node: &str) -> Machine {
-        self.machine_of(&id(node)).unwrap().clone()
+        self.machine_of(&id(node)).unwrap()
     }
 
     /// By the verdict, without holds.
@@ -331,7 +331,7 @@ impl View {
 
     /// With holds.
     fn accepts(&self, node: &str) -> bool {
-        matches!(self.standing(&id(node), None), Standing::Member(_))
+        matches!(self.standing(&id(node), None), Standing::Member)
     }
 
     fn has_version(&self, entry: &EntryId) -> bool {

@@ -20,6 +20,7 @@ mod invites;
 mod latest;
 mod machines;
 mod offices;
+mod outcomes;
 mod places;
 mod setback;
 mod versions;
@@ -40,18 +41,18 @@ use self::latest::Latest;
 pub use self::machines::{Machine, MachineState};
 pub use self::offices::Office;
 use self::offices::Term;
+use self::outcomes::Outcome;
+pub(crate) use self::outcomes::Summary;
 pub use self::setback::{Reason, Setback};
 use crate::decision::Kind;
 use crate::graph::{Graph, Position};
 use crate::{AuthorityTerms, Changes, Decision, Scope};
 
-/// Everything that the entries decide.
+/// Everything that the entries decide, except for [`crate::Ledger::machines`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verdict {
     /// The present and former admins.
     pub offices: BTreeMap<NodeId, Office>,
-    /// The present and former members, by the id of their first keys.
-    pub machines: BTreeMap<NodeId, Box<Machine>>,
     /// The machine of all keys that were admitted, and that are not its first ones.
     pub successors: BTreeMap<NodeId, NodeId>,
     /// Revoked keys that were never admitted, such as those of leases.
@@ -101,6 +102,8 @@ pub(crate) struct Judge {
     pub(crate) graph: Graph,
     pub(crate) index: Index,
     pub(crate) verdict: Verdict,
+    /// The present and former members, by their numbers in the index.
+    outcomes: Vec<Outcome>,
     terms: BTreeMap<NodeId, Vec<Term>>,
     /// For each invite, the entries that end it, and the admissions beyond its limit.
     limits: BTreeMap<Position, invites::Limits>,
@@ -140,6 +143,7 @@ impl Judge {
             graph: Graph::default(),
             index: Index::default(),
             verdict: Verdict::default(),
+            outcomes: vec![],
             terms: BTreeMap::new(),
             limits: BTreeMap::new(),
             tallies: BTreeMap::new(),

@@ -63,29 +63,46 @@ pub enum Asker {
 
 impl Log {
     pub(crate) fn of(members: &Members) -> Self {
-        Self::of_entries(members, |_| true)
-    }
-
-    /// The events of some entries. The policies in the others are not read, so more of the budget
-    /// for void ones is left, and an event can be more precise than in the whole log.
-    pub(crate) fn of_entries(members: &Members, is_wanted: impl Fn(EntryId) -> bool) -> Self {
         let history = members.ledger.history();
         let versions = History::new(members.ledger.verdict().versions.clone());
         let mut reader = Reader::new(members, &versions);
 
-        let mut events = vec![];
+        let mut log = Self::default();
         for (decided, next) in history.clone().zip(successors(history)) {
-            let decided = &decided;
-            let actions = if is_wanted(decided.entry.id()) {
-                let next = next.and_then(|entry| members.ledger.decision(&entry));
-                reader.actions(decided, next.as_ref())
-            } else {
-                vec![]
-            };
-            reader.advance(decided);
-            events.extend(actions.into_iter().map(|it| event(decided, it, &reader)));
+            log.add(&decided, next, &mut reader);
         }
-        Self { events }
+        log
+    }
+
+    /// The events of some entries, without a walk over the whole ledger. The policies in the others
+    /// are not read, so more of the budget for void ones is left, and an event can be more precise
+    /// than in the whole log.
+    pub(crate) fn of_entries(members: &Members, entries: &[EntryId]) -> Self {
+        let ledger = &members.ledger;
+        let versions = History::new(ledger.verdict().versions.clone());
+        let mut reader = Reader::new(members, &versions);
+
+        let mut log = Self::default();
+        for decided in ledger.background_of(entries) {
+            let entry = decided.entry.id();
+            if entries.contains(&entry) {
+                let mut later = ledger.signed_after(&entry);
+                let next = later.find(|it| series_of(it) == series_of(&decided));
+                log.add(&decided, next.map(|it| it.entry.id()), &mut reader);
+            } else {
+                reader.advance(&decided);
+            }
+        }
+        log
+    }
+
+    /// Adds the events of a decision. `next` is the entry that continues its series.
+    fn add(&mut self, decided: &Decided, next: Option<EntryId>, reader: &mut Reader<'_>) {
+        let next = next.and_then(|entry| reader.ledger().decision(&entry));
+        let actions = reader.actions(decided, next.as_ref());
+        reader.advance(decided);
+        let events = actions.into_iter().map(|it| event(decided, it, reader));
+        self.events.extend(events);
     }
 
     /// The name of an entry's signer, and what the entry says.
@@ -122,21 +139,26 @@ impl Log {
     }
 }
 
-/// For each decision, the entry of the next one of the same signer. A former admin can still sign void
-/// and personal decisions, so these form a series of their own.
+/// For each decision, the entry of the next one in its series.
 fn successors(history: impl DoubleEndedIterator<Item = Decided>) -> Vec<Option<EntryId>> {
     let mut later = BTreeMap::new();
     let mut successors = vec![];
     for decided in history.rev() {
-        let is_personal = decided
-            .statement
-            .is_some_and(|it| it.decision.is_personal());
-        let is_of_admin = decided.void.is_none() && !is_personal;
-        let series = (decided.entry.signer(), is_of_admin);
-        successors.push(later.insert(series, decided.entry.id()));
+        successors.push(later.insert(series_of(&decided), decided.entry.id()));
     }
     successors.reverse();
     successors
+}
+
+/// The signer of a decision, and whether it has acted as an admin. A former admin can still sign void
+/// and personal decisions, so these form a series of their own.
+fn series_of(decided: &Decided) -> (NodeId, bool) {
+    let statement = decided.statement.as_ref();
+    let is_personal = statement.is_some_and(|it| it.decision.is_personal());
+    (
+        decided.entry.signer(),
+        decided.void.is_none() && !is_personal,
+    )
 }
 
 fn event(decided: &Decided, action: Action, reader: &Reader<'_>) -> LogEvent {

@@ -218,13 +218,16 @@ impl Members {
 
     fn find(&self, node: NodeId) -> Option<Known> {
         let chain = self.chains.get(&node);
+        // Only the ledger remembers a former machine.
+        let state = self.ledger.state_of(&node);
+        if chain.is_none() && matches!(state, Some(MachineState::Left | MachineState::Revoked)) {
+            return None;
+        }
+
+        // An ephemeral machine exists only while it runs.
         let machine = self.ledger.machine_of(&node);
-        // An ephemeral machine exists only while it runs, and only the ledger remembers a former one.
-        let is_lasting = |it: &Machine| {
-            !it.is_ephemeral && matches!(it.state, MachineState::Member | MachineState::Displaced)
-        };
-        let claims = match machine {
-            Some(machine) if is_lasting(machine) || chain.is_some() => {
+        let claims = match &machine {
+            Some(machine) if !machine.is_ephemeral || chain.is_some() => {
                 self.claims_in(machine, node)
             }
             Some(_) | None => {
@@ -298,7 +301,7 @@ impl Members {
     pub(crate) fn status_of(&self, node: &NodeId, chain: Option<&Chain>) -> Status {
         let is_member = match (self.ledger.standing(node, chain), chain) {
             (Standing::Undecided, _) => return Status::Undecided,
-            (Standing::Member(_) | Standing::Leased, _) => true,
+            (Standing::Member | Standing::Leased, _) => true,
             (Standing::Pending(_), Some(chain)) => self.objection(chain).is_none(),
             (Standing::PendingInRecords, Some(chain)) => {
                 if !self.importer.admits(chain) {
@@ -338,7 +341,7 @@ impl Members {
     /// earlier revocations too.
     pub(crate) fn lacks_ledger(&self) -> bool {
         let own = self.own_id();
-        self.ledger.machine_of(&own).is_none()
+        !self.ledger.has_machine(&own)
             && self.ledger.standing(&own, Some(self.credential())) == Standing::Undecided
     }
 
@@ -391,7 +394,7 @@ impl Members {
     pub(crate) fn last_claims(&self, node: &NodeId) -> Option<Claims> {
         let machine = || self.ledger.machine_of(node).filter(|it| !it.is_ephemeral);
         let known = self.claims_of(node).cloned();
-        known.or_else(|| Some(self.claims_in(machine()?, *node)))
+        known.or_else(|| Some(self.claims_in(&machine()?, *node)))
     }
 
     /// The claims of a member, or of a node that has shown a credential.
@@ -402,7 +405,7 @@ impl Members {
     /// A node's tags, service names and prefixes, also those whose removal is only held here.
     pub(crate) fn granted_items(&self, node: &NodeId) -> Vec<Item> {
         match self.ledger.machine_of(node) {
-            Some(machine) => machine.items.clone(),
+            Some(machine) => machine.items,
             None => self
                 .claims_of(node)
                 .into_iter()
@@ -413,9 +416,7 @@ impl Members {
 
     /// The id of a node's machine in the ledger.
     pub(crate) fn machine_id(&self, node: &NodeId) -> NodeId {
-        self.ledger
-            .machine_of(node)
-            .map_or(*node, |machine| machine.id)
+        self.ledger.machine_id(node)
     }
 
     /// Whether a node is an admin now.
@@ -457,18 +458,15 @@ impl Members {
 
     /// Whether these keys have left, or were revoked or replaced.
     pub(crate) fn is_removed(&self, node: &NodeId) -> bool {
-        match self.ledger.machine_of(node) {
-            Some(it) => it.keys.node != *node || it.state != MachineState::Member,
-            None => self.ledger.verdict().revoked_keys.contains(node),
-        }
+        self.ledger.is_removed(node)
     }
 
     /// A node's name, or its short id if we do not know it.
     pub(crate) fn name_of(&self, node: &NodeId) -> Name {
-        let in_ledger = || self.ledger.machine_of(node).map(|machine| &machine.name);
-        let name = self.claims_of(node).map(|it| &it.name).or_else(in_ledger);
+        let in_ledger = || self.ledger.machine_of(node).map(|machine| machine.name);
+        let name = self.claims_of(node).map(|it| it.name.clone());
         let short = || node.short().parse().expect("base32 digits make a label");
-        name.cloned().unwrap_or_else(short)
+        name.or_else(in_ledger).unwrap_or_else(short)
     }
 
     /// The admin that has admitted a node; `None` for the root key.
@@ -485,7 +483,7 @@ impl Members {
             Some(Machine {
                 admitted_by: Some(admin),
                 ..
-            }) => *admin == self.own_id(),
+            }) => admin == self.own_id(),
             Some(_) => self.network.root.is_some(),
             // An ephemeral member does not live long enough to wait for a particular admin.
             None => self.is_ephemeral(node),

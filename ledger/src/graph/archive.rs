@@ -4,16 +4,13 @@
 //! they are judged, and then only to send them to a new member.
 
 use std::borrow::Cow;
-use std::hash::{BuildHasherDefault, DefaultHasher};
 
 use wire::{EntryId, NodeId};
 
 use super::Position;
 use crate::Entry;
 use crate::entry::Body;
-
-/// A hash map in the order of insertion. Its key is fixed, so that behaviour is reproducible.
-pub(crate) type NumberedMap<K, V> = indexmap::IndexMap<K, V, BuildHasherDefault<DefaultHasher>>;
+use crate::growth::{Grow, NumberedMap};
 
 #[derive(Clone, Default)]
 pub(super) struct Archive {
@@ -39,6 +36,9 @@ struct Packed {
 impl Archive {
     /// Adds an entry. `parents` are the positions of its own, in their order.
     pub(super) fn push(&mut self, entry: &Entry, parents: &[Position]) -> Position {
+        self.entries.grow_for(1);
+        self.parts.grow_for(entry.body().part.len());
+
         let (signer, _) = self.signers.insert_full(entry.signer(), ());
         self.parents.extend_from_slice(parents);
         self.parts.extend_from_slice(&entry.body().part);

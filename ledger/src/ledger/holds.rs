@@ -37,8 +37,8 @@ impl Ledger {
                 self.holds.0.insert(*entry, decision);
             }
 
-            let machine = id.and_then(|id| self.verdict().machines.get(&id));
-            let node = machine.map(|machine| machine.keys.node).or(id);
+            let machine = id.and_then(|id| self.judge.summary(&id));
+            let node = machine.map(|machine| machine.node).or(id);
 
             let changes = &mut self.judge.changes;
             changes.nodes.extend(node);

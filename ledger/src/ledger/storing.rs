@@ -139,7 +139,7 @@ impl Ledger {
             }
             Some(Office::Resigned | Office::Ended) => usage.late < VOID_ENTRIES_MAX,
             None => {
-                self.machine_of(&signer).is_some()
+                self.has_machine(&signer)
                     && decision.is_some_and(Decision::is_personal)
                     && usage.entries < MEMBER_ENTRIES_MAX
             }

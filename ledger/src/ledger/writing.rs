@@ -177,15 +177,14 @@ impl Ledger {
         }
         earlier.review_holds();
 
-        let verdicts = [self.verdict(), earlier.verdict()];
-        let nodes = verdicts.iter().flat_map(|it| {
-            it.machines
-                .keys()
-                .chain(it.successors.keys())
-                .chain(&it.revoked_keys)
+        let nodes = [&*self, &earlier].into_iter().flat_map(|ledger| {
+            let verdict = ledger.verdict();
+            let others = verdict.successors.keys().chain(&verdict.revoked_keys);
+            let machines = ledger.judge.summaries().map(|(id, _)| id);
+            machines.chain(others.copied())
         });
         earlier.judge.changes = Changes {
-            nodes: nodes.copied().collect(),
+            nodes: nodes.collect(),
             offices: true,
             invites: true,
             guests: true,

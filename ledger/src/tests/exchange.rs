@@ -114,7 +114,7 @@ impl Line {
         let first = &self.nodes[0].0;
         for (view, exchange) in &self.nodes {
             assert_eq!(view.graph().heads(), first.graph().heads());
-            assert_eq!(view.verdict(), first.verdict());
+            assert_eq!(view.full_verdict(), first.full_verdict());
             assert!(exchange.caught_up_with().next().is_some());
         }
     }

@@ -104,8 +104,8 @@ impl History {
 
     /// Signs any decision, whether or not a node would permit it.
     fn decide_anything(&mut self, signer: &str, view: &mut View) {
-        let machines: Vec<&Machine> = view.verdict().machines.values().map(Box::as_ref).collect();
-        let target = self.pick(&machines).clone();
+        let machines: Vec<Machine> = view.machines().collect();
+        let target = self.pick(&Vec::from_iter(&machines));
         let (machine, node) = (target.id, target.keys.node);
         let place = self.pick(&PLACES);
         let invite = self.any_entry(view, |it| matches!(it, Decision::Invite(_)));
@@ -198,12 +198,12 @@ impl History {
 /// Attacks. The admin `d` is new, so no earlier entry has ended it.
 impl History {
     fn attack_from_before_the_grant(&mut self) {
-        let before = self.all.verdict().clone();
+        let before = self.all.full_verdict();
         let mut old = self.backup();
         self.decide_anything("d", &mut old);
         self.all.learn(&old);
         assert!(
-            *self.all.verdict() == before,
+            self.all.full_verdict() == before,
             "an entry counts without a grant"
         );
     }
@@ -247,7 +247,7 @@ impl History {
         let early_invite = self.all.invite("a", None);
         let mut unaware = self.all.clone();
         self.all.demote("a");
-        let before = (self.all.verdict().clone(), self.all.network_key());
+        let before = (self.all.full_verdict(), self.all.network_key());
 
         self.backups.push(unaware.clone());
         for _ in 0..12 {
@@ -255,7 +255,7 @@ impl History {
             self.decide_anything("a", &mut old);
             self.all.learn(&old);
         }
-        let is_unchanged = |all: &View| (all.verdict(), all.network_key()) == (&before.0, before.1);
+        let is_unchanged = |all: &View| (all.full_verdict(), all.network_key()) == before;
         assert!(
             is_unchanged(&self.all),
             "a former admin changes the verdict"
@@ -300,14 +300,14 @@ impl History {
     fn attack_after_leaving(&mut self) {
         let mut copy = self.all.clone();
         self.all.leave("d");
-        let before = self.all.verdict().clone();
+        let before = self.all.full_verdict();
 
         for _ in 0..4 {
             self.decide_anything("d", &mut copy);
         }
         self.all.learn(&copy);
         assert!(
-            *self.all.verdict() == before,
+            self.all.full_verdict() == before,
             "an admin that has left changes the verdict"
         );
     }

@@ -95,7 +95,7 @@ impl Upgraded {
 fn signed_facts_give_the_same_verdict_as_assumed_ones() {
     let mut node = Upgraded::new();
     node.view.admit("a", "web");
-    let assumed = node.view.verdict().clone();
+    let assumed = node.view.full_verdict();
     let laptop = node.view.machine("laptop");
     assert_eq!(
         (laptop.ipv4, Vec::from_iter(laptop.items)),
@@ -104,7 +104,7 @@ fn signed_facts_give_the_same_verdict_as_assumed_ones() {
     assert!(node.view.accepts("web"));
 
     node.inherit();
-    assert_eq!(*node.view.restarted().verdict(), assumed);
+    assert_eq!(node.view.restarted().full_verdict(), assumed);
 }
 
 #[test]
@@ -233,11 +233,11 @@ fn a_revocation_of_later_keys_counts_only_while_it_is_assumed() {
     let mut view = View::founded();
     view.admit("a", "web");
     view.replace_keys("a", &view.machine("web"), "new");
-    let before = view.verdict().clone();
+    let before = view.full_verdict();
 
     view.ledger.assume(vec![Inherited::RevokedKeys(id("new"))]);
     assert!(!view.accepts("new"));
 
     view.ledger.assume(vec![]);
-    assert_eq!(*view.verdict(), before);
+    assert_eq!(view.full_verdict(), before);
 }

@@ -33,7 +33,7 @@ pub(super) fn equals_another_order(view: &View, random: &mut SplitMix64) {
 
 fn assert_agree(view: &View, other: &View, failure: &str) {
     let log = |view: &View| Vec::from_iter(view.history().map(|it| (it.entry.id(), it.void)));
-    assert_eq!(view.verdict(), other.verdict(), "{failure}");
+    assert_eq!(view.full_verdict(), other.full_verdict(), "{failure}");
     assert_eq!(view.all_setbacks(), other.all_setbacks(), "{failure}");
     assert_eq!(view.network_key(), other.network_key(), "{failure}");
     assert_eq!(log(view), log(other), "{failure}");
@@ -41,9 +41,9 @@ fn assert_agree(view: &View, other: &View, failure: &str) {
 
 pub(super) fn places_are_unique(view: &View) {
     let (mut names, mut addresses) = (BTreeSet::new(), BTreeSet::new());
-    let machines = view.verdict().machines.values();
+    let machines = view.machines();
     for member in machines.filter(|it| it.state == MachineState::Member) {
-        assert!(names.insert(&member.name), "two members share a name");
+        assert!(names.insert(member.name), "two members share a name");
         assert!(
             addresses.insert(member.ipv4),
             "two members share an address"
@@ -91,8 +91,10 @@ pub(super) fn decisions_are_accounted_for(view: &View) {
 
 fn holds(view: &View, entry: EntryId, decision: &Decision) -> bool {
     let verdict = view.verdict();
-    let machine = decision.machine().and_then(|it| verdict.machines.get(&it));
-    let member = machine.filter(|it| it.state == MachineState::Member);
+    let machine = decision.machine().and_then(|it| view.ledger.machine(&it));
+    let member = machine
+        .as_ref()
+        .filter(|it| it.state == MachineState::Member);
     match decision {
         Decision::Grant { node, .. } => view.is_admin(node),
         Decision::End { node, .. } => !view.is_admin(node),

@@ -316,7 +316,7 @@ fn a_machine_is_found_by_its_new_keys_although_its_first_admission_is_missing() 
     let mut view = View::founded();
     view.replace_keys("b", &elsewhere.machine("web"), "new");
     assert_eq!(view.machine("new").name, name("web"));
-    assert_eq!(view.verdict(), view.restarted().verdict());
+    assert_eq!(view.full_verdict(), view.restarted().full_verdict());
 }
 
 #[test]

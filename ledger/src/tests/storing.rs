@@ -100,13 +100,13 @@ fn a_long_statement_applies_with_its_last_part() {
 #[test]
 fn a_statement_of_a_later_version_is_stored_and_ignored() {
     let mut view = View::founded();
-    let before = view.verdict().clone();
+    let before = view.full_verdict();
     let heads = view.graph().heads().iter().copied().collect();
     let entry = entry_of("a", heads, cbor::encode(&((99, ()), (2, ()))));
     view.ledger.insert(&entry.clone()).unwrap();
 
     assert!(view.decided(&entry.id()).unwrap().statement.is_none());
-    assert_eq!(*view.verdict(), before);
+    assert_eq!(view.full_verdict(), before);
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn a_failed_write_takes_back_only_our_own_entries() {
     view.ledger.discard_unsaved();
     assert!(!view.has_unsaved());
     assert_eq!(view.stored(), peer.stored());
-    assert_eq!(view.verdict(), peer.verdict());
+    assert_eq!(view.full_verdict(), peer.full_verdict());
     assert!(view.ledger.take_changes().nodes.contains(&id("web")));
 }
 

@@ -7,6 +7,7 @@ use ipnet::Ipv4Net;
 use wire::{Name, NodeId};
 
 use super::claims::Place;
+use super::outcomes::Outcome;
 use super::{Judge, Machine, MachineState, Reason};
 use crate::Item;
 
@@ -32,7 +33,7 @@ impl Judge {
                     None => machine.state = MachineState::Displaced,
                 }
             }
-            self.set_machine(id, Some(machine));
+            self.set_outcome(id, Outcome::Whole(Box::new(machine)));
         }
     }
 

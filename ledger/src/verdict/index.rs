@@ -10,7 +10,8 @@ use wire::record::RemovedGuest;
 use wire::{ChunkId, EntryId, GuestKey, InviteId, NodeId};
 
 use super::{Judge, Subject};
-use crate::graph::{NumberedMap, Position};
+use crate::graph::Position;
+use crate::growth::{Grow, NumberedMap};
 use crate::{Decision, Entry, Inherited, InheritedMachine, Note, Statement};
 
 /// The positions of entries, each list in ascending order.
@@ -164,6 +165,7 @@ impl Judge {
         let invite = self.invite_named_by(entry, decision);
         let index = &mut self.index;
         if let Some(machine) = decision.machine() {
+            index.machines.grow_for(1);
             index.machines.entry(machine).or_default().push(entry);
         }
         if let Decision::Admit(admission) = decision

@@ -102,6 +102,12 @@ impl Judge {
     }
 
     fn draft(&self, id: NodeId, fields: &Fields<'_>) -> Option<Draft> {
+        let machine = self.read_machine(id, fields)?;
+        let claims = self.claims_of(&machine, fields);
+        Some(Draft { machine, claims })
+    }
+
+    pub(super) fn read_machine(&self, id: NodeId, fields: &Fields<'_>) -> Option<Machine> {
         let admission = self.current_admission(fields)?;
         let name = fields.names.current(&self.graph)?;
         let address = fields.addresses.current(&self.graph)?;
@@ -129,7 +135,7 @@ impl Judge {
         let present = fields.items.iter();
         let present = present.filter(|(_, field)| field.addition(&self.graph).is_some());
         let derived_ipv6 = wire::address::ipv6_address(&self.scope.network(), &id);
-        let machine = Machine {
+        Some(Machine {
             id,
             state: self.state(admission, fields),
             keys,
@@ -149,10 +155,7 @@ impl Judge {
                 .valid()
                 .filter_map(|it| it.value.invite)
                 .min(),
-        };
-
-        let claims = self.claims_of(&machine, fields);
-        Some(Draft { machine, claims })
+        })
     }
 
     /// The admission of the machine's present keys. Keys that were replaced do not return because

@@ -9,7 +9,8 @@ use wire::NodeId;
 use super::claims::{Claim, Place};
 use super::displaced::Lost;
 use super::machines::Draft;
-use super::{Judge, Machine, MachineState, Setback, Subject};
+use super::outcomes::Outcome;
+use super::{Judge, MachineState, Setback, Subject};
 use crate::graph::Position;
 
 impl Judge {
@@ -84,7 +85,7 @@ impl Judge {
     pub(super) fn judge_places(&mut self, id: NodeId) -> Vec<Setback> {
         self.displaced.remove(&id);
         let Some(draft) = self.draft_of(id) else {
-            self.set_machine(id, None);
+            self.set_outcome(id, Outcome::Absent);
             return vec![];
         };
 
@@ -108,7 +109,7 @@ impl Judge {
         if machine.state == MachineState::Member && lost.needs_replacement() {
             self.displaced.insert(id, (machine, lost));
         } else {
-            self.set_machine(id, Some(machine));
+            self.set_outcome(id, self.outcome_of(machine, &draft.machine));
         }
         setbacks
     }
@@ -160,19 +161,5 @@ impl Judge {
 
         self.claims_to(place, others.map(|(number, _)| number))
             .filter(move |(_, theirs)| !theirs.releases.iter().flatten().any(is_known))
-    }
-
-    pub(super) fn set_machine(&mut self, id: NodeId, machine: Option<Machine>) {
-        let before = self.verdict.machines.get(&id).map(Box::as_ref);
-        if before == machine.as_ref() {
-            return;
-        }
-
-        let nodes = before.into_iter().chain(&machine).map(|it| it.keys.node);
-        self.changes.nodes.extend(nodes);
-        match machine {
-            Some(machine) => self.verdict.machines.insert(id, Box::new(machine)),
-            None => self.verdict.machines.remove(&id),
-        };
     }
 }

@@ -1,6 +1,7 @@
 //! Turns decisions into actions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
 
 use ledger::{
     Admission, Cause, Decided, Decision, Entry, Inherited, Item, Ledger, Note, Statement,
@@ -30,6 +31,8 @@ pub(super) struct Reader<'a> {
     machines: BTreeMap<NodeId, (Name, NodeId)>,
     /// The names in void admissions, which a former admin may have chosen.
     void_names: BTreeMap<NodeId, Name>,
+    /// The latest name for each address. Only the removal of a guest needs it.
+    hosts: Option<BTreeMap<Ipv6Addr, Name>>,
     former_admins: BTreeSet<NodeId>,
     /// How many of the root key's next entries belong to the creation of the network.
     founding: usize,
@@ -44,6 +47,7 @@ impl<'a> Reader<'a> {
             policies: Comparer::new(versions, &void),
             machines: BTreeMap::new(),
             void_names: BTreeMap::new(),
+            hosts: None,
             former_admins: BTreeSet::new(),
             founding: 0,
         }
@@ -56,7 +60,8 @@ impl<'a> Reader<'a> {
     /// The latest name of a node's machine, or else the node's short id. A name that only a void
     /// admission gives comes with that id, because it may be the name of another machine.
     pub(super) fn latest_name(&self, node: &NodeId) -> String {
-        let name = self.ledger().machine_of(node).map(|machine| &machine.name);
+        let machine = self.ledger().machine_of(node);
+        let name = machine.as_ref().map(|machine| &machine.name);
         let name = name.or_else(|| self.machines.get(node).map(|(name, _)| name));
         match (name, self.void_names.get(node)) {
             (Some(name), _) => name.to_string(),
@@ -185,9 +190,7 @@ impl<'a> Reader<'a> {
             Decision::Cancel(invite) => Verb::CancelledInvite.of(&self.invite(invite)),
             Decision::Close(invite) => Verb::ClosedInvite.of(&self.invite(invite)),
             Decision::RemoveGuest(guest) => {
-                let mut machines = self.ledger().verdict().machines.values();
-                let host = machines.find(|machine| machine.ipv6 == guest.host);
-                let host = host.map_or_else(|| guest.host.to_string(), |it| it.name.to_string());
+                let host = self.name_at(guest.host);
                 Verb::RemovedGuest
                     .of(guest.name.as_str())
                     .with("host", host)
@@ -206,6 +209,14 @@ impl<'a> Reader<'a> {
             Decision::Note(note) => self.note(note),
         };
         vec![action]
+    }
+
+    /// The latest name of the machine with an address, or else the address.
+    fn name_at(&mut self, address: Ipv6Addr) -> String {
+        let ledger = self.ledger();
+        let read = || ledger.machines().map(|it| (it.ipv6, it.name)).collect();
+        let name = self.hosts.get_or_insert_with(read).get(&address);
+        name.map_or_else(|| address.to_string(), Name::to_string)
     }
 
     /// Whether these keys have had a valid admission before.

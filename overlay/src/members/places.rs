@@ -116,9 +116,9 @@ impl Members {
     /// conflict, or we hold its revocation.
     pub(crate) fn claimant_of_name(&self, name: &Name) -> Option<NodeId> {
         let held = self.held().map(|claims| (claims.node, &claims.name));
-        let machines = &self.ledger.verdict().machines;
         let lost = self.ledger.displaced();
-        let lost = lost.filter_map(|(id, name, _)| Some((machines.get(&id)?.keys.node, name)));
+        let lost =
+            lost.filter_map(|(id, name, _)| Some((self.ledger.machine(&id)?.keys.node, name)));
         held.chain(lost)
             .find(|(_, it)| *it == name)
             .map(|(node, _)| node)
@@ -127,6 +127,6 @@ impl Members {
     /// The machines whose revocation is void, but held here.
     fn held(&self) -> impl Iterator<Item = &Claims> {
         let undecided = self.known_with(Property::Undecided);
-        undecided.filter(|claims| self.ledger.machine_of(&claims.node).is_some())
+        undecided.filter(|claims| self.ledger.has_machine(&claims.node))
     }
 }

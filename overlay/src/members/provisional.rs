@@ -34,7 +34,7 @@ impl Members {
     pub(crate) fn objection(&self, chain: &Chain) -> Option<Objection> {
         let terms = chain.terms()?;
         let claims = chain.claims();
-        if self.ledger.machine_of(&claims.node).is_some() {
+        if self.ledger.has_machine(&claims.node) {
             return None;
         }
         let invite = self.invite_of(chain);
@@ -120,7 +120,7 @@ impl Members {
     /// The provisional chains of the nodes that the ledger does not know.
     pub(crate) fn provisional(&self) -> impl Iterator<Item = &Chain> {
         let provisional = self.provisional_chains();
-        provisional.filter(|chain| self.ledger.machine_of(&chain.claims().node).is_none())
+        provisional.filter(|chain| !self.ledger.has_machine(&chain.claims().node))
     }
 
     /// The provisional chains of all nodes.

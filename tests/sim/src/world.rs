@@ -84,6 +84,9 @@ pub struct World {
     pub trace: Trace,
     /// Whether the machines that start from now on shape their packets.
     pub shapes: bool,
+    /// Whether the ledgers of a small world are checked after each change. That takes too long for
+    /// thousands of entries.
+    pub is_audited: bool,
     machines: Vec<Machine>,
     underlay: Underlay,
     /// Number of public addresses that were assigned.
@@ -116,6 +119,7 @@ impl World {
             network: Network::new(random.u64()),
             trace: Trace::default(),
             shapes: false,
+            is_audited: true,
             machines: vec![],
             underlay: Underlay::default(),
             public_addresses: 0,
@@ -177,7 +181,8 @@ impl World {
             && entry.key().0 <= end
         {
             let ((at, _), happening) = entry.remove_entry();
-            self.at = at;
+            // Events that were due during a sleep are late.
+            self.at = self.at.max(at);
             self.happen(happening);
             if let Some(violation) = self.violation.take() {
                 return Err(violation);
@@ -205,6 +210,21 @@ impl World {
             self.run_for(Duration::from_millis(100))?;
         }
         Ok(true)
+    }
+
+    /// Advances virtual time while all machines sleep. Their Nodes keep their state, and catch up
+    /// when they wake.
+    pub fn sleep_for(&mut self, duration: Duration) {
+        self.at += duration;
+        let now = self.now();
+        for machine in 0..self.machines.len() {
+            let unix_s = self.unix_s(machine);
+            if let Some(up) = self.machines[machine].up() {
+                up.node.clock_mut().handle_wall_clock(unix_s, now);
+                up.node.peering_mut().handle_resume(now);
+                self.drive(machine);
+            }
+        }
     }
 
     fn plan(&mut self, after: Duration, happening: ScheduledEvent) {

@@ -164,8 +164,9 @@ pub struct Claims {
     /// End of a public member's lease, in seconds since 1970. For invited members, only nodes
     /// before [`crate::Revision::FIFTH`] enforce it.
     pub expires_s: u64,
-    /// The invite of an ephemeral member. Since [`Revision::NINTH`].
-    pub invite: Option<LeasedInvite>,
+    /// The invite of an ephemeral member. Since [`Revision::NINTH`]. Most members have none, so it is
+    /// boxed.
+    pub invite: Option<Box<LeasedInvite>>,
 }
 
 impl Claims {
@@ -331,7 +332,7 @@ impl Claims {
                 Value::Array(vec![text(name), (*until_s).into()]),
             );
         }
-        if let Some(LeasedInvite { entry, proof }) = &self.invite {
+        if let Some(LeasedInvite { entry, proof }) = self.invite.as_deref() {
             set = set.private_claim(INVITE, bytes(&[&entry.0[..], &proof.0[..]].concat()));
         }
 
@@ -376,7 +377,7 @@ impl Claims {
             expires_s: unix(set.expiration_time.as_ref()?)?,
             invite: match set_claim(set, INVITE) {
                 None => None,
-                Some(value) => Some(parse_invite(value)?),
+                Some(value) => Some(Box::new(parse_invite(value)?)),
             },
         };
 

@@ -98,7 +98,7 @@ impl Chain {
     /// The proof that the node holds its invite, if it is provisional or has a lease with one.
     #[must_use]
     pub fn invite_proof(&self) -> Option<InviteProof> {
-        let of_lease = self.claims().invite.map(|invite| invite.proof);
+        let of_lease = self.claims().invite.as_ref().map(|invite| invite.proof);
         let provisional = self.provisional.as_ref();
         provisional.map(|it| it.proof).or(of_lease)
     }

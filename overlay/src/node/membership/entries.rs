@@ -71,9 +71,9 @@ impl Membership {
         cause: Cause,
         context: &Context<'_>,
     ) -> Result<EntryId, CommandError> {
-        let machines = &self.members.ledger.verdict().machines;
-        let machine = decision.machine().and_then(|id| machines.get(&id));
-        let is_about_admin = machine.is_some_and(|it| self.members.ledger.is_admin(&it.keys.node));
+        let ledger = &self.members.ledger;
+        let machine = decision.machine().and_then(|id| ledger.machine(&id));
+        let is_about_admin = machine.is_some_and(|it| ledger.is_admin(&it.keys.node));
         if is_about_admin && decision.concerns_identity() {
             return self.decide_as_root(decision, cause, context);
         }

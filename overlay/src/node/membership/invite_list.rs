@@ -238,8 +238,13 @@ impl Membership {
         let invites = self.members.ledger.invites_with(&id);
         let uncancelled = invites.filter(|it| it.end != Some(InviteEnd::Cancelled));
         for entry in uncancelled.map(|it| it.entry).collect::<Vec<_>>() {
-            let uses_it =
-                |lease: &wire::Chain| lease.claims().invite.is_some_and(|it| it.entry == entry);
+            let uses_it = |lease: &wire::Chain| {
+                lease
+                    .claims()
+                    .invite
+                    .as_ref()
+                    .is_some_and(|it| it.entry == entry)
+            };
             for admission in self.admissions_for_leases(uses_it) {
                 self.decide(admission, self.command(), context)?;
             }

@@ -209,10 +209,10 @@ impl Membership {
         let claims = Claims {
             tags: request.tags.clone(),
             services: request.services.clone(),
-            invite: Some(LeasedInvite {
+            invite: Some(Box::new(LeasedInvite {
                 entry: EntryId([0; 32]),
                 proof,
-            }),
+            })),
             ..self.new_claims(keys, own.name.clone(), own.ipv4.addr(), context)
         };
         self.sign_claims(claims, keys.binding, context).map(drop)
@@ -292,10 +292,9 @@ impl Membership {
         };
 
         let mut ever_taken = self.taken(None);
-        let machines = self.members.ledger.verdict().machines.values();
         ever_taken
             .addresses
-            .extend(machines.map(|machine| machine.ipv4));
+            .append(&mut self.members.ledger.addresses());
         allocate(&ever_taken).or_else(|_| allocate(&self.taken(None)))
     }
 }

@@ -143,7 +143,8 @@ impl Membership {
             invite,
             ..
         } = chain.claims();
-        let leased = invite.and_then(|it| self.members.ledger.verdict().invites.get(&it.entry));
+        let invites = &self.members.ledger.verdict().invites;
+        let leased = invite.as_ref().and_then(|it| invites.get(&it.entry));
         let invite = leased.or_else(|| self.members.invite_of(chain))?;
         let proved = chain
             .invite_proof()?
@@ -178,8 +179,10 @@ impl Membership {
         context: &mut Context<'_>,
     ) -> Result<Vec<(Decision, Cause)>, CommandError> {
         let id = admission.machine();
-        let machine = self.members.ledger.verdict().machines.get(&id);
-        let holder = machine.map_or(admission.keys.node, |machine| machine.keys.node);
+        let machine = self.members.ledger.machine(&id);
+        let holder = machine
+            .as_ref()
+            .map_or(admission.keys.node, |machine| machine.keys.node);
 
         let promised = terms.and_then(|terms| terms.name.as_ref());
         let is_kept = machine.is_some() || admission.is_approved || promised.is_some();

@@ -70,7 +70,7 @@ impl Membership {
     ) -> Result<Chain, CommandError> {
         let machine = self.members.ledger.machine_of(&joiner.keys.node);
         let machine = machine.filter(|machine| machine.keys == joiner.keys);
-        let mut claims = self.claims_for(machine.ok_or(CommandError::Revoked)?, context);
+        let mut claims = self.claims_for(&machine.ok_or(CommandError::Revoked)?, context);
         if invite.terms().role == InviteRole::Admin
             && let Some(granted) = self.members.ledger.granted_credential(claims.node)
         {
@@ -91,7 +91,7 @@ impl Membership {
         let pending = self.members.pending(invite).map(|it| it.claims().node);
         let on_their_way = self.issuer_state.admitted_with(&terms.id);
         let on_their_way = on_their_way.filter(|it| self.members.chain(it).is_none());
-        let is_other = |it: &NodeId| it != node && self.members.ledger.machine_of(it).is_none();
+        let is_other = |it: &NodeId| it != node && !self.members.ledger.has_machine(it);
         let others = pending.chain(on_their_way).filter(is_other).count();
 
         let in_records = self.issued(&terms.id).and_then(|issued| issued.limit());
@@ -128,7 +128,7 @@ impl Membership {
     ) -> Result<Claims, EnrolmentRefusal> {
         let terms = invite.terms();
         let node = joiner.keys.node;
-        if self.members.ledger.machine_of(&node).is_some() {
+        if self.members.ledger.has_machine(&node) {
             // A second invite would change a member without a person's decision about it.
             return Err(EnrolmentRefusal::Used);
         }
@@ -208,12 +208,7 @@ impl Membership {
         context: &mut Context<'_>,
     ) -> Result<Chain, CommandError> {
         let unknown = || CommandError::NoSuchNode(old.to_string());
-        let machine = self
-            .members
-            .ledger
-            .machine_of(&old)
-            .ok_or_else(unknown)?
-            .clone();
+        let machine = self.members.ledger.machine_of(&old).ok_or_else(unknown)?;
         let is_admin = invite.terms().role == InviteRole::Admin && self.needs_end(&old);
 
         // The invite was for other keys, or for a machine that was not an admin.
@@ -254,7 +249,7 @@ impl Membership {
             .ledger
             .machine_of(&joiner.keys.node)
             .ok_or_else(unknown)?;
-        let mut claims = self.claims_for(successor, context);
+        let mut claims = self.claims_for(&successor, context);
         claims.roles.admin = is_admin;
         let chain = self.sign_claims(claims, joiner.keys.binding, context)?;
         if is_admin {
@@ -315,9 +310,10 @@ impl Membership {
     }
 }
 
-fn lease_of(invite: &Invite, joiner: &Applicant) -> Option<LeasedInvite> {
-    invite.terms().is_ephemeral.then_some(LeasedInvite {
+fn lease_of(invite: &Invite, joiner: &Applicant) -> Option<Box<LeasedInvite>> {
+    let leased = LeasedInvite {
         entry: invite.entry,
         proof: joiner.proof,
-    })
+    };
+    invite.terms().is_ephemeral.then(|| Box::new(leased))
 }

@@ -19,7 +19,7 @@ impl Membership {
         let machine = self.members.ledger.machine_of(&node);
         let machine = machine.ok_or_else(|| CommandError::Public(self.members.name_of(&node)))?;
 
-        let mut claims = self.claims_for(machine, context);
+        let mut claims = self.claims_for(&machine, context);
         claims.roles.admin = true;
         let credential = self.sign_claims(claims, machine.keys.binding, context)?;
         let admission = Admission {
@@ -142,7 +142,7 @@ impl Membership {
         }
 
         let own = self.members.own_id();
-        if self.members.ledger.machine_of(&own).is_none()
+        if !self.members.ledger.has_machine(&own)
             && let Some(chain) = self
                 .members
                 .credential()

@@ -102,13 +102,11 @@ impl Membership {
         let known = known.iter().map(|claims| (claims.node, &claims.name));
         let waiting = self.waiting();
         let waiting = waiting.iter().map(|(node, it)| (*node, &it.admission.name));
-        let ephemeral = members
-            .ledger
-            .verdict()
-            .machines
-            .values()
-            .filter(|it| it.is_ephemeral);
-        let absent = ephemeral.map(|machine| (machine.keys.node, &machine.name));
+        let machines = members.ledger.machines();
+        let ephemeral: Vec<_> = machines.filter(|it| it.is_ephemeral).collect();
+        let absent = ephemeral
+            .iter()
+            .map(|machine| (machine.keys.node, &machine.name));
 
         let matches = |(node, name): &(NodeId, &Name)| {
             (name.as_str() == selector || has_id(node, selector))

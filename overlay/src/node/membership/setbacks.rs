@@ -66,7 +66,7 @@ impl Membership {
     /// The admission that waits for keys which have no valid one. A former admin can name any keys
     /// in a void admission, so that says nothing about a known machine.
     pub(super) fn waiting_admission(&self, node: NodeId) -> Option<Waiting> {
-        if self.members.ledger.machine_of(&node).is_some() {
+        if self.members.ledger.has_machine(&node) {
             return None;
         }
         self.waiting().remove(&node)
@@ -84,9 +84,12 @@ impl Membership {
             VoidCause::InviteCancelled | VoidCause::InviteUsedUp | VoidCause::InviteClosed
         );
         if !has_valid_invite {
-            let machines = &self.members.ledger.verdict().machines;
-            let has_name =
-                |id: &NodeId| machines.get(id).is_some_and(|it| it.name == admission.name);
+            let ledger = &self.members.ledger;
+            let has_name = |id: &NodeId| {
+                ledger
+                    .machine(id)
+                    .is_some_and(|it| it.name == admission.name)
+            };
             admission.successor_of = admission.successor_of.filter(has_name);
             admission.items.clear();
         }

@@ -88,7 +88,7 @@ impl Membership {
         let own = self.members.credential();
         let ledger = &self.members.ledger;
         let is_weak = match ledger.standing(&own.claims().node, Some(own)) {
-            Standing::Member(_) => own.is_provisional() || ledger.is_former_admin(&own.guarantor()),
+            Standing::Member => own.is_provisional() || ledger.is_former_admin(&own.guarantor()),
             Standing::Pending(invite) => invite.terms().is_only_counted(),
             Standing::Leased
             | Standing::PendingInRecords
@@ -130,8 +130,9 @@ impl Membership {
         let shown = self.members.chain(&node)?;
         let binding = shown.binding();
         match self.members.ledger.standing(&node, Some(shown)) {
-            Standing::Member(machine) => {
-                let claims = self.claims_for(machine, context);
+            Standing::Member => {
+                let machine = self.members.ledger.machine_of(&node)?;
+                let claims = self.claims_for(&machine, context);
                 self.sign_claims(claims, binding, context).ok()
             }
             // The lease confirms a provisional member that would otherwise fill the ledger.
@@ -139,10 +140,10 @@ impl Membership {
                 let entry = invite.entry;
                 let mut claims = shown.claims().clone();
                 claims.expires_s = NEVER_S;
-                claims.invite = Some(LeasedInvite {
+                claims.invite = Some(Box::new(LeasedInvite {
                     entry,
                     proof: shown.invite_proof()?,
-                });
+                }));
                 let lease = self.sign_claims(claims, binding, context).ok()?;
                 self.count_use(entry, context);
                 Some(lease)

@@ -37,7 +37,7 @@ impl Membership {
                 noise_key: next.noise_key(),
                 binding: next.binding(&self.members.id()),
             },
-            ..machine.clone()
+            ..machine
         };
         let mut claims = self.claims_for(&successor, context);
         claims.roles.admin = true;

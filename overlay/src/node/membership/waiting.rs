@@ -90,7 +90,7 @@ impl Membership {
         let (ledger, claims) = (&self.members.ledger, chain.claims());
         ledger.is_former_admin(&chain.guarantor())
             && !claims.roles.has_lease()
-            && ledger.machine_of(&claims.node).is_none()
+            && !ledger.has_machine(&claims.node)
             && !ledger.has_void_admission(&claims.node)
             && !self.members.is_removed(&claims.node)
     }

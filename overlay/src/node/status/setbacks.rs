@@ -82,7 +82,8 @@ impl StatusQueries<'_> {
         let count = setbacks.len().saturating_sub(SETBACKS_SHOWN_MAX);
         setbacks.truncate(SETBACKS_SHOWN_MAX);
 
-        let log = Log::of_entries(members, |entry| setbacks.iter().any(|it| it.entry == entry));
+        let entries: Vec<EntryId> = setbacks.iter().map(|it| it.entry).collect();
+        let log = Log::of_entries(members, &entries);
         let named = setbacks
             .iter()
             .map(|it| self.problem_of(it, is_removal(it), &log));
@@ -149,7 +150,7 @@ impl StatusQueries<'_> {
     /// The problem of a machine that has lost its name or its address.
     fn lost_place(self, setback: &Setback) -> Option<Problem> {
         let ledger = &self.node.members().ledger;
-        let present = ledger.verdict().machines.get(&setback.machine?)?;
+        let present = ledger.machine(&setback.machine?)?;
         let claimed = ledger.displaced().find(|(id, ..)| *id == present.id);
         let statement = ledger.decided(&setback.entry).and_then(|it| it.statement);
         let (name, ipv4) = match statement.as_ref().map(|it| &it.cause) {

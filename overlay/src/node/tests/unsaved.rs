@@ -36,8 +36,8 @@ fn a_failed_write_takes_a_command_back() {
         lab.run(10 * SECOND);
         for at in 0..3 {
             assert_eq!(
-                lab.ledger(at).verdict(),
-                before.verdict(),
+                lab.ledger(at).full_verdict(),
+                before.full_verdict(),
                 "command {number}"
             );
             assert_eq!(lab.problems(at), [""; 0], "command {number}");
@@ -50,7 +50,7 @@ fn a_failed_write_takes_a_command_back() {
     }
 
     lab.restart(0);
-    assert_eq!(lab.ledger(0).verdict(), before.verdict());
+    assert_eq!(lab.ledger(0).full_verdict(), before.full_verdict());
 }
 
 #[test]

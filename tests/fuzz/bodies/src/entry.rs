@@ -87,15 +87,15 @@ fn apply_statement(ledger: &mut Ledger, kind: u8, bytes: &[u8]) {
 
 fn check_verdict(ledger: &Ledger) {
     let restored = Ledger::restore(scope(), &ledger.stored());
-    assert_eq!(ledger.verdict(), restored.verdict());
+    assert_eq!(ledger.full_verdict(), restored.full_verdict());
     assert!(ledger.setbacks().eq(restored.setbacks()));
     assert_eq!(ledger.network_key(), restored.network_key());
     assert!(ledger.history().count() <= ledger.entries().count());
 
     let (mut names, mut addresses) = (BTreeSet::new(), BTreeSet::new());
-    for machine in ledger.verdict().machines.values() {
+    for machine in ledger.machines() {
         if machine.state == MachineState::Member && !machine.is_ephemeral {
-            assert!(names.insert(&machine.name) && addresses.insert(machine.ipv4));
+            assert!(names.insert(machine.name) && addresses.insert(machine.ipv4));
         }
     }
 }

@@ -66,8 +66,8 @@ impl Scenario {
     }
 
     fn any_decision(&mut self, forger: &Identity, ledger: &Ledger) -> Option<Decision> {
-        let machines: Vec<_> = ledger.verdict().machines.values().collect();
-        let target = *machines.get(self.random.below(machines.len().max(1)))?;
+        let machines: Vec<_> = ledger.machines().collect();
+        let target = machines.get(self.random.below(machines.len().max(1)))?;
         let (machine, node) = (target.id, target.keys.node);
         let items = vec![Item::Tag(self.any_name())];
         let network = ledger.scope().network();

@@ -194,7 +194,7 @@ fn find_epoch_mismatch(world: &World, views: &BTreeMap<usize, View>) -> Option<S
         .iter()
         .filter(|peer| peer.state == PeerState::Revoked);
     let ledger = world.machines()[0].node()?.ledger();
-    let revoked = revoked.filter(|peer| ledger.machine_of(&peer.node).is_some());
+    let revoked = revoked.filter(|peer| ledger.has_machine(&peer.node));
     let mut revoked = revoked.filter_map(|peer| world.machine_of(&peer.node));
     let of = |machine: usize| world.view(machine).map(|view| view.commitment);
     let in_the_know = revoked.find(|machine| of(*machine) == Some(founder.commitment));

@@ -7,7 +7,7 @@ mod decisions;
 mod ends;
 
 use super::World;
-use ledger::{Ledger, MachineState, Setback, Verdict};
+use ledger::{FullVerdict, Ledger, MachineState, Setback};
 use overlay::{Node, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -20,7 +20,7 @@ const AUDITED_MACHINES_MAX: usize = 16;
 #[derive(Default)]
 pub(super) struct Audit {
     /// The first result for each set of entries.
-    results: BTreeMap<BTreeSet<EntryId>, (Verdict, BTreeSet<Setback>)>,
+    results: BTreeMap<BTreeSet<EntryId>, (FullVerdict, BTreeSet<Setback>)>,
     runs: BTreeMap<usize, Run>,
 }
 
@@ -38,7 +38,7 @@ impl World {
         let now = self.now();
         let audited = &self.machines[machine];
         let Some(node) = audited.node() else { return };
-        if self.machines.len() > AUDITED_MACHINES_MAX {
+        if !self.is_audited || self.machines.len() > AUDITED_MACHINES_MAX {
             return;
         }
 
@@ -88,18 +88,15 @@ impl Audit {
         }
         self.results.insert(run.entries.clone(), result);
 
-        places_are_unique(ledger.verdict())?;
+        places_are_unique(ledger)?;
         ends::former_admins_change_nothing(ledger)?;
         decisions::invites_keep_their_limits(ledger)?;
         decisions::hold_or_are_reported(ledger)
     }
 }
 
-fn result_of(ledger: &Ledger) -> (Verdict, BTreeSet<Setback>) {
-    (
-        ledger.verdict().clone(),
-        ledger.setbacks().copied().collect(),
-    )
+fn result_of(ledger: &Ledger) -> (FullVerdict, BTreeSet<Setback>) {
+    (ledger.full_verdict(), ledger.setbacks().copied().collect())
 }
 
 fn equals_a_restart(ledger: &Ledger) -> Result<(), String> {
@@ -108,11 +105,11 @@ fn equals_a_restart(ledger: &Ledger) -> Result<(), String> {
     ensure(is_equal, "the verdict differs from the one from scratch")
 }
 
-fn places_are_unique(verdict: &Verdict) -> Result<(), String> {
+fn places_are_unique(ledger: &Ledger) -> Result<(), String> {
     let (mut names, mut addresses) = (BTreeSet::new(), BTreeSet::new());
-    let machines = verdict.machines.values();
+    let machines = ledger.machines();
     for member in machines.filter(|it| it.state == MachineState::Member && !it.is_ephemeral) {
-        ensure(names.insert(&member.name), "two members share a name")?;
+        ensure(names.insert(member.name), "two members share a name")?;
         ensure(
             addresses.insert(member.ipv4),
             "two members share an address",

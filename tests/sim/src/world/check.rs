@@ -36,10 +36,12 @@ impl World {
         };
         let staged = up.staged;
         let session_slots = up.tables.session_slots();
+        // A machine may have joined again with other keys.
+        let nodes = self.machines.len().max(up.node.naming().zone().nodes.len());
         if staged > STAGED_PACKETS_TOTAL_MAX {
             self.violate(format!("machine {machine} keeps {staged} packets"));
         }
-        if session_slots > self.machines.len() * PLACES_PER_PEER_MAX {
+        if session_slots > nodes * PLACES_PER_PEER_MAX {
             self.violate(format!(
                 "machine {machine} has {session_slots} places for sessions"
             ));

@@ -260,10 +260,10 @@ fn a_lease_carries_the_proof_of_its_invite() {
             needs_ledger: true,
             ..Roles::default()
         },
-        invite: Some(LeasedInvite {
+        invite: Some(Box::new(LeasedInvite {
             entry: EntryId([6; 32]),
             proof,
-        }),
+        })),
         ..provisional.claims().clone()
     };
     let lease = setup

@@ -40,8 +40,10 @@ pub(super) fn hold_or_are_reported(ledger: &Ledger) -> Result<(), String> {
 
 fn holds(ledger: &Ledger, entry: EntryId, decision: &Decision) -> bool {
     let verdict = ledger.verdict();
-    let machine = decision.machine().and_then(|id| verdict.machines.get(&id));
-    let member = machine.filter(|it| it.state == MachineState::Member);
+    let machine = decision.machine().and_then(|id| ledger.machine(&id));
+    let member = machine
+        .as_ref()
+        .filter(|it| it.state == MachineState::Member);
     let has_keys = |node: &NodeId| member.is_some_and(|it| it.keys.node == *node);
     let signer = ledger.decided(&entry).map(|it| it.entry.signer());
     let is_of_root = signer == Some(ledger.scope().root_id());

@@ -26,8 +26,8 @@ pub(super) fn former_admins_change_nothing(ledger: &Ledger) -> Result<(), String
     let kept = entries.iter().filter(|it| !dropped.contains(&it.id()));
     let stored = StoredLedger::of(kept.map(Entry::encode));
     let without = Ledger::restore(ledger.scope().clone(), &stored);
-    let is_equal =
-        without.verdict() == ledger.verdict() && without.network_key() == ledger.network_key();
+    let is_equal = without.full_verdict() == ledger.full_verdict()
+        && without.network_key() == ledger.network_key();
     ensure(is_equal, "a former admin changes the verdict")
 }
 
