@@ -1708,7 +1708,7 @@ pub struct Peer {
     /// computers; absent without a session.
     #[prost(bool, optional, tag = "15")]
     pub post_quantum: ::core::option::Option<bool>,
-    /// Whether it is online. In a large network, that is also known of peers without a session.
+    /// Whether it is known to be online. Among more than 64 members, most nodes know that only of peers with a session.
     #[prost(bool, tag = "16")]
     pub is_online: bool,
     /// Seconds since it was last online, 0 while it is; absent if unknown. This survives a restart of the daemon.
@@ -1942,6 +1942,9 @@ pub struct NetcheckReply {
     /// Whether this node is an anchor.
     #[prost(bool, tag = "10")]
     pub is_anchor: bool,
+    /// Names of the members that hold the addresses of all others, possibly including this node; none up to 64 members.
+    #[prost(string, repeated, tag = "22")]
+    pub lighthouses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Discovery on the local network; absent if it is disabled.
     #[prost(message, optional, tag = "11")]
     pub lan: ::core::option::Option<Lan>,
@@ -5878,7 +5881,7 @@ pub struct Machine {
     /// Tags that admins have given to it.
     #[prost(string, repeated, tag = "5")]
     pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Whether it is online; absent for a guest whose host runs a version that does not report its guests.
+    /// Whether it is online; absent for a guest whose host runs a version that does not report its guests, and while a node in a large network has not fetched it.
     #[prost(bool, optional, tag = "6")]
     pub is_online: ::core::option::Option<bool>,
     /// Seconds since it was last online, 0 while it is; absent if unknown.
