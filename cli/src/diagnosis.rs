@@ -125,6 +125,9 @@ fn netcheck_lines(reply: &NetcheckReply, screen: Screen) -> Vec<Line> {
     row("port mapping", or(mapping.unwrap_or_default(), "not known"));
 
     row("anchors", anchors(reply));
+    if !reply.lighthouses.is_empty() {
+        row("lighthouses", listed(reply.lighthouses.clone(), ", "));
+    }
     if let Some(access) = &reply.web_access {
         row("web access", web_access(access));
     }

@@ -156,8 +156,16 @@ impl Topology {
 
     /// The nodes in `start`, and those to which links lead from them without passing a node in
     /// `gone`. A node that advertises no link uses only circuits, so it counts unless it is gone.
+    ///
+    /// A link that only its far end advertises may be the last word of a dead node. It counts only if
+    /// `reports_absences` says that the near end would have reported that.
     #[must_use]
-    pub fn reachable(&self, start: BTreeSet<NodeId>, gone: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    pub fn reachable(
+        &self,
+        start: BTreeSet<NodeId>,
+        gone: &BTreeSet<NodeId>,
+        reports_absences: impl Fn(&NodeId) -> bool,
+    ) -> BTreeSet<NodeId> {
         let edges = self.edges();
         let mut frontier: Vec<NodeId> = start.iter().copied().collect();
         let mut reached = start;
@@ -166,7 +174,8 @@ impl Topology {
                 .get(&node)
                 .into_iter()
                 .flatten()
-                .map(|(next, _)| *next);
+                .map(|(next, _)| *next)
+                .filter(|next| reports_absences(&node) || self.advertises(&node, next));
             frontier.extend(linked.filter(|next| !gone.contains(next) && reached.insert(*next)));
         }
         let unlinked = self
@@ -175,6 +184,13 @@ impl Topology {
             .filter(|(node, state)| state.links.is_empty() && !gone.contains(node));
         reached.extend(unlinked.map(|(node, _)| *node));
         reached
+    }
+
+    /// Whether a node's link state has a link to another.
+    #[must_use]
+    pub fn advertises(&self, node: &NodeId, other: &NodeId) -> bool {
+        let links = self.state(node).map_or(&[][..], |state| &state.links);
+        links.iter().any(|link| link.node == prefix_of(other))
     }
 
     fn edges(&self) -> BTreeMap<NodeId, Vec<(NodeId, u32)>> {
@@ -306,7 +322,8 @@ mod tests {
     #[test]
     fn nodes_behind_a_node_that_is_gone_are_not_reachable() {
         let topology = topology(&[(1, &[(2, 5)]), (2, &[(1, 5)]), (3, &[(2, 5)]), (4, &[])]);
-        let reachable = |gone: u8| topology.reachable([node(1)].into(), &[node(gone)].into());
+        let reachable =
+            |gone: u8| topology.reachable([node(1)].into(), &[node(gone)].into(), |_| true);
         assert_eq!(reachable(4), [1, 2, 3].map(node).into());
         assert_eq!(reachable(2), [1, 4].map(node).into());
     }

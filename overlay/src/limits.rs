@@ -587,21 +587,31 @@ pub const FAST_HOLD: Duration = Duration::from_secs(30);
 pub const LARGE_NETWORK_MEMBERS: usize = 64;
 /// A large network has one lighthouse for this many members, up to [`LIGHTHOUSES_MAX`].
 pub(crate) const MEMBERS_PER_LIGHTHOUSE: usize = 16;
-/// Maximum number of lighthouses that a network wants. Each keeps sessions with all others.
-pub const LIGHTHOUSES_MAX: usize = ANCHOR_CONNECTIONS_MAX;
-/// Lifetime of a lighthouse's record in seconds. It is renewed at half of that. The place of a
-/// lighthouse that has crashed stays empty for so long, unless hardly any others answer.
+/// Maximum number of lighthouses that a network wants. Each keeps sessions with all others, and
+/// advertises these links.
+pub const LIGHTHOUSES_MAX: usize = LINKS_ADVERTISED_MAX;
+/// Lifetime of a lighthouse's record in seconds. It is renewed at half of that.
 pub(crate) const LIGHTHOUSE_TTL_S: u32 = 1800;
 /// While lighthouses are missing, a member's chance to volunteer grows by this factor in each
 /// review. One of 10,000 members then volunteers within half a minute, and if all can, few do.
 pub(crate) const VOLUNTEER_FACTOR: u64 = 4;
-/// A leaf that has peers but no lighthouse for so long holds all soft state itself. That is long
-/// enough to give up the lighthouses that have crashed, and to elect others.
+/// Number of lighthouses on TCP port 443 that a network wants, even if they rank low.
+pub(crate) const WEB_LIGHTHOUSES: usize = 2;
+/// A member displaces a lighthouse of lower rank after it has been fit for so long, so that a laptop
+/// does not whenever it wakes.
+pub(crate) const DISPLACEMENT_DELAY: Duration = Duration::from_secs(600);
+/// It waits this much longer for each member that has joined before it. The best candidates then come
+/// first, and do not displace each other.
+pub(crate) const DISPLACEMENT_STAGGER: Duration = Duration::from_millis(500);
+/// A leaf that has peers but knows of no lighthouse for so long holds all soft state itself. An
+/// election among 65,536 members takes less.
+pub(crate) const ELECTION_PATIENCE: Duration = Duration::from_secs(60);
+/// The same if it knows lighthouses, but reaches none. It must first give up those that have crashed.
 pub(crate) const LIGHTHOUSE_PATIENCE: Duration = Duration::from_secs(150);
 /// After a person has asked about all machines, a node holds their soft state for so long.
 pub(crate) const SURVEY_LIFE: Duration = Duration::from_secs(600);
-/// After this time, a node trusts the soft state that it has fetched, even if the network changes so
-/// fast that no comparison has found it equal to a peer's.
+/// If no soft state with a new key has arrived for so long, a node takes its own as complete, even if
+/// the network changes so fast that no comparison has found it equal to a peer's.
 pub(crate) const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of members whose next location one leaf waits for. New ones displace the oldest.
-pub(crate) const AWAITED_LOCATIONS_MAX: usize = 32;
+/// Maximum number of members whose new locations a lighthouse sends to one leaf. New ones displace the oldest.
+pub(crate) const FOLLOWED_MEMBERS_MAX: usize = 32;

@@ -15,8 +15,8 @@
 //!
 //! Claims of the other node have no effect beyond this exchange. A digest message causes at most
 //! [`DIGESTS_ANSWERS_MAX`] answers; a summary causes at most [`NEWER_RECORDS_MAX`] records and
-//! [`WANT_KEYS_MAX`] requested keys. If there are more differences, each round handles those from
-//! another place on ([`Registry::begin_round`]). Records that the other node refuses, perhaps only
+//! [`WANT_KEYS_MAX`] requested keys. If there are more differences, each round begins at another
+//! one ([`Registry::begin_round`]). Records that the other node refuses, perhaps only
 //! until it has some later ones, therefore block no others.
 
 use crate::limits::{DIGESTS_ANSWERS_MAX, NEWER_RECORDS_MAX};

@@ -288,7 +288,7 @@ impl Registry {
 
     /// Removes the record of a key. Returns whether there was one. The caller must also reject this
     /// record from now on, and all nodes must eventually do the same, or anti-entropy never
-    /// terminates.
+    /// terminates. A leaf may also remove the soft state that it does not compare.
     pub fn forget(&mut self, key: &Key) -> bool {
         let hash = self.get(key).map(Record::key_hash);
         hash.map(|hash| self.remove(hash)).is_some()

@@ -41,7 +41,7 @@ pub struct ShardReport {
     /// Whether the node holds the soft state of all members although the network is large. Since
     /// [`crate::Revision::NINTH`].
     #[cbor(n(3), skip_if = "std::ops::Not::not")]
-    pub holds_soft_state: bool,
+    pub holds_all_soft_state: bool,
 }
 
 impl ShardReport {
@@ -50,7 +50,7 @@ impl ShardReport {
         shard: Shard::WHOLE,
         scope: Shard::WHOLE,
         known: Shard::WHOLE,
-        holds_soft_state: false,
+        holds_all_soft_state: false,
     };
 
     /// The report as a message field, which is omitted if it equals [`ShardReport::ALL`].
@@ -411,7 +411,7 @@ pub enum Message {
         chain: ByteVec,
     },
     /// Asks how to reach a member. The receiver sends the records of [`crate::Kind::LOCATION`] that are
-    /// newer than the sender's, now and once more when they change. Since
+    /// newer than the sender's, and later their new versions. Since
     /// [`crate::Revision::NINTH`].
     #[n(34)]
     Locate {
@@ -505,7 +505,7 @@ mod tests {
                     shard: Shard::WHOLE,
                     scope: Shard::NOTHING,
                     known: Shard::NOTHING,
-                    holds_soft_state: false,
+                    holds_all_soft_state: false,
                 }),
             },
             Message::Pong {

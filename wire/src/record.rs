@@ -23,7 +23,7 @@ pub use app::{
 };
 pub use content::{
     CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, GRANT_DELAY_S, LINKS_ADVERTISED_MAX,
-    LINKS_MAX, Link, LinkState, PolicyReport, REPORTED_VERSIONS_MAX,
+    LINKS_MAX, LighthouseAccess, Link, LinkState, PolicyReport, REPORTED_VERSIONS_MAX,
 };
 pub use invite::{InviteFact, InviteNote, InviteStatus, MadeInvite};
 pub use kind::{
@@ -46,8 +46,8 @@ pub use log::{
 };
 pub use lookup_name::LookupName;
 pub use machine::{
-    MachineReport, PAGE_SIGHTINGS_MAX, REPORT_TEXT_LENGTH_MAX, SIGHTING_PAGES, SIGHTING_PAGES_MAX,
-    Sighting, root_key_holder_message,
+    MachineReport, PAGE_SIGHTINGS_MAX, REPORT_TEXT_LENGTH_MAX, SEQUENTIAL_PAGES,
+    SIGHTING_PAGES_MAX, Sighting, root_key_holder_message,
 };
 pub use payload::revocation_of_admin_message;
 pub use removal::RemovedGuest;

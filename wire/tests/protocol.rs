@@ -908,7 +908,7 @@ fn example_replication_messages() -> Vec<(&'static str, Vec<u8>)> {
         shard,
         scope: Shard::NOTHING,
         known: shard,
-        holds_soft_state: false,
+        holds_all_soft_state: false,
     };
     let ranges = vec![
         RangeDigest {

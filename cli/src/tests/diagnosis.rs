@@ -63,6 +63,7 @@ fn netcheck() -> api::NetcheckReply {
         }),
         anchors: vec![anchor],
         is_anchor: false,
+        lighthouses: vec![],
         lan: Some(api::Lan { beacons: 2 }),
         dht: Some(api::Dht {
             enabled: true,
@@ -160,6 +161,7 @@ fn netcheck_as_json() {
             "ipv6": { "has_address": true, "reachability": "unknown" },
             "anchors": [{ "name": "b", "id": "b0", "path": path }],
             "is_anchor": false,
+            "lighthouses": [],
             "lan": { "beacons": 2 },
             "dht": { "enabled": true, "nodes": 120, "bootstrapped": true, "last_published_s": 305.0, "bootstrap": [] },
             "keepalive_s": 25.0,
@@ -270,6 +272,11 @@ fn netcheck_shows_the_anchor_role_and_the_dht_state() {
         out.contains("anchors       this node is one; others: none known\n"),
         "{out}"
     );
+    let out = said(api::NetcheckReply {
+        lighthouses: vec!["b".to_owned(), "c".to_owned()],
+        ..<_>::default()
+    });
+    assert!(out.contains("lighthouses   b, c\n"), "{out}");
     let out = said(api::NetcheckReply {
         web_access: Some(<_>::default()),
         ..<_>::default()

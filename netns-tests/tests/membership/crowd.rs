@@ -1,9 +1,9 @@
-//! A machine joins a network of 1,000 members that are off. The bytes are checked, and not the time.
+//! Machines join a network of many members that are off. The bytes are checked, and not the time.
 
 use std::thread::sleep;
 use std::time::Duration;
 
-use netns_tests::{Crowd, DEADLINE, Lab, wait_until, written_bytes};
+use netns_tests::{Crowd, DEADLINE, Internet, Lab, NatKind, wait_until, written_bytes};
 
 const CROWD: Crowd = Crowd {
     members: 1000,
@@ -59,4 +59,45 @@ fn a_joiner_receives_and_writes_a_large_ledger_once() {
     joiner.up();
     let machines = joiner.json(&["machines"])["machines"].take();
     assert_eq!(machines.as_array().unwrap().len(), CROWD.members + 2);
+}
+
+#[test]
+fn leaves_behind_nats_meet_at_a_lighthouse_and_list_who_is_online() {
+    let internet = Internet::new();
+    let admin = internet.public("admin");
+    let _network = admin.found_with(Crowd {
+        members: 70,
+        revoked: 0,
+    });
+    admin.up();
+    let server = internet.public("server");
+    let homes = [NatKind::PortRestricted; 2].map(|nat| internet.home(nat));
+    let [ana, ben] =
+        [(&homes[0], "ana"), (&homes[1], "ben")].map(|(home, name)| home.machine(name));
+    server.join(&admin.invite(&[]));
+    ana.join(&admin.invite(&[]));
+    let address = ben.join(&admin.invite(&[])).v4;
+    admin.set_policy("default = 'allow'\n");
+
+    wait_until("the server is a lighthouse", 4 * DEADLINE, || {
+        let lighthouses = ana.json(&["netcheck"])["lighthouses"].take();
+        lighthouses
+            .as_array()
+            .unwrap()
+            .contains(&"server".into())
+            .then_some(())
+    });
+    admin.stop();
+    ana.await_ping(address.into(), DEADLINE);
+
+    wait_until("ana lists the running machines", 4 * DEADLINE, || {
+        let machines = ana.json(&["machines"])["machines"].take();
+        let online = machines
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|it| it["is_online"] == true);
+        let names = online.map(|it| it["name"].as_str().unwrap());
+        names.eq(["ana", "ben", "server"]).then_some(())
+    });
 }

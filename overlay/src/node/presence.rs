@@ -138,12 +138,16 @@ impl PresenceQueries<'_> {
                 .missing()
                 .filter(|peer| peer.state(now) == PeerState::Offline);
             let gone: BTreeSet<NodeId> = absent.chain(silent.map(|peer| peer.node)).collect();
-            online = self
-                .node
-                .peering
-                .link_states
-                .topology()
-                .reachable(online, &gone);
+            let directory = &self.node.directory;
+            let has_lighthouses = directory.lighthouses().next().is_some();
+            let reports_absences =
+                |node: &NodeId| !has_lighthouses || directory.is_lighthouse(node);
+            online =
+                self.node
+                    .peering
+                    .link_states
+                    .topology()
+                    .reachable(online, &gone, reports_absences);
         }
         online.insert(self.node.identity.node());
         online

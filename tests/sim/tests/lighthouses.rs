@@ -55,6 +55,7 @@ fn network_with(seed: u64, prepare: impl Fn(&mut World, usize)) -> World {
         assert!(world.run_until(MINUTE, |it| it.is_up(machine)).unwrap());
         if RUNNING.contains(&machine) {
             prepare(&mut world, machine);
+            run(&mut world, SECOND);
         } else {
             world.kill(machine);
         }
@@ -171,19 +172,33 @@ fn leaves_hold_few_records_and_reach_every_member() {
     let others = RUNNING.filter(|it| *it != ADMIN && !lighthouses.contains(it));
     assert_eq!(leaves(&world), Vec::from_iter(others));
 
-    let records = |machine| world.view(machine).unwrap().held.records;
-    let (leaf, _) = strangers(&world);
-    let peers = world.view(leaf).unwrap().peers.len();
-    assert!(records(leaf) < records(ADMIN), "{peers} peers");
+    // Only the leaves that a newcomer talks to receive its records.
+    let records = |world: &World, machine| world.view(machine).unwrap().held.records;
+    let before = Vec::from_iter(RUNNING.map(|machine| records(&world, machine)));
+    let invite = world.invite(ADMIN, &any_member()).unwrap();
+    world.join(NEWCOMER, &invite);
+    run(&mut world, 10 * SECOND);
+    let added = |machine: usize| records(&world, machine).saturating_sub(before[machine]);
+    let least = leaves(&world).into_iter().map(added).min().unwrap();
+    assert!(least + 3 <= added(ADMIN), "{least}, {}", added(ADMIN));
 
-    assert_quiet(&mut world);
     assert_connected(&mut world);
+
+    // The anchors that joined first take over, and then stay: the founder, and those behind full cones.
+    run(&mut world, 20 * MINUTE);
+    assert_eq!(
+        BTreeSet::from_iter(self::lighthouses(&world)),
+        [ADMIN, 17, 20, 23].into()
+    );
+    assert_quiet(&mut world);
 }
 
 #[test]
 fn new_lighthouses_replace_those_that_have_crashed_together() {
     let mut world = network(2);
-    for machine in lighthouses(&world).into_iter().chain([ADMIN]) {
+    // Nobody is left who would report this leaf as gone.
+    let (asker, leaf) = strangers(&world);
+    for machine in lighthouses(&world).into_iter().chain([ADMIN, leaf]) {
         world.kill(machine);
     }
     run(&mut world, 2 * MINUTE);
@@ -195,10 +210,11 @@ fn new_lighthouses_replace_those_that_have_crashed_together() {
         running(&world).len()
     );
     assert_connected(&mut world);
+    assert_eq!(online_at(&mut world, asker), running(&world));
 }
 
 #[test]
-fn a_network_finds_together_after_all_machines_have_restarted() {
+fn a_network_reconnects_after_all_machines_have_restarted() {
     let mut world = network(3);
     RUNNING.for_each(|machine| world.kill(machine));
     RUNNING.skip(1).for_each(|machine| world.start(machine));
@@ -308,7 +324,7 @@ fn leaves_reach_a_machine_that_joins_while_the_admin_is_off() {
 
     // Its record then becomes soft state, on all nodes alike.
     world.start(ADMIN);
-    run(&mut world, 6 * MINUTE);
+    run(&mut world, 15 * MINUTE);
     let id = world.machines()[NEWCOMER].id();
     assert!(node(&world, ADMIN).ledger().machine_of(&id).is_some());
     assert_quiet(&mut world);

@@ -221,8 +221,8 @@ pub enum Content {
     Lighthouse {
         /// The node. The reader must check that it is an invited member.
         node: NodeId,
-        /// Whether it is an anchor. Anchors are preferred.
-        is_anchor: bool,
+        /// How others can reach it.
+        access: LighthouseAccess,
     },
     /// Whether a machine has IPv6 disabled.
     Ipv4Only {
@@ -294,6 +294,17 @@ impl LinkState {
     pub fn may_translate(&self) -> bool {
         self.profile.may_translate()
     }
+}
+
+/// How other nodes can reach a lighthouse, by its own account.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct LighthouseAccess {
+    /// As in [`LinkState::is_anchor`]. Otherwise perhaps only its own site can dial it.
+    #[n(0)]
+    pub is_anchor: bool,
+    /// Whether it accepts streams on TCP port 443, for nodes whose networks allow only the web.
+    #[n(1)]
+    pub has_web_port: bool,
 }
 
 /// Maximum number of revoked nodes in an epoch record, so that it fits with the longest admin

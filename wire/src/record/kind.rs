@@ -64,9 +64,6 @@ const LOG_ENTRIES_MAX: usize = 64 * OWNER_LOG_ENTRIES_MAX;
 pub const OWNER_INVITES_MAX: usize = 1024;
 /// Maximum number of provisional admissions per member. An admin may have to revoke each of them.
 pub const OWNER_PROVISIONAL_MAX: usize = 256;
-/// Maximum number of lighthouse records. A network needs at most 16, but those of members that have
-/// resigned count for two hours.
-const LIGHTHOUSE_RECORDS_MAX: usize = 256;
 /// Maximum number of records of a kind of which each member may have one: as many as a /16 has
 /// addresses. In a network of that size, only lighthouses and admins hold them all.
 const MEMBER_RECORDS_MAX: usize = 65_536;
@@ -320,7 +317,7 @@ static KINDS: [Row; 31] = [
     (Kind::ForwardingFaults, SEVENTH, AnyMember, Replaced,                  ALL_NODES,              1,                       false, Gossip,   Naming),
     (Kind::InviteNote,  NINTH,   AnyAdmin,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
     (Kind::Reservation, NINTH,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Everyone(RESERVATIONS_MAX), OWNER_RESERVATIONS_MAX, true, Gossip, Applications),
-    (Kind::Lighthouse,  NINTH,   AnyMember, Leased(TTL_S_MAX),              Everyone(LIGHTHOUSE_RECORDS_MAX), 1,             false, Gossip,   Peering),
+    (Kind::Lighthouse,  NINTH,   AnyMember, Leased(TTL_S_MAX),              EACH_MEMBER,            1,                       false, Gossip,   Peering),
     (Kind::Ipv4Only,    NINTH,   AnyMember, Replaced,                       EACH_MEMBER,            1,                       true,  Gossip,   Naming),
 ];
 

@@ -14,10 +14,10 @@ pub const REPORT_TEXT_LENGTH_MAX: usize = 40;
 /// Maximum number of sightings in one record, so that it fits in a datagram.
 pub const PAGE_SIGHTINGS_MAX: usize = 16;
 /// Number of records with sightings that any node may fill: enough for all its guests and 64 nodes.
-pub const SIGHTING_PAGES: usize = super::GUESTS_MAX / PAGE_SIGHTINGS_MAX + 4;
+pub const SEQUENTIAL_PAGES: usize = super::GUESTS_MAX / PAGE_SIGHTINGS_MAX + 4;
 /// Maximum number of records with sightings per owner. In a large network, absences follow after
-/// [`SIGHTING_PAGES`], on one page for each first byte of a node id.
-pub const SIGHTING_PAGES_MAX: usize = SIGHTING_PAGES + 256;
+/// [`SEQUENTIAL_PAGES`], on one page for each first byte of a node id.
+pub const SIGHTING_PAGES_MAX: usize = SEQUENTIAL_PAGES + 256;
 
 /// A node's statement about the software that it runs. Both texts are printable ASCII.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -265,7 +265,7 @@ impl Content {
             Self::LogEntry { entry } => cbor::encode(entry),
             Self::Invite { invite, fact, .. } => fact.payload(invite),
             Self::InviteNote { note, .. } => cbor::encode(note),
-            Self::Lighthouse { is_anchor, .. } => cbor::encode(is_anchor),
+            Self::Lighthouse { access, .. } => cbor::encode(access),
             Self::Ipv4Only { is_ipv4_only, .. } => cbor::encode(is_ipv4_only),
             Self::Withdrawn { .. } => vec![],
         }
@@ -473,7 +473,7 @@ impl Record {
             },
             Kind::Lighthouse => Content::Lighthouse {
                 node: owner,
-                is_anchor: cbor::decode(payload)?,
+                access: cbor::decode(payload)?,
             },
             Kind::Ipv4Only => Content::Ipv4Only {
                 node: owner,

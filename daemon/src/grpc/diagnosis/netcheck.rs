@@ -44,6 +44,7 @@ pub(super) fn netcheck(
             .map(|view| anchor(view, reachability))
             .collect(),
         is_anchor: view.is_anchor,
+        lighthouses: view.lighthouses.iter().map(ToString::to_string).collect(),
         nat64_prefix: reachability.nat64.map(|prefix| prefix.to_string()),
         lan: view.beacons.map(|beacons| api::Lan { beacons }),
         dht: reachability.dht.map(|dht| api::Dht {

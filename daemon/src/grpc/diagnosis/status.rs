@@ -269,7 +269,11 @@ fn peer(
         revision_highest: view.revisions.map(|revisions| number(revisions.highest())),
         post_quantum: view.is_post_quantum,
         is_online: presence.is_online == Some(true),
-        last_seen_s: presence.age.map(|age| age.as_secs_f64()),
+        // A leaf does not know whether a peer without a session has been online since.
+        last_seen_s: presence
+            .is_online
+            .and(presence.age)
+            .map(|age| age.as_secs_f64()),
         is_provisional: view.is_provisional,
         shaping: shaping(&view.shaping, &view.path),
     }

@@ -1,76 +1,102 @@
 //! Lighthouses: the few members of a large network that hold the soft state of all others, as those of
 //! Nebula do. Nobody configures them.
 //!
+//! A member that can be dialled is *fit*, and may volunteer with a lease. Of the volunteers that
+//! answer, every node *chooses* the best by the same rule: anchors first, then those that joined first.
+//! New identities therefore cannot displace established lighthouses.
+//!
 //! ```text
-//! too few lighthouses, or too few that answer   a member that can be dialled may volunteer, with a lease
-//! enough better ones answer                     a lighthouse resigns
+//! a place is empty           a fit member volunteers, with a chance that grows in each review
+//! it would be chosen         it volunteers after a long delay
+//! it is no longer chosen     it resigns
 //! ```
 //!
-//! The chance to volunteer starts low and grows exponentially, so that few of thousands of candidates
-//! do (Nonnenmacher and Biersack, "Optimal Multicast Feedback", INFOCOM 1998). A lighthouse has no
-//! authority: the records that it passes on are signed by their owners.
+//! The growing chance lets few of thousands of candidates volunteer (Nonnenmacher and Biersack,
+//! "Optimal Multicast Feedback", INFOCOM 1998). A lighthouse can withhold records, but not forge them.
 
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
-    ANCHORS_TARGET, LIGHTHOUSE_TTL_S, LIGHTHOUSES_MAX, MEMBERS_PER_LIGHTHOUSE, VOLUNTEER_FACTOR,
+    DISPLACEMENT_DELAY, DISPLACEMENT_STAGGER, LIGHTHOUSE_TTL_S, LIGHTHOUSES_MAX,
+    MEMBERS_PER_LIGHTHOUSE, VOLUNTEER_FACTOR, WEB_LIGHTHOUSES,
 };
+use crate::members::Members;
 use crate::random::Random;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
-use wire::record::{Content, Key};
-use wire::{Kind, NodeId};
+use wire::record::{Content, Key, LighthouseAccess};
+use wire::{Claims, Kind, NodeId};
 
-/// The members that have a lighthouse's lease.
+/// The members that have a lighthouse's lease, and this node's way to becoming one.
 #[derive(Default)]
 pub(super) struct Lighthouses {
-    /// Whether each of them is an anchor.
-    are_anchors: BTreeMap<NodeId, bool>,
-    /// Number of consecutive reviews in which lighthouses were missing.
+    leases: BTreeMap<NodeId, LighthouseAccess>,
+    /// Number of consecutive reviews in which places were empty.
     rounds: u32,
+    /// When to displace a lighthouse of lower rank.
+    displace_at: Option<Instant>,
 }
 
 /// What peering knows about this node's fitness, and about the lighthouses.
 pub(crate) struct Candidacy {
-    /// Whether this node relays for others, and they can probably dial it.
-    pub(crate) is_fit: bool,
-    pub(crate) is_anchor: bool,
+    /// `None` unless this node relays for others, and they can probably dial it.
+    pub(crate) access: Option<LighthouseAccess>,
     /// The lighthouses that have ignored our initiations.
     pub(crate) silent: BTreeSet<NodeId>,
 }
 
+/// A lighthouse, or this node as a candidate.
+type Volunteer = (NodeId, LighthouseAccess);
+
 impl Directory {
-    /// The lighthouses, possibly including this node, ordered by id.
+    /// The lighthouses, possibly including this node, ordered by id. Leases count only in a large
+    /// network, because only there would honest members compete.
     pub(crate) fn lighthouses(&self) -> impl Iterator<Item = NodeId> {
-        self.lighthouses.are_anchors.keys().copied()
+        self.volunteers().map(|(node, _)| node)
+    }
+
+    fn volunteers(&self) -> impl Iterator<Item = Volunteer> {
+        let leases = self.peers.is_large.then_some(&self.lighthouses.leases);
+        leases
+            .into_iter()
+            .flatten()
+            .map(|(node, access)| (*node, *access))
     }
 
     pub(crate) fn is_lighthouse(&self, node: &NodeId) -> bool {
-        self.lighthouses.are_anchors.contains_key(node)
+        self.peers.is_large && self.has_lighthouse_lease(node)
+    }
+
+    pub(super) fn has_lighthouse_lease(&self, node: &NodeId) -> bool {
+        self.lighthouses.leases.contains_key(node)
     }
 
     pub(crate) fn connected_lighthouses(&self) -> impl Iterator<Item = NodeId> {
         self.lighthouses()
-            .filter(|node| self.peers.get(node).is_some_and(|peer| peer.is_connected()))
+            .filter(|node| self.peers.is_connected(node))
     }
 
-    /// Notes whether a node is a lighthouse or a pending member, after its lease or its standing has
-    /// changed. Every node holds the location of both.
+    /// The best lighthouses among those that `answers` accepts.
+    pub(crate) fn chosen_lighthouses(
+        &self,
+        answers: impl Fn(&NodeId) -> bool,
+        members: &Members,
+    ) -> BTreeSet<NodeId> {
+        choose(self.volunteers().filter(|(node, _)| answers(node)), members)
+    }
+
+    /// Reads a node's lease and standing again, after one of them has changed.
     pub(crate) fn review_owner(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
         let lease = self.registry.get(&Key::only(Kind::Lighthouse, node));
-        let was_lighthouse = self.is_lighthouse(&node);
-        match lease.map(|lease| lease.accepted_content(&context.members.id())) {
-            Some(Ok(Content::Lighthouse { is_anchor, .. })) => {
-                self.lighthouses.are_anchors.insert(node, is_anchor)
+        let before = match lease.map(|lease| lease.accepted_content(&context.members.id())) {
+            Some(Ok(Content::Lighthouse { access, .. })) => {
+                self.lighthouses.leases.insert(node, access)
             }
-            _ => self.lighthouses.are_anchors.remove(&node),
+            _ => self.lighthouses.leases.remove(&node),
         };
 
-        let chain = context.members.chain(&node);
-        let is_pending = chain.is_some_and(|chain| context.members.is_pending(chain));
-        self.registry
-            .set_prominent(node, is_pending || self.is_lighthouse(&node));
-        if self.is_lighthouse(&node) != was_lighthouse {
-            self.review_holding(context, now);
+        self.review_prominence(node, context.members.chain(&node), context);
+        if self.lighthouses.leases.get(&node) != before.as_ref() {
+            self.review_leaf_role(context, now);
             self.push(DirectoryOutput::ConnectionsChanged);
         }
     }
@@ -83,73 +109,86 @@ impl Directory {
         random: &mut Random,
         now: Instant,
     ) {
-        let members = context.members.invited_count();
-        let target = (members / MEMBERS_PER_LIGHTHOUSE).min(LIGHTHOUSES_MAX);
-        let is_fit =
-            candidacy.is_fit && self.peers.is_large && !context.is_revoked && !self.is_closing;
+        let may_serve = self.peers.is_large && !context.is_revoked && !self.is_closing;
+        let is_lighthouse = self.is_lighthouse(&self.own);
+        // A lighthouse yields only to those that it reaches.
+        let is_rival = |node: &NodeId| {
+            let answers = if is_lighthouse {
+                self.peers.is_connected(node)
+            } else {
+                !candidacy.silent.contains(node)
+            };
+            answers && *node != self.own
+        };
+        let rivals: Vec<Volunteer> = self
+            .volunteers()
+            .filter(|(node, _)| is_rival(node))
+            .collect();
+        let would_be_chosen = |access: &LighthouseAccess| {
+            let all = rivals.iter().copied().chain([(self.own, *access)]);
+            choose(all, context.members).contains(&self.own)
+        };
 
-        if self.is_lighthouse(&self.own) {
-            if !is_fit || self.better_lighthouses(candidacy) >= target {
-                self.resign(context, now);
-            } else if self.is_lease_outdated(candidacy, now) {
-                self.volunteer(candidacy, context, now);
-            }
-            return;
+        let Some(access) = candidacy
+            .access
+            .filter(|it| may_serve && would_be_chosen(it))
+        else {
+            self.lighthouses.rounds = 0;
+            self.lighthouses.displace_at = None;
+            return self.resign(context, now);
+        };
+
+        let is_due = if is_lighthouse {
+            self.is_lease_outdated(access, now)
+        } else {
+            self.is_our_turn_to_volunteer(
+                empty_places(&rivals, access, context.members),
+                context,
+                random,
+                now,
+            )
+        };
+        if is_due {
+            self.volunteer(access, context, now);
         }
+    }
 
+    fn is_our_turn_to_volunteer(
+        &mut self,
+        empty_places: usize,
+        context: &Context<'_>,
+        random: &mut Random,
+        now: Instant,
+    ) -> bool {
         // Until a peer has had the same records, we may lack the leases.
-        let knows_leases = self.peers.connected().any(|peer| peer.has_agreed);
-        let missing = self.missing_lighthouses(target, candidacy) as u64;
-        if !is_fit || !knows_leases || missing == 0 {
-            self.lighthouses.rounds = 0;
-            return;
+        if !self.peers.connected().any(|peer| peer.has_agreed) {
+            return false;
         }
 
-        let chances =
-            missing.saturating_mul(VOLUNTEER_FACTOR.saturating_pow(self.lighthouses.rounds));
-        self.lighthouses.rounds += 1;
-        if random.u64() % (members as u64) < chances {
-            self.lighthouses.rounds = 0;
-            self.volunteer(candidacy, context, now);
+        let state = &mut self.lighthouses;
+        if empty_places == 0 {
+            state.rounds = 0;
+            let delay = || DISPLACEMENT_DELAY + DISPLACEMENT_STAGGER * seniors(context.members);
+            return now >= *state.displace_at.get_or_insert_with(|| now + delay());
         }
+
+        let chances = VOLUNTEER_FACTOR.saturating_pow(state.rounds);
+        state.rounds += 1;
+        random.u64() % (context.members.invited_count() as u64)
+            < chances.saturating_mul(empty_places as u64)
     }
 
-    /// Number of lighthouses that answer and rank above this node: anchors first, then low ids.
-    fn better_lighthouses(&self, candidacy: &Candidacy) -> usize {
-        let own = (!candidacy.is_anchor, self.own);
-        self.connected_lighthouses()
-            .filter(|node| (!self.lighthouses.are_anchors[node], *node) < own)
-            .count()
-    }
-
-    /// Number of lighthouses that the network lacks. An anchor counts only anchors, and so displaces
-    /// the others, which perhaps only their own site can dial.
-    fn missing_lighthouses(&self, target: usize, candidacy: &Candidacy) -> usize {
-        let answering = self
-            .lighthouses()
-            .filter(|node| !candidacy.silent.contains(node));
-        let answering = answering.count();
-        if answering < ANCHORS_TARGET {
-            return target.saturating_sub(answering);
-        }
-        let are_anchors = self.lighthouses.are_anchors.values();
-        let as_good = are_anchors.filter(|is_anchor| **is_anchor >= candidacy.is_anchor);
-        target.saturating_sub(as_good.count())
-    }
-
-    fn is_lease_outdated(&self, candidacy: &Candidacy, now: Instant) -> bool {
+    fn is_lease_outdated(&self, access: LighthouseAccess, now: Instant) -> bool {
         let lease = self.registry.get(&Key::only(Kind::Lighthouse, self.own));
         let age_s = lease.and_then(|lease| self.age_s(lease, now));
         age_s.is_none_or(|age_s| age_s >= LIGHTHOUSE_TTL_S / 2)
-            || self.lighthouses.are_anchors.get(&self.own) != Some(&candidacy.is_anchor)
+            || self.lighthouses.leases.get(&self.own) != Some(&access)
     }
 
-    fn volunteer(&mut self, candidacy: &Candidacy, context: &Context<'_>, now: Instant) {
-        let content = Content::Lighthouse {
-            node: self.own,
-            is_anchor: candidacy.is_anchor,
-        };
-        let key = Key::only(Kind::Lighthouse, self.own);
+    fn volunteer(&mut self, access: LighthouseAccess, context: &Context<'_>, now: Instant) {
+        let node = self.own;
+        let content = Content::Lighthouse { node, access };
+        let key = Key::only(Kind::Lighthouse, node);
         self.publish_lease(
             &content,
             &key,
@@ -162,8 +201,59 @@ impl Directory {
 
     /// Withdraws our lease, if we have one.
     pub(crate) fn resign(&mut self, context: &Context<'_>, now: Instant) {
-        if self.is_lighthouse(&self.own) {
+        if self.has_lighthouse_lease(&self.own) {
             self.withdraw(&Key::only(Kind::Lighthouse, self.own), context, now);
         }
     }
+}
+
+/// Number of lighthouses that a large network wants.
+fn places(members: &Members) -> usize {
+    (members.invited_count() / MEMBERS_PER_LIGHTHOUSE).min(LIGHTHOUSES_MAX)
+}
+
+/// Number of places that a candidate would fill without a delay. For an anchor, those of lighthouses
+/// that are not anchors count as empty.
+fn empty_places(rivals: &[Volunteer], own: LighthouseAccess, members: &Members) -> usize {
+    let as_good = rivals
+        .iter()
+        .filter(|(_, access)| access.is_anchor || !own.is_anchor);
+    let on_web_port = rivals.iter().filter(|(_, access)| access.has_web_port);
+    let web_places = if own.has_web_port { WEB_LIGHTHOUSES } else { 0 };
+
+    let empty = places(members).saturating_sub(as_good.count());
+    empty.max(web_places.saturating_sub(on_web_port.count()))
+}
+
+/// The volunteers that rank highest, and the best of those on the web's port.
+fn choose(volunteers: impl Iterator<Item = Volunteer>, members: &Members) -> BTreeSet<NodeId> {
+    let mut ranked: Vec<Volunteer> = volunteers.collect();
+    // `false` sorts first.
+    ranked.sort_by_cached_key(|(node, access)| {
+        let seniority = members.credentials(node).map(seniority);
+        (!access.is_anchor, seniority.unwrap_or(u64::MAX), *node)
+    });
+
+    let on_web_port = ranked.iter().filter(|(_, access)| access.has_web_port);
+    let best = ranked.iter().take(places(members));
+    best.chain(on_web_port.take(WEB_LIGHTHOUSES))
+        .map(|(node, _)| *node)
+        .collect()
+}
+
+/// When a member joined, in seconds since 1970. Members that are not in the ledger come last.
+fn seniority(claims: &Claims) -> u64 {
+    if claims.roles.is_ephemeral || claims.roles.is_provisional {
+        u64::MAX
+    } else {
+        claims.not_before_s
+    }
+}
+
+/// Number of members that rank above this one by their seniority.
+fn seniors(members: &Members) -> u32 {
+    let rank = |claims: &Claims| (seniority(claims), claims.node);
+    let own = rank(members.own());
+    let count = members.iter().filter(|claims| rank(claims) < own).count();
+    u32::try_from(count).unwrap_or(u32::MAX)
 }

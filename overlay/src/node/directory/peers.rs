@@ -6,7 +6,9 @@
 //! arrival and departure never change the broadcast tree.
 
 use super::{Context, Directory};
-use crate::limits::{FULL_MESH_MAX, PUBLIC_RECORD_WEIGHT, REPLY_BURST, REPLY_BYTES_PER_SECOND};
+use crate::limits::{
+    FOLLOWED_MEMBERS_MAX, FULL_MESH_MAX, PUBLIC_RECORD_WEIGHT, REPLY_BURST, REPLY_BYTES_PER_SECOND,
+};
 use crate::peer::Connection;
 use registry::{Audience, End};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,10 +31,8 @@ pub(super) struct DirectoryPeer {
     pub(super) reported: Option<(u64, ShardReport)>,
     /// Whether one of its reports in this session has matched our records.
     pub(super) has_agreed: bool,
-    /// Whether it has reported that it holds all soft state of a large network.
-    pub(super) holds_soft_state: bool,
-    /// The members whose next location it waits for, oldest first.
-    pub(super) awaited: VecDeque<NodeId>,
+    /// The members whose new locations we send to it, oldest first.
+    followed: VecDeque<NodeId>,
     /// When we last sent it a summary.
     pub(super) last_summary: Option<Instant>,
     /// Records that we sent in reply to its lookups in the current second.
@@ -69,6 +69,10 @@ pub(super) struct DirectoryPeers {
     /// Whether nodes are leaves unless they report that they hold all soft state.
     pub(super) is_large: bool,
     pub(super) are_we_leaf: bool,
+    /// The peers that have reported that they hold all soft state.
+    holders: BTreeSet<NodeId>,
+    /// Pairs of a member and a peer that has asked for its location.
+    followers: BTreeSet<(NodeId, NodeId)>,
 }
 
 impl DirectoryPeers {
@@ -84,6 +88,8 @@ impl DirectoryPeers {
             is_partial: false,
             is_large: false,
             are_we_leaf: false,
+            holders: BTreeSet::new(),
+            followers: BTreeSet::new(),
         }
     }
 
@@ -93,8 +99,7 @@ impl DirectoryPeers {
             connection: Connection::default(),
             reported: None,
             has_agreed: false,
-            holds_soft_state: false,
-            awaited: VecDeque::new(),
+            followed: VecDeque::new(),
             last_summary: None,
             lookup_replies: Window::default(),
             reply_budget: TokenBucket::default(),
@@ -119,6 +124,10 @@ impl DirectoryPeers {
         self.connected
             .iter()
             .filter_map(|node| self.by_node.get(node))
+    }
+
+    pub(super) fn is_connected(&self, node: &NodeId) -> bool {
+        self.connected.contains(node)
     }
 
     /// Whether no peer is connected.
@@ -165,7 +174,54 @@ impl DirectoryPeers {
 
     /// Whether a peer holds only the soft state that it needs itself.
     pub(super) fn is_leaf(&self, node: &NodeId) -> bool {
-        self.is_large && !self.get(node).is_some_and(|peer| peer.holds_soft_state)
+        self.is_large && !self.holders.contains(node)
+    }
+
+    /// The connected peers that hold all soft state of a large network.
+    pub(super) fn holders(&self) -> impl Iterator<Item = NodeId> {
+        self.holders
+            .iter()
+            .copied()
+            .filter(|node| self.is_connected(node))
+    }
+
+    pub(super) fn set_holder(&mut self, node: NodeId, is_holder: bool) {
+        if is_holder {
+            self.holders.insert(node);
+        } else {
+            self.holders.remove(&node);
+        }
+    }
+
+    /// Notes that a peer wants the new locations of a member, until it has asked for many others.
+    pub(super) fn follow(&mut self, follower: NodeId, member: NodeId) {
+        let Some(peer) = self.by_node.get_mut(&follower) else {
+            return;
+        };
+        peer.followed.retain(|followed| *followed != member);
+        if peer.followed.len() == FOLLOWED_MEMBERS_MAX
+            && let Some(oldest) = peer.followed.pop_front()
+        {
+            self.followers.remove(&(oldest, follower));
+        }
+        peer.followed.push_back(member);
+        self.followers.insert((member, follower));
+    }
+
+    /// The peers that want the new locations of a member.
+    pub(super) fn followers_of(&self, member: NodeId) -> impl Iterator<Item = NodeId> {
+        let all = (member, NodeId([0; 32]))..=(member, NodeId([0xff; 32]));
+        self.followers.range(all).map(|(_, follower)| *follower)
+    }
+
+    /// Forgets which soft state a peer wants, because its session has ended.
+    fn forget_interests(&mut self, node: &NodeId) {
+        self.holders.remove(node);
+        if let Some(peer) = self.by_node.get_mut(node) {
+            for member in std::mem::take(&mut peer.followed) {
+                self.followers.remove(&(member, *node));
+            }
+        }
     }
 
     /// The revision of the session with a peer; the first one if there is no session.
@@ -199,10 +255,7 @@ impl Directory {
     /// The session with a peer was closed.
     pub(crate) fn handle_disconnected(&mut self, node: &NodeId, now: Instant) {
         self.forget_report(node);
-        if let Some(peer) = self.peers.get_mut(node) {
-            peer.holds_soft_state = false;
-            peer.awaited = VecDeque::new();
-        }
+        self.peers.forget_interests(node);
         self.handle_unreachable(node, now);
     }
 
@@ -215,6 +268,7 @@ impl Directory {
 
     /// Removes a node that is no longer a peer.
     pub(crate) fn handle_removed(&mut self, node: &NodeId, now: Instant) {
+        self.peers.forget_interests(node);
         self.peers.by_node.remove(node);
         self.peers.unlisted.remove(node);
         self.peers.public.remove(node);
@@ -282,7 +336,7 @@ impl Directory {
         self.gossip_neighbours_changed(now);
     }
 
-    /// The other nodes whose addresses we may know: our peers, and in a large network all that have a
+    /// The other nodes whose addresses we may know: our peers, and beyond a full mesh all that have a
     /// member record. A leaf can locate any member that it has counted for its shard.
     pub(crate) fn reachable(&self) -> BTreeSet<NodeId> {
         let mut nodes: BTreeSet<NodeId> = self.peers.by_node.keys().copied().collect();

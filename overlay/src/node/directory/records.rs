@@ -203,15 +203,19 @@ impl Directory {
             self.broadcast(have, from, now);
         }
 
-        // In a large network, some link always changes, and a comparison costs more than the
+        // Beyond a full mesh, some link always changes, and a comparison costs more than the
         // record. The digests in the regular probes find a link state that got lost.
         let is_routine = (key.kind == Kind::LinkState || is_renewal || self.peers.are_we_unlisted)
             && was_there
             && !self.peers.is_full_mesh();
-        let is_of_few =
-            self.goes_through_lighthouses(&record) && (was_there || self.peers.are_we_leaf);
-        if !self.peers.is_alone() && !is_routine && !is_of_few {
+        // The same holds for all soft state, except while a node fetches it.
+        let is_routine_soft_state =
+            self.goes_through_lighthouses(&record) && (was_there || self.is_leaf());
+        if !self.peers.is_alone() && !is_routine && !is_routine_soft_state {
             self.sync.handle_new_record(now);
+        }
+        if !was_there {
+            self.note_new_key(key.kind, now);
         }
 
         let is_outdated = from.is_some() && key.owner == self.own;

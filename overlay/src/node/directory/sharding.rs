@@ -90,7 +90,7 @@ impl Directory {
             shard,
             scope,
             known: self.sharding.known,
-            holds_soft_state: self.peers.is_large && !self.peers.are_we_leaf,
+            holds_all_soft_state: self.peers.is_large && !self.peers.are_we_leaf,
         };
         (
             self.registry.digest_in(scope, self.peers.audience(node)),
@@ -269,7 +269,7 @@ impl Directory {
         let members = context.members;
         self.sharding
             .positions
-            .retain(|node, _| members.chain(node).is_some());
+            .retain(|node, _| members.credentials(node).is_some());
         for claims in members.iter() {
             self.sharding
                 .positions

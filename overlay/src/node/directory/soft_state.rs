@@ -11,34 +11,34 @@
 //! A leaf and its peer include only each other's soft state in their digests, so anti-entropy repairs
 //! losses here as well. A node that finds no lighthouse holds everything, as in a small network.
 
-use super::peers::DirectoryPeer;
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
-    AWAITED_LOCATIONS_MAX, HOP_CANDIDATES_MAX, LIGHTHOUSE_PATIENCE, PERSIST_DELAY, SURVEY_LIFE,
+    ELECTION_PATIENCE, HOP_CANDIDATES_MAX, LIGHTHOUSE_PATIENCE, PERSIST_DELAY, SURVEY_LIFE,
     SURVEY_TIMEOUT,
 };
 use crate::state::StateFile;
+use std::collections::BTreeSet;
 use std::time::Instant;
 use wire::control::Message;
-use wire::record::{Content, Key};
-use wire::{Kind, NodeId, Record};
+use wire::record::{Content, Key, Link};
+use wire::{Chain, Kind, NodeId, Record};
 
 /// Why this node holds all soft state, and whether it has arrived.
 pub(super) struct SoftState {
-    /// When we last had a lighthouse, or no peer that could have led to one.
-    served_at: Instant,
+    /// When we last had a session with a lighthouse, or had no session at all.
+    last_had_lighthouse: Instant,
     /// The end of the latest survey.
     survey_until: Option<Instant>,
-    /// Since when we have been fetching the soft state of all members.
-    fetching_since: Option<Instant>,
+    /// While we fetch the soft state of all members: when the latest new key has arrived.
+    fetched_at: Option<Instant>,
 }
 
 impl SoftState {
     pub(super) fn new(now: Instant) -> Self {
         Self {
-            served_at: now,
+            last_had_lighthouse: now,
             survey_until: None,
-            fetching_since: None,
+            fetched_at: None,
         }
     }
 }
@@ -51,54 +51,75 @@ impl Directory {
 
     /// Whether this node holds the soft state of all members, as far as it can get it.
     pub(crate) fn has_all_soft_state(&self, now: Instant) -> bool {
-        let fetching_since = self.soft_state.fetching_since;
-        !self.is_leaf() && fetching_since.is_none_or(|since| now >= since + SURVEY_TIMEOUT)
+        let is_fetching = self
+            .soft_state
+            .fetched_at
+            .is_some_and(|at| now < at + SURVEY_TIMEOUT);
+        let has_source = self.peers.holders().next().is_some()
+            || self.lighthouses().any(|node| node != self.own);
+        !self.is_leaf() && !(is_fetching && has_source)
     }
 
     /// Holds the soft state of all members for a while, because a person asks about them.
     pub(super) fn survey(&mut self, context: &Context<'_>, now: Instant) {
         self.soft_state.survey_until = Some(now + SURVEY_LIFE);
-        self.review_holding(context, now);
+        self.review_leaf_role(context, now);
     }
 
     /// Decides whether this node is a leaf.
-    pub(crate) fn review_holding(&mut self, context: &Context<'_>, now: Instant) {
-        if self.peers.is_alone() || self.connected_lighthouses().next().is_some() {
-            self.soft_state.served_at = now;
-        }
-        let needs_all = self.is_lighthouse(&self.own)
-            || context.members.is_admin(&self.own)
-            || self
-                .soft_state
-                .survey_until
-                .is_some_and(|until| now < until)
-            || now >= self.soft_state.served_at + LIGHTHOUSE_PATIENCE;
-
+    pub(crate) fn review_leaf_role(&mut self, context: &Context<'_>, now: Instant) {
         let before = (self.peers.is_large, self.peers.are_we_leaf);
-        let was_leaf = self.peers.are_we_leaf;
         self.peers.is_large = context.members.is_large();
-        self.peers.are_we_leaf = self.peers.is_large && !needs_all;
+        if self.peers.is_alone() || self.connected_lighthouses().next().is_some() {
+            self.soft_state.last_had_lighthouse = now;
+        }
+        self.peers.are_we_leaf = self.peers.is_large && !self.needs_all_soft_state(context, now);
         if before == (self.peers.is_large, self.peers.are_we_leaf) {
             return;
         }
 
         // Peers learn of the change from our next ping.
         self.sync.handle_new_record(now);
-        self.soft_state.fetching_since = None;
-        if was_leaf && let Some(source) = self.source(0) {
-            self.soft_state.fetching_since = Some(now);
+        let must_fetch = self.peers.is_large && !self.is_leaf();
+        self.soft_state.fetched_at = must_fetch.then_some(now);
+        if must_fetch && let Some(source) = self.source(0) {
             self.send(&source, self.ping_to(&source, 0));
+        }
+    }
+
+    fn needs_all_soft_state(&self, context: &Context<'_>, now: Instant) -> bool {
+        let patience = if self.lighthouses().next().is_some() {
+            LIGHTHOUSE_PATIENCE
+        } else {
+            ELECTION_PATIENCE
+        };
+        self.is_lighthouse(&self.own)
+            || context.members.is_admin(&self.own)
+            || self
+                .soft_state
+                .survey_until
+                .is_some_and(|until| now < until)
+            || now >= self.soft_state.last_had_lighthouse + patience
+    }
+
+    /// Notes progress if we fetch the soft state of all members.
+    pub(super) fn note_new_key(&mut self, kind: Kind, now: Instant) {
+        if kind.is_soft_state() {
+            let fetched_at = self.soft_state.fetched_at;
+            self.soft_state.fetched_at = fetched_at
+                .filter(|at| now < *at + SURVEY_TIMEOUT)
+                .map(|_| now);
         }
     }
 
     /// A peer has the same records as we have.
     pub(super) fn note_equal_soft_state(&mut self, peer: &NodeId) {
         if self.peers.audience(peer).ends.is_none() {
-            self.soft_state.fetching_since = None;
+            self.soft_state.fetched_at = None;
         }
     }
 
-    /// Drops the soft state that a leaf does not need, unless it could not get it again.
+    /// Drops the soft state that a leaf does not need. Without a lighthouse, it keeps what it has.
     pub(crate) fn drop_unneeded_soft_state(&mut self, now: Instant) {
         if !self.is_leaf() || self.connected_lighthouses().next().is_none() {
             return;
@@ -129,24 +150,37 @@ impl Directory {
         }
     }
 
-    /// Notes whether the owner of a member record is a pending member. Leaves know such a member only
-    /// from this record.
+    /// Notes whether the owner of a member record is a pending member.
     pub(super) fn note_credential(&mut self, content: &Content, context: &Context<'_>) {
         if let Content::Member { chain, .. } = content {
-            let node = chain.claims().node;
-            let is_pending = context.members.is_pending(context.members.best(chain));
-            self.registry
-                .set_prominent(node, is_pending || self.is_lighthouse(&node));
+            self.review_prominence(
+                chain.claims().node,
+                Some(context.members.best(chain)),
+                context,
+            );
         }
+    }
+
+    /// Lets every node hold the location of a lighthouse, and of a pending member: leaves know such a
+    /// member only from its member record.
+    pub(super) fn review_prominence(
+        &mut self,
+        node: NodeId,
+        chain: Option<&Chain>,
+        context: &Context<'_>,
+    ) {
+        let is_pending = chain.is_some_and(|chain| context.members.is_pending(chain));
+        self.registry
+            .set_prominent(node, is_pending || self.has_lighthouse_lease(&node));
     }
 
     /// Whether a record spreads through the lighthouses instead of the broadcast tree.
     pub(super) fn goes_through_lighthouses(&self, record: &Record) -> bool {
-        let has_lighthouses = self.peers.is_large && self.lighthouses().next().is_some();
+        let has_lighthouses = self.lighthouses().next().is_some();
         (self.is_leaf() || has_lighthouses) && self.registry.is_soft_state(record)
     }
 
-    /// Sends new soft state to the peers that hold it, and to those that wait for it.
+    /// Sends new soft state to the peers that hold it, and to those that follow its owner.
     pub(super) fn spread_soft_state(
         &mut self,
         record: &Record,
@@ -154,7 +188,19 @@ impl Directory {
         now: Instant,
     ) {
         let owner = record.body().owner;
-        let is_location = Kind::LOCATION.contains(&record.body().kind);
+        let mut receivers: BTreeSet<NodeId> = if owner == self.own {
+            self.peers.connected().map(|peer| peer.node).collect()
+        } else {
+            self.peers.holders().collect()
+        };
+        receivers.retain(|node| {
+            self.registry
+                .is_exchanged(record, self.peers.audience(node))
+        });
+        if Kind::LOCATION.contains(&record.body().kind) {
+            receivers.extend(self.peers.followers_of(owner));
+        }
+
         // A lighthouse has sent it to all other lighthouses itself.
         let is_from_lighthouse = from.is_some_and(|from| self.is_lighthouse(&from));
         let has_it = |node: &NodeId| {
@@ -162,23 +208,9 @@ impl Directory {
                 || *node == owner
                 || (is_from_lighthouse && self.is_lighthouse(node))
         };
-        let needs_it = |peer: &&DirectoryPeer| {
-            (is_location && peer.awaited.contains(&owner))
-                || self
-                    .registry
-                    .is_exchanged(record, self.peers.audience(&peer.node))
-        };
-
-        let receivers = self
-            .peers
-            .connected()
-            .filter(needs_it)
-            .map(|peer| peer.node);
-        for node in receivers.filter(|node| !has_it(node)).collect::<Vec<_>>() {
+        receivers.retain(|node| !has_it(node));
+        for node in receivers {
             self.send_held(&node, record, now);
-            if is_location && let Some(peer) = self.peers.get_mut(&node) {
-                peer.awaited.retain(|awaited| *awaited != owner);
-            }
         }
     }
 
@@ -201,9 +233,9 @@ impl Directory {
         }
     }
 
-    /// Asks how to reach a member, unless we would know. Each `attempt` asks another peer.
-    pub(crate) fn locate(&mut self, node: NodeId, attempt: u32) {
-        let is_known = self.has_location_of_all() || self.is_lighthouse(&node);
+    /// Asks how to reach a member, unless we hold its current location. Each `attempt` asks another peer.
+    pub(crate) fn locate(&mut self, node: NodeId, attempt: u32, now: Instant) {
+        let is_known = self.has_all_soft_state(now) || self.is_lighthouse(&node);
         if let Some(source) = self.source(attempt).filter(|_| !is_known) {
             let sequences = Kind::LOCATION.map(|kind| {
                 let held = self.registry.get(&Key::only(kind, node));
@@ -213,19 +245,20 @@ impl Directory {
         }
     }
 
-    fn has_location_of_all(&self) -> bool {
-        !self.is_leaf() && self.soft_state.fetching_since.is_none()
-    }
-
-    /// A connected peer that holds all soft state, a lighthouse if possible. Each `turn` gives the next.
+    /// A connected peer that holds all soft state. Each `turn` gives the next: first the lighthouses, then
+    /// admins and other holders, in case the lighthouses withhold records.
     fn source(&self, turn: u32) -> Option<NodeId> {
         let mut sources: Vec<NodeId> = self.connected_lighthouses().collect();
-        if sources.is_empty() {
-            let holders = self.peers.connected().filter(|peer| peer.holds_soft_state);
-            sources.extend(holders.map(|peer| peer.node));
-        }
-        // Leaves begin at different ones.
-        let index = (usize::from(self.own.0[31]) + turn as usize).checked_rem(sources.len())?;
+        // Each leaf begins with another lighthouse, to spread the load.
+        let first = usize::from(self.own.0[31]).checked_rem(sources.len());
+        sources.rotate_left(first.unwrap_or(0));
+        sources.extend(
+            self.peers
+                .holders()
+                .filter(|node| !self.is_lighthouse(node)),
+        );
+
+        let index = (turn as usize).checked_rem(sources.len())?;
         Some(sources[index])
     }
 
@@ -238,14 +271,7 @@ impl Directory {
         context: &Context<'_>,
         now: Instant,
     ) {
-        let Some(peer) = self.peers.get_mut(&asker) else {
-            return;
-        };
-        peer.awaited.retain(|awaited| *awaited != node);
-        if peer.awaited.len() == AWAITED_LOCATIONS_MAX {
-            peer.awaited.pop_front();
-        }
-        peer.awaited.push_back(node);
+        self.peers.follow(asker, node);
 
         let newer = Kind::LOCATION
             .into_iter()
@@ -261,26 +287,35 @@ impl Directory {
     }
 
     /// The link states of some neighbours of a member that has no link to a lighthouse. Circuits to it
-    /// must pass one of them.
+    /// must pass one of them, so those that can be dialled come first.
     fn hops_towards(&self, node: NodeId, context: &Context<'_>) -> Vec<&Record> {
-        let link_state = |node| self.registry.get(&Key::only(Kind::LinkState, node));
-        let content = link_state(node).map(|it| it.accepted_content(&context.members.id()));
-        let Some(Ok(Content::LinkState { state, .. })) = content else {
-            return vec![];
+        let link_state = |node| {
+            let record = self.registry.get(&Key::only(Kind::LinkState, node))?;
+            match record.accepted_content(&context.members.id()) {
+                Ok(Content::LinkState { state, .. }) => Some((record, state)),
+                _ => None,
+            }
+        };
+        let owner_of = |link: &Link| {
+            let lowest = nat::lowest_with_prefix(link.node);
+            let owner = self.registry.owner_from(Kind::LinkState, lowest)?;
+            (nat::prefix_of(&owner) == link.node).then_some(owner)
         };
 
-        let linked = state.links.iter().filter_map(|link| {
-            let owner = self
-                .registry
-                .owner_from(Kind::LinkState, nat::lowest_with_prefix(link.node));
-            owner.filter(|owner| nat::prefix_of(owner) == link.node)
-        });
-        if linked.clone().any(|hop| self.is_lighthouse(&hop)) {
+        let links = link_state(node)
+            .map(|(_, state)| state.links)
+            .unwrap_or_default();
+        let linked: Vec<NodeId> = links.iter().filter_map(owner_of).collect();
+        if linked.iter().any(|hop| self.is_lighthouse(hop)) {
             return vec![];
         }
-        linked
-            .filter_map(link_state)
+
+        let mut hops: Vec<_> = linked.into_iter().filter_map(link_state).collect();
+        hops.retain(|(_, state)| state.is_hop);
+        hops.sort_by_key(|(_, state)| !state.may_be_dialled());
+        hops.into_iter()
             .take(HOP_CANDIDATES_MAX)
+            .map(|(record, _)| record)
             .collect()
     }
 }

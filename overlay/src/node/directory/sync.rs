@@ -61,7 +61,7 @@ impl Directory {
         }
 
         let (agreeing, others): (Vec<&DirectoryPeer>, Vec<&DirectoryPeer>) =
-            self.peers.connected().partition(|peer| self.agrees(peer));
+            self.partners().partition(|peer| self.agrees(peer));
         // In a sharded network, only peers whose shard overlaps with ours can help.
         let shard = self.compared_shard();
         let is_near = |peer: &&&DirectoryPeer| {
@@ -76,17 +76,13 @@ impl Directory {
             .map(|peer| peer.node)
             .collect();
 
-        // Records of the latest kinds are held only by peers that use the latest revision, private
-        // ones only by invited members, and soft state is compared only if neither node is a leaf.
+        // Records of the latest kinds are held only by peers that use the latest revision, and
+        // private ones only by invited members.
         let rank = |peer: &DirectoryPeer| {
             let audience = self.peers.audience(&peer.node);
-            (
-                audience.revision,
-                !audience.is_public,
-                audience.ends.is_none(),
-            )
+            (audience.revision, !audience.is_public)
         };
-        let latest = self.peers.connected().map(rank).max();
+        let latest = self.partners().map(rank).max();
         let is_latest = |peer: &&&DirectoryPeer| Some(rank(peer)) == latest;
 
         let to_ask: Vec<NodeId> = if !near.is_empty() {
@@ -115,6 +111,16 @@ impl Directory {
         self.sync.next = Some(now + self.sync.wait);
     }
 
+    /// The peers with which we begin comparisons. A node that holds all soft state prefers others that
+    /// do: it may have thousands of leaves, which begin their own.
+    fn partners(&self) -> impl Iterator<Item = &DirectoryPeer> {
+        let skips_leaves =
+            !self.is_leaf() && !self.is_sharded() && self.peers.holders().next().is_some();
+        self.peers
+            .connected()
+            .filter(move |peer| !(skips_leaves && self.peers.is_leaf(&peer.node)))
+    }
+
     /// Stores a peer's digest and shard report.
     pub(crate) fn handle_report(
         &mut self,
@@ -126,11 +132,11 @@ impl Directory {
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
-        peer.holds_soft_state = share.holds_soft_state;
         let before = peer
             .reported
             .replace((digest, share))
             .map(|(_, share)| share);
+        self.peers.set_holder(node, share.holds_all_soft_state);
         self.note_report(before, share, now);
         if self
             .peers

@@ -276,7 +276,7 @@ fn a_name_in_another_shard_is_looked_up_at_a_peer() {
             shard,
             scope: shard,
             known: shard,
-            holds_soft_state: false,
+            holds_all_soft_state: false,
         },
     );
     assert_eq!(find(&mut bench), []);

@@ -22,8 +22,8 @@
 use super::{Context, Reachability, Transport};
 use crate::limits::{
     ANCHOR_CONNECTIONS_MAX, ANCHORS_TARGET, CONNECTIONS_INTERVAL, CONTACTS_DIALLED_MAX,
-    FULL_MESH_MAX, NEIGHBOUR_TRIES, REPLICAS_TARGET, REST_INTERVAL, UNLISTED_USED_SESSION_LIFE,
-    UPLINKS_TARGET, USED_SESSION_LIFE,
+    FULL_MESH_MAX, LIGHTHOUSES_MAX, NEIGHBOUR_TRIES, REPLICAS_TARGET, REST_INTERVAL,
+    UNLISTED_USED_SESSION_LIFE, UPLINKS_TARGET, USED_SESSION_LIFE, WEB_LIGHTHOUSES,
 };
 use crate::open::Uplinks;
 use crate::peer::{Peer, PeerState};
@@ -199,10 +199,13 @@ impl ConnectionManager {
         let is_connected = |node: &NodeId| peers.get(node).is_some_and(Peer::is_connected);
         let silent = self.anchors.iter().filter(|node| !is_usable(node));
         self.silent_anchors.extend(silent.map(|node| (*node, now)));
-        let candidates = anchor_candidates(topology, context);
-        self.silent_anchors
-            .retain(|node, _| candidates.contains(node) && !is_connected(node));
+        self.silent_anchors.retain(|node, _| {
+            let is_meeting_point =
+                topology.is_anchor(node) || context.directory.is_lighthouse(node);
+            is_meeting_point && !is_connected(node)
+        });
 
+        let candidates = self.anchor_candidates(topology, context);
         let mut anchors: Vec<NodeId> = candidates.into_iter().filter(is_usable).collect();
         // `false` and `None` sort first.
         anchors.sort_by_cached_key(|node| {
@@ -213,17 +216,31 @@ impl ConnectionManager {
             anchors[..=first_connected].rotate_right(1);
         }
 
-        let is_met_at = if context.directory.lighthouses().next().is_some() {
-            context.directory.is_lighthouse(&own)
-        } else {
-            reachability.is_anchor
-        };
-        let count = if is_met_at {
+        let has_lighthouses = context.directory.lighthouses().next().is_some();
+        let count = if context.directory.is_lighthouse(&own) {
+            LIGHTHOUSES_MAX + WEB_LIGHTHOUSES
+        } else if reachability.is_anchor && !has_lighthouses {
             ANCHOR_CONNECTIONS_MAX
         } else {
             ANCHORS_TARGET
         };
         self.anchors = anchors.into_iter().take(count).collect();
+    }
+
+    /// The other members at which nodes meet: the chosen lighthouses, or without those all anchors.
+    /// Silent ones are included, so that we notice when they return.
+    fn anchor_candidates(&self, topology: &Topology, context: &Context<'_>) -> BTreeSet<NodeId> {
+        let answers = |node: &NodeId| !self.silent_anchors.contains_key(node);
+        let mut candidates = context
+            .directory
+            .chosen_lighthouses(answers, context.members);
+        if candidates.is_empty() {
+            let anchors = topology.states().filter(|(_, state)| state.is_anchor);
+            candidates.extend(anchors.map(|(node, _)| *node));
+        }
+        candidates.extend(self.silent_anchors());
+        candidates.remove(&context.own);
+        candidates
     }
 
     /// The anchors that have ignored our initiations.
@@ -238,17 +255,6 @@ impl ConnectionManager {
         }
         !self.is_full_mesh(peers) && peers.connected().count() < ANCHORS_TARGET
     }
-}
-
-/// The other members at which nodes meet: the lighthouses, or without those all anchors.
-fn anchor_candidates(topology: &Topology, context: &Context<'_>) -> BTreeSet<NodeId> {
-    let mut candidates: BTreeSet<NodeId> = context.directory.lighthouses().collect();
-    if candidates.is_empty() {
-        let anchors = topology.states().filter(|(_, state)| state.is_anchor);
-        candidates.extend(anchors.map(|(node, _)| *node));
-    }
-    candidates.remove(&context.own);
-    candidates
 }
 
 /// Members of our shard to keep sessions with: the nearest ones in each half of it. Between them

@@ -3,9 +3,9 @@
 
 use super::{ConnectionManager, Context, PeeringOutput, Reachability};
 use crate::limits::{
-    CIRCUIT_RETRY, FULL_MESH_MAX, LINK_DETAILS_PAUSE, LINK_STATE_DELAY, LINK_STATE_INTERVAL,
-    LINK_STATE_INTERVAL_ALONE, LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX, LINK_STATE_REST,
-    LINKS_ADVERTISED_MAX, ROUTES_LIFE,
+    CIRCUIT_RETRY, FULL_MESH_MAX, LIGHTHOUSES_MAX, LINK_DETAILS_PAUSE, LINK_STATE_DELAY,
+    LINK_STATE_INTERVAL, LINK_STATE_INTERVAL_ALONE, LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX,
+    LINK_STATE_REST, LINKS_ADVERTISED_MAX, ROUTES_LIFE,
 };
 use crate::peers::Peers;
 use nat::{Route, Topology, prefix_of};
@@ -45,7 +45,7 @@ impl LinkStates {
         &self.topology
     }
 
-    /// Forgets the links of a node that is no longer a member.
+    /// Forgets the links of a node whose link state we no longer hold.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.topology.handle_state(node, None);
     }
@@ -179,8 +179,12 @@ impl LinkStates {
         };
 
         let state = self.own_link_state(is_hop, advertised, connections, reachability, context);
-        // Every node receives every record, so the pause grows with their number.
-        let others = context.members.listed_count().saturating_sub(1);
+        // The pause grows with the number of nodes that receive the record.
+        let others = if context.directory.is_leaf() {
+            LIGHTHOUSES_MAX
+        } else {
+            context.members.listed_count().saturating_sub(1)
+        };
         let factor = others.div_ceil(FULL_MESH_MAX).max(1) as u32;
         let is_recent = now < self.last + LINK_DETAILS_PAUSE * factor;
         let has_same_lighthouses = |advertised: &LinkState| {

@@ -44,6 +44,10 @@ impl PeeringQueries<'_> {
     /// The invited members that are not known to support a revision, ordered by name.
     #[must_use]
     pub fn machines_before(self, revision: Revision) -> Vec<Name> {
+        // All members of a large network read the ledger, and a leaf lacks their reports.
+        if revision <= Revision::NINTH && self.node.members().is_large() {
+            return vec![];
+        }
         let older = self
             .node
             .members()

@@ -13,6 +13,7 @@ use super::{
     connections, path_mtu, roster, secrecy, session,
 };
 use crate::drops::DropReason;
+use crate::limits::STREAM_PORT;
 use crate::node::directory::Candidacy;
 use crate::node::membership::Membership;
 use crate::node::{Output, Params, WaitReason, due};
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use wire::control::Message;
 use wire::datagram::Response;
+use wire::record::LighthouseAccess;
 use wire::{Candidate, NodeId};
 
 impl Peering {
@@ -61,9 +63,12 @@ impl Peering {
     pub(crate) fn candidacy(&self) -> Candidacy {
         let reachability = self.reachability();
         let may_be_dialled = reachability.is_anchor || !reachability.profile.may_translate();
-        Candidacy {
-            is_fit: may_be_dialled && self.relay.is_enabled(),
+        let access = LighthouseAccess {
             is_anchor: reachability.is_anchor,
+            has_web_port: reachability.stream_port == Some(STREAM_PORT),
+        };
+        Candidacy {
+            access: (may_be_dialled && self.relay.is_enabled()).then_some(access),
             silent: self.connections.silent_anchors().collect(),
         }
     }

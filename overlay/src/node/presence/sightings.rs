@@ -16,11 +16,12 @@ use crate::limits::{
 };
 use crate::node::PresenceCommands;
 use crate::node::PresenceQueries;
+use crate::peer::Peer;
 use crate::state::{LastSeen, StateFile};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
-use wire::record::{Content, Key, PAGE_SIGHTINGS_MAX, SIGHTING_PAGES, Sighting};
+use wire::record::{Content, Key, PAGE_SIGHTINGS_MAX, SEQUENTIAL_PAGES, Sighting};
 use wire::{Kind, NodeId, Record};
 
 /// This node's observations of other machines.
@@ -42,6 +43,8 @@ pub(crate) struct Sightings {
     pub(crate) guests: Vec<Sighting>,
     /// Whether our records may be outdated.
     pub(crate) needs_review: bool,
+    /// Whether we were a lighthouse with all soft state at the last review.
+    was_lighthouse: bool,
     /// When we last answered the report that we are gone.
     refuted: Option<Instant>,
     /// The system and version of this machine; `None` until the caller has set them.
@@ -159,6 +162,7 @@ impl PresenceCommands<'_> {
         for node in answering.map(|peer| peer.node).collect::<Vec<_>>() {
             self.handle_peer_seen(&node, now);
         }
+        self.note_earlier_losses(now);
         self.confirm_losses(now);
 
         if !std::mem::take(&mut self.node.sightings.needs_review) {
@@ -194,6 +198,36 @@ impl PresenceCommands<'_> {
         if !self.node.membership.is_revoked() && !self.node.membership.is_public() {
             self.publish_sightings(&reported, now);
             self.report_machine(now);
+        }
+    }
+
+    /// Once we have become a lighthouse, others rely on our reports about all nodes that advertise a
+    /// link to us. Some of those may have gone while we were a leaf.
+    fn note_earlier_losses(&mut self, now: Instant) {
+        let own = self.node.identity.node();
+        let directory = &self.node.directory;
+        let is_lighthouse = directory.is_lighthouse(&own) && directory.has_all_soft_state(now);
+        let was_lighthouse =
+            std::mem::replace(&mut self.node.sightings.was_lighthouse, is_lighthouse);
+        if was_lighthouse || !is_lighthouse {
+            return;
+        }
+
+        let topology = self.node.peering.link_states.topology();
+        let is_connected = |node: &NodeId| {
+            self.node
+                .transport
+                .peers
+                .get(node)
+                .is_some_and(Peer::is_connected)
+        };
+        let lost: Vec<NodeId> = topology
+            .states()
+            .map(|(node, _)| *node)
+            .filter(|node| topology.advertises(node, &own) && !is_connected(node))
+            .collect();
+        for node in lost {
+            self.handle_peer_gone(node, now);
         }
     }
 
@@ -390,7 +424,7 @@ fn paginate<'a>(
     for (node, sighting) in absences {
         if is_large {
             let page = pages
-                .entry(SIGHTING_PAGES + usize::from(node.0[0]))
+                .entry(SEQUENTIAL_PAGES + usize::from(node.0[0]))
                 .or_default();
             page.extend((page.len() < PAGE_SIGHTINGS_MAX).then_some(*sighting));
         } else {
@@ -398,7 +432,9 @@ fn paginate<'a>(
         }
     }
 
-    let first_pages = in_sequence.chunks(PAGE_SIGHTINGS_MAX).take(SIGHTING_PAGES);
+    let first_pages = in_sequence
+        .chunks(PAGE_SIGHTINGS_MAX)
+        .take(SEQUENTIAL_PAGES);
     pages.extend(first_pages.map(<[Sighting]>::to_vec).enumerate());
     pages
 }

@@ -69,7 +69,7 @@ impl Node {
     /// ends, all of them do.
     pub(in crate::node) fn review_size(&mut self, now: Instant) {
         self.with_directory(
-            |directory, context| directory.review_holding(context, now),
+            |directory, context| directory.review_leaf_role(context, now),
             now,
         );
         let is_partial = !self.members().is_small();

@@ -119,7 +119,7 @@ impl Node {
         let candidacy = self.peering.candidacy();
         self.call_directory(
             |directory, context, random| {
-                directory.review_holding(context, now);
+                directory.review_leaf_role(context, now);
                 directory.review_candidacy(&candidacy, context, random, now);
                 directory.drop_unneeded_soft_state(now);
             },

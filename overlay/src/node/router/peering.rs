@@ -61,7 +61,7 @@ impl Node {
             PeeringOutput::PeersChanged => self.outdate_peers(),
             PeeringOutput::NeedSession(node) => self.need_session(node, now),
             PeeringOutput::Locate { node, attempt } => {
-                self.with_directory(|directory, _| directory.locate(node, attempt), now);
+                self.with_directory(|directory, _| directory.locate(node, attempt, now), now);
             }
             PeeringOutput::PublishTables => self.publish_tables(),
             PeeringOutput::Retry { node, packet } => self.retry_packet(node, packet, now),

@@ -74,6 +74,8 @@ pub struct Netcheck {
     pub anchors: Vec<AnchorView>,
     /// Whether we are an anchor.
     pub is_anchor: bool,
+    /// The lighthouses of a large network, possibly including this node, ordered by name.
+    pub lighthouses: BTreeSet<Name>,
     /// Beacons received from members on the local network; `None` if this node does not listen for
     /// them.
     pub beacons: Option<u64>,
@@ -275,6 +277,12 @@ impl StatusQueries<'_> {
                 .filter_map(anchor)
                 .collect(),
             is_anchor: reachability.is_anchor,
+            lighthouses: self
+                .node
+                .directory
+                .lighthouses()
+                .map(|node| self.node.name_of(&node))
+                .collect(),
             beacons: self.node.peering.discovery.beacons_received(),
             keepalive: self.node.peering.roster.idle_interval(),
             web_members: self.web_members(),

@@ -576,7 +576,7 @@ fn messages() -> Vec<Seed> {
         shard,
         scope: Shard::NOTHING,
         known: shard,
-        holds_soft_state: false,
+        holds_all_soft_state: false,
     };
     let control = [
         (

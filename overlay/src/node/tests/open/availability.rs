@@ -35,7 +35,7 @@ fn a_stranger_cannot_make_the_network_look_sharded() {
             shard,
             scope: shard,
             known: shard,
-            holds_soft_state: false,
+            holds_all_soft_state: false,
         }),
     };
     lab.command(1, |node, now| node.send(&to, &lie, now));
