@@ -20,7 +20,7 @@ mod rego;
 mod reports;
 
 pub use enforcement::add_service;
-pub(super) use enforcement::{Placement, inventory, traffic_to};
+pub(super) use enforcement::{Placement, inventory, period_of_former_names, traffic_to};
 pub use inbound::Exposure;
 pub use rego::RegoRequest;
 pub use reports::MachinePolicy;
@@ -40,6 +40,7 @@ use policy::{Comparer, Document, Filter, History, RegoResults, Table};
 use problem::Problem;
 use rego::RegoCache;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 use wire::EntryId;
@@ -93,6 +94,9 @@ pub(super) struct Access {
     rego: RegoCache,
     /// Whether the inventory may have changed.
     is_inventory_old: bool,
+    /// The times at which the former names in the inventory are the valid ones, in seconds since
+    /// 1970.
+    inventory_period_s: Range<u64>,
     /// When to read the versions again.
     versions_due: Option<Instant>,
     /// When peers may get answers to rejected packets again.
@@ -119,6 +123,7 @@ impl Access {
             needs_table: false,
             rego: RegoCache::default(),
             is_inventory_old: true,
+            inventory_period_s: 0..u64::MAX,
             versions_due: Some(now),
             refill_due: None,
             next_aging: now + FLOW_AGE_INTERVAL,
@@ -246,14 +251,13 @@ impl Access {
 
     /// Ages flows if that is due. Returns whether the peers' budgets for rejections must be
     /// refilled.
-    pub(super) fn handle_timeout(&mut self, now: Instant) -> bool {
+    pub(super) fn handle_timeout(&mut self, unix_s: u64, now: Instant) -> bool {
         let must_age = self.enforcement.is_some() && now >= self.next_aging;
         if must_age && let Some(enforcement) = &self.enforcement {
             enforcement.filter.age_flows();
             self.next_aging = now + FLOW_AGE_INTERVAL;
-            self.rego.retry_failures();
-            // Former names expire.
-            self.is_inventory_old = true;
+            self.is_inventory_old |= self.rego.retry_failures();
+            self.is_inventory_old |= !self.inventory_period_s.contains(&unix_s);
         }
 
         self.refill_due.take_if(|at| now >= *at).is_some() || must_age
@@ -268,10 +272,12 @@ impl Access {
     pub(super) fn handle_inventory(
         &mut self,
         inventory: policy::Inventory,
+        period_s: Range<u64>,
         placement: Placement,
         random: &mut Random,
     ) {
         self.is_inventory_old = false;
+        self.inventory_period_s = period_s;
         let has_new_results = self.rego.handle_inventory(&inventory);
         let before = self.enforcement.take();
         let document = &self.policy.document;

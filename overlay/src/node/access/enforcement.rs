@@ -1,6 +1,6 @@
 //! Describes the network in the terms of the policy, and compiles the policy for this node.
 
-use crate::members::Members;
+use crate::members::{Members, Property};
 use crate::node::naming::Naming;
 use crate::random::Random;
 use policy::files::guest_tags;
@@ -12,6 +12,7 @@ use problem::Problem;
 use registry::Zone;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use wire::packet::protocol::{TCP, UDP};
 use wire::policy::PolicyFiles;
@@ -93,6 +94,20 @@ pub(crate) fn inventory(
         mesh: members.own().network_prefixes().to_vec(),
         ..Inventory::default()
     }
+}
+
+/// The period around a time in which no former name expires, in seconds since 1970.
+pub(crate) fn period_of_former_names(members: &Members, unix_s: u64) -> Range<u64> {
+    let mut period_s = 0..u64::MAX;
+    let renamed = members.with(Property::FormerName);
+    for former in renamed.filter_map(|claims| claims.former_name.as_ref()) {
+        if former.until_s <= unix_s {
+            period_s.start = period_s.start.max(former.until_s);
+        } else {
+            period_s.end = period_s.end.min(former.until_s);
+        }
+    }
+    period_s
 }
 
 /// Adds the instances of a service to an inventory. Unhealthy ones count too: their connections

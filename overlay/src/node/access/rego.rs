@@ -139,9 +139,12 @@ impl RegoCache {
         }
     }
 
-    /// Forgets failures: the machine may only have been short of memory.
-    pub(super) fn retry_failures(&mut self) {
+    /// Forgets failures: the machine may only have been short of memory. Returns whether there were
+    /// any.
+    pub(super) fn retry_failures(&mut self) -> bool {
+        let before = self.results.len();
         self.results.retain(|_, result| result.ports.is_ok());
+        self.results.len() < before
     }
 
     /// Whether no answer is missing.

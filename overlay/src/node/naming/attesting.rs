@@ -281,7 +281,7 @@ impl Naming {
             .map(|ownership| ownership.holder.node);
         let delegates = context
             .members
-            .iter()
+            .with(Property::Services)
             .filter(|claims| claims.services.contains(name));
         if let Some(delegate) = delegates.min_by_key(|claims| Some(claims.node) != holder) {
             return Some(delegate.node);

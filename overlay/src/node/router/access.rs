@@ -1,6 +1,6 @@
 //! Connects access with the other components.
 
-use crate::node::access::{Placement, add_service};
+use crate::node::access::{Placement, add_service, period_of_former_names};
 use crate::node::{Node, Output};
 use crate::state::StateFile;
 use crate::tables::Tables;
@@ -35,7 +35,7 @@ impl Node {
             .handle_provisional_setting(self.allows_provisional().ok());
         self.store_policy_number(now);
 
-        if self.access.handle_timeout(now) {
+        if self.access.handle_timeout(self.clock.last_set_s(), now) {
             self.transport
                 .peers
                 .values()
@@ -104,6 +104,7 @@ impl Node {
             let routers = self.members().routers();
             self.access.handle_inventory(
                 inventory,
+                period_of_former_names(self.membership.members(), self.clock.last_set_s()),
                 Placement {
                     own,
                     exit,

@@ -4,16 +4,20 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ledger::limits::FORMER_NAME_LIFE_S;
 use ledger::{Admission, Decision, Item, Keys};
 use nat::Source;
+use policy::limits::FLOW_AGE_INTERVAL;
 use problem::{Limit, Problem};
 use wire::icmp::Unreachable;
 use wire::{Candidate, NodeId};
 
 use super::handshake::is_initiation;
 use super::lab::{Flight, Lab, packet};
+use super::policy::{only, publish};
 use crate::drops::DropReason;
 use crate::limits::{CONNECTIONS_INTERVAL, IDLE_PEERS_MAX, USED_SESSION_LIFE};
+use crate::log::Log;
 use crate::state::{Contact, StateFile};
 use crate::{Event, PeerState};
 
@@ -290,4 +294,36 @@ fn an_admin_is_told_before_the_addresses_run_out() {
     };
     assert_eq!(lab.view(0).problems, [problem]);
     assert_eq!(lab.view(1).problems, []);
+}
+
+#[test]
+fn the_timer_outdates_the_inventory_only_when_a_former_name_expires() {
+    let mut lab = crowded("10.7.0.0/16", 30);
+    publish(&mut lab, 0, &only(&["node:a"])).unwrap();
+    let name = "renamed".parse().unwrap();
+    lab.command(0, |node, now| node.rename(Some("off-1"), name, now))
+        .unwrap();
+    lab.run(60 * SECOND);
+
+    let (unix_s, now) = (lab.unix_s(), lab.now);
+    let access = &mut lab.machines[0].node.access;
+    access.handle_timeout(unix_s + 60, now + FLOW_AGE_INTERVAL);
+    assert!(!access.needs_inventory());
+    access.handle_timeout(unix_s + FORMER_NAME_LIFE_S, now + 2 * FLOW_AGE_INTERVAL);
+    assert!(access.needs_inventory());
+}
+
+#[test]
+fn an_entry_is_described_without_the_entries_of_other_machines() {
+    let mut lab = crowded("10.7.0.0/16", 100);
+    let name = "renamed".parse().unwrap();
+    lab.command(0, |node, now| node.rename(Some("off-1"), name, now))
+        .unwrap();
+
+    let members = lab.machines[0].node.members();
+    let entry = members.ledger.entries().next_back().unwrap().id();
+    assert!(members.ledger.background_of(&[entry]).count() < 10);
+    let description = Log::of_entries(members, &[entry]).describe(&entry);
+    assert_eq!(description, Log::of(members).describe(&entry));
+    assert!(description.1.contains("off-1"), "{description:?}");
 }
