@@ -50,29 +50,42 @@ impl PresenceCommands<'_> {
     /// The content of [`state::StateFile::LastSeen`]. Forgets the machines that are no longer in
     /// the network.
     pub(super) fn encode_last_seen(&mut self, now: Instant) -> Zeroizing<Vec<u8>> {
+        let node = &*self.node;
+        let members = node.members();
+        let stored = node.sightings.last_seen.keys();
+        let stored = stored.flat_map(|address| members.with_address((*address).into()));
+        // No other member can have been online since the last write.
+        let linked = node
+            .peering
+            .link_states
+            .topology()
+            .states()
+            .map(|(id, _)| id);
+        let recent = linked.chain(node.transport.peers.keys());
+        let recent = recent.filter_map(|id| members.credentials(id));
+
+        let seen_members = stored.chain(recent).chain([members.own()]);
         let seen =
             |(address, presence): (Ipv6Addr, Presence)| Some((address, presence.last_seen_s?));
-        self.node.sightings.last_seen = self
-            .node
+        let presence = node
             .presence()
-            .presence(now)
-            .into_iter()
-            .filter_map(seen)
-            .collect();
-        let stored = self
-            .node
-            .sightings
-            .last_seen
-            .iter()
-            .map(|(&address, &unix_s)| LastSeen { address, unix_s });
+            .presence_of(seen_members.map(|it| it.node), now);
+        self.node.sightings.last_seen = presence.into_iter().filter_map(seen).collect();
+
+        let stored = self.node.sightings.last_seen.iter();
+        let stored = stored.map(|(&address, &unix_s)| LastSeen { address, unix_s });
         state::encode(&stored.collect::<Vec<_>>())
     }
 }
 
 impl PresenceQueries<'_> {
-    /// The presence of all members and guests, by their IPv6 mesh addresses.
+    /// The presence of these members and of all guests, by their IPv6 mesh addresses.
     #[must_use]
-    pub fn presence(self, now: Instant) -> BTreeMap<Ipv6Addr, Presence> {
+    pub fn presence_of(
+        self,
+        members: impl Iterator<Item = NodeId>,
+        now: Instant,
+    ) -> BTreeMap<Ipv6Addr, Presence> {
         let network_s = self.node.network_s(now);
         let own = self.node.identity.node();
         let mut reported = self.reported_sightings();
@@ -101,23 +114,17 @@ impl PresenceQueries<'_> {
         };
 
         let knows_all = self.node.directory.has_all_soft_state(now);
-        let mut all = BTreeMap::new();
-        let mut nodes = BTreeMap::new();
-        for claims in self.node.members().iter() {
-            let address = claims.ipv6();
-            let seen_s = reports.nodes.get(&claims.node).copied();
-            let is_online = online.contains(&claims.node);
-            let of_node = presence(
-                address,
-                (is_online || knows_all).then_some(is_online),
-                seen_s,
-            );
-            nodes.insert(claims.node, of_node);
-            all.insert(address, of_node);
-        }
+        let of_member = |node: NodeId| {
+            let address = self.node.members().credentials(&node)?.ipv6();
+            let is_online = online.contains(&node);
+            let is_online = (is_online || knows_all).then_some(is_online);
+            let seen_s = reports.nodes.get(&node).copied();
+            Some((address, presence(address, is_online, seen_s)))
+        };
 
+        let mut all: BTreeMap<_, _> = members.filter_map(of_member).collect();
         for guest in self.node.naming().guests() {
-            let host = nodes.get(&guest.host).copied().unwrap_or_default();
+            let host = of_member(guest.host).map_or_else(Presence::default, |(_, it)| it);
             let (is_online, seen_s) = self.guest_presence(&guest, host, &reports);
             let is_online = is_online.filter(|_| knows_all || guest.host == own);
             all.insert(guest.v6, presence(guest.v6, is_online, seen_s));

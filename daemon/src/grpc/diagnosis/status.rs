@@ -30,7 +30,8 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
     let view = driver.node.status().view(now);
     let own = &view.own;
     let report = driver.report();
-    let presence = driver.node.presence().presence(now);
+    let shown = view.peers.iter().map(|peer| peer.node);
+    let presence = driver.node.presence().presence_of(shown, now);
 
     let peers = view
         .peers

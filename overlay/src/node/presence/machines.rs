@@ -116,7 +116,8 @@ impl PresenceQueries<'_> {
         members: impl Iterator<Item = &'a Claims>,
         now: Instant,
     ) -> Vec<MachineView> {
-        let presence = self.presence(now);
+        let members: Vec<&Claims> = members.collect();
+        let presence = self.presence_of(members.iter().map(|claims| claims.node), now);
         let view = |name: &Name, ipv6, tags, details| {
             let presence = presence.get(&ipv6).copied().unwrap_or_default();
             MachineView {
