@@ -1,7 +1,7 @@
 //! Connects peering with the other components: provides its context, and carries out its outputs.
 
 use crate::drops::DropReason;
-use crate::limits::PERSIST_DELAY;
+use crate::limits::{FULL_MESH_MAX, PERSIST_DELAY};
 use crate::node::peering::{Context, Peering, PeeringOutput, Prober, handle_cookie_reply};
 use crate::node::{Event, Node, Output};
 use crate::state::StateFile;
@@ -80,8 +80,7 @@ impl Node {
                 );
             }
             PeeringOutput::Moved(node, remote) => {
-                self.files
-                    .write_by(StateFile::Contacts, now + PERSIST_DELAY);
+                self.save_contacts_soon(now);
                 self.report(Event::Moved(node, self.name_of(&node), remote));
             }
             PeeringOutput::Suspect(node) => self.naming.handle_reachability(&node),
@@ -121,6 +120,14 @@ impl Node {
             }
             PeeringOutput::Ipv6Changed => self.naming.outdate_zone(),
         }
+    }
+
+    /// Schedules a write of all contacts. The delay grows with their number, so that a lighthouse writes
+    /// no more bytes a second than a node in a small network.
+    fn save_contacts_soon(&mut self, now: Instant) {
+        let factor = self.transport.peers.len().div_ceil(FULL_MESH_MAX).max(1) as u32;
+        self.files
+            .write_by(StateFile::Contacts, now + PERSIST_DELAY * factor);
     }
 
     fn report(&mut self, event: Event) {
@@ -165,8 +172,7 @@ impl Node {
             self.directory.handle_public(node);
         }
         self.directory.handle_session(&node, now);
-        self.files
-            .write_by(StateFile::Contacts, now + PERSIST_DELAY);
+        self.save_contacts_soon(now);
         if let Some(remote) = path {
             self.report(Event::Connected(node, self.name_of(&node), remote));
         }
