@@ -77,7 +77,11 @@ fn leaves_behind_nats_meet_at_a_lighthouse_and_list_who_is_online() {
     server.join(&admin.invite(&[]));
     ana.join(&admin.invite(&[]));
     let address = ben.join(&admin.invite(&[])).v4;
-    admin.set_policy("default = 'allow'\n");
+    let policy = Some(&b"default = 'allow'"[..]);
+    let _set = admin
+        .launch(&[], &["policy", "set", "-"], policy)
+        .done(DEADLINE)
+        .ok();
 
     wait_until("the server is a lighthouse", 4 * DEADLINE, || {
         let lighthouses = ana.json(&["netcheck"])["lighthouses"].take();
