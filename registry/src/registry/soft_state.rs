@@ -68,8 +68,11 @@ impl Registry {
     /// XOR of [`Record::version_hash`] over the soft state of an audience's ends in a range.
     pub(super) fn digest_of_ends(&self, range: Range, audience: Audience) -> u64 {
         let ends = audience.ends.into_iter().flatten();
+        let is_in_range = |record: &&Record| {
+            range == Range::ALL || (range.first()..=range.last()).contains(&record.key_hash())
+        };
         ends.flat_map(|end| self.soft_state_of(end.node, audience))
-            .filter(|record| (range.first()..=range.last()).contains(&record.key_hash()))
+            .filter(is_in_range)
             .fold(0, |digest, record| digest ^ record.version_hash())
     }
 }

@@ -14,7 +14,7 @@ use std::time::Instant;
 use wire::control::ShardReport;
 use wire::limiter::{Rate, TokenBucket, Window};
 use wire::record::Content;
-use wire::{Kind, NodeId, Revision};
+use wire::{Kind, NodeId, Revision, Shard};
 
 const ANSWER_RATE: Rate = Rate::per_second(
     REPLY_BYTES_PER_SECOND,
@@ -58,6 +58,8 @@ pub(super) struct DirectoryPeers {
     by_node: BTreeMap<NodeId, DirectoryPeer>,
     /// Most peers of a large network are idle, so the connected ones are listed separately.
     connected: BTreeSet<NodeId>,
+    /// Peers whose latest report shows that they hold less than everything.
+    sharded: BTreeSet<NodeId>,
     /// Peers in an open network that have no records.
     pub(super) unlisted: BTreeSet<NodeId>,
     pub(super) are_we_unlisted: bool,
@@ -77,6 +79,7 @@ impl DirectoryPeers {
             own,
             by_node: BTreeMap::new(),
             connected: BTreeSet::new(),
+            sharded: BTreeSet::new(),
             unlisted: BTreeSet::new(),
             are_we_unlisted: false,
             public: BTreeSet::new(),
@@ -138,6 +141,21 @@ impl DirectoryPeers {
     pub(super) fn trusted(&self) -> impl Iterator<Item = &DirectoryPeer> {
         self.connected()
             .filter(|peer| !self.public.contains(&peer.node))
+    }
+
+    /// Notes the shard in a peer's report.
+    pub(super) fn note_shard(&mut self, node: NodeId, shard: Shard) {
+        if shard.depth() > 0 {
+            self.sharded.insert(node);
+        } else {
+            self.sharded.remove(&node);
+        }
+    }
+
+    /// Whether a [trusted](Self::trusted) peer holds less than everything.
+    pub(super) fn is_any_sharded(&self) -> bool {
+        let is_trusted = |node| self.connected.contains(node) && !self.public.contains(node);
+        self.sharded.iter().any(is_trusted)
     }
 
     /// Whether we and a peer are both listed, so that we can be neighbours.
@@ -207,6 +225,7 @@ impl Directory {
     }
 
     fn forget_report(&mut self, node: &NodeId) {
+        self.peers.sharded.remove(node);
         if let Some(peer) = self.peers.get_mut(node) {
             peer.reported = None;
             peer.has_agreed = false;
@@ -218,6 +237,7 @@ impl Directory {
         self.peers.by_node.remove(node);
         self.peers.unlisted.remove(node);
         self.peers.public.remove(node);
+        self.peers.sharded.remove(node);
         self.peers.connected.remove(node);
         self.forget_neighbour(node, now);
     }

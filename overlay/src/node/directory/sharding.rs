@@ -147,11 +147,7 @@ impl Directory {
     /// Whether the network is sharded, as far as we can see: we or a connected peer hold less than
     /// everything.
     pub(crate) fn is_sharded(&self) -> bool {
-        let is_sharded = |peer: &DirectoryPeer| {
-            peer.reported
-                .is_some_and(|(_, share)| share.shard.depth() > 0)
-        };
-        self.registry.shard() != Shard::WHOLE || self.peers.trusted().any(is_sharded)
+        self.registry.shard() != Shard::WHOLE || self.peers.is_any_sharded()
     }
 
     /// The shard in which a missing record means that it does not exist. Everything if the network

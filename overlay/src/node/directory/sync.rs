@@ -60,21 +60,42 @@ impl Directory {
             return;
         }
 
-        let (agreeing, others): (Vec<&DirectoryPeer>, Vec<&DirectoryPeer>) =
-            self.peers.connected().partition(|peer| self.agrees(peer));
+        let to_ask = self.peers_to_compare();
+        if to_ask.is_empty() {
+            self.sync.next = None;
+            return;
+        }
+
+        for node in random.some_of(to_ask, SYNC_PEERS) {
+            let ping = self.ping_to(&node, random.u64());
+            self.send(&node, ping);
+        }
+        self.sync.wait = (self.sync.wait * 2).min(SYNC_WAIT_MAX);
+        self.sync.next = Some(now + self.sync.wait);
+    }
+
+    /// The peers whose records differ from ours, unless enough others have the same. A lighthouse has
+    /// hundreds of peers, so this computes no more digests than it needs.
+    fn peers_to_compare(&self) -> Vec<NodeId> {
+        type Filter<'a> = &'a dyn Fn(&&DirectoryPeer) -> bool;
+        let differing = |filter: Filter<'_>| {
+            let peers = self.peers.connected().filter(filter);
+            Vec::from_iter(peers.filter(|it| !self.agrees(it)).map(|it| it.node))
+        };
+        let do_enough_agree = |filter: Filter<'_>| {
+            let peers = self.peers.connected().filter(filter);
+            peers.filter(|it| self.agrees(it)).take(SYNC_AGREED).count() == SYNC_AGREED
+        };
+
         // In a sharded network, only peers whose shard overlaps with ours can help.
         let shard = self.compared_shard();
-        let is_near = |peer: &&&DirectoryPeer| {
+        let is_near = |peer: &&DirectoryPeer| {
             shard.depth() > 0
                 && peer
                     .reported
                     .is_none_or(|(_, share)| shard.common(share.shard) != Shard::NOTHING)
         };
-        let near: Vec<NodeId> = others
-            .iter()
-            .filter(is_near)
-            .map(|peer| peer.node)
-            .collect();
+        let near = differing(&is_near);
 
         // Records of the latest kinds are held only by peers that use the latest revision, private
         // ones only by invited members, and soft state is compared only if neither node is a leaf.
@@ -87,32 +108,17 @@ impl Directory {
             )
         };
         let latest = self.peers.connected().map(rank).max();
-        let is_latest = |peer: &&&DirectoryPeer| Some(rank(peer)) == latest;
+        let is_latest = |peer: &&DirectoryPeer| Some(rank(peer)) == latest;
 
-        let to_ask: Vec<NodeId> = if !near.is_empty() {
+        if !near.is_empty() {
             near
-        } else if agreeing.len() < SYNC_AGREED {
-            others.iter().map(|peer| peer.node).collect()
-        } else if agreeing.iter().filter(is_latest).count() < SYNC_AGREED {
-            others
-                .iter()
-                .filter(is_latest)
-                .map(|peer| peer.node)
-                .collect()
+        } else if !do_enough_agree(&|_| true) {
+            differing(&|_| true)
+        } else if !do_enough_agree(&is_latest) {
+            differing(&is_latest)
         } else {
             vec![]
-        };
-        if to_ask.is_empty() {
-            self.sync.next = None;
-            return;
         }
-
-        for node in random.some_of(to_ask, SYNC_PEERS) {
-            let ping = self.ping_to(&node, random.u64());
-            self.send(&node, ping);
-        }
-        self.sync.wait = (self.sync.wait * 2).min(SYNC_WAIT_MAX);
-        self.sync.next = Some(now + self.sync.wait);
     }
 
     /// Stores a peer's digest and shard report.
@@ -131,6 +137,7 @@ impl Directory {
             .reported
             .replace((digest, share))
             .map(|(_, share)| share);
+        self.peers.note_shard(node, share.shard);
         self.note_report(before, share, now);
         if self
             .peers

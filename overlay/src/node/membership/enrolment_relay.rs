@@ -17,7 +17,7 @@ use super::{Context, Membership};
 use crate::handshake_limiter::address_of;
 use crate::limits::{
     ENROLMENT_LIFE, ENROLMENT_RELAY_INTERVAL, ENROLMENT_RELAYED_PER_ADMIN_MAX,
-    ENROLMENT_RELAYING_MEMBERS_MAX,
+    ENROLMENT_RELAYING_MEMBERS_MAX, FULL_MESH_MAX, REVIEW_INTERVAL,
 };
 use crate::members::{may_admit, seconds_left};
 use crate::node::router::announced_candidates;
@@ -81,10 +81,12 @@ struct RelayedJoiner {
     unanswered: u8,
 }
 
-/// The state of both sides: `announced` is the admin's, the rest is the member's.
+/// The state of both sides: `announced` and `chosen` are the admin's, the rest is the member's.
 #[derive(Default)]
 pub(super) struct EnrolmentRelay {
     announced: BTreeMap<(NodeId, InviteId), InviteAnnouncement>,
+    /// The latest choice of relaying members, and its time.
+    chosen: Option<(Vec<NodeId>, Instant)>,
     relayed: Vec<RelayedInvite>,
     joiners: Vec<RelayedJoiner>,
     /// Datagrams of joiners that were relayed in the current second.
@@ -114,7 +116,7 @@ impl Membership {
         if open.is_empty() && self.relay.announced.is_empty() {
             return;
         }
-        let members = self.relaying_members(context);
+        let members = self.choose_relaying_members(context, now);
         let is_over = |(node, invite): &(NodeId, InviteId)| {
             !members.contains(node) || !open.iter().any(|(id, _)| id == invite)
         };
@@ -138,6 +140,24 @@ impl Membership {
                 self.announce_invite(node, *invite, *open_s, context, now);
             }
         }
+    }
+
+    /// The choice reads all peers, and is needed after every input. So a node with many peers keeps it
+    /// for a while, unless it has lost one of these members.
+    fn choose_relaying_members(&mut self, context: &Context<'_>, now: Instant) -> Vec<NodeId> {
+        let is_linked = |node: &NodeId| context.peers.direct_remote(node).is_some();
+        if let Some((members, at)) = &self.relay.chosen
+            && context.peers.len() > FULL_MESH_MAX
+            && now < *at + REVIEW_INTERVAL
+            && !members.is_empty()
+            && members.iter().all(is_linked)
+        {
+            return members.clone();
+        }
+
+        let members = self.relaying_members(context);
+        self.relay.chosen = Some((members.clone(), now));
+        members
     }
 
     fn announce_invite(
