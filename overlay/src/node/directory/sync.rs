@@ -60,7 +60,44 @@ impl Directory {
             return;
         }
 
-        let to_ask = self.peers_to_compare();
+        let (agreeing, others): (Vec<&DirectoryPeer>, Vec<&DirectoryPeer>) =
+            self.partners().partition(|peer| self.agrees(peer));
+        // In a sharded network, only peers whose shard overlaps with ours can help.
+        let shard = self.compared_shard();
+        let is_near = |peer: &&&DirectoryPeer| {
+            shard.depth() > 0
+                && peer
+                    .reported
+                    .is_none_or(|(_, share)| shard.common(share.shard) != Shard::NOTHING)
+        };
+        let near: Vec<NodeId> = others
+            .iter()
+            .filter(is_near)
+            .map(|peer| peer.node)
+            .collect();
+
+        // Records of the latest kinds are held only by peers that use the latest revision, and
+        // private ones only by invited members.
+        let rank = |peer: &DirectoryPeer| {
+            let audience = self.peers.audience(&peer.node);
+            (audience.revision, !audience.is_public)
+        };
+        let latest = self.partners().map(rank).max();
+        let is_latest = |peer: &&&DirectoryPeer| Some(rank(peer)) == latest;
+
+        let to_ask: Vec<NodeId> = if !near.is_empty() {
+            near
+        } else if agreeing.len() < SYNC_AGREED {
+            others.iter().map(|peer| peer.node).collect()
+        } else if agreeing.iter().filter(is_latest).count() < SYNC_AGREED {
+            others
+                .iter()
+                .filter(is_latest)
+                .map(|peer| peer.node)
+                .collect()
+        } else {
+            vec![]
+        };
         if to_ask.is_empty() {
             self.sync.next = None;
             return;
@@ -74,51 +111,14 @@ impl Directory {
         self.sync.next = Some(now + self.sync.wait);
     }
 
-    /// The peers whose records differ from ours, unless enough others have the same. A lighthouse has
-    /// hundreds of peers, so this computes no more digests than it needs.
-    fn peers_to_compare(&self) -> Vec<NodeId> {
-        type Filter<'a> = &'a dyn Fn(&&DirectoryPeer) -> bool;
-        let differing = |filter: Filter<'_>| {
-            let peers = self.peers.connected().filter(filter);
-            Vec::from_iter(peers.filter(|it| !self.agrees(it)).map(|it| it.node))
-        };
-        let do_enough_agree = |filter: Filter<'_>| {
-            let peers = self.peers.connected().filter(filter);
-            peers.filter(|it| self.agrees(it)).take(SYNC_AGREED).count() == SYNC_AGREED
-        };
-
-        // In a sharded network, only peers whose shard overlaps with ours can help.
-        let shard = self.compared_shard();
-        let is_near = |peer: &&DirectoryPeer| {
-            shard.depth() > 0
-                && peer
-                    .reported
-                    .is_none_or(|(_, share)| shard.common(share.shard) != Shard::NOTHING)
-        };
-        let near = differing(&is_near);
-
-        // Records of the latest kinds are held only by peers that use the latest revision, private
-        // ones only by invited members, and soft state is compared only if neither node is a leaf.
-        let rank = |peer: &DirectoryPeer| {
-            let audience = self.peers.audience(&peer.node);
-            (
-                audience.revision,
-                !audience.is_public,
-                audience.ends.is_none(),
-            )
-        };
-        let latest = self.peers.connected().map(rank).max();
-        let is_latest = |peer: &&DirectoryPeer| Some(rank(peer)) == latest;
-
-        if !near.is_empty() {
-            near
-        } else if !do_enough_agree(&|_| true) {
-            differing(&|_| true)
-        } else if !do_enough_agree(&is_latest) {
-            differing(&is_latest)
-        } else {
-            vec![]
-        }
+    /// The peers with which we begin comparisons. A node that holds all soft state prefers others that
+    /// do: it may have thousands of leaves, which begin their own.
+    fn partners(&self) -> impl Iterator<Item = &DirectoryPeer> {
+        let skips_leaves =
+            !self.is_leaf() && !self.is_sharded() && self.peers.holders().next().is_some();
+        self.peers
+            .connected()
+            .filter(move |peer| !(skips_leaves && self.peers.is_leaf(&peer.node)))
     }
 
     /// Stores a peer's digest and shard report.
@@ -132,11 +132,11 @@ impl Directory {
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
-        peer.holds_soft_state = share.holds_soft_state;
         let before = peer
             .reported
             .replace((digest, share))
             .map(|(_, share)| share);
+        self.peers.set_holder(node, share.holds_all_soft_state);
         self.peers.note_shard(node, share.shard);
         self.note_report(before, share, now);
         if self
