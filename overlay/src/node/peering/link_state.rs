@@ -191,6 +191,15 @@ impl LinkStates {
             let mut lighthouses = context.directory.lighthouses();
             lighthouses.all(|node| has_link(advertised, &node) == has_link(&state, &node))
         };
+        // Routes to a node pass its lighthouses, so its other links matter little. They change most.
+        let is_still_useful = |advertised: &LinkState| {
+            let mut lighthouses = context.directory.lighthouses();
+            if lighthouses.any(|node| has_link(&state, &node)) {
+                differs_only_in_links(advertised, &state)
+            } else {
+                is_advertisement_still_useful(advertised, &state)
+            }
+        };
         let is_unchanged = |advertised: &LinkState| {
             if differs_only_in_round_trips(advertised, &state) {
                 is_recent || is_equivalent(advertised, &state)
@@ -198,7 +207,7 @@ impl LinkStates {
                 is_recent
                     && !connections.is_full_mesh(&context.transport.peers)
                     && has_same_lighthouses(advertised)
-                    && is_advertisement_still_useful(advertised, &state)
+                    && is_still_useful(advertised)
             }
         };
         if advertised.is_some_and(is_unchanged) {
