@@ -49,6 +49,8 @@ pub struct Registry {
     restricted: BTreeSet<NodeId>,
     /// Owners whose location every node holds; see [`Registry::set_prominent`].
     prominent: BTreeSet<NodeId>,
+    /// The hashes of the records that are not soft state.
+    common: BTreeSet<u64>,
     /// Where anti-entropy begins in this round, as a fraction of 2^64.
     pub(crate) round_start: u64,
     unsaved: Unsaved,
@@ -113,6 +115,7 @@ impl Registry {
             records: 0,
             restricted: BTreeSet::new(),
             prominent: BTreeSet::new(),
+            common: BTreeSet::new(),
             round_start: 0,
             unsaved: Unsaved::default(),
             revision_digests: RevisionDigests::default(),
@@ -246,8 +249,7 @@ impl Registry {
     fn add(&mut self, hash: u64, entry: Entry) {
         let key = entry.key();
         if let Some(record) = entry.record() {
-            self.revision_digests
-                .toggle(hash, record, self.is_soft_state(record));
+            self.toggle(hash, record);
             self.records += 1;
             self.unsaved.handle_added(hash, record);
         }
@@ -269,8 +271,7 @@ impl Registry {
             .remove(&hash)
             .expect("the caller has just found the entry");
         if let Some(record) = entry.record() {
-            self.revision_digests
-                .toggle(hash, record, self.is_soft_state(record));
+            self.toggle(hash, record);
             self.records -= 1;
             self.unsaved.handle_removed(hash, record);
         }
@@ -456,8 +457,15 @@ impl Registry {
         to: u64,
         audience: Audience,
     ) -> impl Iterator<Item = (u64, &Record)> {
-        self.in_range(from, to)
-            .filter(move |(_, record)| self.is_exchanged(record, audience))
+        let all = audience.ends.is_none().then(|| self.in_range(from, to));
+        let of_leaf = audience
+            .ends
+            .map(|_| self.in_range_for_leaf(from, to, audience));
+        let records = all
+            .into_iter()
+            .flatten()
+            .chain(of_leaf.into_iter().flatten());
+        records.filter(move |(_, record)| self.is_exchanged(record, audience))
     }
 
     /// The record with this key hash.

@@ -3,6 +3,7 @@
 use super::Registry;
 use crate::Audience;
 use crate::range::Range;
+use std::collections::BTreeSet;
 use wire::{Kind, NodeId, Record};
 
 impl Registry {
@@ -46,10 +47,41 @@ impl Registry {
             .into_iter()
             .flat_map(|kind| self.of_owner(kind, owner));
         for record in records.cloned().collect::<Vec<_>>() {
-            let is_soft = self.is_soft_state(&record);
-            self.revision_digests
-                .toggle(record.key_hash(), &record, is_soft);
+            self.toggle(record.key_hash(), &record);
         }
+    }
+
+    /// Adds a record to the digests and to the index of common records, or removes it again.
+    pub(super) fn toggle(&mut self, hash: u64, record: &Record) {
+        let is_soft = self.is_soft_state(record);
+        self.revision_digests.toggle(hash, record, is_soft);
+        if !is_soft && !self.common.insert(hash) {
+            self.common.remove(&hash);
+        }
+    }
+
+    /// As [`Registry::in_range`], without the soft state of others than the audience's ends. A
+    /// lighthouse compares records with hundreds of leaves, and must not read that of all members for
+    /// each.
+    pub(super) fn in_range_for_leaf(
+        &self,
+        from: u64,
+        to: u64,
+        audience: Audience,
+    ) -> impl Iterator<Item = (u64, &Record)> {
+        let ends = audience.ends.into_iter().flatten();
+        let soft = ends.flat_map(|end| self.soft_state_of(end.node, audience));
+        let soft = soft.map(Record::key_hash).filter(|hash| *hash >= from);
+        let mut soft = BTreeSet::from_iter(soft).into_iter().peekable();
+        let mut common = self.common.range(from..).copied().peekable();
+
+        let ascending = std::iter::from_fn(move || {
+            soft.next_if(|soft| common.peek().is_none_or(|common| soft < common))
+                .or_else(|| common.next())
+        });
+        ascending
+            .take_while(move |hash| *hash <= to)
+            .filter_map(|hash| Some((hash, self.by_hash(hash)?)))
     }
 
     /// The soft state of an owner that the two nodes of an audience exchange.
