@@ -1,6 +1,7 @@
 //! Networks of many nodes in virtual time.
 
 mod battery;
+mod crowd;
 mod idle;
 mod large_network;
 mod lighthouses;

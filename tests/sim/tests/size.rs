@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
+mod live;
+
 use overlay::{InviteRequest, Node};
 use sim::nat::Kind;
 use sim::{Conditions, Family, World, any_member};

@@ -5,6 +5,7 @@
 mod admission;
 mod large;
 mod members;
+mod whole;
 
 use overlay::{Exposure, HealthCheck, InviteRequest, JoinError, Node, PublishedService, Sharing};
 use sim::{Family, World, any_member};
@@ -110,8 +111,8 @@ fn allow_packets(world: &mut World) {
     world.run_for(SECOND).unwrap();
 }
 
-/// Whether the policy and the network let a packet through. The receiver's owner allows it.
-fn reaches(world: &mut World, from: usize, to: usize) -> bool {
+/// Lets the simulator's packets pass a machine's inbound filter.
+fn expose(world: &mut World, machine: usize) {
     let exposure = Exposure {
         has_published: true,
         ports: "proto/253".parse().unwrap(),
@@ -120,7 +121,12 @@ fn reaches(world: &mut World, from: usize, to: usize) -> bool {
         node.access_mut().handle_exposure(Some(exposure));
         Ok(())
     };
-    world.command(to, expose).unwrap().unwrap();
+    world.command(machine, expose).unwrap().unwrap();
+}
+
+/// Whether the policy and the network let a packet through. The receiver's owner allows it.
+fn reaches(world: &mut World, from: usize, to: usize) -> bool {
+    expose(world, to);
     let number = world.send(from, to, Family::V4).unwrap();
     world.run_for(3 * SECOND).unwrap();
     world.packets().get(number).arrived.is_some()
