@@ -21,7 +21,7 @@ pub use self::founding::{found, found_open};
 pub(crate) use self::founding::{grant, scope_of, serial};
 use self::index::Index;
 pub(crate) use self::index::Property;
-pub(crate) use self::invites::{may_admit, seconds_left};
+pub(crate) use self::invites::{is_remembered, may_admit, seconds_left};
 pub(crate) use self::open::has_lease_ended;
 pub(crate) use self::provisional::{Objection, PROVISIONAL_OFF};
 use crate::limits::{FULL_MESH_MAX, NEVER_S};

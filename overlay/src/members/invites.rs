@@ -24,7 +24,8 @@ impl Members {
         })
     }
 
-    /// The invites until [`MEMORY_S`] after their expiry, by this clock in seconds since 1970.
+    /// The invites until [`MEMORY_S`] after their expiry, by this clock in seconds since 1970. The
+    /// oldest comes first.
     pub(crate) fn invites(&self, unix_s: u64) -> impl Iterator<Item = &Invite> {
         self.ledger
             .invites_expiring_after(unix_s.saturating_sub(MEMORY_S))
@@ -67,7 +68,8 @@ pub(crate) fn seconds_left(expires_s: u64, unix_s: u64) -> u64 {
     }
 }
 
-pub(super) fn is_remembered(invite: &Invite, unix_s: u64) -> bool {
+/// Whether nodes still keep the notes about an invite at this time, in seconds since 1970.
+pub(crate) fn is_remembered(invite: &Invite, unix_s: u64) -> bool {
     unix_s < invite.terms().expires_s.saturating_add(MEMORY_S)
 }
 

@@ -166,6 +166,9 @@ pub(super) struct Membership {
     offers: provisional::Offers,
     /// The MAC keys of the invites of all admins.
     mac_keys: BTreeMap<EntryId, [u8; 32]>,
+    /// The network time at which no note about an invite was obsolete, in seconds since 1970. `None`
+    /// after a change of the notes or the ledger.
+    notes_reviewed_s: Option<u64>,
     refused: waiting::RefusedCredentials,
     duties: duties::Duties,
     entries: entries::Entries,
@@ -199,6 +202,7 @@ impl Membership {
             responders: responders::Responders::default(),
             offers: provisional::Offers::default(),
             mac_keys: BTreeMap::new(),
+            notes_reviewed_s: None,
             refused: waiting::RefusedCredentials::default(),
             duties: duties::Duties::default(),
             entries: entries::Entries::new(random.u32()),
@@ -235,10 +239,12 @@ impl Membership {
     /// The MAC keys of all invites whose joiners may send us enrolments: our own, the replicated
     /// ones, and those that we relay for.
     pub(super) fn invite_keys(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
-        let own = self
-            .invites
-            .iter()
-            .map(|issued| (issued.id, wire::invite::mac_key(&issued.secret)));
+        // Each snapshot needs all keys, so they are derived only until their note is published.
+        let own = self.invites.iter().map(|issued| {
+            let noted = issued.entry.and_then(|entry| self.mac_keys.get(&entry));
+            let derive = || wire::invite::mac_key(&issued.secret);
+            (issued.id, noted.copied().unwrap_or_else(derive))
+        });
         let uses_link = self.is_entry_node() || self.is_renewing();
         let link_key = || wire::invite::mac_key(&wire::open::link_secret(&self.members.id()));
         let link = uses_link.then(|| (wire::open::LINK_ID, link_key()));

@@ -346,6 +346,7 @@ impl Membership {
             return;
         }
 
+        self.notes_reviewed_s = None;
         if changes.network_key || changes.offices {
             self.review_network_key(context);
         }

@@ -9,7 +9,7 @@ use wire::{EntryId, InviteId, Kind, NodeId, Record};
 
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::ID_PREFIX_MIN;
-use crate::members::seconds_left;
+use crate::members::{is_remembered, seconds_left};
 use crate::node::{CommandError, InviteState, InviteView};
 use crate::state::StateFile;
 
@@ -17,6 +17,7 @@ use crate::state::StateFile;
 impl Membership {
     /// Stores the MAC key in a note, if the maker of the invite has sent it.
     pub(crate) fn handle_note(&mut self, by: NodeId, note: &InviteNote) {
+        self.notes_reviewed_s = None;
         let invite = self.members.ledger.verdict().invites.get(&note.invite);
         if let Some((invite, key)) = invite.filter(|it| it.maker == by).zip(note.mac_key) {
             self.mac_keys.insert(invite.entry, *key);
@@ -33,7 +34,11 @@ impl Membership {
             let invite = self.members.ledger.verdict().invites.get(entry);
             invite.is_some_and(|invite| invite.is_open(context.system_s))
         };
-        let entries = self.invites.iter().filter_map(|issued| issued.entry);
+        let unexpired = self
+            .invites
+            .iter()
+            .filter(|it| context.system_s < it.expires_s);
+        let entries = unexpired.filter_map(|issued| issued.entry);
         let due = entries.filter(|entry| !self.mac_keys.contains_key(entry) && is_open(entry));
         for entry in due.collect::<Vec<_>>() {
             self.publish_note(self.own_note(entry, context.registry));
@@ -72,6 +77,12 @@ impl Membership {
 
     /// Deletes the notes of former admins, and those about invites that expired long ago.
     pub(super) fn forget_notes(&mut self, context: &Context<'_>) {
+        let is_due = self.may_have_obsolete_notes(context.network_s);
+        self.notes_reviewed_s = Some(context.network_s);
+        if !is_due {
+            return;
+        }
+
         let is_obsolete = |record: &&Record| {
             let content = record.content(&self.members.id());
             let is_kept = content.is_ok_and(|it| {
@@ -94,6 +105,15 @@ impl Membership {
             self.push(MembershipOutput::InvitesChanged);
         }
         self.forget_records(obsolete);
+    }
+
+    /// Whether the notes must be read again at this network time. There may be a thousand for each
+    /// admin.
+    pub(crate) fn may_have_obsolete_notes(&self, network_s: u64) -> bool {
+        self.notes_reviewed_s.is_none_or(|reviewed_s| {
+            let oldest = self.members.invites(reviewed_s).next();
+            oldest.is_some_and(|invite| !is_remembered(invite, network_s))
+        })
     }
 }
 

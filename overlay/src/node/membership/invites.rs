@@ -20,8 +20,9 @@ use wire::{EntryId, Invite, InviteId, InviteKey, Name, NodeId};
 impl Membership {
     /// Whether another machine may join with one of our invites.
     pub(super) fn is_open(&self, issued: &IssuedInvite, system_s: u64) -> bool {
-        let invite = self.members.invite(&issued.id);
-        invite.is_some_and(|invite| self.members.is_usable(invite, system_s))
+        // Most have expired, and need no lookup.
+        let is_usable = |invite| self.members.is_usable(invite, system_s);
+        system_s < issued.expires_s && self.members.invite(&issued.id).is_some_and(is_usable)
     }
 
     /// Creates an invite: an entry with its terms, and its secret in a state file.

@@ -382,6 +382,17 @@ fn all_nodes_forget_an_invite_some_time_after_its_expiry() {
 }
 
 #[test]
+fn an_idle_node_reads_the_notes_only_when_one_has_become_obsolete() {
+    let mut lab = Lab::with(&["b"]);
+    lab.run(Duration::from_secs(60));
+
+    let membership = &lab.machines[1].node.membership;
+    let later_s = lab.unix_s() + wire::invite::MEMORY_S;
+    assert!(!membership.may_have_obsolete_notes(later_s - 3600));
+    assert!(membership.may_have_obsolete_notes(later_s + any_member().life.as_secs()));
+}
+
+#[test]
 fn another_admin_neither_replaces_a_machine_nor_makes_an_admin() {
     let mut lab = Lab::with_two_admins();
     let for_admin = lab.invite(
