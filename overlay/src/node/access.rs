@@ -20,7 +20,9 @@ mod rego;
 mod reports;
 
 pub use enforcement::add_service;
-pub(super) use enforcement::{Placement, inventory, period_of_former_names, traffic_to};
+pub(super) use enforcement::{
+    Placement, add_named_services, inventory, period_of_former_names, traffic_to,
+};
 pub use inbound::Exposure;
 pub use rego::RegoRequest;
 pub use reports::MachinePolicy;
@@ -36,8 +38,9 @@ use ledger::Ledger;
 use policy::dns::Entries;
 use policy::files::{self, RULES};
 use policy::limits::FLOW_AGE_INTERVAL;
-use policy::{Comparer, Document, Filter, History, RegoResults, Table};
+use policy::{Comparer, Document, Filter, History, Inventory, RegoResults, Table};
 use problem::Problem;
+use registry::Zone;
 use rego::RegoCache;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -173,7 +176,16 @@ impl Access {
         self.versions_due = Some(now);
     }
 
-    /// Notes that members, guests, services or routes may have changed.
+    /// Handles a new zone. Most differ in nothing that a rule names, such as the order of instances.
+    pub(super) fn handle_zone(&mut self, zone: &Zone) {
+        let mut new = Inventory::default();
+        add_named_services(&mut new, &self.policy.document, zone);
+        self.is_inventory_old |= self.table().map(|it| it.inventory()).is_none_or(|old| {
+            old.services != new.services || old.unknown_services != new.unknown_services
+        });
+    }
+
+    /// Notes that members, guests or routes may have changed.
     pub(super) fn outdate_inventory(&mut self) {
         self.is_inventory_old = true;
     }
@@ -271,7 +283,7 @@ impl Access {
     /// Compiles the policy, unless nothing has changed.
     pub(super) fn handle_inventory(
         &mut self,
-        inventory: policy::Inventory,
+        inventory: Inventory,
         period_s: Range<u64>,
         placement: Placement,
         random: &mut Random,

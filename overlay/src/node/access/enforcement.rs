@@ -110,6 +110,14 @@ pub(crate) fn period_of_former_names(members: &Members, unix_s: u64) -> Range<u6
     period_s
 }
 
+/// Adds the services that the rules of a document can match.
+pub(crate) fn add_named_services(inventory: &mut Inventory, document: &Document, zone: &Zone) {
+    let all = document.names_all_services().then(|| zone.services.keys());
+    for name in document.services().chain(all.into_iter().flatten()) {
+        add_service(inventory, zone, name);
+    }
+}
+
 /// Adds the instances of a service to an inventory. Unhealthy ones count too: their connections
 /// stay open.
 pub fn add_service(inventory: &mut Inventory, zone: &Zone, name: &Name) {

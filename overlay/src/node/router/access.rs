@@ -1,6 +1,6 @@
 //! Connects access with the other components.
 
-use crate::node::access::{Placement, add_service, period_of_former_names};
+use crate::node::access::{Placement, add_named_services, period_of_former_names};
 use crate::node::{Node, Output};
 use crate::state::StateFile;
 use crate::tables::Tables;
@@ -82,19 +82,9 @@ impl Node {
         }
 
         if self.access.needs_inventory() {
-            // The inventory gets only the services that the rules can match.
             let mut inventory = self.access().inventory();
             let document = &self.access().policy().document;
-            let zone = self.naming.zone();
-            let all = document
-                .names_all_services()
-                .then(|| zone.services.keys())
-                .into_iter()
-                .flatten();
-            document
-                .services()
-                .chain(all)
-                .for_each(|name| add_service(&mut inventory, zone, name));
+            add_named_services(&mut inventory, document, self.naming.zone());
 
             let exit = self.naming().exit().map_or(own, |exit| exit.node);
             let local = self.naming.consent().receiving_addresses();

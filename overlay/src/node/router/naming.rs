@@ -127,8 +127,8 @@ impl Node {
                     );
                 }
                 NamingOutput::Zone(zone) => {
+                    self.access.handle_zone(&zone);
                     self.outputs_for_programs.push_back(Output::Zone(zone));
-                    self.access.outdate_inventory();
                     // Members, their names or our shard may have changed.
                     self.directory.app_records_changed(now);
                 }

@@ -9,8 +9,9 @@ use ledger::{Admission, Decision, Item, Keys};
 use nat::Source;
 use policy::limits::FLOW_AGE_INTERVAL;
 use problem::{Limit, Problem};
+use registry::Zone;
 use wire::icmp::Unreachable;
-use wire::{Candidate, NodeId};
+use wire::{Candidate, NodeId, Shard, ShardKey};
 
 use super::handshake::is_initiation;
 use super::lab::{Flight, Lab, packet};
@@ -311,6 +312,22 @@ fn the_timer_outdates_the_inventory_only_when_a_former_name_expires() {
     assert!(!access.needs_inventory());
     access.handle_timeout(unix_s + FORMER_NAME_LIFE_S, now + 2 * FLOW_AGE_INTERVAL);
     assert!(access.needs_inventory());
+}
+
+#[test]
+fn a_zone_outdates_the_inventory_only_if_a_service_in_a_rule_differs() {
+    let mut lab = Lab::new();
+    let rule = "default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'service:web'\n";
+    publish(&mut lab, 0, rule).unwrap();
+
+    let node = &mut lab.machines[0].node;
+    let mut zone = Zone::clone(node.naming.zone());
+    node.access.handle_zone(&zone);
+    assert!(!node.access.needs_inventory());
+
+    zone.known = Shard::around(ShardKey::of_name("web"), 1).sibling();
+    node.access.handle_zone(&zone);
+    assert!(node.access.needs_inventory());
 }
 
 #[test]
