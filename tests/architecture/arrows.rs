@@ -75,6 +75,7 @@ pub(crate) const CRATES: &[Crate] = &[
         "hopmesh-sim",
         "tests/sim",
         &[
+            "hopmesh-hostile",
             "hopmesh-ledger",
             "hopmesh-overlay",
             "hopmesh-problem",

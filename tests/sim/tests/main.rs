@@ -1,6 +1,7 @@
 //! Networks of many nodes in virtual time.
 
 mod battery;
+mod heap;
 mod idle;
 mod large_network;
 mod many;
@@ -8,3 +9,4 @@ mod open;
 mod scenarios;
 mod seeds;
 mod size;
+mod years;
