@@ -2,6 +2,7 @@
 
 mod battery;
 mod crowd;
+mod heap;
 mod idle;
 mod large_network;
 mod lighthouses;
@@ -10,3 +11,4 @@ mod open;
 mod scenarios;
 mod seeds;
 mod size;
+mod years;
