@@ -1,6 +1,8 @@
 //! Networks of many nodes in virtual time.
 
 mod battery;
+mod crowd;
+mod heap;
 mod idle;
 mod large_network;
 mod lighthouses;
@@ -9,3 +11,4 @@ mod open;
 mod scenarios;
 mod seeds;
 mod size;
+mod years;

@@ -137,6 +137,7 @@ impl Directory {
             .replace((digest, share))
             .map(|(_, share)| share);
         self.peers.set_holder(node, share.holds_all_soft_state);
+        self.peers.note_shard(node, share.shard);
         self.note_report(before, share, now);
         if self
             .peers
