@@ -124,10 +124,10 @@ impl History {
             (5, Some(invite)) => Decision::Cancel(invite),
             (6 | 7, _) if !spares => Decision::Revoke { machine, node },
             (8, _) if !spares => {
-                view.replace_keys(signer, &target, &newcomer);
+                view.replace_keys(signer, target, &newcomer);
                 return;
             }
-            (9 | 10, _) if !spares => Decision::Admit(Box::new(approval(&target))),
+            (9 | 10, _) if !spares => Decision::Admit(Box::new(approval(target))),
             (11 | 12, _) if !spares => Decision::Rename {
                 machine,
                 name: name(place),

@@ -26,9 +26,25 @@ pub(super) fn equals_another_order(view: &View, random: &mut SplitMix64) {
     while !waiting.is_empty() {
         let ready = (0..waiting.len()).filter(|it| other.has_parents_of(&waiting[*it]));
         let next = random.one_of(&ready.collect::<Vec<_>>()).unwrap();
-        other.receive(&waiting.swap_remove(next));
+        receive_and_report(&mut other, &waiting.swap_remove(next));
     }
     assert_agree(view, &other, "the order of arrival matters");
+}
+
+/// Most machines are read from their entries again, so they could change without being judged.
+fn receive_and_report(view: &mut View, entry: &Entry) {
+    let before: Vec<_> = view.machines().collect();
+    view.receive(entry);
+
+    let reported = view.ledger.take_changes().nodes;
+    for machine in view.machines() {
+        let summary = view.judge.summary(&machine.id).unwrap();
+        assert_eq!((summary.state, summary.ipv4), (machine.state, machine.ipv4));
+        assert!(
+            before.contains(&machine) || reported.contains(&machine.keys.node),
+            "a change of {machine:?} is not reported"
+        );
+    }
 }
 
 fn assert_agree(view: &View, other: &View, failure: &str) {
