@@ -78,7 +78,10 @@ impl Company {
             wave.iter().for_each(|it| company.start_with_ledger(*it));
             company.world.run_for(SECOND).unwrap();
         }
+        println!("{size} members have started");
         company.world.run_for(SETTLING_TIME).unwrap();
+        let bytes = crowd::traffic(&company.world).iter().sum::<u64>() / size as u64;
+        println!("they have settled, with {bytes} B per node");
         company
     }
 
@@ -277,7 +280,6 @@ mod long {
     #[ignore = "slow: `cargo xtask test long` runs it"]
     fn two_thousand_live_members_connect_by_name_and_pay_at_most_twice_as_much_as_a_hundred() {
         let [small, large] = [100, 2000].map(|size| {
-            println!("{size} members");
             let mut company = Company::new(size);
             let costs = company.measure();
             company.churn(MINUTE);
