@@ -523,6 +523,9 @@ pub const CIRCUIT_RETRY: Duration = Duration::from_millis(500);
 /// longer than a handshake around the world. Otherwise every new session would involve a third
 /// node.
 pub const DIRECT_DIAL_HEAD_START: Duration = Duration::from_millis(400);
+/// The same for an anchor beyond a full mesh, while no packet waits. If it answers late, it is
+/// probably busy.
+pub(crate) const ANCHOR_DIAL_HEAD_START: Duration = Duration::from_secs(5);
 /// A circuit over which no session was established within this time is closed: longer than two
 /// handshakes over four hops, one of them lost.
 pub const CIRCUIT_TRIAL: Duration = Duration::from_secs(4);

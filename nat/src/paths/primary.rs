@@ -5,8 +5,9 @@ use super::quality::Quality;
 use super::{Output, Paths, WaitReason};
 use crate::limits::{
     CHALLENGE_MARGIN, CHALLENGE_TIME, PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_IDLE_INTERVAL,
-    PROBE_IDLE_PAUSE, PROBE_MARGIN, PROBE_SLACK, PROBE_SLACK_PARTS, PROBE_TIMEOUT,
-    PROBE_TIMEOUT_MIN, PROBE_TRIES, SILENCE_MARGIN, SILENCE_TIMEOUT_MIN, TRAFFIC_CHECK_ACTIVE,
+    PROBE_IDLE_PAUSE, PROBE_IDLE_PAUSE_MAX, PROBE_MARGIN, PROBE_SLACK, PROBE_SLACK_PARTS,
+    PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, PROBE_TRIES, SILENCE_MARGIN, SILENCE_TIMEOUT_MIN,
+    TRAFFIC_CHECK_ACTIVE,
 };
 use crate::remote::Remote;
 use std::time::{Duration, Instant};
@@ -61,7 +62,14 @@ impl Primary {
         usual.clamp(PROBE_TIMEOUT_MIN, PROBE_TIMEOUT)
     }
 
-    /// The same while nothing else arrives from the peer.
+    /// The pause before a retry on an idle path: one round trip if the last was long. Overloaded
+    /// machines answer late, and more probes would keep them overloaded.
+    fn idle_pause(&self) -> Duration {
+        let round_trip = self.round_trip.unwrap_or_default();
+        round_trip.clamp(PROBE_IDLE_PAUSE, PROBE_IDLE_PAUSE_MAX)
+    }
+
+    /// The same as [`Self::timeout`] while nothing else arrives from the peer.
     pub(super) fn silence_timeout(&self) -> Duration {
         let usual = self
             .round_trip
@@ -124,6 +132,20 @@ impl Paths {
     pub fn is_idle(&self) -> bool {
         let is_alive = |primary: Primary| matches!(primary.liveness, Liveness::Alive { .. });
         self.primary.is_some_and(is_alive) && !self.has_flowed && !self.is_flowing
+    }
+
+    /// Whether answers are overdue on a path that carries no packets.
+    #[must_use]
+    pub fn is_overdue_while_idle(&self) -> bool {
+        let liveness = self.primary.map(|primary| primary.liveness);
+        matches!(
+            liveness,
+            Some(Liveness::Suspect {
+                unanswered: 1..,
+                urgency: RetryUrgency::Idle,
+                ..
+            })
+        )
     }
 
     /// Returns the next action.
@@ -218,7 +240,7 @@ impl Paths {
             let (urgency, timeout) = match (is_silent, self.has_flowed) {
                 (true, _) => (RetryUrgency::Silent, primary.silence_timeout()),
                 (false, true) => (RetryUrgency::InUse, primary.timeout()),
-                (false, false) => (RetryUrgency::Idle, PROBE_TIMEOUT),
+                (false, false) => (RetryUrgency::Idle, primary.idle_pause() * 2),
             };
             self.has_flowed = false;
             primary.last_probe = now;
@@ -253,7 +275,7 @@ impl Paths {
 
         primary.quality.note(false);
         let (urgency, pause) = if is_idle {
-            (RetryUrgency::Idle, PROBE_IDLE_PAUSE)
+            (RetryUrgency::Idle, primary.idle_pause())
         } else {
             (RetryUrgency::InUse, primary.silence_timeout() / 2)
         };

@@ -345,3 +345,28 @@ fn leaves_give_no_ipv6_address_for_a_stranger_without_ipv6() {
         assert_eq!(zone.ipv4_only.contains(&id), is_ipv4_only);
     }
 }
+
+#[test]
+fn late_answers_do_not_multiply_the_traffic() {
+    let mut world = network(10);
+    let datagrams_in_a_minute = |world: &mut World| {
+        let sent = |world: &World| {
+            world
+                .machines()
+                .iter()
+                .map(|it| it.activity.datagrams)
+                .sum::<u64>()
+        };
+        let before = sent(world);
+        run(world, MINUTE);
+        sent(world) - before
+    };
+    let usual = datagrams_in_a_minute(&mut world);
+
+    // Overloaded machines: a round trip takes up to 6 s.
+    world.network.conditions.delay = SECOND;
+    world.network.conditions.jitter = 2 * SECOND;
+    datagrams_in_a_minute(&mut world);
+    let overloaded = datagrams_in_a_minute(&mut world);
+    assert!(overloaded < 5 * usual, "{overloaded}, usually {usual}");
+}

@@ -16,7 +16,7 @@
 
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
-    DISPLACEMENT_DELAY, DISPLACEMENT_STAGGER, LIGHTHOUSE_TTL_S, LIGHTHOUSES_MAX,
+    ANCHORS_TARGET, DISPLACEMENT_DELAY, DISPLACEMENT_STAGGER, LIGHTHOUSE_TTL_S, LIGHTHOUSES_MAX,
     MEMBERS_PER_LIGHTHOUSE, VOLUNTEER_FACTOR, WEB_LIGHTHOUSES,
 };
 use crate::members::Members;
@@ -141,12 +141,15 @@ impl Directory {
         let is_due = if is_lighthouse {
             self.is_lease_outdated(access, now)
         } else {
-            self.is_our_turn_to_volunteer(
-                empty_places(&rivals, access, context.members),
-                context,
-                random,
-                now,
-            )
+            // While enough lighthouses answer, the silent ones keep their places for a while: they may
+            // only be overloaded, and each new one fetches everything.
+            let holders = if rivals.len() < ANCHORS_TARGET {
+                rivals
+            } else {
+                self.volunteers().collect()
+            };
+            let empty_places = empty_places(&holders, access, context.members);
+            self.is_our_turn_to_volunteer(empty_places, context, random, now)
         };
         if is_due {
             self.volunteer(access, context, now);

@@ -2,8 +2,8 @@
 
 use super::table::End;
 use crate::limits::{
-    ABSENT_CIRCUIT_RETRY, CIRCUIT_RETRY, CIRCUIT_RETRY_MAX, CIRCUIT_TRIAL, DIRECT_DIAL_HEAD_START,
-    HOP_CANDIDATES_MAX, TRIED_HOPS_MAX,
+    ABSENT_CIRCUIT_RETRY, ANCHOR_DIAL_HEAD_START, CIRCUIT_RETRY, CIRCUIT_RETRY_MAX, CIRCUIT_TRIAL,
+    DIRECT_DIAL_HEAD_START, HOP_CANDIDATES_MAX, TRIED_HOPS_MAX,
 };
 use crate::node::peering::{LinkStates, PeeringOutput, Transport};
 use crate::peer::{ConnectState, Peer};
@@ -156,8 +156,12 @@ fn has_spare_circuit(peer: &Peer, transport: &Transport) -> bool {
 /// A peer that can be dialled gets [`DIRECT_DIAL_HEAD_START`] to answer.
 fn next_request(peer: &Peer, topology: &Topology, transport: &Transport) -> Option<Instant> {
     let search = &peer.circuit_search;
-    let is_needed =
-        (peer.is_missing() || peer.paths.is_overdue()) && !has_spare_circuit(peer, transport);
+    // Beyond a full mesh, most sessions carry only gossip, which has other ways. Circuits for all of
+    // them would turn late answers of busy machines into more work.
+    let is_partial = transport.peers.is_partial;
+    let can_wait = is_partial && peer.paths.is_overdue_while_idle();
+    let is_failing = peer.is_missing() || (peer.paths.is_overdue() && !can_wait);
+    let is_needed = is_failing && !has_spare_circuit(peer, transport);
     let requested = search
         .opening
         .and_then(|label| transport.circuits.end(label));
@@ -168,7 +172,12 @@ fn next_request(peer: &Peer, topology: &Topology, transport: &Transport) -> Opti
         && !peer.is_connected()
         && topology.may_be_dialled(&peer.node)
     {
-        return Some(search.next.max(since + DIRECT_DIAL_HEAD_START));
+        let head_start = if is_partial && peer.staged.is_empty() && topology.is_anchor(&peer.node) {
+            ANCHOR_DIAL_HEAD_START
+        } else {
+            DIRECT_DIAL_HEAD_START
+        };
+        return Some(search.next.max(since + head_start));
     }
     Some(search.next)
 }
