@@ -15,7 +15,7 @@ mod orphans;
 mod retries;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use minicbor::bytes::ByteVec;
 use wire::ledger::{ENTRY_LENGTH_MAX, HAVE_MAX, LedgerMessage, LogPosition, Status};
@@ -26,7 +26,8 @@ use self::orphans::Orphans;
 use self::retries::Retries;
 use crate::graph::Position;
 use crate::limits::{
-    ANSWER_PARTS_MAX, ORPHANS_MAX, RETRY, RETRY_MAX, SOURCE_ENTRIES_MIN, SPARED_MAX,
+    ANSWER_PARTS_MAX, MANY_PEERS, ORPHANS_MAX, PUSH_CHECK_DELAY_MAX, RETRY, RETRY_MAX,
+    SOURCE_ENTRIES_MIN, SPARED_MAX,
 };
 use crate::{Entry, Ledger, Refusal};
 
@@ -110,7 +111,21 @@ impl Exchange {
                 self.outputs.push_back((*node, message));
             }
         }
-        self.retry_all(now);
+
+        let delay = self.push_check_delay();
+        for node in self.peers.keys() {
+            self.retries.set_by(*node, now + delay);
+        }
+    }
+
+    /// The time after a push until we check that it has arrived. Among many peers, each receives it
+    /// from several others too.
+    fn push_check_delay(&self) -> Duration {
+        if self.peers.len() >= MANY_PEERS {
+            PUSH_CHECK_DELAY_MAX
+        } else {
+            RETRY
+        }
     }
 
     /// Reads the logs of all peers again, because entries that we refused may be wanted now.
@@ -121,7 +136,7 @@ impl Exchange {
 
     fn retry_all(&mut self, now: Instant) {
         for node in self.peers.keys() {
-            self.retries.set_soon(*node, now);
+            self.retries.set_by(*node, now + RETRY);
         }
     }
 
@@ -134,7 +149,18 @@ impl Exchange {
         now: Instant,
     ) -> bool {
         self.peers.entry(node).or_default();
-        self.retries.set_soon(node, now);
+        // Most pushed entries are copies, which need no answer.
+        let is_push = matches!(
+            message,
+            LedgerMessage::Entries {
+                span: None,
+                is_last: false,
+                ..
+            }
+        );
+        if !is_push {
+            self.retries.set_by(node, now + RETRY);
+        }
         match message {
             LedgerMessage::Status(status) => self.handle_status(node, status, ledger, now),
             LedgerMessage::Want { have, .. } if have.len() > HAVE_MAX => return false,
@@ -148,6 +174,9 @@ impl Exchange {
                 let Some(stored) = self.store(node, &entries, ledger) else {
                     return false;
                 };
+                if self.peers.get(&node).is_some_and(|it| it.orphans.len() > 0) {
+                    self.retries.set_by(node, now + RETRY);
+                }
                 if span.is_none() {
                     self.push(&stored, Some(node), now);
                 } else if !stored.is_empty() {

@@ -47,3 +47,7 @@ pub const ORPHANS_MAX: usize = ADMIN_SIZE_MAX / 128;
 pub const RETRY: Duration = Duration::from_millis(500);
 /// The longest such pause.
 pub const RETRY_MAX: Duration = Duration::from_secs(16);
+/// With so many peers, a node checks only after [`PUSH_CHECK_DELAY_MAX`] whether its pushes have arrived.
+pub const MANY_PEERS: usize = 8;
+/// One check then covers the entries of several seconds.
+pub const PUSH_CHECK_DELAY_MAX: Duration = Duration::from_secs(4);

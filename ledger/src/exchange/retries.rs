@@ -23,11 +23,10 @@ impl Retries {
         self.by_time.insert((at, node));
     }
 
-    /// Schedules a retry after the shortest pause, unless there is an earlier one.
-    pub(super) fn set_soon(&mut self, node: NodeId, now: Instant) {
-        let soon = now + RETRY;
-        if self.by_node.get(&node).is_none_or(|(at, _)| *at > soon) {
-            self.set(node, soon, RETRY);
+    /// Schedules a retry, followed by the shortest pause, unless there is an earlier one.
+    pub(super) fn set_by(&mut self, node: NodeId, latest: Instant) {
+        if self.by_node.get(&node).is_none_or(|(at, _)| *at > latest) {
+            self.set(node, latest, RETRY);
         }
     }
 
