@@ -43,8 +43,8 @@ impl ZoneState {
     }
 
     /// Updates the round trips to peers. Keeps the last value while a session is idle, and removes
-    /// it when a peer is offline. Returns whether any has changed.
-    fn measure_round_trips(&mut self, peers: &Peers, now: Instant) -> bool {
+    /// it when a peer is offline. Returns the nodes whose value has changed.
+    fn measure_round_trips(&mut self, peers: &Peers, now: Instant) -> Vec<NodeId> {
         let before = self.round_trips.clone();
         let answers = |node: &NodeId| {
             peers
@@ -64,7 +64,11 @@ impl ZoneState {
                 self.round_trips.insert(peer.node, measured);
             }
         }
-        self.round_trips != before
+
+        let nodes = before.keys().chain(self.round_trips.keys()).copied();
+        nodes
+            .filter(|node| before.get(node) != self.round_trips.get(node))
+            .collect()
     }
 }
 
@@ -78,7 +82,16 @@ impl Naming {
     ) {
         if self.are_round_trips_due(now) {
             self.zone.next_round_trips = now + ROUND_TRIP_INTERVAL;
-            self.zone.is_old |= self.zone.measure_round_trips(context.peers, now);
+            // Round trips only order instances, and a new zone costs a walk over all members.
+            let changed = self.zone.measure_round_trips(context.peers, now);
+            let has_instance = |node| {
+                context
+                    .registry
+                    .of_owner(Kind::Service, node)
+                    .next()
+                    .is_some()
+            };
+            self.zone.is_old |= changed.into_iter().any(has_instance);
         }
         if self.zone.is_old && self.zone_pause_ends().is_none_or(|at| now >= at) {
             self.zone.made = Some(now);
