@@ -57,7 +57,8 @@ impl Directory {
             .is_some_and(|at| now < at + SURVEY_TIMEOUT);
         let has_source = self.peers.holders().next().is_some()
             || self.lighthouses().any(|node| node != self.own);
-        !self.is_leaf() && !(is_fetching && has_source)
+        let expects_more = is_fetching && has_source;
+        !self.is_leaf() && !expects_more
     }
 
     /// Holds the soft state of all members for a while, because a person asks about them.
