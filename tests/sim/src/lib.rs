@@ -24,4 +24,4 @@ pub use packets::{Packets, Sent};
 pub use random::Random;
 pub use trace::Trace;
 pub use underlay::Realm;
-pub use world::{Family, Home, Violation, World, any_member};
+pub use world::{Family, Home, Processor, Violation, World, any_member};

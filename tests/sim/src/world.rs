@@ -5,8 +5,8 @@
 //! happening ─▶ machine: fast path, slow path ─▶ poll until Wait ─▶ datagrams, writes, a deadline ─▶ happenings
 //! ```
 //!
-//! Submodules: `homes` builds networks, `carry` delivers datagrams, `drive` does the work of the
-//! daemon, `operator_actions`, `services` and `backups` contain the actions of users, and `check`
+//! Submodules: `homes` builds networks, `carry` delivers datagrams, `processor` delays them,
+//! `drive` does the work of the daemon, `operator_actions`, `services` and `backups` contain the actions of users, and `check`
 //! and `audit` verify the invariants after each step.
 
 mod audit;
@@ -16,11 +16,13 @@ mod check;
 mod drive;
 mod homes;
 mod operator_actions;
+mod processor;
 mod services;
 
 pub(crate) use audit::is_routed;
 pub use homes::Home;
 pub use operator_actions::{Family, any_member};
+pub use processor::Processor;
 
 use crate::machine::{Machine, MachineState};
 use crate::network::Network;
@@ -74,12 +76,15 @@ enum ScheduledEvent {
         machine: usize,
         incarnation: u32,
     },
+    Processed,
 }
 
 /// The simulated world.
 pub struct World {
     /// The simulated network.
     pub network: Network,
+    /// The processor that all machines share.
+    pub processor: Processor,
     /// The record of everything that happened.
     pub trace: Trace,
     /// Whether the machines that start from now on shape their packets.
@@ -119,6 +124,7 @@ impl World {
         let mut random = Random::new(seed);
         Self {
             network: Network::new(random.u64()),
+            processor: Processor::default(),
             trace: Trace::default(),
             shapes: false,
             providers: 2,
@@ -268,6 +274,7 @@ impl World {
                     self.drive(machine);
                 }
             }
+            ScheduledEvent::Processed => self.process(),
         }
     }
 

@@ -29,8 +29,7 @@ impl World {
         if is_damaged {
             self.arrive_damaged(machine, remote, bytes);
         } else {
-            self.inbound(machine, remote, bytes);
-            self.drive(machine);
+            self.enqueue(machine, remote, bytes);
         }
     }
 
