@@ -5,7 +5,7 @@ use super::timers::Retry;
 use super::{HyParView, HyParViewOutput};
 use crate::limits::{
     ACTIVE_ENOUGH, ACTIVE_MAX, ACTIVE_SUFFICIENT, ANSWER_TIMEOUT, ATTEMPTS_MAX, CONFIRM_INTERVAL,
-    CONNECT_TIMEOUT,
+    CONNECT_TIMEOUT, PROMOTION_PAUSE,
 };
 use std::cmp::Reverse;
 use std::time::Instant;
@@ -207,6 +207,8 @@ impl HyParView {
         self.outputs.push_back(HyParViewOutput::Left(*node));
         if self.active.len() < ACTIVE_SUFFICIENT {
             self.search.reset(now);
+            // Nodes that know only one other would displace each other there in every round trip.
+            self.search.wait_until(link.since + PROMOTION_PAUSE);
         } else {
             self.search.postpone(&mut self.random, now);
         }

@@ -1,7 +1,7 @@
 use super::*;
 use crate::limits::{
     ACTIVE_ENOUGH, ACTIVE_MAX, ANSWER_TIMEOUT, ANSWER_TRIES, ATTEMPTS_MAX, CONFIRM_INTERVAL,
-    JOIN_BURST, MIX_CANDIDATE_TIMEOUT, MIX_INTERVAL, PASSIVE_MAX, PER_SOURCE_MAX,
+    JOIN_BURST, MIX_CANDIDATE_TIMEOUT, MIX_INTERVAL, PASSIVE_MAX, PER_SOURCE_MAX, PROMOTION_PAUSE,
     PROMOTION_PAUSE_MAX, SHUFFLE_INTERVAL, START_DELAY, WALK_TTL,
 };
 use std::collections::BTreeMap;
@@ -70,6 +70,19 @@ fn with_neighbours(count: u16, seed: u64, now: Instant) -> HyParView {
     assert_eq!(views.active().count(), usize::from(count));
     outputs(&mut views, now + Duration::from_secs(count.into()));
     views
+}
+
+#[test]
+fn a_node_that_is_displaced_at_once_pauses_before_it_asks_again() {
+    let now = beginning() + START_DELAY;
+    let mut views = HyParView::new(node(0), 1, now - START_DELAY);
+    views.handle_message(node(1), &HIGH, now);
+    outputs(&mut views, now);
+
+    views.handle_message(node(1), &ViewMessage::Disconnect, now);
+    let asks = HyParViewOutput::Connect(node(1));
+    assert!(!outputs(&mut views, now).contains(&asks));
+    assert!(outputs(&mut views, now + PROMOTION_PAUSE).contains(&asks));
 }
 
 /// Nodes whose messages arrive without delay.

@@ -178,6 +178,10 @@ impl Search {
         self.pause = PROMOTION_PAUSE;
     }
 
+    pub(super) fn wait_until(&mut self, at: Instant) {
+        self.next = self.next.max(at);
+    }
+
     /// There is a reason to search, but no hurry.
     pub(super) fn postpone(&mut self, random: &mut SplitMix64, now: Instant) {
         self.pause = PROMOTION_PAUSE_MAX;
