@@ -58,6 +58,8 @@ pub(crate) struct Members {
     /// All nodes, except for the machines that have left or were revoked and have no credential here.
     known: BTreeMap<NodeId, Box<Known>>,
     index: Index,
+    /// The number of changes of `known`.
+    version: u64,
     /// Public members whose member record we hold, and when its credential expires, in seconds
     /// since 1970.
     listed: BTreeMap<NodeId, u64>,
@@ -84,6 +86,7 @@ impl Members {
             chains: BTreeMap::new(),
             known: BTreeMap::new(),
             index: Index::default(),
+            version: 0,
             listed: BTreeMap::new(),
             changes: Changes::default(),
             has_lacked_ledger: false,
@@ -192,7 +195,12 @@ impl Members {
         changes.setbacks |= setbacks;
     }
 
-    /// What has changed since the last call.
+    /// A number that changes with the claims or the status of any node.
+    pub(crate) fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The changes since the last call.
     pub(crate) fn take_changes(&mut self) -> Changes {
         std::mem::take(&mut self.changes)
     }
@@ -214,6 +222,7 @@ impl Members {
             self.known.insert(node, known);
         }
         self.changes.nodes.insert(node);
+        self.version += 1;
     }
 
     fn find(&self, node: NodeId) -> Option<Known> {

@@ -134,13 +134,14 @@ fn zone(bencher: Bencher, size: usize) {
         services.handle_record(&record, &content);
     }
     let claims: Vec<Claims> = (0..size.div_ceil(OWNER_SERVICES_MAX)).map(claims).collect();
-    let members = claims.iter().map(|claims| (claims.node, claims)).collect();
+    let members: BTreeMap<_, _> = claims.iter().map(|claims| (claims.node, claims)).collect();
     let network = name("home");
     let round_trips = BTreeMap::new();
     let around = ZoneInputs {
         network: &network,
         own: claims[0].node,
-        members: &members,
+        names: &registry::MemberNames::new(&claims),
+        credentials: &|node| members.get(node).copied(),
         guests: &registry::Guests::default(),
         round_trips: &round_trips,
     };

@@ -51,5 +51,5 @@ pub use hyparview::{HyParView, HyParViewOutput};
 pub use plumtree::{Plumtree, PlumtreeOutput};
 pub use rate_limiter::RateLimiter;
 pub use registry::{Merge, RefusalReason, Registry, Sequence};
-pub use services::{Ownership, Reservations, ReservedName, Services, ZoneInputs};
+pub use services::{MemberNames, Ownership, Reservations, ReservedName, Services, ZoneInputs};
 pub use zone::Zone;

@@ -7,7 +7,7 @@
 
 mod zone;
 
-pub use zone::ZoneInputs;
+pub use zone::{MemberNames, ZoneInputs};
 
 use crate::claim::{NameClaim, OwnershipBasis, holder, may_publish};
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,6 +7,8 @@ use crate::claim::OwnershipBasis;
 use crate::guests::ZoneGuest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 use wire::service::{Protocol, Version};
 use wire::{Name, NodeId, Shard, ShardKey};
@@ -29,14 +31,16 @@ pub struct Zone {
     /// guests are unhealthy.
     pub silent_hosts: BTreeSet<NodeId>,
     /// Members by name. If two members have the same name, this is the one that owns it.
-    pub nodes: BTreeMap<Name, ZoneNode>,
+    pub nodes: Arc<BTreeMap<Name, ZoneNode>>,
     /// Services by name, in all versions.
     pub services: BTreeMap<Name, ZoneService>,
     /// Guests by name. The first one is the guest to which the bare name resolves, unless a node or
     /// a service has the same name.
     pub guests: BTreeMap<Name, Vec<ZoneGuest>>,
-    /// Reverse entries of mesh addresses.
-    pub addresses: BTreeMap<IpAddr, Name>,
+    /// Reverse entries of the members' addresses.
+    pub addresses: Arc<BTreeMap<IpAddr, Name>>,
+    /// The same for the guests to which their bare names resolve.
+    pub guest_addresses: BTreeMap<IpAddr, Name>,
     /// The part of the key space whose services are complete. Other services are present only if
     /// they were looked up.
     pub known: Shard,
@@ -127,10 +131,11 @@ impl Zone {
             former_names: BTreeMap::new(),
             ipv4_only: BTreeSet::new(),
             silent_hosts: BTreeSet::new(),
-            nodes: BTreeMap::new(),
+            nodes: Arc::default(),
             services: BTreeMap::new(),
             guests: BTreeMap::new(),
-            addresses: BTreeMap::new(),
+            addresses: Arc::default(),
+            guest_addresses: BTreeMap::new(),
             known: Shard::WHOLE,
         }
     }
@@ -147,6 +152,14 @@ impl Zone {
             return None;
         }
         self.nodes.get(current)
+    }
+
+    /// The name of any member with an address in this range, or else of any such guest.
+    #[must_use]
+    pub fn name_within(&self, range: RangeInclusive<IpAddr>) -> Option<&Name> {
+        let members = self.addresses.range(range.clone());
+        let (_, name) = members.chain(self.guest_addresses.range(range)).next()?;
+        Some(name)
     }
 
     /// The IPv6 address of a member, unless the member has no IPv6.

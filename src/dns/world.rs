@@ -2,6 +2,7 @@
 //! sockets, the fuzz target and the benchmark share it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use overlay::{Instance, OwnershipBasis, Zone, ZoneGuest, ZoneNode, ZoneService};
@@ -71,8 +72,8 @@ pub(crate) fn home() -> Zone {
 pub(crate) fn add_node(zone: &mut Zone, node: &str, number: u16) {
     let (v4, v6) = addresses(number);
     let id = NodeId([u8::try_from(number).unwrap_or(0); 32]);
-    zone.nodes.insert(name(node), ZoneNode { node: id, v4, v6 });
-    zone.addresses
+    Arc::make_mut(&mut zone.nodes).insert(name(node), ZoneNode { node: id, v4, v6 });
+    Arc::make_mut(&mut zone.addresses)
         .extend([IpAddr::from(v4), IpAddr::from(v6)].map(|address| (address, name(node))));
 }
 

@@ -22,7 +22,7 @@ fn dialer() -> UpstreamDialer {
     let mut zone = Zone::empty("home".parse().unwrap(), NodeId([1; 32]));
     let name: Name = "b".parse().unwrap();
     let v4 = [127, 0, 0, 9].into();
-    zone.nodes.insert(
+    Arc::make_mut(&mut zone.nodes).insert(
         name.clone(),
         ZoneNode {
             node: NodeId([2; 32]),
@@ -31,8 +31,7 @@ fn dialer() -> UpstreamDialer {
         },
     );
     let guest = IpAddr::from([127, 0, 0, 10]);
-    zone.addresses
-        .extend([(IpAddr::V4(v4), name.clone()), (guest, name)]);
+    Arc::make_mut(&mut zone.addresses).extend([(IpAddr::V4(v4), name.clone()), (guest, name)]);
     UpstreamDialer::new(Network::System, Arc::new(ArcSwap::from_pointee(zone)))
 }
 

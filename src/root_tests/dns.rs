@@ -23,7 +23,7 @@ const V6: Ipv6Addr = Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 1);
 fn serve(addresses: [IpAddr; 2]) -> Dns {
     let laptop: wire::Name = "laptop".parse().unwrap();
     let mut zone = Zone::empty("home".parse().unwrap(), NodeId([1; 32]));
-    zone.nodes.insert(
+    Arc::make_mut(&mut zone.nodes).insert(
         laptop.clone(),
         ZoneNode {
             node: NodeId([1; 32]),
@@ -31,7 +31,7 @@ fn serve(addresses: [IpAddr; 2]) -> Dns {
             v6: V6,
         },
     );
-    zone.addresses = [(V4.into(), laptop.clone()), (V6.into(), laptop)].into();
+    zone.addresses = Arc::new([(V4.into(), laptop.clone()), (V6.into(), laptop)].into());
     let ranges = (
         "10.77.0.0/16".parse().unwrap(),
         "fd77::/48".parse().unwrap(),

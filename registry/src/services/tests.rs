@@ -3,6 +3,7 @@ use crate::Zone;
 use crate::claim::OwnershipBasis;
 use crate::guests::Guests;
 use ed25519_dalek::SigningKey;
+use std::sync::Arc;
 use std::time::Duration;
 use wire::record::{Lease, key_of_attestation, key_of_claim, key_of_service};
 use wire::{NetworkId, NoisePublicKey, Roles};
@@ -126,18 +127,18 @@ impl Stage {
     }
 
     fn zone(&mut self) -> Zone {
-        let members = self
-            .members
-            .iter()
-            .map(|(node, claims)| (*node, claims))
-            .collect();
+        self.zone_with(&MemberNames::new(self.members.values()))
+    }
+
+    fn zone_with(&mut self, names: &MemberNames) -> Zone {
         let network = name("home");
         let round_trips = &self.round_trips;
         let guests = Guests::default();
         let around = ZoneInputs {
             network: &network,
             own: node(1),
-            members: &members,
+            names,
+            credentials: &|node| self.members.get(node),
             guests: &guests,
             round_trips,
         };
@@ -286,6 +287,20 @@ fn a_node_name_takes_precedence_over_a_service_name() {
         "the node with the lower serial must get the name"
     );
     assert_eq!(stage.zone().addresses.len(), 8);
+}
+
+#[test]
+fn zones_share_the_names_of_the_members() {
+    let mut stage = Stage::new();
+    let names = MemberNames::new(stage.members.values());
+    let before = stage.zone_with(&names);
+    stage.claim(2, Sharing::Members);
+    assert!(stage.offer(2, None, true));
+
+    let after = stage.zone_with(&names);
+    assert_ne!(before.services, after.services);
+    assert!(Arc::ptr_eq(&before.nodes, &after.nodes));
+    assert!(Arc::ptr_eq(&before.addresses, &after.addresses));
 }
 
 #[test]

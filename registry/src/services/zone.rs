@@ -8,23 +8,54 @@ use crate::zone::{GUEST_LABEL, Instance, TYPE_LABEL, Zone, ZoneNode, ZoneService
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use wire::service::Version;
 use wire::{Claims, Name, NodeId};
 
 /// Inputs of the zone other than services.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub struct ZoneInputs<'a> {
     /// Name of the network.
     pub network: &'a Name,
     /// This node.
     pub own: NodeId,
-    /// Credentials of all members, including this node.
-    pub members: &'a BTreeMap<NodeId, &'a Claims>,
+    /// The names that the zone gives to members, unless they belong to services.
+    pub names: &'a MemberNames,
+    /// The claims of a member, including this node.
+    pub credentials: &'a dyn Fn(&NodeId) -> Option<&'a Claims>,
     /// Guests of all members.
     pub guests: &'a Guests,
     /// Known round trips to other nodes.
     pub round_trips: &'a BTreeMap<NodeId, Duration>,
+}
+
+/// The names and addresses of members. Zones share them, so a change of services costs nothing for
+/// each member.
+#[derive(Debug, Default)]
+pub struct MemberNames {
+    nodes: Arc<BTreeMap<Name, ZoneNode>>,
+    addresses: Arc<BTreeMap<IpAddr, Name>>,
+}
+
+impl MemberNames {
+    /// Of two members with the same name or address, the one with precedence gets it.
+    pub fn new<'a>(members: impl IntoIterator<Item = &'a Claims>) -> Self {
+        // `collect` fills the maps densely, and keeps the last of equal keys. So the claim with
+        // precedence comes last.
+        let mut members: Vec<&Claims> = members.into_iter().collect();
+        members.sort_unstable_by_key(|claims| Reverse((claims.precedence(), claims.node)));
+        let named = |claims: &Claims| (claims.name.clone(), node_of(claims));
+        let nodes: Vec<(Name, ZoneNode)> = members.into_iter().map(named).collect();
+
+        let addresses = nodes.iter().flat_map(|(name, node)| {
+            [IpAddr::V4(node.v4), IpAddr::V6(node.v6)].map(|it| (it, name.clone()))
+        });
+        Self {
+            addresses: Arc::new(addresses.collect()),
+            nodes: Arc::new(nodes.into_iter().collect()),
+        }
+    }
 }
 
 fn node_of(claims: &Claims) -> ZoneNode {
@@ -47,7 +78,7 @@ fn name_guests(zone: &mut Zone) {
         named.extend(addresses.map(|address| (address, guest.name.clone())));
     }
     for (address, name) in named {
-        zone.addresses.entry(address).or_insert(name);
+        zone.guest_addresses.entry(address).or_insert(name);
     }
 }
 
@@ -57,22 +88,16 @@ impl Services {
         let mut zone = Zone::empty(inputs.network.clone(), inputs.own);
         zone.silent_hosts.clone_from(&self.silent_hosts);
 
-        // `collect` fills the maps densely, and keeps the last of equal keys. So the claim with
-        // precedence comes last.
-        let mut members: Vec<&Claims> = inputs.members.values().copied().collect();
-        members.sort_unstable_by_key(|claims| Reverse((claims.precedence(), claims.node)));
-        let members: Vec<_> = members.into_iter().map(|it| (it, node_of(it))).collect();
-        let credentials = |node: &NodeId| inputs.members.get(node).copied();
+        let credentials = inputs.credentials;
 
-        let addresses = members.iter().flat_map(|(claims, node)| {
-            [IpAddr::V4(node.v4), IpAddr::V6(node.v6)].map(|it| (it, claims.name.clone()))
-        });
-        zone.addresses = addresses.collect();
-        zone.nodes = members
-            .into_iter()
-            .filter(|(claims, _)| !self.outranks_node(claims, credentials))
-            .map(|(claims, node)| (claims.name.clone(), node))
-            .collect();
+        zone.addresses = inputs.names.addresses.clone();
+        zone.nodes = inputs.names.nodes.clone();
+        for name in self.claimed_names() {
+            let member = zone.nodes.get(name).and_then(|it| credentials(&it.node));
+            if member.is_some_and(|claims| self.outranks_node(claims, credentials)) {
+                Arc::make_mut(&mut zone.nodes).remove(name);
+            }
+        }
 
         zone.guests = inputs.guests.by_name(credentials);
         for (name, guests) in &mut zone.guests {
@@ -106,14 +131,12 @@ impl Services {
         zone
     }
 
-    /// Builds a zone with all nodes and at most one service. The caller sets the serial.
+    /// Builds a zone with the given names and at most one service. The caller sets the serial.
     pub fn zone_of(&mut self, name: Option<&Name>, inputs: ZoneInputs<'_>) -> Zone {
         let mut zone = Zone::empty(inputs.network.clone(), inputs.own);
-        for claims in inputs.members.values() {
-            zone.nodes.insert(claims.name.clone(), node_of(claims));
-        }
+        zone.nodes = inputs.names.nodes.clone();
 
-        let credentials = |node: &NodeId| inputs.members.get(node).copied();
+        let credentials = inputs.credentials;
         if let Some(name) = name
             && let Some(ownership) = self
                 .ownership(name, credentials)
@@ -160,10 +183,8 @@ impl Services {
     ) -> Vec<Instance> {
         let offers = self.offers.get(name).into_iter().flatten();
         let instance = |((node, version), offer): (&(NodeId, Option<Version>), &super::Offer)| {
-            let claims = inputs
-                .members
-                .get(node)
-                .filter(|claims| ownership.admits(claims, name))?;
+            let claims =
+                (inputs.credentials)(node).filter(|claims| ownership.admits(claims, name))?;
 
             let measured = inputs.round_trips.get(node).copied();
             let round_trip = if *node == inputs.own {
@@ -187,9 +208,7 @@ impl Services {
             // This label would add the instance to `_NAME._tcp`.
             let mut labels = offer.labels.clone();
             let kind = labels.get(TYPE_LABEL).and_then(|kind| kind.parse().ok());
-            if kind.is_some_and(|kind| {
-                self.excludes(&kind, node, |node| inputs.members.get(node).copied())
-            }) {
+            if kind.is_some_and(|kind| self.excludes(&kind, node, inputs.credentials)) {
                 labels.remove(TYPE_LABEL);
             }
 

@@ -241,15 +241,11 @@ impl Authority {
         let bits_per_label = if prefix.addr().is_ipv6() { 4 } else { 8 };
         let apex_labels = usize::from(apex_bits / bits_per_label) + 2;
         let apex = Name::from_labels(name.iter().skip(labels.len() - apex_labels)).ok()?;
-        let mut addresses = self
-            .zone
-            .addresses
-            .range(prefix.addr()..=prefix.broadcast());
-        let entry = match addresses.next() {
+        let entry = match self.zone.name_within(prefix.addr()..=prefix.broadcast()) {
             _ if has_more => Entry::Nothing,
             _ if bits == apex_bits => Entry::Apex,
             None => Entry::Nothing,
-            Some((_, node)) if bits == prefix.max_prefix_len() => Entry::Address(node),
+            Some(node) if bits == prefix.max_prefix_len() => Entry::Address(node),
             Some(_) => Entry::EmptyNonTerminal,
         };
         Some((apex, entry))

@@ -19,7 +19,7 @@ pub(super) struct Caller {
 impl Caller {
     /// `None` for a host behind a subnet router, and for a node whose name belongs to another.
     pub(super) fn at(source: IpAddr, zone: &Zone) -> Option<Self> {
-        let name = zone.addresses.get(&source);
+        let name = zone.name_within(source..=source);
         let node = name.and_then(|name| zone.nodes.get(name));
         if let Some((name, node)) = name.zip(node) {
             let is_source = source == node.v4 || source == node.v6;
@@ -53,6 +53,7 @@ mod tests {
     use wire::Name;
 
     use super::*;
+    use std::sync::Arc;
 
     #[test]
     fn neither_a_guest_nor_a_namesake_is_taken_for_a_node() {
@@ -60,7 +61,7 @@ mod tests {
         let id = NodeId([1; 32]);
         let address = |last| IpAddr::from([10, 7, 0, last]);
         let mut zone = Zone::empty("home".parse().unwrap(), id);
-        zone.nodes.insert(
+        Arc::make_mut(&mut zone.nodes).insert(
             boss.clone(),
             ZoneNode {
                 node: id,
@@ -68,7 +69,7 @@ mod tests {
                 v6: Ipv6Addr::LOCALHOST,
             },
         );
-        zone.addresses
+        Arc::make_mut(&mut zone.addresses)
             .extend([(address(1), boss.clone()), (address(2), boss.clone())]);
         let guest = ZoneGuest {
             name: boss.clone(),

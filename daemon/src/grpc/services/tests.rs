@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -41,7 +42,7 @@ fn instance(name: &str, number: u8, version: &str, round_trip_ms: Option<u64>) -
 /// owner is not a member.
 fn zone() -> Zone {
     let mut zone = Zone::empty(name("home"), node(1));
-    zone.nodes.insert(
+    Arc::make_mut(&mut zone.nodes).insert(
         name("a"),
         ZoneNode {
             node: node(1),

@@ -6,7 +6,7 @@ use crate::limits::{ROUND_TRIP_INTERVAL, ZONE_PAUSE, ZONE_PAUSE_PER_NAME};
 use crate::members::{Members, Property};
 use crate::peer::PeerState;
 use crate::peers::Peers;
-use registry::{Zone, ZoneInputs};
+use registry::{MemberNames, Zone, ZoneInputs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,6 +21,9 @@ pub(super) struct ZoneState {
     /// When it was last built. The next build waits for a while after that, unless we publish a new
     /// instance or guest.
     made: Option<Instant>,
+    /// The names of all members, and the [`Members::version`] that had them.
+    names: MemberNames,
+    names_version: Option<u64>,
     /// The round trips that the zone uses. Small changes do not update them.
     round_trips: BTreeMap<NodeId, Duration>,
     next_round_trips: Instant,
@@ -32,6 +35,8 @@ impl ZoneState {
             current: Arc::new(current),
             is_old: true,
             made: None,
+            names: MemberNames::default(),
+            names_version: None,
             round_trips: BTreeMap::new(),
             next_round_trips: now,
         }
@@ -40,6 +45,14 @@ impl ZoneState {
     /// Allows the next build at once.
     pub(super) fn end_pause(&mut self) {
         self.made = None;
+    }
+
+    /// Collects the names of all members again, if any has changed. A revoked node has none.
+    fn refresh_names(&mut self, context: Context<'_>) {
+        let version = (!context.is_revoked).then(|| context.members.version());
+        if std::mem::replace(&mut self.names_version, version) != version {
+            self.names = MemberNames::new(context.members.iter().filter(|_| !context.is_revoked));
+        }
     }
 
     /// Updates the round trips to peers. Keeps the last value while a session is idle, and removes
@@ -82,7 +95,7 @@ impl Naming {
     ) {
         if self.are_round_trips_due(now) {
             self.zone.next_round_trips = now + ROUND_TRIP_INTERVAL;
-            // Round trips only order instances, and a new zone costs a walk over all members.
+            // Round trips only order instances.
             let changed = self.zone.measure_round_trips(context.peers, now);
             let has_instance = |node| {
                 context
@@ -118,20 +131,13 @@ impl Naming {
     /// Builds the zone, and publishes it if it has changed.
     pub(crate) fn make_zone(&mut self, context: Context<'_>, known: Shard, unix_s: u64) {
         self.zone.is_old = false;
-        let members: BTreeMap<NodeId, &Claims> = if context.is_revoked {
-            BTreeMap::new()
-        } else {
-            context
-                .members
-                .iter()
-                .map(|claims| (claims.node, claims))
-                .collect()
-        };
+        self.zone.refresh_names(context);
 
         let mut zone = self.services.zone(ZoneInputs {
             network: &context.members.network.name,
             own: context.own().node,
-            members: &members,
+            names: &self.zone.names,
+            credentials: &|node| context.credentials(node).filter(|_| !context.is_revoked),
             guests: &self.guests,
             round_trips: &self.zone.round_trips,
         });
@@ -156,14 +162,13 @@ impl Naming {
         // Include our own node, which serves the zone.
         let own = context.own().node;
         let nodes = self.services.nodes_of(name).chain([own]);
-        let members: BTreeMap<NodeId, &Claims> = nodes
-            .filter_map(|node| Some((node, context.credentials(&node)?)))
-            .collect();
+        let names = MemberNames::new(nodes.filter_map(|node| context.credentials(&node)));
         let is_of_node = self.named_node(name, context.members).is_some();
         let inputs = ZoneInputs {
             network: &context.members.network.name,
             own,
-            members: &members,
+            names: &names,
+            credentials: &|node| context.credentials(node),
             guests: &self.guests,
             round_trips: &self.zone.round_trips,
         };

@@ -74,7 +74,7 @@ fn a_guest_gets_addresses_and_everybody_knows_them() {
             zone.guest(&name("phone"), None).map(|guest| guest.host),
             Some(lab.id(1))
         );
-        assert_eq!(zone.addresses[&phone.addresses()[1]], name("phone"));
+        assert_eq!(zone.guest_addresses[&phone.addresses()[1]], name("phone"));
     }
     let hosted = &lab.machines[1].hosted[&0];
     assert_eq!(
