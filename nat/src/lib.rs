@@ -35,5 +35,5 @@ pub use punch::{
     strategy_on,
 };
 pub use remote::Remote;
-pub use topology::{Route, Topology, lowest_with_prefix, prefix_of};
+pub use topology::{Route, Topology, has_link, lowest_with_prefix, prefix_of};
 pub use wire::SocketId;

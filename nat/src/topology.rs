@@ -45,6 +45,12 @@ pub fn lowest_with_prefix(prefix: u64) -> NodeId {
     lowest
 }
 
+/// Whether a link state has a link to this node.
+#[must_use]
+pub fn has_link(state: &LinkState, node: &NodeId) -> bool {
+    state.links.iter().any(|link| link.node == prefix_of(node))
+}
+
 impl Topology {
     /// Stores a node's link state; `None` removes a node that is no longer a member.
     pub fn handle_state(&mut self, node: NodeId, state: Option<LinkState>) {
@@ -189,8 +195,7 @@ impl Topology {
     /// Whether a node's link state has a link to another.
     #[must_use]
     pub fn advertises(&self, node: &NodeId, other: &NodeId) -> bool {
-        let links = self.state(node).map_or(&[][..], |state| &state.links);
-        links.iter().any(|link| link.node == prefix_of(other))
+        self.state(node).is_some_and(|state| has_link(state, other))
     }
 
     fn edges(&self) -> BTreeMap<NodeId, Vec<(NodeId, u32)>> {

@@ -531,6 +531,8 @@ pub(crate) const ANCHOR_DIAL_HEAD_START: Duration = Duration::from_secs(5);
 pub const CIRCUIT_TRIAL: Duration = Duration::from_secs(4);
 /// Longest interval between requests for a circuit to a peer that no hop reaches.
 pub const CIRCUIT_RETRY_MAX: Duration = Duration::from_secs(20);
+/// The same beyond a full mesh, while no packet waits.
+pub(crate) const UNAWAITED_CIRCUIT_RETRY_MAX: Duration = Duration::from_secs(60);
 /// First hops that are remembered as unable to reach a peer.
 pub const TRIED_HOPS_MAX: usize = 8;
 /// A relayed circuit without traffic is closed after this long: longer than the longest probe
@@ -551,8 +553,11 @@ pub const LINK_STATE_DELAY: Duration = Duration::from_millis(100);
 pub const LINK_STATE_PAUSE: Duration = Duration::from_millis(400);
 /// Upper limit of that pause: other nodes must learn of a new route in time to replace a lost one.
 pub const LINK_STATE_PAUSE_MAX: Duration = Duration::from_millis(3200);
-/// After this long without a record, the pause returns to its minimum.
-pub const LINK_STATE_REST: Duration = Duration::from_secs(8);
+/// The same beyond a full mesh. Links that keep changing there are a sign of overload, which their
+/// records would prolong.
+pub(crate) const LINK_STATE_PAUSE_MAX_PARTIAL: Duration = Duration::from_secs(60);
+/// This long after the end of a pause, the next one is the shortest again.
+pub const LINK_STATE_REST: Duration = Duration::from_secs(5);
 /// Unimportant changes are advertised at most this often, because each record is flooded to all
 /// nodes. These are round-trip times, which vary constantly on Wi-Fi and on busy machines, and in a
 /// large network also links, while half of the advertised ones still exist.
@@ -595,9 +600,13 @@ pub(crate) const MEMBERS_PER_LIGHTHOUSE: usize = 16;
 pub const LIGHTHOUSES_MAX: usize = LINKS_ADVERTISED_MAX;
 /// Lifetime of a lighthouse's record in seconds. It is renewed at half of that.
 pub(crate) const LIGHTHOUSE_TTL_S: u32 = 1800;
-/// While lighthouses are missing, a member's chance to volunteer grows by this factor in each
-/// review. One of 10,000 members then volunteers within half a minute, and if all can, few do.
-pub(crate) const VOLUNTEER_FACTOR: u64 = 4;
+/// At first, volunteers fill one in this many empty places in each review. They must not outnumber
+/// the places, even if their leases take many seconds to spread.
+pub(crate) const VOLUNTEER_DIVISOR: u64 = 4;
+/// A member's chance to volunteer doubles at this interval, because few members may be fit.
+pub(crate) const VOLUNTEER_DOUBLING: Duration = Duration::from_secs(10);
+/// At this interval, a leaf exchanges one of its lighthouses if another has a nearer id.
+pub(crate) const REBALANCING_INTERVAL: Duration = Duration::from_secs(60);
 /// Number of lighthouses on TCP port 443 that a network wants, even if they rank low.
 pub(crate) const WEB_LIGHTHOUSES: usize = 2;
 /// A member displaces a lighthouse of lower rank after it has been fit for so long, so that a laptop
@@ -606,10 +615,8 @@ pub(crate) const DISPLACEMENT_DELAY: Duration = Duration::from_secs(600);
 /// It waits this much longer for each member that has joined before it. The best candidates then come
 /// first, and do not displace each other.
 pub(crate) const DISPLACEMENT_STAGGER: Duration = Duration::from_millis(500);
-/// A leaf that has peers but knows of no lighthouse for so long holds all soft state itself. An
-/// election among 65,536 members takes less.
-pub(crate) const ELECTION_PATIENCE: Duration = Duration::from_secs(60);
-/// The same if it knows lighthouses, but reaches none. It must first give up those that have crashed.
+/// A leaf that has had peers but no lighthouse for so long holds all soft state itself. It must first
+/// give up those that have crashed, and wait for an election.
 pub(crate) const LIGHTHOUSE_PATIENCE: Duration = Duration::from_secs(150);
 /// After a person has asked about all machines, a node holds their soft state for so long.
 pub(crate) const SURVEY_LIFE: Duration = Duration::from_secs(600);

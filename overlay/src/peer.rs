@@ -497,6 +497,7 @@ impl Peer {
     /// Starts a handshake, and keeps the session for a while.
     pub(crate) fn need_session(&mut self, now: Instant) {
         self.mark_used(now);
+        self.circuit_search.searched_at = None;
         self.retry_now(now);
     }
 

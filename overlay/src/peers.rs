@@ -5,7 +5,7 @@
 //! same way, the sets of connected and missing peers are kept up to date without iterating over all
 //! peers, most of which are idle.
 
-use crate::limits::{ANCHORS_TARGET, UNUSED_SESSION_LIFE};
+use crate::limits::{ANCHORS_TARGET, CONNECTIONS_INTERVAL};
 use crate::members::Members;
 use crate::node::WaitReason;
 use crate::peer::{Connection, Peer};
@@ -206,10 +206,11 @@ impl Peers {
         }
     }
 
-    /// Connects for a short time to a node that may become a neighbour.
+    /// Connects to a node that may become a neighbour. From its next review on, the connection manager
+    /// decides whether we keep trying.
     pub(crate) fn need_neighbour(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node).filter(|peer| !peer.is_wanted(now)) {
-            peer.keep_reason.note(UNUSED_SESSION_LIFE, now);
+            peer.keep_reason.note(CONNECTIONS_INTERVAL, now);
             peer.retry_now(now);
         }
     }

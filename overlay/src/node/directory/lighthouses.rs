@@ -6,7 +6,7 @@
 //! New identities therefore cannot displace established lighthouses.
 //!
 //! ```text
-//! a place is empty           a fit member volunteers, with a chance that grows in each review
+//! a place is empty           a fit member volunteers, with a chance that grows with time
 //! it would be chosen         it volunteers after a long delay
 //! it is no longer chosen     it resigns
 //! ```
@@ -17,7 +17,7 @@
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
     ANCHORS_TARGET, DISPLACEMENT_DELAY, DISPLACEMENT_STAGGER, LIGHTHOUSE_TTL_S, LIGHTHOUSES_MAX,
-    MEMBERS_PER_LIGHTHOUSE, VOLUNTEER_FACTOR, WEB_LIGHTHOUSES,
+    MEMBERS_PER_LIGHTHOUSE, VOLUNTEER_DIVISOR, VOLUNTEER_DOUBLING, WEB_LIGHTHOUSES,
 };
 use crate::members::Members;
 use crate::random::Random;
@@ -30,13 +30,13 @@ use wire::{Claims, Kind, NodeId};
 #[derive(Default)]
 pub(super) struct Lighthouses {
     leases: BTreeMap<NodeId, LighthouseAccess>,
-    /// Number of consecutive reviews in which places were empty.
-    rounds: u32,
+    /// Since when places have been empty.
+    empty_since: Option<Instant>,
     /// When to displace a lighthouse of lower rank.
     displace_at: Option<Instant>,
 }
 
-/// What peering knows about this node's fitness, and about the lighthouses.
+/// This node's fitness, and the state of its connections to lighthouses.
 pub(crate) struct Candidacy {
     /// `None` unless this node relays for others, and they can probably dial it.
     pub(crate) access: Option<LighthouseAccess>,
@@ -133,7 +133,7 @@ impl Directory {
             .access
             .filter(|it| may_serve && would_be_chosen(it))
         else {
-            self.lighthouses.rounds = 0;
+            self.lighthouses.empty_since = None;
             self.lighthouses.displace_at = None;
             return self.resign(context, now);
         };
@@ -170,15 +170,18 @@ impl Directory {
 
         let state = &mut self.lighthouses;
         if empty_places == 0 {
-            state.rounds = 0;
+            state.empty_since = None;
             let delay = || DISPLACEMENT_DELAY + DISPLACEMENT_STAGGER * seniors(context.members);
             return now >= *state.displace_at.get_or_insert_with(|| now + delay());
         }
 
-        let chances = VOLUNTEER_FACTOR.saturating_pow(state.rounds);
-        state.rounds += 1;
-        random.u64() % (context.members.invited_count() as u64)
-            < chances.saturating_mul(empty_places as u64)
+        let waited = now - *state.empty_since.get_or_insert(now);
+        let doublings = waited.div_duration_f32(VOLUNTEER_DOUBLING) as u32;
+        let wins = 2_u64
+            .saturating_pow(doublings)
+            .saturating_mul(empty_places as u64);
+        let lots = VOLUNTEER_DIVISOR * context.members.invited_count() as u64;
+        random.u64() % lots < wins
     }
 
     fn is_lease_outdated(&self, access: LighthouseAccess, now: Instant) -> bool {

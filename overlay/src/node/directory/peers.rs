@@ -35,6 +35,8 @@ pub(super) struct DirectoryPeer {
     followed: VecDeque<NodeId>,
     /// When we last sent it a summary.
     pub(super) last_summary: Option<Instant>,
+    /// Our summaries since it last had the same records, or sent a new one.
+    pub(super) fruitless_summaries: u32,
     /// Records that we sent in reply to its lookups in the current second.
     pub(super) lookup_replies: Window,
     /// Bytes that we may send in reply to its requests.
@@ -104,6 +106,7 @@ impl DirectoryPeers {
             has_agreed: false,
             followed: VecDeque::new(),
             last_summary: None,
+            fruitless_summaries: 0,
             lookup_replies: Window::default(),
             reply_budget: TokenBucket::default(),
         });

@@ -7,6 +7,7 @@ use crate::limits::{AGE_SLACK, LEASES_DELAY, PERSIST_DELAY};
 use crate::state::StateFile;
 use ed25519_dalek::SigningKey;
 use ledger::Importer;
+use nat::PROBE_IDLE_INTERVAL;
 use registry::Merge;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -164,6 +165,7 @@ impl Directory {
         let key = record.key();
         let have = have_entry(&record);
         let was_there = self.registry.get(&key).is_some();
+        let is_early_renewal = self.is_early_renewal(&record, now);
         match self.registry.insert(record.clone(), age, now) {
             Merge::New | Merge::Replaced => {}
             Merge::Same => return,
@@ -203,19 +205,16 @@ impl Directory {
             self.broadcast(have, from, now);
         }
 
-        // Beyond a full mesh, some link always changes, and a comparison costs more than the
-        // record. The digests in the regular probes find a link state that got lost.
-        let is_routine = (key.kind == Kind::LinkState || is_renewal || self.peers.are_we_unlisted)
-            && was_there
-            && !self.peers.is_full_mesh();
-        // The same holds for all soft state, except while a node fetches it.
-        let is_routine_soft_state =
-            self.goes_through_lighthouses(&record) && (was_there || self.is_leaf());
-        if !self.peers.is_alone() && !is_routine && !is_routine_soft_state {
+        // The digests in the regular probes find a routine record that got lost.
+        let is_routine = is_early_renewal || self.is_routine(&record, was_there);
+        if !self.peers.is_alone() && !is_routine {
             self.sync.handle_new_record(now);
         }
         if !was_there {
             self.note_new_key(key.kind, now);
+            if let Some(from) = from {
+                self.note_progress(&from);
+            }
         }
 
         let is_outdated = from.is_some() && key.owner == self.own;
@@ -240,6 +239,29 @@ impl Directory {
         {
             self.handle_outdated(key, context, now);
         }
+    }
+
+    /// Whether a record only extends a lease that will outlast the next regular probe.
+    fn is_early_renewal(&self, record: &Record, now: Instant) -> bool {
+        let Some(held) = self.registry.get(&record.key()) else {
+            return false;
+        };
+        let (old, new) = (held.body(), record.body());
+        let lease = held.ttl().zip(self.registry.age(held, now));
+        lease.is_some_and(|(ttl, age)| age + PROBE_IDLE_INTERVAL < ttl)
+            && (&old.payload, &old.labels) == (&new.payload, &new.labels)
+    }
+
+    /// Whether the network has so many such records that a comparison after each would cost more
+    /// than the records.
+    fn is_routine(&self, record: &Record, was_there: bool) -> bool {
+        if self.goes_through_lighthouses(record) && (was_there || self.is_leaf()) {
+            return true;
+        }
+        let kind = record.body().kind;
+        let is_member_lease = kind == Kind::Member && record.ttl().is_some();
+        let is_frequent = kind == Kind::LinkState || is_member_lease || self.peers.are_we_unlisted;
+        is_frequent && was_there && !self.peers.is_full_mesh()
     }
 
     /// Whether we must not hold this record: our revision cannot read it, it is not for us, or the

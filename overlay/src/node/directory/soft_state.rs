@@ -13,8 +13,7 @@
 
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
-    ELECTION_PATIENCE, HOP_CANDIDATES_MAX, LIGHTHOUSE_PATIENCE, PERSIST_DELAY, SURVEY_LIFE,
-    SURVEY_TIMEOUT,
+    HOP_CANDIDATES_MAX, LIGHTHOUSE_PATIENCE, PERSIST_DELAY, SURVEY_LIFE, SURVEY_TIMEOUT,
 };
 use crate::state::StateFile;
 use std::collections::BTreeSet;
@@ -89,18 +88,13 @@ impl Directory {
     }
 
     fn needs_all_soft_state(&self, context: &Context<'_>, now: Instant) -> bool {
-        let patience = if self.lighthouses().next().is_some() {
-            LIGHTHOUSE_PATIENCE
-        } else {
-            ELECTION_PATIENCE
-        };
         self.is_lighthouse(&self.own)
             || context.members.is_admin(&self.own)
             || self
                 .soft_state
                 .survey_until
                 .is_some_and(|until| now < until)
-            || now >= self.soft_state.last_had_lighthouse + patience
+            || now >= self.soft_state.last_had_lighthouse + LIGHTHOUSE_PATIENCE
     }
 
     /// Notes progress if we fetch the soft state of all members.
@@ -237,7 +231,7 @@ impl Directory {
     /// Asks how to reach a member, unless we hold its current location. Each `attempt` asks another peer.
     pub(crate) fn locate(&mut self, node: NodeId, attempt: u32, now: Instant) {
         let is_known = self.has_all_soft_state(now) || self.is_lighthouse(&node);
-        if let Some(source) = self.source(attempt).filter(|_| !is_known) {
+        if !is_known && let Some(source) = self.source(attempt) {
             let sequences = Kind::LOCATION.map(|kind| {
                 let held = self.registry.get(&Key::only(kind, node));
                 held.map_or(0, |record| record.body().sequence)

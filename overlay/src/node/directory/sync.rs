@@ -168,11 +168,11 @@ impl Directory {
         let Some(peer) = self.peers.get(&node) else {
             return;
         };
-        let is_recent = peer
-            .last_summary
-            .is_some_and(|last| now.saturating_duration_since(last) < SYNC_RETRY);
+        let pause = self.summary_pause(peer);
+        let is_recent = peer.last_summary.is_some_and(|last| now < last + pause);
 
         if digest == own {
+            self.note_progress(&node);
             self.note_known(share, now);
             self.note_equal_soft_state(&node);
             self.push(DirectoryOutput::Agreed);
@@ -190,10 +190,28 @@ impl Directory {
 
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.last_summary = Some(now);
+            peer.fruitless_summaries += 1;
         }
         self.sync.last_summary = now;
         for message in self.registry.summary(common, self.peers.audience(&node)) {
             self.send(&node, message);
+        }
+    }
+
+    /// The time between two summaries to a peer. In a large network it doubles while they achieve
+    /// nothing: the peer is probably overloaded, and hundreds of others may send it theirs.
+    fn summary_pause(&self, peer: &DirectoryPeer) -> Duration {
+        if !self.peers.is_large {
+            return SYNC_RETRY;
+        }
+        let factor = 2_u32.saturating_pow(peer.fruitless_summaries);
+        SYNC_RETRY.saturating_mul(factor).min(SYNC_WAIT_MAX)
+    }
+
+    /// A peer has the same records, or has sent one with a new key.
+    pub(super) fn note_progress(&mut self, node: &NodeId) {
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.fruitless_summaries = 0;
         }
     }
 

@@ -22,8 +22,8 @@
 use super::{Context, Reachability, Transport};
 use crate::limits::{
     ANCHOR_CONNECTIONS_MAX, ANCHORS_TARGET, CONNECTIONS_INTERVAL, CONTACTS_DIALLED_MAX,
-    FULL_MESH_MAX, LIGHTHOUSES_MAX, NEIGHBOUR_TRIES, REPLICAS_TARGET, REST_INTERVAL,
-    UNLISTED_USED_SESSION_LIFE, UPLINKS_TARGET, USED_SESSION_LIFE, WEB_LIGHTHOUSES,
+    FULL_MESH_MAX, LIGHTHOUSES_MAX, NEIGHBOUR_TRIES, REBALANCING_INTERVAL, REPLICAS_TARGET,
+    REST_INTERVAL, UNLISTED_USED_SESSION_LIFE, UPLINKS_TARGET, USED_SESSION_LIFE, WEB_LIGHTHOUSES,
 };
 use crate::open::Uplinks;
 use crate::peer::{Peer, PeerState};
@@ -44,6 +44,8 @@ pub(crate) struct ConnectionManager {
     anchors: BTreeSet<NodeId>,
     /// When each anchor was last given up. All others are tried before it.
     silent_anchors: BTreeMap<NodeId, Instant>,
+    /// When the farthest anchor must next compete with all lighthouses.
+    next_rebalancing: Instant,
 
     /// Present in an open network, from the first review on.
     open: Option<OpenConnections>,
@@ -55,6 +57,7 @@ impl ConnectionManager {
             next: Some(now),
             anchors: BTreeSet::new(),
             silent_anchors: BTreeMap::new(),
+            next_rebalancing: now + REBALANCING_INTERVAL,
             open: None,
         }
     }
@@ -205,6 +208,14 @@ impl ConnectionManager {
             is_meeting_point && !is_connected(node)
         });
 
+        // The first lighthouses of an election would otherwise keep all leaves.
+        let has_lighthouses = context.directory.lighthouses().next().is_some();
+        if has_lighthouses && now >= self.next_rebalancing {
+            self.next_rebalancing = now + REBALANCING_INTERVAL;
+            let farthest = self.anchors.iter().copied().max_by_key(distance);
+            self.anchors.retain(|node| Some(*node) != farthest);
+        }
+
         let candidates = self.anchor_candidates(topology, context);
         let mut anchors: Vec<NodeId> = candidates.into_iter().filter(is_usable).collect();
         // `false` and `None` sort first.
@@ -216,7 +227,6 @@ impl ConnectionManager {
             anchors[..=first_connected].rotate_right(1);
         }
 
-        let has_lighthouses = context.directory.lighthouses().next().is_some();
         let count = if context.directory.is_lighthouse(&own) {
             LIGHTHOUSES_MAX + WEB_LIGHTHOUSES
         } else if reachability.is_anchor && !has_lighthouses {

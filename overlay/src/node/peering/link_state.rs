@@ -5,10 +5,10 @@ use super::{ConnectionManager, Context, PeeringOutput, Reachability};
 use crate::limits::{
     CIRCUIT_RETRY, FULL_MESH_MAX, LIGHTHOUSES_MAX, LINK_DETAILS_PAUSE, LINK_STATE_DELAY,
     LINK_STATE_INTERVAL, LINK_STATE_INTERVAL_ALONE, LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX,
-    LINK_STATE_REST, LINKS_ADVERTISED_MAX, ROUTES_LIFE,
+    LINK_STATE_PAUSE_MAX_PARTIAL, LINK_STATE_REST, LINKS_ADVERTISED_MAX, ROUTES_LIFE,
 };
 use crate::peers::Peers;
-use nat::{Route, Topology, prefix_of};
+use nat::{Route, Topology, has_link, prefix_of};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use wire::record::{Content, Key, Link, LinkState};
@@ -166,11 +166,7 @@ impl LinkStates {
             return;
         }
 
-        let key = Key {
-            kind: Kind::LinkState,
-            owner: context.own,
-            name: String::new(),
-        };
+        let key = Key::only(Kind::LinkState, context.own);
         let record = context.directory.registry().get(&key);
         let advertised = record.and_then(|record| record.content(&context.members.id()).ok());
         let advertised = match &advertised {
@@ -179,49 +175,36 @@ impl LinkStates {
         };
 
         let state = self.own_link_state(is_hop, advertised, connections, reachability, context);
-        // The pause grows with the number of nodes that receive the record.
-        let others = if context.directory.is_leaf() {
-            LIGHTHOUSES_MAX
-        } else {
-            context.members.listed_count().saturating_sub(1)
+        let is_full_mesh = connections.is_full_mesh(&context.transport.peers);
+        let change = advertised.map_or(Change::Important, |advertised| {
+            Change::between(advertised, &state, is_full_mesh, context)
+        });
+        let is_worth_a_record = match change {
+            Change::None => false,
+            Change::Detail => now >= self.last + details_pause(context),
+            Change::Important => true,
         };
-        let factor = others.div_ceil(FULL_MESH_MAX).max(1) as u32;
-        let is_recent = now < self.last + LINK_DETAILS_PAUSE * factor;
-        let has_same_lighthouses = |advertised: &LinkState| {
-            let mut lighthouses = context.directory.lighthouses();
-            lighthouses.all(|node| has_link(advertised, &node) == has_link(&state, &node))
-        };
-        // Routes to a node pass its lighthouses, so its other links matter little. They change most.
-        let is_still_useful = |advertised: &LinkState| {
-            let mut lighthouses = context.directory.lighthouses();
-            if lighthouses.any(|node| has_link(&state, &node)) {
-                differs_only_in_links(advertised, &state)
-            } else {
-                is_advertisement_still_useful(advertised, &state)
-            }
-        };
-        let is_unchanged = |advertised: &LinkState| {
-            if differs_only_in_round_trips(advertised, &state) {
-                is_recent || is_equivalent(advertised, &state)
-            } else {
-                is_recent
-                    && !connections.is_full_mesh(&context.transport.peers)
-                    && has_same_lighthouses(advertised)
-                    && is_still_useful(advertised)
-            }
-        };
-        if advertised.is_some_and(is_unchanged) {
-            return;
+        if is_worth_a_record {
+            self.begin_pause(is_full_mesh, now);
+            context.transport.push(PeeringOutput::LinkState(state));
         }
+    }
 
-        let is_changing = now < self.last + LINK_STATE_REST;
-        self.pause = if is_changing {
-            (self.pause * 2).min(LINK_STATE_PAUSE_MAX)
+    /// Sets the pause after a record that we advertise now.
+    fn begin_pause(&mut self, is_full_mesh: bool, now: Instant) {
+        let longest = if is_full_mesh {
+            LINK_STATE_PAUSE_MAX
+        } else {
+            LINK_STATE_PAUSE_MAX_PARTIAL
+        };
+        let keeps_changing = now < self.last + self.pause + LINK_STATE_REST;
+        self.pause = if keeps_changing {
+            (self.pause * 2).min(longest)
         } else {
             LINK_STATE_PAUSE
         };
         self.last = now;
-        context.transport.push(PeeringOutput::LinkState(state));
+        self.next = self.next.max(now + self.pause);
     }
 
     fn own_link_state(
@@ -258,6 +241,60 @@ impl LinkStates {
     }
 }
 
+/// How much a new link state would tell other nodes.
+enum Change {
+    None,
+    /// They can still find routes with the advertised one.
+    Detail,
+    Important,
+}
+
+impl Change {
+    fn between(
+        advertised: &LinkState,
+        state: &LinkState,
+        is_full_mesh: bool,
+        context: &Context<'_>,
+    ) -> Self {
+        if differs_only_in_round_trips(advertised, state) {
+            return if is_equivalent(advertised, state) {
+                Self::None
+            } else {
+                Self::Detail
+            };
+        }
+
+        let linked_lighthouses = |state: &LinkState| -> Vec<NodeId> {
+            let lighthouses = context.directory.lighthouses();
+            lighthouses.filter(|node| has_link(state, node)).collect()
+        };
+        let lighthouses = linked_lighthouses(state);
+        let are_routes_valid = if is_full_mesh || lighthouses != linked_lighthouses(advertised) {
+            false
+        } else if lighthouses.is_empty() {
+            is_advertisement_still_useful(advertised, state)
+        } else {
+            // Routes to a node pass its lighthouses, so its other links matter little.
+            differs_only_in_links(advertised, state)
+        };
+        if are_routes_valid {
+            Self::Detail
+        } else {
+            Self::Important
+        }
+    }
+}
+
+/// The time from a record to one that changes only details. It grows with the number of receivers.
+fn details_pause(context: &Context<'_>) -> Duration {
+    let receivers = if context.directory.is_leaf() {
+        LIGHTHOUSES_MAX
+    } else {
+        context.members.listed_count().saturating_sub(1)
+    };
+    LINK_DETAILS_PAUSE * receivers.div_ceil(FULL_MESH_MAX).max(1) as u32
+}
+
 /// The missing peers for which no circuit has failed yet.
 fn awaiting_route(peers: &Peers) -> Vec<NodeId> {
     peers
@@ -275,10 +312,6 @@ fn resume_absent(peers: &mut Peers, now: Instant) {
             peer.handle_link_change(now);
         }
     }
-}
-
-fn has_link(state: &LinkState, node: &NodeId) -> bool {
-    state.links.iter().any(|link| link.node == prefix_of(node))
 }
 
 /// Whether at most the round trips differ.

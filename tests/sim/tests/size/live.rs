@@ -14,8 +14,9 @@ const FOUNDER: usize = 0;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Machines that enrol at the same time, and that start in the same second.
 const WAVE: usize = 25;
-/// After this time, the nodes have elected lighthouses, found neighbours and measured their paths.
-const SETTLING_TIME: Duration = Duration::from_secs(150);
+/// After this time, the nodes have elected lighthouses, spread evenly over them, found neighbours and
+/// measured their paths.
+const SETTLING_TIME: Duration = Duration::from_secs(330);
 /// Within this time, a revocation must reach all members.
 const REVOCATION_TIME_MAX: Duration = Duration::from_secs(5);
 /// Events of one kind whose cost is averaged.

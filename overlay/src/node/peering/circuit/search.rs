@@ -3,7 +3,7 @@
 use super::table::End;
 use crate::limits::{
     ABSENT_CIRCUIT_RETRY, ANCHOR_DIAL_HEAD_START, CIRCUIT_RETRY, CIRCUIT_RETRY_MAX, CIRCUIT_TRIAL,
-    DIRECT_DIAL_HEAD_START, HOP_CANDIDATES_MAX, TRIED_HOPS_MAX,
+    DIRECT_DIAL_HEAD_START, HOP_CANDIDATES_MAX, TRIED_HOPS_MAX, UNAWAITED_CIRCUIT_RETRY_MAX,
 };
 use crate::node::peering::{LinkStates, PeeringOutput, Transport};
 use crate::peer::{ConnectState, Peer};
@@ -22,6 +22,8 @@ pub(crate) struct CircuitSearch {
     pub(crate) tried_hops: Vec<NodeId>,
     /// The latest circuit that we requested.
     pub(super) opening: Option<u64>,
+    /// When we last looked for a route, unless a program has asked for the peer since.
+    pub(crate) searched_at: Option<Instant>,
 }
 
 impl CircuitSearch {
@@ -31,6 +33,7 @@ impl CircuitSearch {
             failures: 0,
             tried_hops: vec![],
             opening: None,
+            searched_at: None,
         }
     }
 
@@ -86,6 +89,7 @@ pub(crate) fn route_if_due(
         now
     };
     peer.circuit_search.next = earliest.max(now + pause);
+    peer.circuit_search.searched_at = Some(now);
     match route {
         Some(route) => return Some(route),
         // There is no route until links change.
@@ -153,7 +157,6 @@ fn has_spare_circuit(peer: &Peer, transport: &Transport) -> bool {
 }
 
 /// When the next circuit to a peer may be opened; `None` if none is needed, or one is being opened.
-/// A peer that can be dialled gets [`DIRECT_DIAL_HEAD_START`] to answer.
 fn next_request(peer: &Peer, topology: &Topology, transport: &Transport) -> Option<Instant> {
     let search = &peer.circuit_search;
     // Beyond a full mesh, most sessions carry only gossip, which has other ways. Circuits for all of
@@ -168,18 +171,28 @@ fn next_request(peer: &Peer, topology: &Topology, transport: &Transport) -> Opti
     if !is_needed || requested.is_some_and(|end| end.forward.is_none()) {
         return None;
     }
-    if let ConnectState::Handshaking { since, .. } = peer.connect_state
-        && !peer.is_connected()
-        && topology.may_be_dialled(&peer.node)
-    {
-        let head_start = if is_partial && peer.staged.is_empty() && topology.is_anchor(&peer.node) {
-            ANCHOR_DIAL_HEAD_START
-        } else {
-            DIRECT_DIAL_HEAD_START
-        };
-        return Some(search.next.max(since + head_start));
+
+    let ConnectState::Handshaking { since, .. } = peer.connect_state else {
+        return Some(search.next);
+    };
+    if peer.is_connected() {
+        return Some(search.next);
     }
-    Some(search.next)
+
+    let is_unawaited = is_partial && peer.staged.is_empty();
+    let head_start = if is_unawaited && topology.is_anchor(&peer.node) {
+        ANCHOR_DIAL_HEAD_START
+    } else if topology.may_be_dialled(&peer.node) {
+        DIRECT_DIAL_HEAD_START
+    } else {
+        Duration::ZERO
+    };
+    // Each pause is as long as the search before it, whatever we have learnt meanwhile.
+    let pause_end = search.searched_at.filter(|_| is_unawaited).map(|at| {
+        let searched = at.saturating_duration_since(since);
+        at + searched.min(UNAWAITED_CIRCUIT_RETRY_MAX)
+    });
+    pause_end.max(Some(search.next.max(since + head_start)))
 }
 
 /// Called if there is no route to a peer. Starts handshakes with idle members that are linked to it
