@@ -153,9 +153,5 @@ impl AccessQueries<'_> {
 
 /// The key of a node's report.
 fn key_of_report(owner: NodeId) -> Key {
-    Key {
-        kind: Kind::PolicyReport,
-        owner,
-        name: String::new(),
-    }
+    Key::only(Kind::PolicyReport, owner)
 }

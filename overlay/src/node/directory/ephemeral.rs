@@ -103,9 +103,5 @@ pub(super) fn is_postdated(record: &Record, context: &Context<'_>) -> bool {
 }
 
 fn key_of_member(owner: NodeId) -> Key {
-    Key {
-        kind: Kind::Member,
-        owner,
-        name: String::new(),
-    }
+    Key::only(Kind::Member, owner)
 }

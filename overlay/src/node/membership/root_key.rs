@@ -122,11 +122,7 @@ impl Membership {
             return self.members.network.root.is_some();
         }
 
-        let report = registry.get(&Key {
-            kind: Kind::MachineReport,
-            owner: node,
-            name: String::new(),
-        });
+        let report = registry.get(&Key::only(Kind::MachineReport, node));
         let content = report.and_then(|record| record.content(&self.members.id()).ok());
         matches!(
             content,

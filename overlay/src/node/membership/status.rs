@@ -190,11 +190,7 @@ impl Membership {
 
     fn member_record(&self, context: &Context<'_>) -> (Content, Key) {
         let chain = self.members.credential().clone();
-        let key = Key {
-            kind: Kind::Member,
-            owner: chain.claims().node,
-            name: String::new(),
-        };
+        let key = Key::only(Kind::Member, chain.claims().node);
         (
             Content::Member {
                 chain,

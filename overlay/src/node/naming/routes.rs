@@ -273,11 +273,7 @@ impl Naming {
     /// publishes no record.
     pub(crate) fn announce_offers(&mut self, context: Context<'_>) {
         let node = context.own().node;
-        let key = Key {
-            kind: Kind::Routes,
-            owner: node,
-            name: String::new(),
-        };
+        let key = Key::only(Kind::Routes, node);
         let content = Content::Routes {
             node,
             offers: self.subnets.own.clone(),

@@ -232,9 +232,5 @@ fn published_by(node: NodeId, directory: &Directory, members: &Members) -> Vec<E
 }
 
 fn key_of_endpoints(owner: NodeId) -> Key {
-    Key {
-        kind: Kind::Endpoints,
-        owner,
-        name: String::new(),
-    }
+    Key::only(Kind::Endpoints, owner)
 }

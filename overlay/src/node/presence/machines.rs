@@ -249,9 +249,5 @@ impl PresenceQueries<'_> {
 }
 
 fn key_of_machine_report(owner: NodeId) -> Key {
-    Key {
-        kind: Kind::MachineReport,
-        owner,
-        name: String::new(),
-    }
+    Key::only(Kind::MachineReport, owner)
 }

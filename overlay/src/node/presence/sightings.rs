@@ -492,9 +492,5 @@ impl PresenceQueries<'_> {
 }
 
 fn key_of_link_state(owner: NodeId) -> Key {
-    Key {
-        kind: Kind::LinkState,
-        owner,
-        name: String::new(),
-    }
+    Key::only(Kind::LinkState, owner)
 }

@@ -111,11 +111,7 @@ impl Node {
             PeeringOutput::AddressesChanged => self.announce(now),
             PeeringOutput::LinkState(state) => {
                 let node = self.identity.node();
-                let key = Key {
-                    kind: Kind::LinkState,
-                    owner: node,
-                    name: String::new(),
-                };
+                let key = Key::only(Kind::LinkState, node);
                 self.publish_record(&Content::LinkState { node, state }, &key, None, now);
             }
             PeeringOutput::Ipv6Changed => self.naming.outdate_zone(),

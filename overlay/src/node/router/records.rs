@@ -110,11 +110,7 @@ impl Node {
 
     /// Drops the leases and advertised routes of a node that is no longer a member.
     pub(in crate::node) fn forget_offers(&mut self, node: NodeId, now: Instant) {
-        self.directory.forget(&Key {
-            kind: Kind::Routes,
-            owner: node,
-            name: String::new(),
-        });
+        self.directory.forget(&Key::only(Kind::Routes, node));
         self.directory.forget_owner(Kind::ForwardingFaults, node);
         for kind in Kind::all().filter(|kind| kind.can_be_withdrawn()) {
             self.directory.forget_owner(kind, node);
@@ -137,11 +133,7 @@ pub(crate) fn announced_candidates(
     if let Some(peer) = peers.get(node) {
         return peer.paths.candidates.announced().to_vec();
     }
-    let key = Key {
-        kind: Kind::Member,
-        owner: *node,
-        name: String::new(),
-    };
+    let key = Key::only(Kind::Member, *node);
     match registry.get(&key).map(|record| record.content(network)) {
         Some(Ok(Content::Member { candidates, .. })) => candidates,
         _ => vec![],

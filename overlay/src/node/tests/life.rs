@@ -33,11 +33,7 @@ fn a_machine_with_a_stale_start_counter_reconnects_at_once() {
 #[test]
 fn sequences_are_not_reused_when_the_start_counter_cannot_be_written() {
     let mut lab = Lab::with(&["b"]);
-    let key = wire::record::Key {
-        kind: wire::Kind::Member,
-        owner: lab.id(1),
-        name: String::new(),
-    };
+    let key = wire::record::Key::only(wire::Kind::Member, lab.id(1));
     let counted = 7;
     lab.restart_as_start(1, counted);
     lab.run(30 * SECOND);

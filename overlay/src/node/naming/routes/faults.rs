@@ -25,11 +25,7 @@ impl Naming {
     /// record.
     pub(crate) fn announce_faults(&mut self, context: Context<'_>) {
         let node = context.own().node;
-        let key = Key {
-            kind: Kind::ForwardingFaults,
-            owner: node,
-            name: String::new(),
-        };
+        let key = Key::only(Kind::ForwardingFaults, node);
         let faults = &self.subnets.own_faults;
         let content = Content::ForwardingFaults {
             node,
