@@ -6,7 +6,7 @@ use wire::{Chain, NodeId};
 use crate::Decision;
 use crate::{Invite, InviteEnd, Ledger};
 
-/// What a node is to this one.
+/// Whether this node accepts another as a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing<'a> {
     /// The ledger has admitted it.

@@ -23,7 +23,7 @@ pub enum Refusal {
     Unwanted,
 }
 
-/// What one signer has caused this node to store.
+/// The storage that the entries of one signer use on this node.
 #[derive(Clone, Default)]
 pub(super) struct Usage {
     entries: usize,

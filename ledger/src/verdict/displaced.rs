@@ -65,7 +65,7 @@ impl Judge {
     }
 }
 
-/// What a member needs a replacement for.
+/// The places that a member has lost, and needs new ones for.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Lost {
     name: bool,

@@ -50,7 +50,7 @@ pub enum InviteEnd {
     Cancelled,
 }
 
-/// What an invite demands of its admissions.
+/// The conditions that an invite sets for its admissions.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Limits {
     /// An admission must be in the past of each of these.

@@ -1,4 +1,4 @@
-//! Who is an admin, and which entries count.
+//! Decides which nodes are admins, and which entries count.
 
 use wire::{EntryId, NodeId};
 

@@ -10,7 +10,7 @@ use wire::NodeId;
 use super::{Judge, Machine, MachineState};
 use crate::limits::REREAD_ENTRIES_MAX;
 
-/// What the verdict keeps of a machine.
+/// The part of a judged machine that stays in memory.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// No valid entry has admitted it.
