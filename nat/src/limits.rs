@@ -33,7 +33,7 @@ pub const PROBE_TRIES: u32 = 12;
 /// Interval of retries on an idle path. It is lost after 7 s, so that a busy machine does not lose
 /// it.
 pub(crate) const PROBE_IDLE_PAUSE: Duration = Duration::from_millis(500);
-/// The longest such interval, on a path whose last answer came late.
+/// The longest such interval, on a path whose last answer came late or whose retries back off.
 pub(crate) const PROBE_IDLE_PAUSE_MAX: Duration = Duration::from_secs(4);
 /// Every so many retries, all addresses are probed; otherwise only the primary path and its
 /// fallbacks.

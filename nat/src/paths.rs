@@ -124,6 +124,9 @@ pub struct Paths {
     /// The probe interval of an idle path, once it is measured. Our NAT drops mappings that are
     /// used less often.
     pub idle_interval: Option<Duration>,
+    /// Whether the retries on an idle path back off. It is then lost after 40 s instead of 7 s,
+    /// which a peer survives that is only overloaded.
+    pub is_patient: bool,
     /// Traffic counters at the latest check.
     traffic: Traffic,
     /// Whether they had changed at that check, and whether they have changed since the latest

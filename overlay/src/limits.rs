@@ -531,8 +531,8 @@ pub(crate) const ANCHOR_DIAL_HEAD_START: Duration = Duration::from_secs(5);
 pub const CIRCUIT_TRIAL: Duration = Duration::from_secs(4);
 /// Longest interval between requests for a circuit to a peer that no hop reaches.
 pub const CIRCUIT_RETRY_MAX: Duration = Duration::from_secs(20);
-/// The same beyond a full mesh, while no packet waits.
-pub(crate) const UNAWAITED_CIRCUIT_RETRY_MAX: Duration = Duration::from_secs(60);
+/// Longest interval between requests for a circuit beyond a full mesh, while no packet waits for it.
+pub(crate) const BACKGROUND_CIRCUIT_RETRY_MAX: Duration = Duration::from_secs(60);
 /// First hops that are remembered as unable to reach a peer.
 pub const TRIED_HOPS_MAX: usize = 8;
 /// A relayed circuit without traffic is closed after this long: longer than the longest probe
@@ -553,14 +553,14 @@ pub const LINK_STATE_DELAY: Duration = Duration::from_millis(100);
 pub const LINK_STATE_PAUSE: Duration = Duration::from_millis(400);
 /// Upper limit of that pause: other nodes must learn of a new route in time to replace a lost one.
 pub const LINK_STATE_PAUSE_MAX: Duration = Duration::from_millis(3200);
-/// The same beyond a full mesh. Links that keep changing there are a sign of overload, which their
-/// records would prolong.
+/// Longest pause between link states beyond a full mesh. Links that keep changing there are a sign
+/// of overload, which their records would prolong.
 pub(crate) const LINK_STATE_PAUSE_MAX_PARTIAL: Duration = Duration::from_secs(60);
 /// This long after the end of a pause, the next one is the shortest again.
 pub const LINK_STATE_REST: Duration = Duration::from_secs(5);
 /// Unimportant changes are advertised at most this often, because each record is flooded to all
-/// nodes. These are round-trip times, which vary constantly on Wi-Fi and on busy machines, and in a
-/// large network also links, while half of the advertised ones still exist.
+/// nodes. These are round-trip times, which vary constantly on Wi-Fi and on busy machines, and beyond
+/// a full mesh also links, while half of the advertised ones still exist.
 /// The pause is multiplied by the number of peers divided by [`FULL_MESH_MAX`].
 pub const LINK_DETAILS_PAUSE: Duration = Duration::from_secs(1800);
 /// Nodes in the view of the mesh: more cannot be displayed usefully, and the reply stays below a
@@ -570,7 +570,7 @@ pub const MESH_SHOWN_MAX: usize = 256;
 pub const LINK_STATE_INTERVAL: Duration = Duration::from_secs(30);
 /// The same without connected peers. A new link is still advertised after [`LINK_STATE_DELAY`].
 pub const LINK_STATE_INTERVAL_ALONE: Duration = Duration::from_secs(3600);
-/// Computed routes are reused for this long unless our own links change: in a large network,
+/// Computed routes are reused for this long unless our own links change: beyond a full mesh,
 /// others' links change all the time.
 pub const ROUTES_LIFE: Duration = Duration::from_millis(200);
 
@@ -600,7 +600,7 @@ pub(crate) const MEMBERS_PER_LIGHTHOUSE: usize = 16;
 pub const LIGHTHOUSES_MAX: usize = LINKS_ADVERTISED_MAX;
 /// Lifetime of a lighthouse's record in seconds. It is renewed at half of that.
 pub(crate) const LIGHTHOUSE_TTL_S: u32 = 1800;
-/// At first, volunteers fill one in this many empty places in each review. They must not outnumber
+/// At first, volunteers fill 1/N of the empty places in each review. They must not outnumber
 /// the places, even if their leases take many seconds to spread.
 pub(crate) const VOLUNTEER_DIVISOR: u64 = 4;
 /// A member's chance to volunteer doubles at this interval, because few members may be fit.

@@ -27,7 +27,7 @@ pub(crate) use self::provisional::{Objection, PROVISIONAL_OFF};
 use crate::limits::{FULL_MESH_MAX, LARGE_NETWORK_MEMBERS, NEVER_S};
 use crate::state::Network;
 
-/// What a node is to us.
+/// Whether we accept a node as a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Status {
     /// A member.
@@ -63,7 +63,7 @@ pub(crate) struct Members {
     /// Public members whose member record we hold, and when its credential expires, in seconds
     /// since 1970.
     listed: BTreeMap<NodeId, u64>,
-    /// What has changed since [`Members::take_changes`]. Its nodes are those that differ here.
+    /// The changes since [`Members::take_changes`]. Its nodes are those that differ here.
     changes: Changes,
     /// [`Members::lacks_ledger`] at the last refresh.
     has_lacked_ledger: bool,

@@ -497,7 +497,7 @@ impl Peer {
     /// Starts a handshake, and keeps the session for a while.
     pub(crate) fn need_session(&mut self, now: Instant) {
         self.mark_used(now);
-        self.circuit_search.searched_at = None;
+        self.circuit_search.requested_at = None;
         self.retry_now(now);
     }
 
@@ -543,6 +543,7 @@ impl Peer {
 
     /// Looks for a new path at once, because the one in use is gone.
     pub(crate) fn reconnect(&mut self, now: Instant) {
+        self.circuit_search.requested_at = None;
         self.circuit_search.retry_by(now);
         self.reset_backoff(now);
     }

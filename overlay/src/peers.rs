@@ -248,6 +248,7 @@ impl Peers {
         for peer in self.values_mut() {
             peer.paths.handle_local_change(now);
             peer.path_mtu.handle_local_change(now);
+            peer.circuit_search.requested_at = None;
             if !peer.is_connected() {
                 peer.retry_now(now);
             }

@@ -47,8 +47,8 @@ pub struct Registry {
     shard_state: ShardState,
     /// Owners whose quota is [`RESTRICTED_RECORDS_MAX`].
     restricted: BTreeSet<NodeId>,
-    /// Owners whose location every node holds; see [`Registry::set_prominent`].
-    prominent: BTreeSet<NodeId>,
+    /// Owners whose location every node holds; see [`Registry::set_common_location`].
+    common_locations: BTreeSet<NodeId>,
     /// The hashes of the records that are not soft state.
     common: BTreeSet<u64>,
     /// Where anti-entropy begins in this round, as a fraction of 2^64.
@@ -114,7 +114,7 @@ impl Registry {
             totals: BTreeMap::new(),
             records: 0,
             restricted: BTreeSet::new(),
-            prominent: BTreeSet::new(),
+            common_locations: BTreeSet::new(),
             common: BTreeSet::new(),
             round_start: 0,
             unsaved: Unsaved::default(),

@@ -275,7 +275,9 @@ impl Paths {
 
         primary.quality.note(false);
         let (urgency, pause) = if is_idle {
-            (RetryUrgency::Idle, primary.idle_pause())
+            let doublings = if self.is_patient { unanswered } else { 0 };
+            let pause = primary.idle_pause() * 2_u32.pow(doublings);
+            (RetryUrgency::Idle, pause.min(PROBE_IDLE_PAUSE_MAX))
         } else {
             (RetryUrgency::InUse, primary.silence_timeout() / 2)
         };

@@ -8,7 +8,8 @@
 //!
 //! Each component has private state, and its signatures name the other components that it borrows.
 //! They share only the `transport`: the table of peers, the table of circuits and the queue of
-//! outputs. `router` passes the results of one component to the next, in the order of `steps`.
+//! outputs. `router` passes the results of one component to the next, and `timers` runs
+//! their deadlines in the order of `steps`.
 //!
 //! * Sessions: `handshake`, `session`, `indices` and `secrecy`. `staging` holds packets until there
 //!   is one.
@@ -47,6 +48,7 @@ mod shaping;
 mod staging;
 mod steps;
 mod stream;
+mod timers;
 mod transport;
 mod vwires;
 

@@ -207,7 +207,7 @@ impl HyParView {
         self.outputs.push_back(HyParViewOutput::Left(*node));
         if self.active.len() < ACTIVE_SUFFICIENT {
             self.search.reset(now);
-            // Nodes that know only one other would displace each other there in every round trip.
+            // Nodes that know only the same member would keep evicting each other from its view.
             self.search.wait_until(link.since + PROMOTION_PAUSE);
         } else {
             self.search.postpone(&mut self.random, now);

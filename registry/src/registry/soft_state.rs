@@ -8,13 +8,13 @@ use wire::{Kind, NodeId, Record};
 
 impl Registry {
     /// Whether a record is soft state. The lease of an ephemeral member is not, because it makes its
-    /// owner a member, and neither is the location of a prominent owner.
+    /// owner a member, and neither is a location that all nodes hold.
     #[must_use]
     pub fn is_soft_state(&self, record: &Record) -> bool {
         let body = record.body();
-        let is_prominent =
-            || Kind::LOCATION.contains(&body.kind) && self.prominent.contains(&body.owner);
-        body.kind.is_soft_state() && record.ttl().is_none() && !is_prominent()
+        let is_common =
+            || Kind::LOCATION.contains(&body.kind) && self.common_locations.contains(&body.owner);
+        body.kind.is_soft_state() && record.ttl().is_none() && !is_common()
     }
 
     /// Whether the two nodes of an audience send each other this record, and include it in digests.
@@ -27,16 +27,16 @@ impl Registry {
 
     /// Sets whether every node holds the location of an owner ([`Kind::LOCATION`]). All nodes must
     /// eventually choose the same, or anti-entropy never terminates.
-    pub fn set_prominent(&mut self, owner: NodeId, is_prominent: bool) {
-        if self.prominent.contains(&owner) == is_prominent {
+    pub fn set_common_location(&mut self, owner: NodeId, is_common: bool) {
+        if self.common_locations.contains(&owner) == is_common {
             return;
         }
 
         self.toggle_location(owner);
-        if is_prominent {
-            self.prominent.insert(owner);
+        if is_common {
+            self.common_locations.insert(owner);
         } else {
-            self.prominent.remove(&owner);
+            self.common_locations.remove(&owner);
         }
         self.toggle_location(owner);
     }

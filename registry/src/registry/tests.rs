@@ -578,7 +578,7 @@ fn between(ends: [(u8, bool); 2]) -> Audience {
 }
 
 #[test]
-fn a_leaf_and_a_lighthouse_compare_only_their_own_soft_state_and_prominent_locations() {
+fn a_leaf_and_a_lighthouse_compare_only_their_own_soft_state_and_common_locations() {
     let soft = |owner, kinds: &[Kind]| -> Vec<Record> {
         kinds
             .iter()
@@ -586,20 +586,20 @@ fn a_leaf_and_a_lighthouse_compare_only_their_own_soft_state_and_prominent_locat
             .collect()
     };
     let without_sightings = &Kind::SOFT_STATE[..4];
-    let (leaf, lighthouse, prominent, other) = (1, 2, 3, 4);
-    let everything = [leaf, lighthouse, prominent, other].map(|it| soft(it, &Kind::SOFT_STATE));
+    let (leaf, lighthouse, pending, other) = (1, 2, 3, 4);
+    let everything = [leaf, lighthouse, pending, other].map(|it| soft(it, &Kind::SOFT_STATE));
     let needed = [
         soft(leaf, &Kind::SOFT_STATE),
         soft(lighthouse, without_sightings),
-        soft(prominent, &Kind::LOCATION),
+        soft(pending, &Kind::LOCATION),
     ];
 
     let audience = between([(leaf, true), (lighthouse, false)]);
     let owner = needed[2][0].body().owner;
     let mut all = filled(many, everything.concat());
-    all.set_prominent(owner, true);
+    all.set_common_location(owner, true);
     let mut few = filled(many, []);
-    few.set_prominent(owner, true);
+    few.set_common_location(owner, true);
     insert_all(&mut few, needed.concat());
 
     let offered = all.compare(0, u64::MAX, &[], audience).newer;
@@ -612,7 +612,7 @@ fn a_leaf_and_a_lighthouse_compare_only_their_own_soft_state_and_prominent_locat
     }
 
     let whole = all.digest();
-    all.set_prominent(owner, false);
+    all.set_common_location(owner, false);
     assert_ne!(
         all.digest_in(Shard::WHOLE, audience),
         few.digest_in(Shard::WHOLE, audience)

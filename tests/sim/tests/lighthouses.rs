@@ -370,3 +370,56 @@ fn late_answers_do_not_multiply_the_traffic() {
     let overloaded = datagrams_in_a_minute(&mut world);
     assert!(overloaded < 5 * usual, "{overloaded}, usually {usual}");
 }
+
+#[test]
+fn a_leaf_that_reaches_only_one_lighthouse_stays_reachable() {
+    let mut world = network(11);
+    run(&mut world, 20 * MINUTE);
+    let (caller, _) = strangers(&world);
+    let mut confined = leaves(&world);
+    confined.retain(|leaf| *leaf != caller && !PUBLIC.contains(leaf));
+
+    // Whichever lighthouse is left to a leaf, it may be the one with the farthest id.
+    let lighthouses = lighthouses(&world);
+    for (leaf, left) in confined.iter().zip(lighthouses.iter().cycle()) {
+        for other in RUNNING.filter(|other| other != left) {
+            world
+                .network
+                .blocked
+                .extend([(*leaf, other), (other, *leaf)]);
+        }
+    }
+    run(&mut world, 10 * MINUTE);
+
+    for leaf in confined {
+        assert!(arrives(&mut world, caller, leaf, 3 * SECOND), "to {leaf}");
+    }
+}
+
+#[test]
+fn a_lighthouse_takes_its_place_again_after_a_restart() {
+    let mut world = network(12);
+    run(&mut world, 20 * MINUTE);
+    // No other member could take the place.
+    let lighthouses = lighthouses(&world);
+    for machine in PUBLIC.filter(|it| !lighthouses.contains(it)) {
+        world.stop(machine);
+    }
+
+    for lighthouse in lighthouses {
+        let id = world.machines()[lighthouse].id();
+        world.stop(lighthouse);
+        world.start(lighthouse);
+        let is_back = |world: &World| {
+            node(world, lighthouse)
+                .directory()
+                .lighthouses()
+                .contains(&id)
+        };
+        assert!(
+            world.run_until(20 * SECOND, is_back).unwrap(),
+            "{lighthouse}"
+        );
+        run(&mut world, MINUTE);
+    }
+}

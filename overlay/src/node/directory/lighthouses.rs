@@ -7,6 +7,7 @@
 //!
 //! ```text
 //! a place is empty           a fit member volunteers, with a chance that grows with time
+//!                            (a former lighthouse at once)
 //! it would be chosen         it volunteers after a long delay
 //! it is no longer chosen     it resigns
 //! ```
@@ -94,7 +95,7 @@ impl Directory {
             _ => self.lighthouses.leases.remove(&node),
         };
 
-        self.review_prominence(node, context.members.chain(&node), context);
+        self.review_common_location(node, context.members.chain(&node), context);
         if self.lighthouses.leases.get(&node) != before.as_ref() {
             self.review_leaf_role(context, now);
             self.push(DirectoryOutput::ConnectionsChanged);
@@ -173,6 +174,12 @@ impl Directory {
             state.empty_since = None;
             let delay = || DISPLACEMENT_DELAY + DISPLACEMENT_STAGGER * seniors(context.members);
             return now >= *state.displace_at.get_or_insert_with(|| now + delay());
+        }
+
+        // Former lighthouses are few, and may be the only fit members. Peers have kept our tombstone.
+        let own_lease = self.registry.get(&Key::only(Kind::Lighthouse, self.own));
+        if own_lease.is_some() {
+            return true;
         }
 
         let waited = now - *state.empty_since.get_or_insert(now);

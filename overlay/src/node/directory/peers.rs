@@ -35,7 +35,7 @@ pub(super) struct DirectoryPeer {
     followed: VecDeque<NodeId>,
     /// When we last sent it a summary.
     pub(super) last_summary: Option<Instant>,
-    /// Our summaries since it last had the same records, or sent a new one.
+    /// Our summaries since it last had the same records, or sent news.
     pub(super) fruitless_summaries: u32,
     /// Records that we sent in reply to its lookups in the current second.
     pub(super) lookup_replies: Window,
@@ -58,7 +58,7 @@ impl DirectoryPeer {
 pub(super) struct DirectoryPeers {
     own: NodeId,
     by_node: BTreeMap<NodeId, DirectoryPeer>,
-    /// Most peers of a large network are idle, so the connected ones are listed separately.
+    /// Beyond a full mesh most peers are idle, so the connected ones are listed separately.
     connected: BTreeSet<NodeId>,
     /// Peers whose latest report shows that they hold less than everything.
     sharded: BTreeSet<NodeId>,
@@ -285,6 +285,7 @@ impl Directory {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.reported = None;
             peer.has_agreed = false;
+            peer.fruitless_summaries = 0;
         }
     }
 

@@ -7,7 +7,6 @@ use crate::limits::{AGE_SLACK, LEASES_DELAY, PERSIST_DELAY};
 use crate::state::StateFile;
 use ed25519_dalek::SigningKey;
 use ledger::Importer;
-use nat::PROBE_IDLE_INTERVAL;
 use registry::Merge;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -165,7 +164,7 @@ impl Directory {
         let key = record.key();
         let have = have_entry(&record);
         let was_there = self.registry.get(&key).is_some();
-        let is_early_renewal = self.is_early_renewal(&record, now);
+        let is_early_renewal = from.is_some() && self.is_early_renewal(&record, now);
         match self.registry.insert(record.clone(), age, now) {
             Merge::New | Merge::Replaced => {}
             Merge::Same => return,
@@ -212,9 +211,10 @@ impl Directory {
         }
         if !was_there {
             self.note_new_key(key.kind, now);
-            if let Some(from) = from {
-                self.note_progress(&from);
-            }
+        }
+        // New versions of soft state are no news: an overloaded network is full of them.
+        if let Some(from) = from.filter(|_| !was_there || !key.kind.is_soft_state()) {
+            self.reset_summary_pause(&from);
         }
 
         let is_outdated = from.is_some() && key.owner == self.own;
@@ -241,14 +241,15 @@ impl Directory {
         }
     }
 
-    /// Whether a record only extends a lease that will outlast the next regular probe.
+    /// Whether a record only extends a lease with half of its time left. Its owner compares with some
+    /// peers, all neighbours announce it to a node that has missed it, and another renewal follows.
     fn is_early_renewal(&self, record: &Record, now: Instant) -> bool {
         let Some(held) = self.registry.get(&record.key()) else {
             return false;
         };
         let (old, new) = (held.body(), record.body());
         let lease = held.ttl().zip(self.registry.age(held, now));
-        lease.is_some_and(|(ttl, age)| age + PROBE_IDLE_INTERVAL < ttl)
+        lease.is_some_and(|(ttl, age)| age <= ttl / 2)
             && (&old.payload, &old.labels) == (&new.payload, &new.labels)
     }
 

@@ -148,7 +148,7 @@ impl Directory {
     /// Notes whether the owner of a member record is a pending member.
     pub(super) fn note_credential(&mut self, content: &Content, context: &Context<'_>) {
         if let Content::Member { chain, .. } = content {
-            self.review_prominence(
+            self.review_common_location(
                 chain.claims().node,
                 Some(context.members.best(chain)),
                 context,
@@ -158,7 +158,7 @@ impl Directory {
 
     /// Lets every node hold the location of a lighthouse, and of a pending member: leaves know such a
     /// member only from its member record.
-    pub(super) fn review_prominence(
+    pub(super) fn review_common_location(
         &mut self,
         node: NodeId,
         chain: Option<&Chain>,
@@ -166,7 +166,7 @@ impl Directory {
     ) {
         let is_pending = chain.is_some_and(|chain| context.members.is_pending(chain));
         self.registry
-            .set_prominent(node, is_pending || self.has_lighthouse_lease(&node));
+            .set_common_location(node, is_pending || self.has_lighthouse_lease(&node));
     }
 
     /// Whether a record spreads through the lighthouses instead of the broadcast tree.

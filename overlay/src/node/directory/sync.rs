@@ -172,7 +172,7 @@ impl Directory {
         let is_recent = peer.last_summary.is_some_and(|last| now < last + pause);
 
         if digest == own {
-            self.note_progress(&node);
+            self.reset_summary_pause(&node);
             self.note_known(share, now);
             self.note_equal_soft_state(&node);
             self.push(DirectoryOutput::Agreed);
@@ -208,8 +208,8 @@ impl Directory {
         SYNC_RETRY.saturating_mul(factor).min(SYNC_WAIT_MAX)
     }
 
-    /// A peer has the same records, or has sent one with a new key.
-    pub(super) fn note_progress(&mut self, node: &NodeId) {
+    /// Call it when a peer has the same records, or has sent news.
+    pub(super) fn reset_summary_pause(&mut self, node: &NodeId) {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.fruitless_summaries = 0;
         }

@@ -109,7 +109,7 @@ impl Membership {
         first
     }
 
-    /// Connects to admins: a large network keeps few sessions. Returns whether they have had the
+    /// Connects to admins: beyond a full mesh, few sessions are open. Returns whether they have had the
     /// time to answer.
     fn has_called_admins(&mut self, context: &Context<'_>, now: Instant) -> bool {
         let is_absent = |node: &NodeId| !context.peers.get(node).is_some_and(Peer::is_connected);

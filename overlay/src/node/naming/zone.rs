@@ -21,7 +21,7 @@ pub(super) struct ZoneState {
     /// When it was last built. The next build waits for a while after that, unless we publish a new
     /// instance or guest.
     made: Option<Instant>,
-    /// The names of all members, and the [`Members::version`] that had them.
+    /// The names of all members, and the [`Members::version`] at which they were collected.
     names: MemberNames,
     names_version: Option<u64>,
     /// The round trips that the zone uses. Small changes do not update them.

@@ -176,9 +176,9 @@ impl ConnectionManager {
     }
 
     /// Keeps the chosen anchors, and fills free places with those whose ids are nearest to ours. Each
-    /// node has its own order, so no anchor is chosen by all nodes. One place goes to an anchor that is
-    /// already connected. Anchors keep sessions with each other, so that circuits through them lead
-    /// everywhere.
+    /// node has its own order, so no anchor is chosen by all nodes. One place goes to an anchor that we
+    /// already reach without a hop, because circuits to us need such a link. Anchors keep sessions with
+    /// each other, so that circuits through them lead everywhere.
     fn choose_anchors(
         &mut self,
         reachability: &Reachability,
@@ -208,7 +208,7 @@ impl ConnectionManager {
             is_meeting_point && !is_connected(node)
         });
 
-        // The first lighthouses of an election would otherwise keep all leaves.
+        // Free one place now and then, or the first lighthouses of an election keep all leaves.
         let has_lighthouses = context.directory.lighthouses().next().is_some();
         if has_lighthouses && now >= self.next_rebalancing {
             self.next_rebalancing = now + REBALANCING_INTERVAL;
@@ -223,8 +223,9 @@ impl ConnectionManager {
             let given_up_at = self.silent_anchors.get(node);
             (!self.anchors.contains(node), given_up_at, distance(node))
         });
-        if let Some(first_connected) = anchors.iter().position(is_connected) {
-            anchors[..=first_connected].rotate_right(1);
+        let is_linked = |node: &NodeId| peers.direct_remote(node).is_some();
+        if let Some(first_linked) = anchors.iter().position(is_linked) {
+            anchors[..=first_linked].rotate_right(1);
         }
 
         let count = if context.directory.is_lighthouse(&own) {

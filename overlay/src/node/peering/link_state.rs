@@ -185,18 +185,19 @@ impl LinkStates {
             Change::Important => true,
         };
         if is_worth_a_record {
-            self.begin_pause(is_full_mesh, now);
+            // Without a link, no circuit can reach us until our next record.
+            let longest = if is_full_mesh || state.links.is_empty() {
+                LINK_STATE_PAUSE_MAX
+            } else {
+                LINK_STATE_PAUSE_MAX_PARTIAL
+            };
+            self.begin_pause(longest, now);
             context.transport.push(PeeringOutput::LinkState(state));
         }
     }
 
     /// Sets the pause after a record that we advertise now.
-    fn begin_pause(&mut self, is_full_mesh: bool, now: Instant) {
-        let longest = if is_full_mesh {
-            LINK_STATE_PAUSE_MAX
-        } else {
-            LINK_STATE_PAUSE_MAX_PARTIAL
-        };
+    fn begin_pause(&mut self, longest: Duration, now: Instant) {
         let keeps_changing = now < self.last + self.pause + LINK_STATE_REST;
         self.pause = if keeps_changing {
             (self.pause * 2).min(longest)
@@ -241,10 +242,10 @@ impl LinkStates {
     }
 }
 
-/// How much a new link state would tell other nodes.
+/// How much a link state differs from the advertised one.
 enum Change {
     None,
-    /// They can still find routes with the advertised one.
+    /// Other nodes can still find routes with the advertised one.
     Detail,
     Important,
 }
@@ -269,7 +270,12 @@ impl Change {
             lighthouses.filter(|node| has_link(state, node)).collect()
         };
         let lighthouses = linked_lighthouses(state);
-        let are_routes_valid = if is_full_mesh || lighthouses != linked_lighthouses(advertised) {
+        let are_routes_valid = if is_full_mesh {
+            false
+        } else if context.directory.is_lighthouse(&context.own) {
+            // Every node receives this record, and a route can pass other lighthouses.
+            is_advertisement_still_useful(advertised, state)
+        } else if lighthouses != linked_lighthouses(advertised) {
             false
         } else if lighthouses.is_empty() {
             is_advertisement_still_useful(advertised, state)
@@ -333,7 +339,7 @@ fn differs_only_in_links(advertised: &LinkState, now: &LinkState) -> bool {
 }
 
 /// Whether at least half of the advertised links still exist, and at least half of the current
-/// links are advertised. In a large network links change all the time, and each record goes to
+/// links are advertised. Beyond a full mesh, links change all the time, and each record goes to
 /// every node. A node that looks for a route tries the links in turn, so a few outdated ones do no
 /// harm. A quarter is enough for a node that rarely needs routes or offers them: one without a NAT
 /// that is not an anchor.

@@ -217,7 +217,7 @@ impl Roster {
     }
 }
 
-/// Whether a member is a peer even while nothing needs a session with it. In a large network, these
+/// Whether a member is a peer even while nothing needs a session with it. Beyond a full mesh, these
 /// are the few that this node may need at any moment: admins, routers, its exit, and members with DNS
 /// names or URLs.
 pub(crate) fn is_always_peer(
@@ -239,7 +239,7 @@ pub(crate) fn is_always_peer(
         || endpoints.next().is_some()
 }
 
-/// The idle peers to forget in a large network: those about which we have learnt nothing, and beyond
+/// The idle peers to forget beyond a full mesh: those about which we have learnt nothing, and beyond
 /// [`IDLE_PEERS_MAX`] those that were added or had a session longest ago.
 pub(super) fn surplus_peers(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
     let Context {

@@ -36,8 +36,8 @@ pub(crate) struct Sightings {
     /// reporters.
     pub(crate) absences: BTreeMap<NodeId, Sighting>,
     /// The absences that we have observed ourselves, each with the sequence of the node's link
-    /// state. We report only these. Otherwise a member could make all nodes publish, by withdrawing
-    /// its reports again and again.
+    /// state; on a lighthouse also those of the other lighthouses. We report only these. Otherwise a
+    /// member could make all nodes publish, by withdrawing its reports again and again.
     observed: BTreeMap<NodeId, u64>,
     /// Our own guests, except those that have never connected.
     pub(crate) guests: Vec<Sighting>,
@@ -186,6 +186,7 @@ impl PresenceCommands<'_> {
             .observed
             .retain(|node, _| absences.contains_key(node));
         self.node.sightings.absences = absences;
+        self.adopt_from_lighthouses(&reported);
 
         let own = self.node.identity.node();
         // A member has reported that we are gone.
@@ -228,6 +229,23 @@ impl PresenceCommands<'_> {
             .collect();
         for node in lost {
             self.handle_peer_gone(node, now);
+        }
+    }
+
+    /// Lets a lighthouse repeat the absences that other lighthouses report, once their records are
+    /// gone. Any member can sign a lease, so only the chosen ones count.
+    fn adopt_from_lighthouses(&mut self, reported: &[(NodeId, Sighting)]) {
+        let directory = &self.node.directory;
+        if !directory.is_lighthouse(&self.node.identity.node()) {
+            return;
+        }
+
+        let chosen = directory.chosen_lighthouses(|_| true, self.node.members());
+        for (_, sighting) in reported.iter().filter(|(by, _)| chosen.contains(by)) {
+            if let Some(node) = self.node.presence().absent_node(sighting) {
+                let sequence = self.node.presence().link_sequence(node);
+                self.node.sightings.observed.insert(node, sequence);
+            }
         }
     }
 
@@ -342,13 +360,9 @@ impl PresenceCommands<'_> {
         let by_us = absent_in(&ours);
         let by_others = absent_in(&others);
 
-        // We report only absences that we have observed ourselves. Otherwise a member could make
-        // all nodes publish, by withdrawing its reports again and again. Lighthouses are few, and
-        // take over the reports of those that have resigned.
         let is_observed = |node: &NodeId| {
-            self.node.directory.is_lighthouse(&own)
-                || self.node.sightings.observed.get(node)
-                    == Some(&self.node.presence().link_sequence(*node))
+            let sequence = self.node.presence().link_sequence(*node);
+            self.node.sightings.observed.get(node) == Some(&sequence)
         };
         let is_unreported =
             |node: &NodeId| is_observed(node) && !by_us.contains(node) && !by_others.contains(node);

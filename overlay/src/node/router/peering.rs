@@ -131,7 +131,7 @@ impl Node {
     }
 
     fn handle_added(&mut self, node: NodeId, now: Instant) {
-        // In a large network, a peer that is added on demand is no reason to choose others.
+        // Beyond a full mesh, a peer that is added on demand is no reason to choose others.
         let peers = &self.transport.peers;
         if !peers.is_partial || peers.is_alone() {
             self.peering.connections.handle_change(now);

@@ -4,6 +4,7 @@ use super::SECOND;
 use crate::crowd::{self, Calls};
 use overlay::state::StateFile;
 use overlay::{InviteRequest, PeerState};
+use sim::nat::Kind;
 use sim::{Family, Machine, Random, World, any_member};
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -14,9 +15,10 @@ const FOUNDER: usize = 0;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Machines that enrol at the same time, and that start in the same second.
 const WAVE: usize = 25;
-/// After this time, the nodes have elected lighthouses, spread evenly over them, found neighbours and
-/// measured their paths.
-const SETTLING_TIME: Duration = Duration::from_secs(330);
+/// After this time, the nodes have elected lighthouses, found neighbours and measured their paths.
+const SETTLING_TIME: Duration = Duration::from_secs(150);
+/// After this further time, the leaves have spread evenly over the lighthouses.
+const REBALANCING_TIME: Duration = Duration::from_secs(180);
 /// Within this time, a revocation must reach all members.
 const REVOCATION_TIME_MAX: Duration = Duration::from_secs(5);
 /// Events of one kind whose cost is averaged.
@@ -48,12 +50,19 @@ struct Costs {
 }
 
 impl Company {
-    /// Enrols all machines, and then starts them with a copy of the founder's ledger. Otherwise each
-    /// would verify the admissions of all others.
     fn new(size: usize) -> Self {
         let mut world = crowd::internet(63);
-        let machines: Vec<usize> = (0..size).map(|_| crowd::add_machine(&mut world)).collect();
-        let members = machines[1..].to_vec();
+        for _ in 0..size {
+            crowd::add_machine(&mut world);
+        }
+        Self::of(world)
+    }
+
+    /// Enrols all machines, and then starts them with a copy of the founder's ledger. Otherwise each
+    /// would verify the admissions of all others.
+    fn of(mut world: World) -> Self {
+        let size = world.machines().len();
+        let members = Vec::from_iter(1..size);
         world.found(FOUNDER, "10.77.0.0/16");
         let request = InviteRequest {
             uses: None,
@@ -213,6 +222,7 @@ impl Company {
     }
 
     fn measure(&mut self) -> Costs {
+        self.world.run_for(REBALANCING_TIME).unwrap();
         let idle = &mut self.traffic_with(|_| {});
         let revoke = |company: &mut Self| _ = company.revoke(&Calls::default());
         Costs {
@@ -272,6 +282,45 @@ fn mean(values: &[i64]) -> i64 {
 #[test]
 fn eighty_live_members_connect_by_name_under_churn() {
     Company::new(80).churn(MINUTE);
+}
+
+/// The machines share a processor for 20 datagrams a second each: less than 300 daemons have on two
+/// cores.
+#[test]
+fn an_overloaded_network_recovers_after_all_machines_have_restarted() {
+    const SIZE: usize = 80;
+    let mut world = World::new(63);
+    world.providers = 64;
+    world.homes(&[(Kind::Open, 1); SIZE]);
+    let mut company = Company::of(world);
+
+    (0..SIZE).for_each(|machine| company.world.kill(machine));
+    company.world.processor.cost = Some(SECOND / (20 * SIZE as u32));
+    company.world.start(FOUNDER);
+    (1..SIZE).for_each(|machine| company.start_with_ledger(machine));
+    let mut world = company.world;
+
+    // Each machine calls the next one until a packet arrives.
+    let mut calls = Vec::from_iter((0..SIZE).map(|from| (from, vec![])));
+    let end = world.at() + 2 * MINUTE;
+    while world.at() < end {
+        for (from, packets) in &mut calls {
+            packets.extend(world.send(*from, (*from + 1) % SIZE, Family::V4));
+        }
+        world.run_for(2 * SECOND).unwrap();
+        let has_arrived = |packet: &usize| world.packets().get(*packet).arrived.is_some();
+        calls.retain(|(_, packets)| !packets.iter().any(has_arrived));
+    }
+    assert_eq!(calls.len(), 0, "calls must connect within two minutes");
+
+    let datagrams = |world: &World| -> u64 {
+        let machines = world.machines().iter();
+        machines.map(|it| it.activity.datagrams).sum()
+    };
+    let before = datagrams(&world);
+    world.run_for(MINUTE).unwrap();
+    let rate = (datagrams(&world) - before) / (SIZE as u64 * MINUTE.as_secs());
+    assert!(rate < 5, "each machine sends {rate} datagrams a second");
 }
 
 mod long {

@@ -2,8 +2,8 @@
 
 use super::table::End;
 use crate::limits::{
-    ABSENT_CIRCUIT_RETRY, ANCHOR_DIAL_HEAD_START, CIRCUIT_RETRY, CIRCUIT_RETRY_MAX, CIRCUIT_TRIAL,
-    DIRECT_DIAL_HEAD_START, HOP_CANDIDATES_MAX, TRIED_HOPS_MAX, UNAWAITED_CIRCUIT_RETRY_MAX,
+    ABSENT_CIRCUIT_RETRY, ANCHOR_DIAL_HEAD_START, BACKGROUND_CIRCUIT_RETRY_MAX, CIRCUIT_RETRY,
+    CIRCUIT_RETRY_MAX, CIRCUIT_TRIAL, DIRECT_DIAL_HEAD_START, HOP_CANDIDATES_MAX, TRIED_HOPS_MAX,
 };
 use crate::node::peering::{LinkStates, PeeringOutput, Transport};
 use crate::peer::{ConnectState, Peer};
@@ -22,8 +22,8 @@ pub(crate) struct CircuitSearch {
     pub(crate) tried_hops: Vec<NodeId>,
     /// The latest circuit that we requested.
     pub(super) opening: Option<u64>,
-    /// When we last looked for a route, unless a program has asked for the peer since.
-    pub(crate) searched_at: Option<Instant>,
+    /// When we requested it. `None` if there is a new reason to expect an answer.
+    pub(crate) requested_at: Option<Instant>,
 }
 
 impl CircuitSearch {
@@ -33,7 +33,7 @@ impl CircuitSearch {
             failures: 0,
             tried_hops: vec![],
             opening: None,
-            searched_at: None,
+            requested_at: None,
         }
     }
 
@@ -89,9 +89,11 @@ pub(crate) fn route_if_due(
         now
     };
     peer.circuit_search.next = earliest.max(now + pause);
-    peer.circuit_search.searched_at = Some(now);
     match route {
-        Some(route) => return Some(route),
+        Some(route) => {
+            peer.circuit_search.requested_at = Some(now);
+            return Some(route);
+        }
         // There is no route until links change.
         None if peer.circuit_search.tried_hops.is_empty() => {
             peer.circuit_search.next = earliest.max(now + CIRCUIT_RETRY_MAX);
@@ -179,18 +181,18 @@ fn next_request(peer: &Peer, topology: &Topology, transport: &Transport) -> Opti
         return Some(search.next);
     }
 
-    let is_unawaited = is_partial && peer.staged.is_empty();
-    let head_start = if is_unawaited && topology.is_anchor(&peer.node) {
+    let is_background = is_partial && peer.staged.is_empty();
+    let head_start = if is_background && topology.is_anchor(&peer.node) {
         ANCHOR_DIAL_HEAD_START
     } else if topology.may_be_dialled(&peer.node) {
         DIRECT_DIAL_HEAD_START
     } else {
         Duration::ZERO
     };
-    // Each pause is as long as the search before it, whatever we have learnt meanwhile.
-    let pause_end = search.searched_at.filter(|_| is_unawaited).map(|at| {
+    // The pause equals the time spent searching so far. New link states do not shorten it.
+    let pause_end = search.requested_at.filter(|_| is_background).map(|at| {
         let searched = at.saturating_duration_since(since);
-        at + searched.min(UNAWAITED_CIRCUIT_RETRY_MAX)
+        at + searched.min(BACKGROUND_CIRCUIT_RETRY_MAX)
     });
     pause_end.max(Some(search.next.max(since + head_start)))
 }
