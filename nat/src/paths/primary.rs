@@ -124,7 +124,13 @@ impl Paths {
     /// must then poll as soon as `traffic` changes.
     #[must_use]
     pub fn is_resting(&self, traffic: Traffic) -> bool {
-        self.is_idle() && self.traffic == traffic
+        self.is_unused() && self.traffic == traffic
+    }
+
+    /// Whether the path had carried no packets at the latest check, whether it answers or not.
+    #[must_use]
+    pub fn is_unused(&self) -> bool {
+        self.is_idle() || self.is_overdue_while_idle()
     }
 
     /// Whether the path works, and had carried no packets at the latest check.
@@ -170,6 +176,7 @@ impl Paths {
         };
         let interval = self.idle_interval.unwrap_or(PROBE_IDLE_INTERVAL);
         let idle_due = primary.last_probe + interval;
+        let is_needed_again = self.is_overdue_while_idle() && traffic.sent != self.traffic.sent;
         match primary.liveness {
             Liveness::Alive { .. } if self.is_resting(traffic) => {
                 let is_due = now + PROBE_SLACK.min(interval / PROBE_SLACK_PARTS) >= idle_due;
@@ -202,7 +209,7 @@ impl Paths {
                 self.poll_output(traffic, now)
             }
 
-            Liveness::Suspect { next, .. } if now < next => Output::Wait,
+            Liveness::Suspect { next, .. } if now < next && !is_needed_again => Output::Wait,
             Liveness::Suspect { unanswered, .. } if unanswered >= PROBE_TRIES => {
                 self.handle_close();
                 Output::Lost

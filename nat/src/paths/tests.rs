@@ -286,6 +286,20 @@ fn the_first_packet_on_an_idle_path_starts_the_checks() {
 }
 
 #[test]
+fn patient_retries_back_off_until_a_packet_needs_the_path() {
+    let mut f = Fixture::connected();
+    f.paths.is_patient = true;
+    let pauses = [(); 7].map(|()| f.advance().0);
+    assert_eq!(pauses[6], PROBE_IDLE_PAUSE_MAX, "{pauses:?}");
+    f.wait();
+    assert!(f.paths.is_resting(f.traffic));
+
+    f.traffic.sent += 1;
+    assert_eq!(f.probe().1, address(1));
+    assert!(!f.paths.is_overdue_while_idle());
+}
+
+#[test]
 fn an_unresponsive_address_does_not_become_primary() {
     let mut f = Fixture::connected();
     f.paths.handle_datagram(address(9), f.now);

@@ -73,7 +73,7 @@ pub(crate) fn wake_connected(transport: &mut Transport, matches: impl Fn(&Peer) 
 /// Makes the peers due whose idle path carries packets again.
 pub(super) fn wake_used(transport: &mut Transport) {
     if transport.traffic_alarm.take() {
-        let is_used = |peer: &Peer| peer.paths.is_idle() && !peer.shared.watch.is_armed();
+        let is_used = |peer: &Peer| peer.paths.is_unused() && !peer.shared.watch.is_armed();
         wake_connected(transport, is_used);
     }
 }
