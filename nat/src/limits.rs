@@ -30,8 +30,8 @@ pub const PROBE_TIMEOUT_MIN: Duration = Duration::from_millis(400);
 /// other quickly, and there are many of them because a hop may only just have learnt our new
 /// address.
 pub const PROBE_TRIES: u32 = 12;
-/// Interval of retries on an idle path. It is lost after 7 s, so that a busy machine does not lose
-/// it.
+/// Interval of retries on an idle path. Unless they back off, it is lost after 7 s, so that a busy
+/// machine does not lose it.
 pub(crate) const PROBE_IDLE_PAUSE: Duration = Duration::from_millis(500);
 /// The longest such interval, on a path whose last answer came late or whose retries back off.
 pub(crate) const PROBE_IDLE_PAUSE_MAX: Duration = Duration::from_secs(4);

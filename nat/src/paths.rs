@@ -125,8 +125,8 @@ pub struct Paths {
     /// used less often.
     pub idle_interval: Option<Duration>,
     /// Whether the retries on an idle path back off. It is then lost after 40 s instead of 7 s,
-    /// which a peer survives that is only overloaded.
-    pub is_patient: bool,
+    /// so an overloaded peer keeps its session.
+    pub backs_off: bool,
     /// Traffic counters at the latest check.
     traffic: Traffic,
     /// Whether they had changed at that check, and whether they have changed since the latest
@@ -437,6 +437,7 @@ impl Paths {
     pub fn handle_local_change(&mut self, now: Instant) {
         self.unverified.forget();
         self.punched.forget();
+        self.hurry(now);
         if let Some(primary) = &mut self.primary {
             if matches!(primary.liveness, Liveness::Alive { .. }) {
                 let next = now + primary.silence_timeout().min(CHALLENGE_TIME);

@@ -154,6 +154,21 @@ impl Paths {
         )
     }
 
+    /// Lets an idle path whose answers are overdue retry at the pace of one in use, starting now. At
+    /// least one round to all addresses remains.
+    pub fn hurry(&mut self, now: Instant) {
+        if self.is_overdue_while_idle() {
+            let unanswered = self.overdue_answers().min(PROBE_TRIES - PROBE_ALL_EVERY);
+            if let Some(primary) = &mut self.primary {
+                primary.liveness = Liveness::Suspect {
+                    unanswered,
+                    next: now,
+                    urgency: RetryUrgency::InUse,
+                };
+            }
+        }
+    }
+
     /// Returns the next action.
     pub fn poll_output(&mut self, traffic: Traffic, now: Instant) -> Output {
         if std::mem::take(&mut self.suspicion) {
@@ -171,12 +186,14 @@ impl Paths {
             return Output::Promoted(remote);
         }
 
+        if traffic != self.traffic {
+            self.hurry(now);
+        }
         let Some(mut primary) = self.primary else {
             return Output::Wait;
         };
         let interval = self.idle_interval.unwrap_or(PROBE_IDLE_INTERVAL);
         let idle_due = primary.last_probe + interval;
-        let is_needed_again = self.is_overdue_while_idle() && traffic.sent != self.traffic.sent;
         match primary.liveness {
             Liveness::Alive { .. } if self.is_resting(traffic) => {
                 let is_due = now + PROBE_SLACK.min(interval / PROBE_SLACK_PARTS) >= idle_due;
@@ -209,7 +226,7 @@ impl Paths {
                 self.poll_output(traffic, now)
             }
 
-            Liveness::Suspect { next, .. } if now < next && !is_needed_again => Output::Wait,
+            Liveness::Suspect { next, .. } if now < next => Output::Wait,
             Liveness::Suspect { unanswered, .. } if unanswered >= PROBE_TRIES => {
                 self.handle_close();
                 Output::Lost
@@ -282,7 +299,7 @@ impl Paths {
 
         primary.quality.note(false);
         let (urgency, pause) = if is_idle {
-            let doublings = if self.is_patient { unanswered } else { 0 };
+            let doublings = if self.backs_off { unanswered } else { 0 };
             let pause = primary.idle_pause() * 2_u32.pow(doublings);
             (RetryUrgency::Idle, pause.min(PROBE_IDLE_PAUSE_MAX))
         } else {

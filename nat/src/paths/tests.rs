@@ -286,9 +286,9 @@ fn the_first_packet_on_an_idle_path_starts_the_checks() {
 }
 
 #[test]
-fn patient_retries_back_off_until_a_packet_needs_the_path() {
+fn idle_retries_back_off_until_a_packet_needs_the_path() {
     let mut f = Fixture::connected();
-    f.paths.is_patient = true;
+    f.paths.backs_off = true;
     let pauses = [(); 7].map(|()| f.advance().0);
     assert_eq!(pauses[6], PROBE_IDLE_PAUSE_MAX, "{pauses:?}");
     f.wait();

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! a place is empty           a fit member volunteers, with a chance that grows with time
-//!                            (a former lighthouse at once)
+//!                            (a restarted lighthouse at once)
 //! it would be chosen         it volunteers after a long delay
 //! it is no longer chosen     it resigns
 //! ```
@@ -33,6 +33,8 @@ pub(super) struct Lighthouses {
     leases: BTreeMap<NodeId, LighthouseAccess>,
     /// Since when places have been empty.
     empty_since: Option<Instant>,
+    /// Whether we have been a lighthouse since our start.
+    has_served: bool,
     /// When to displace a lighthouse of lower rank.
     displace_at: Option<Instant>,
 }
@@ -83,6 +85,16 @@ impl Directory {
         members: &Members,
     ) -> BTreeSet<NodeId> {
         choose(self.volunteers().filter(|(node, _)| answers(node)), members)
+    }
+
+    /// The lighthouses that joined first, one for each place. Unlike the chosen ones, they do not depend
+    /// on the claims in their own leases.
+    pub(crate) fn senior_lighthouses(&self, members: &Members) -> BTreeSet<NodeId> {
+        let plain = LighthouseAccess {
+            is_anchor: false,
+            has_web_port: false,
+        };
+        choose(self.lighthouses().map(|node| (node, plain)), members)
     }
 
     /// Reads a node's lease and standing again, after one of them has changed.
@@ -176,9 +188,9 @@ impl Directory {
             return now >= *state.displace_at.get_or_insert_with(|| now + delay());
         }
 
-        // Former lighthouses are few, and may be the only fit members. Peers have kept our tombstone.
+        // A lighthouse that has restarted may be the only fit member. Peers have kept its tombstone.
         let own_lease = self.registry.get(&Key::only(Kind::Lighthouse, self.own));
-        if own_lease.is_some() {
+        if own_lease.is_some() && !state.has_served {
             return true;
         }
 
@@ -199,6 +211,7 @@ impl Directory {
     }
 
     fn volunteer(&mut self, access: LighthouseAccess, context: &Context<'_>, now: Instant) {
+        self.lighthouses.has_served = true;
         let node = self.own;
         let content = Content::Lighthouse { node, access };
         let key = Key::only(Kind::Lighthouse, node);

@@ -241,15 +241,15 @@ impl Directory {
         }
     }
 
-    /// Whether a record only extends a lease with half of its time left. Its owner compares with some
-    /// peers, all neighbours announce it to a node that has missed it, and another renewal follows.
+    /// Whether a record only extends a lease that has a third of its time left. If it gets lost, the
+    /// announcements of gossip or the owner's own comparison repair that in time.
     fn is_early_renewal(&self, record: &Record, now: Instant) -> bool {
         let Some(held) = self.registry.get(&record.key()) else {
             return false;
         };
         let (old, new) = (held.body(), record.body());
         let lease = held.ttl().zip(self.registry.age(held, now));
-        lease.is_some_and(|(ttl, age)| age <= ttl / 2)
+        lease.is_some_and(|(ttl, age)| age <= ttl * 2 / 3)
             && (&old.payload, &old.labels) == (&new.payload, &new.labels)
     }
 

@@ -9,7 +9,7 @@ use crate::limits::{
 };
 use crate::peers::Peers;
 use nat::{Route, Topology, has_link, prefix_of};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use wire::record::{Content, Key, Link, LinkState};
 use wire::{Kind, NodeId};
@@ -265,19 +265,20 @@ impl Change {
             };
         }
 
-        let linked_lighthouses = |state: &LinkState| -> Vec<NodeId> {
+        let linked_lighthouses = |state: &LinkState| -> BTreeSet<NodeId> {
             let lighthouses = context.directory.lighthouses();
             lighthouses.filter(|node| has_link(state, node)).collect()
         };
-        let lighthouses = linked_lighthouses(state);
-        let are_routes_valid = if is_full_mesh {
-            false
-        } else if context.directory.is_lighthouse(&context.own) {
+        let (before, after) = (linked_lighthouses(advertised), linked_lighthouses(state));
+        let has_enough_lighthouses = if context.directory.is_lighthouse(&context.own) {
             // Every node receives this record, and a route can pass other lighthouses.
-            is_advertisement_still_useful(advertised, state)
-        } else if lighthouses != linked_lighthouses(advertised) {
+            2 * before.intersection(&after).count() >= before.len().max(after.len())
+        } else {
+            before == after
+        };
+        let are_routes_valid = if is_full_mesh || !has_enough_lighthouses {
             false
-        } else if lighthouses.is_empty() {
+        } else if after.is_empty() {
             is_advertisement_still_useful(advertised, state)
         } else {
             // Routes to a node pass its lighthouses, so its other links matter little.

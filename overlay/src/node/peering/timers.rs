@@ -188,7 +188,7 @@ impl Peering {
             return;
         };
         // A lighthouse that drops its sessions under load must then make all of them again.
-        peer.paths.is_patient = context.members.is_large();
+        peer.paths.backs_off = context.members.is_large();
         let traffic = peer.shared.traffic();
         match peer.paths.poll_output(traffic, now) {
             nat::Output::Probe(token, remote) => context.ping(&node, token, Some(remote)),

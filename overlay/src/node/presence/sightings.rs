@@ -233,15 +233,15 @@ impl PresenceCommands<'_> {
     }
 
     /// Lets a lighthouse repeat the absences that other lighthouses report, once their records are
-    /// gone. Any member can sign a lease, so only the chosen ones count.
+    /// gone. Any member can sign a lease, so only the senior ones count.
     fn adopt_from_lighthouses(&mut self, reported: &[(NodeId, Sighting)]) {
         let directory = &self.node.directory;
         if !directory.is_lighthouse(&self.node.identity.node()) {
             return;
         }
 
-        let chosen = directory.chosen_lighthouses(|_| true, self.node.members());
-        for (_, sighting) in reported.iter().filter(|(by, _)| chosen.contains(by)) {
+        let seniors = directory.senior_lighthouses(self.node.members());
+        for (_, sighting) in reported.iter().filter(|(by, _)| seniors.contains(by)) {
             if let Some(node) = self.node.presence().absent_node(sighting) {
                 let sequence = self.node.presence().link_sequence(node);
                 self.node.sightings.observed.insert(node, sequence);

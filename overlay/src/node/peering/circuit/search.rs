@@ -251,9 +251,11 @@ pub(crate) fn probe_first_hop(node: NodeId, transport: &mut Transport, now: Inst
         .get(&node)
         .and_then(|peer| peer.paths.circuit()?.label());
     let hop = label.and_then(|label| transport.peers.get_mut(&transport.circuits.end(label)?.hop));
-    // Skip a hop that is being probed itself: two nodes that are each other's hops would otherwise
+    // Start no new probe while one is under way: two nodes that are each other's hops would otherwise
     // suspect each other forever, and neither path would ever be declared lost.
-    if let Some(hop) = hop.filter(|hop| !hop.paths.awaits_answer()) {
-        hop.paths.handle_local_change(now);
+    match hop {
+        Some(hop) if hop.paths.awaits_answer() => hop.paths.hurry(now),
+        Some(hop) => hop.paths.handle_local_change(now),
+        None => {}
     }
 }
