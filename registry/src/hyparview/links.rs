@@ -46,6 +46,7 @@ pub(super) enum Purpose {
 impl HyParView {
     pub(super) fn handle_join(&mut self, from: NodeId, now: Instant) {
         let is_new = !self.active.contains_key(&from);
+        self.make_room_for(from, now);
         self.link(from, now);
         self.send(from, ViewMessage::NeighbourAnswer { is_accepted: true });
         if is_new {
@@ -56,6 +57,7 @@ impl HyParView {
     pub(super) fn handle_neighbour(&mut self, from: NodeId, is_high_priority: bool, now: Instant) {
         let is_accepted = is_high_priority || !self.is_full() || self.active.contains_key(&from);
         if is_accepted {
+            self.make_room_for(from, now);
             self.link(from, now);
         } else {
             self.meet(from, 0, now);
@@ -143,8 +145,8 @@ impl HyParView {
             return;
         }
 
-        if self.is_full() {
-            self.evict(now);
+        if let Some(victim) = self.victim() {
+            self.evict(victim, now);
         }
         let age = self.passive.remove(&node).map_or(0, |entry| entry.age);
         self.lost.retain(|entry| entry.node != node);
@@ -180,18 +182,34 @@ impl HyParView {
         self.active.len() >= ACTIVE_MAX
     }
 
-    /// Drops the younger of two random links. The oldest link is never dropped, so a node cannot be
-    /// isolated by repeated requests. Dropping always the youngest would make old nodes form a
-    /// closed group.
-    fn evict(&mut self, now: Instant) {
-        let drawn = self.random.some_of(self.active.iter().collect(), 2);
-        if let Some((&node, _)) = drawn
-            .into_iter()
-            .max_by_key(|(node, link)| (link.since, Reverse(**node)))
+    /// Drops a neighbour for a node that insists, and introduces the two. The dropped one may know only
+    /// us, and would come back to displace the next.
+    fn make_room_for(&mut self, node: NodeId, now: Instant) {
+        if !self.is_active(&node)
+            && let Some(victim) = self.victim()
         {
-            self.demote(node, now);
-            self.send(node, ViewMessage::Disconnect);
+            self.send(victim, ViewMessage::ForwardJoin { node, ttl: 0 });
+            self.evict(victim, now);
         }
+    }
+
+    /// The link to drop if the view is full: the younger of two random ones. The oldest link is never
+    /// dropped, so a node cannot be isolated by repeated requests. Dropping always the youngest would
+    /// make old nodes form a closed group.
+    fn victim(&mut self) -> Option<NodeId> {
+        if !self.is_full() {
+            return None;
+        }
+        let drawn = self.random.some_of(self.active.iter().collect(), 2);
+        let younger = drawn
+            .into_iter()
+            .max_by_key(|(node, link)| (link.since, Reverse(**node)));
+        younger.map(|(node, _)| *node)
+    }
+
+    fn evict(&mut self, node: NodeId, now: Instant) {
+        self.demote(node, now);
+        self.send(node, ViewMessage::Disconnect);
     }
 
     /// Moves a neighbour to the passive view.

@@ -178,6 +178,22 @@ impl Lab {
 }
 
 #[test]
+fn hundreds_of_nodes_that_know_only_the_same_member_find_each_other() {
+    let mut lab = Lab::new(1);
+    for number in 1..200 {
+        let mut views = HyParView::new(node(number), number.into(), lab.now);
+        views.handle_known(node(0), lab.now);
+        lab.nodes.insert(node(number), views);
+    }
+
+    lab.run(Duration::from_secs(5));
+    let lonely = lab.nodes.values().filter(|it| it.active.is_empty());
+    assert_eq!(lonely.count(), 0);
+    lab.run(Duration::from_secs(60));
+    assert_eq!(lab.component(), 200);
+}
+
+#[test]
 fn a_join_is_accepted_and_forwarded() {
     let now = beginning();
     let mut new = HyParView::new(node(9), 1, now);
@@ -268,6 +284,7 @@ fn a_full_view_refuses_low_priority_and_never_drops_its_oldest() {
         views.handle_message(node(9), &HIGH, later);
         let outputs = outputs(&mut views, later);
         let [
+            HyParViewOutput::Send(introduced, ViewMessage::ForwardJoin { ttl: 0, .. }),
             HyParViewOutput::Left(left),
             HyParViewOutput::Send(told, ViewMessage::Disconnect),
             ..,
@@ -275,9 +292,9 @@ fn a_full_view_refuses_low_priority_and_never_drops_its_oldest() {
         else {
             panic!("{outputs:?}");
         };
-        assert_eq!(left, told);
+        assert_eq!([introduced, told], [left, left]);
         assert_eq!(
-            outputs[2..],
+            outputs[3..],
             [
                 HyParViewOutput::Joined(node(9)),
                 HyParViewOutput::Send(node(9), YES)
@@ -644,7 +661,7 @@ fn joins_are_announced_at_a_bounded_pace() {
         );
         walks += sent
             .iter()
-            .filter(|(_, m)| matches!(m, ViewMessage::ForwardJoin { .. }))
+            .filter(|(_, m)| matches!(m, ViewMessage::ForwardJoin { ttl: WALK_TTL, .. }))
             .count();
     }
     assert_eq!(walks, JOIN_BURST as usize * (ACTIVE_MAX - 1));
