@@ -613,8 +613,8 @@ pub(crate) const WEB_LIGHTHOUSES: usize = 2;
 /// does not whenever it wakes.
 pub(crate) const DISPLACEMENT_DELAY: Duration = Duration::from_secs(600);
 /// It waits this much longer for each member that has joined before it. The best candidates then come
-/// first, and do not displace each other.
-pub(crate) const DISPLACEMENT_STAGGER: Duration = Duration::from_millis(500);
+/// first, and one at a time: each new lighthouse fetches everything, and moves leaves.
+pub(crate) const DISPLACEMENT_STAGGER: Duration = Duration::from_secs(5);
 /// A leaf that has had peers but no lighthouse for so long holds all soft state itself. It must first
 /// give up those that have crashed, and wait for an election.
 pub(crate) const LIGHTHOUSE_PATIENCE: Duration = Duration::from_secs(150);

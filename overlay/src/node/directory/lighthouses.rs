@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! a place is empty           a fit member volunteers, with a chance that grows with time
-//!                            (a restarted lighthouse at once)
+//!                            (the most senior ones and restarted lighthouses at once)
 //! it would be chosen         it volunteers after a long delay
 //! it is no longer chosen     it resigns
 //! ```
@@ -184,7 +184,8 @@ impl Directory {
         let state = &mut self.lighthouses;
         if empty_places == 0 {
             state.empty_since = None;
-            let delay = || DISPLACEMENT_DELAY + DISPLACEMENT_STAGGER * seniors(context.members);
+            let rank = || u32::try_from(seniors(context.members).count()).unwrap_or(u32::MAX);
+            let delay = || DISPLACEMENT_DELAY + DISPLACEMENT_STAGGER * rank();
             return now >= *state.displace_at.get_or_insert_with(|| now + delay());
         }
 
@@ -194,7 +195,16 @@ impl Directory {
             return true;
         }
 
+        // The most senior members would displace any others later, so they go first.
+        let places = places(context.members);
+        if seniors(context.members).take(places).count() < places {
+            return true;
+        }
         let waited = now - *state.empty_since.get_or_insert(now);
+        if waited.is_zero() {
+            return false;
+        }
+
         let doublings = waited.div_duration_f32(VOLUNTEER_DOUBLING) as u32;
         let wins = 2_u64
             .saturating_pow(doublings)
@@ -276,10 +286,9 @@ fn seniority(claims: &Claims) -> u64 {
     }
 }
 
-/// Number of members that rank above this one by their seniority.
-fn seniors(members: &Members) -> u32 {
+/// The members that rank above this one by their seniority.
+fn seniors(members: &Members) -> impl Iterator<Item = &Claims> {
     let rank = |claims: &Claims| (seniority(claims), claims.node);
     let own = rank(members.own());
-    let count = members.iter().filter(|claims| rank(claims) < own).count();
-    u32::try_from(count).unwrap_or(u32::MAX)
+    members.iter().filter(move |claims| rank(claims) < own)
 }
