@@ -65,7 +65,7 @@ fn join(machines: &[Machine]) -> Vec<Ipv4Addr> {
         addresses.push(await_up(machine, machine.launch(&[], &words, None)).v4);
         eprintln!("{} has joined", machine.name());
     }
-    connect(machines, &addresses);
+    await_replies(start_pings(machines, &addresses));
     addresses
 }
 
@@ -75,26 +75,32 @@ fn restart(machines: &[Machine], addresses: &[Ipv4Addr]) -> Duration {
         machine.stop();
     }
 
+    // Starting hundreds of programs takes long once the daemons are busy.
+    let pings = start_pings(machines, addresses);
     let begun = Instant::now();
     let launch = |machine: &Machine| machine.launch(&[], &["up"], None);
     let daemons: Vec<Process> = machines.iter().map(launch).collect();
     for (machine, daemon) in machines.iter().zip(daemons) {
         await_up(machine, daemon);
     }
-    connect(machines, addresses);
+    await_replies(pings);
     begun.elapsed()
 }
 
-/// Waits until each machine has pinged the next one. All try at the same time.
-fn connect(machines: &[Machine], addresses: &[Ipv4Addr]) {
+/// Lets each machine ping the next one until it answers.
+fn start_pings(machines: &[Machine], addresses: &[Ipv4Addr]) -> Vec<Process> {
     let deadline = PATIENCE.as_secs().to_string();
     let next = addresses.iter().cycle().skip(1);
-    let pings = machines.iter().zip(next).map(|(machine, to)| {
+    let start = |(machine, to): (&Machine, &Ipv4Addr)| {
         // Unlike `ping -w`, this continues after an ICMP error.
-        let script = format!("until ping -n -c 1 -W 2 {to}; do sleep 1; done");
+        let script = format!("ping -n -i 2 {to} 2>&1 | grep -m 1 'bytes from'");
         machine.start(&["timeout", &deadline, "sh", "-c", &script])
-    });
-    for ping in pings.collect::<Vec<_>>() {
+    };
+    machines.iter().zip(next).map(start).collect()
+}
+
+fn await_replies(pings: Vec<Process>) {
+    for ping in pings {
         let _answered = ping.done(PATIENCE).ok();
     }
 }
