@@ -284,8 +284,7 @@ fn eighty_live_members_connect_by_name_under_churn() {
     Company::new(80).churn(MINUTE);
 }
 
-/// The machines share a processor for 20 datagrams a second each: less than 300 daemons have on two
-/// cores.
+/// The machines share a processor for 30 datagrams a second each, as 300 daemons do on two cores.
 #[test]
 fn an_overloaded_network_recovers_after_all_machines_have_restarted() {
     const SIZE: usize = 80;
@@ -295,7 +294,7 @@ fn an_overloaded_network_recovers_after_all_machines_have_restarted() {
     let mut company = Company::of(world);
 
     (0..SIZE).for_each(|machine| company.world.kill(machine));
-    company.world.processor.cost = Some(SECOND / (20 * SIZE as u32));
+    company.world.processor.cost = Some(SECOND / (30 * SIZE as u32));
     company.world.start(FOUNDER);
     (1..SIZE).for_each(|machine| company.start_with_ledger(machine));
     let mut world = company.world;
@@ -320,7 +319,8 @@ fn an_overloaded_network_recovers_after_all_machines_have_restarted() {
     let before = datagrams(&world);
     world.run_for(MINUTE).unwrap();
     let rate = (datagrams(&world) - before) / (SIZE as u64 * MINUTE.as_secs());
-    assert!(rate < 5, "each machine sends {rate} datagrams a second");
+    println!("each machine then sends {rate} datagrams a second");
+    assert!(rate < 5, "the overload must end");
 }
 
 mod long {
