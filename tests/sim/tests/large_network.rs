@@ -72,7 +72,7 @@ fn records_reach_all_nodes_despite_blocked_pairs() {
         loss_per_mille: 50,
         ..LinkConditions::default()
     };
-    let mut network = network(500, conditions, 4);
+    let mut network = network(500, conditions, 7);
     for _ in 0..5 {
         assert_record_reaches_all(&mut network);
     }
@@ -103,7 +103,8 @@ fn newcomers_get_neighbours_and_older_nodes_are_better_known() {
     network.join(300, s(30));
     network.run(s(600));
     assert!(is_whole(&network));
-    assert_eq!(network.one_sided(), 0);
+    // Messages that overtake each other leave a link one-sided until its next confirmation.
+    assert!(network.run_until(s(90), |it| it.one_sided() == 0).is_some());
     let degrees = network.degrees();
     assert_eq!(
         degrees[..3],

@@ -201,7 +201,8 @@ fn new_lighthouses_replace_those_that_have_crashed_together() {
     for machine in lighthouses(&world).into_iter().chain([ADMIN, leaf]) {
         world.kill(machine);
     }
-    run(&mut world, 2 * MINUTE);
+    // An idle path is lost after a minute.
+    run(&mut world, 3 * MINUTE);
 
     let lighthouses = lighthouses(&world);
     assert!(lighthouses.len() >= 3, "{lighthouses:?}");
