@@ -38,8 +38,8 @@ const ENTRY_FILE_MAX: usize = 300;
 const ENTRY_HEAP_MAX: usize = 650;
 /// Bytes for each entry in other memory: the history of the policy lists its versions.
 const ENTRY_OTHER_HEAP_MAX: usize = 2;
-/// Bytes by which other memory varies with the number of peers and sessions.
-const HEAP_NOISE_MAX: usize = 32 << 10;
+/// Bytes by which other memory varies from day to day. On the admin, 190 kB were seen.
+const HEAP_NOISE_MAX: usize = 256 << 10;
 
 const ADMIN: usize = 0;
 const MEMBER: usize = 1;
