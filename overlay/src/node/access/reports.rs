@@ -46,7 +46,7 @@ impl AccessCommands<'_> {
                 report: self.node.access.report().clone(),
             };
             self.node
-                .publish_record(&content, &key_of_report(node), None, now);
+                .publish_record(&content, &Key::only(Kind::PolicyReport, node), None, now);
         }
     }
 }
@@ -146,12 +146,7 @@ impl AccessQueries<'_> {
         self.node
             .directory
             .registry()
-            .get(&key_of_report(node))
+            .get(&Key::only(Kind::PolicyReport, node))
             .and_then(Record::policy_report)
     }
-}
-
-/// The key of a node's report.
-fn key_of_report(owner: NodeId) -> Key {
-    Key::only(Kind::PolicyReport, owner)
 }

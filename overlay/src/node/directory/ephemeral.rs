@@ -34,7 +34,7 @@ impl Directory {
         !self.is_closing
             && self
                 .registry
-                .get(&key_of_member(self.own))
+                .get(&Key::only(Kind::Member, self.own))
                 .is_none_or(is_due)
     }
 
@@ -46,7 +46,7 @@ impl Directory {
 
     /// Whether a record keeps an ephemeral node a member.
     pub(crate) fn has_lease(&self, node: NodeId) -> bool {
-        let member = key_of_member(node);
+        let member = Key::only(Kind::Member, node);
         let is_starting = || self.reissues_for(node).any(|record| record.ttl().is_some());
         self.registry.get(&member).is_some() || (!self.registry.has_ended(&member) && is_starting())
     }
@@ -86,7 +86,7 @@ impl Directory {
     /// The age of a record from the state file, by the wall clock. Our own lease counts as ended,
     /// because it may be the short one of our last shutdown.
     pub(super) fn stored_age(&self, record: &Record, context: &Context<'_>) -> Duration {
-        let is_our_lease = record.key() == key_of_member(self.own);
+        let is_our_lease = record.key() == Key::only(Kind::Member, self.own);
         if is_our_lease || is_postdated(record, context) {
             return Duration::MAX;
         }
@@ -100,8 +100,4 @@ pub(super) fn is_postdated(record: &Record, context: &Context<'_>) -> bool {
     let body = record.body();
     let is_lease = body.kind.has_credential() && record.ttl().is_some();
     is_lease && body.not_before_s > context.network_s.saturating_add(CLOCK_SKEW_S)
-}
-
-fn key_of_member(owner: NodeId) -> Key {
-    Key::only(Kind::Member, owner)
 }

@@ -163,8 +163,10 @@ impl Directory {
 
         let key = record.key();
         let have = have_entry(&record);
-        let was_there = self.registry.get(&key).is_some();
-        let is_early_renewal = from.is_some() && self.is_early_renewal(&record, now);
+        let held = self.registry.get(&key);
+        let was_there = held.is_some();
+        let is_early_renewal =
+            from.is_some() && held.is_some_and(|held| self.is_early_renewal(held, &record, now));
         match self.registry.insert(record.clone(), age, now) {
             Merge::New | Merge::Replaced => {}
             Merge::Same => return,
@@ -243,10 +245,7 @@ impl Directory {
 
     /// Whether a record only extends a lease that has a third of its time left. If it gets lost, the
     /// announcements of gossip or the owner's own comparison repair that in time.
-    fn is_early_renewal(&self, record: &Record, now: Instant) -> bool {
-        let Some(held) = self.registry.get(&record.key()) else {
-            return false;
-        };
+    fn is_early_renewal(&self, held: &Record, record: &Record, now: Instant) -> bool {
         let (old, new) = (held.body(), record.body());
         let lease = held.ttl().zip(self.registry.age(held, now));
         lease.is_some_and(|(ttl, age)| age <= ttl * 2 / 3)

@@ -65,7 +65,7 @@ impl PeeringCommands<'_> {
         {
             self.node.publish_record(
                 &Content::Endpoints { node, endpoints },
-                &key_of_endpoints(node),
+                &Key::only(Kind::Endpoints, node),
                 None,
                 now,
             );
@@ -224,13 +224,9 @@ fn owners<'a>(directory: &'a Directory, members: &'a Members) -> impl Iterator<I
 }
 
 fn published_by(node: NodeId, directory: &Directory, members: &Members) -> Vec<Endpoint> {
-    let record = directory.registry().get(&key_of_endpoints(node));
+    let record = directory.registry().get(&Key::only(Kind::Endpoints, node));
     match record.and_then(|record| record.content(&members.id()).ok()) {
         Some(Content::Endpoints { endpoints, .. }) => endpoints,
         _ => vec![],
     }
-}
-
-fn key_of_endpoints(owner: NodeId) -> Key {
-    Key::only(Kind::Endpoints, owner)
 }

@@ -77,8 +77,12 @@ impl PresenceCommands<'_> {
             has_root_key: root.is_some(),
         };
         if self.node.presence().held_machine_report(node).as_ref() != Some(&content) {
-            self.node
-                .publish_record(&content, &key_of_machine_report(node), root.as_ref(), now);
+            self.node.publish_record(
+                &content,
+                &Key::only(Kind::MachineReport, node),
+                root.as_ref(),
+                now,
+            );
         }
     }
 }
@@ -216,7 +220,7 @@ impl PresenceQueries<'_> {
             .node
             .directory
             .registry()
-            .get(&key_of_machine_report(*node))
+            .get(&Key::only(Kind::MachineReport, *node))
             .is_some();
         reported.or(has_report.then(|| Kind::MachineReport.revision()))
     }
@@ -242,12 +246,8 @@ impl PresenceQueries<'_> {
         self.node
             .directory
             .registry()
-            .get(&key_of_machine_report(node))?
+            .get(&Key::only(Kind::MachineReport, node))?
             .content(&self.node.members().id())
             .ok()
     }
-}
-
-fn key_of_machine_report(owner: NodeId) -> Key {
-    Key::only(Kind::MachineReport, owner)
 }

@@ -332,7 +332,7 @@ impl PresenceCommands<'_> {
             return;
         }
         self.node.sightings.refuted = Some(now);
-        let key = key_of_link_state(self.node.identity.node());
+        let key = Key::only(Kind::LinkState, self.node.identity.node());
         let held = self
             .node
             .directory
@@ -500,11 +500,7 @@ impl PresenceQueries<'_> {
         self.node
             .directory
             .registry()
-            .get(&key_of_link_state(node))
+            .get(&Key::only(Kind::LinkState, node))
             .map_or(0, |record| record.body().sequence)
     }
-}
-
-fn key_of_link_state(owner: NodeId) -> Key {
-    Key::only(Kind::LinkState, owner)
 }
