@@ -13,13 +13,16 @@ pub(crate) const SILENCE_MARGIN: Duration = Duration::from_millis(100);
 /// Minimum timeout of such a probe. If other traffic arrives meanwhile, the path was only slow.
 pub(crate) const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 /// A node that is awake anyway probes an idle path up to this much early. The probes of many idle
-/// peers, and those of both ends, then coincide, and the machine can sleep in between. It is less
-/// than the interval of the caller's review, which would otherwise shorten every pause.
+/// peers then coincide, and the machine can sleep in between. It is less than the interval of the
+/// caller's review, which would otherwise shorten every pause.
 pub const PROBE_SLACK: Duration = Duration::from_secs(4);
 /// The slack is at most this part of the probe interval, so that it adds few probes.
 pub(crate) const PROBE_SLACK_PARTS: u32 = 5;
 /// Probe interval for an idle path: Linux drops an idle UDP mapping after 30 s.
 pub const PROBE_IDLE_INTERVAL: Duration = Duration::from_secs(25);
+/// While the peer probes an idle path, we do so only once in this many intervals. Even with the
+/// longest interval, the peer then reports our address within [`OBSERVATION_LIFE`].
+pub(crate) const OWN_PROBE_EVERY: u32 = 4;
 /// Maximum time to wait for an answer; longer than any round trip on earth, satellites included.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Margin for an answer, on top of twice the last round trip.

@@ -490,6 +490,7 @@ impl Paths {
             round_trip,
             liveness,
             last_probe,
+            last_answer: None,
             quality,
         });
 

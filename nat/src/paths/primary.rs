@@ -4,10 +4,10 @@
 use super::quality::Quality;
 use super::{Output, Paths, WaitReason};
 use crate::limits::{
-    CHALLENGE_MARGIN, CHALLENGE_TIME, PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_IDLE_INTERVAL,
-    PROBE_IDLE_PAUSE, PROBE_IDLE_PAUSE_MAX, PROBE_MARGIN, PROBE_SLACK, PROBE_SLACK_PARTS,
-    PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, PROBE_TRIES, SILENCE_MARGIN, SILENCE_TIMEOUT_MIN,
-    TRAFFIC_CHECK_ACTIVE,
+    CHALLENGE_MARGIN, CHALLENGE_TIME, OWN_PROBE_EVERY, PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY,
+    PROBE_IDLE_INTERVAL, PROBE_IDLE_PAUSE, PROBE_IDLE_PAUSE_MAX, PROBE_MARGIN, PROBE_SLACK,
+    PROBE_SLACK_PARTS, PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, PROBE_TRIES, SILENCE_MARGIN,
+    SILENCE_TIMEOUT_MIN, TRAFFIC_CHECK_ACTIVE,
 };
 use crate::remote::Remote;
 use std::time::{Duration, Instant};
@@ -50,10 +50,20 @@ pub(super) struct Primary {
     pub(super) round_trip: Option<Duration>,
     pub(super) liveness: Liveness,
     pub(super) last_probe: Instant,
+    /// When we last answered a probe of the peer on this path.
+    pub(super) last_answer: Option<Instant>,
     pub(super) quality: Quality,
 }
 
 impl Primary {
+    /// When to probe the path if it stays idle. A probe of the peer and our answer keep it open as
+    /// well, but measure nothing for us.
+    fn idle_due(&self, interval: Duration) -> Instant {
+        let last_used = self.last_answer.unwrap_or(self.last_probe);
+        let keepalive = last_used.max(self.last_probe) + interval;
+        keepalive.min(self.last_probe + interval * OWN_PROBE_EVERY)
+    }
+
     /// How long an answer may take, based on the last round trip.
     fn timeout(&self) -> Duration {
         let usual = self
@@ -101,6 +111,13 @@ impl Paths {
         let fallback = self.choice.deadline().filter(|at| *at < next);
         let (next, reason) = fallback.map_or((next, reason), |at| (at, WaitReason::ProbeAnswer));
         Some(self.before_challenge_ends(next, reason))
+    }
+
+    /// We have answered a probe of the peer on this path.
+    pub fn handle_ping(&mut self, remote: Remote, now: Instant) {
+        if let Some(primary) = self.primary.as_mut().filter(|it| it.remote == remote) {
+            primary.last_answer = Some(now);
+        }
     }
 
     /// Probes the primary path now, unless a probe is under way or its traffic causes probes
@@ -193,7 +210,7 @@ impl Paths {
             return Output::Wait;
         };
         let interval = self.idle_interval.unwrap_or(PROBE_IDLE_INTERVAL);
-        let idle_due = primary.last_probe + interval;
+        let idle_due = primary.idle_due(interval);
         match primary.liveness {
             Liveness::Alive { .. } if self.is_resting(traffic) => {
                 let is_due = now + PROBE_SLACK.min(interval / PROBE_SLACK_PARTS) >= idle_due;

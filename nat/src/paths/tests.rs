@@ -300,6 +300,30 @@ fn idle_retries_back_off_until_a_packet_needs_the_path() {
 }
 
 #[test]
+fn probes_of_the_peer_replace_most_of_ours_on_an_idle_path() {
+    let mut f = Fixture::connected();
+    let start = f.now;
+    let pause = PROBE_IDLE_INTERVAL / 2;
+    while f.poll() == Output::Wait {
+        f.paths.handle_ping(address(1), f.now);
+        f.now += pause;
+    }
+    assert_eq!(f.now - start, PROBE_IDLE_INTERVAL * OWN_PROBE_EVERY);
+}
+
+#[test]
+fn an_idle_path_is_probed_one_interval_after_the_last_ping_on_it() {
+    let mut f = Fixture::connected();
+    f.now += PROBE_IDLE_INTERVAL / 2;
+    f.paths.handle_ping(address(1), f.now);
+    let due = f.now + PROBE_IDLE_INTERVAL;
+
+    f.now += PROBE_IDLE_INTERVAL / 2;
+    f.paths.handle_ping(address(2), f.now);
+    assert_eq!(f.wait(), Some((due, WaitReason::NextProbe)));
+}
+
+#[test]
 fn an_unresponsive_address_does_not_become_primary() {
     let mut f = Fixture::connected();
     f.paths.handle_datagram(address(9), f.now);

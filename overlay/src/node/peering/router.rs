@@ -342,6 +342,9 @@ impl Peering {
                 .directory
                 .pong_to(&node, token, remote.candidate(), accepts_shaping);
             context.transport.send(&node, &pong, Some(remote));
+            if let Some(peer) = context.transport.peers.get_mut(&node) {
+                peer.paths.handle_ping(remote, now);
+            }
             punching::handle_ping(node, remote, &mut context.transport.peers, now);
             self.prober.handle_ping(node, token, remote, context, now);
             self.route_changes(context, now);
