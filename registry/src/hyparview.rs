@@ -40,7 +40,7 @@ use passive::{Entry, Passive};
 use random_walk::Shuffles;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
-use timers::{Search, ShuffleTimer};
+use timers::{MixTimer, Search};
 use wire::limiter::TokenBucket;
 use wire::{NodeId, SplitMix64, ViewMessage};
 
@@ -77,7 +77,7 @@ pub struct HyParView {
     has_joined: bool,
     search: Search,
     shuffles: Shuffles,
-    mixing: ShuffleTimer,
+    mixing: MixTimer,
     announcements: TokenBucket,
     outputs: VecDeque<HyParViewOutput>,
 }
@@ -87,7 +87,7 @@ impl HyParView {
     #[must_use]
     pub fn new(own: NodeId, seed: u64, now: Instant) -> Self {
         let mut random = SplitMix64::new(seed);
-        let mixing = ShuffleTimer::new(&mut random, now);
+        let mixing = MixTimer::new(&mut random, now);
         let shuffles = Shuffles::new(&mut random, now);
         Self {
             own,

@@ -163,21 +163,18 @@ pub(crate) const ACTIVE_SUFFICIENT: usize = ACTIVE_MAX - 1;
 pub(crate) const ACTIVE_ENOUGH: usize = 3;
 /// A neighbour that has not confirmed the link for this long is asked to.
 pub(crate) const CONFIRM_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval between sample exchanges. They cost about 30 B/s and keep the passive view less than an
-/// hour old.
-pub(crate) const SHUFFLE_INTERVAL: Duration = Duration::from_secs(120);
+/// Interval between sample exchanges while no neighbour is lost. Each takes 14 datagrams, so they
+/// cost about 17 B/s.
+pub(crate) const SHUFFLE_INTERVAL: Duration = Duration::from_secs(300);
 /// Initial interval after a start or the loss of a neighbour. It doubles with each exchange.
 pub(crate) const SHUFFLE_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// Interval between attempts to gain a neighbour outside the current ones. Groups that were
+/// Mean interval between attempts to gain a neighbour outside the current ones. Groups that were
 /// partitioned and have filled their views with their own members would otherwise stay apart. The
 /// larger they are, the sooner one of their nodes makes such an attempt.
 pub(crate) const MIX_INTERVAL: Duration = Duration::from_secs(1800);
-/// Initial interval. A new node may have been accepted by other new nodes that only
+/// Delay of the first attempt. A new node may have been accepted by other new nodes that only
 /// know each other.
-pub(crate) const MIX_INTERVAL_MIN: Duration = Duration::from_secs(60);
-/// Growth of the interval after each attempt. An attempt replaces about three links, which all
-/// nodes must learn.
-pub(crate) const MIX_INTERVAL_FACTOR: u32 = 8;
+pub(crate) const FIRST_MIX_DELAY: Duration = Duration::from_secs(60);
 /// How long to wait for the caller to supply a member for such an attempt.
 pub(crate) const MIX_CANDIDATE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum average interval between announced joins.

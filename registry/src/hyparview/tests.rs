@@ -480,7 +480,7 @@ fn an_isolated_node_rejoins() {
 fn a_full_view_periodically_connects_to_a_new_node_to_heal_partitions() {
     let now = beginning();
     let mut views = with_neighbours(5, 1, now);
-    let mut later = now + MIX_INTERVAL * 5 / 4;
+    let mut later = now + MIX_INTERVAL * 2;
     (1..=5).for_each(|number| views.handle_message(node(number), &YES, later));
     assert!(outputs(&mut views, later).contains(&HyParViewOutput::NeedPeers));
     views.handle_known(node(9), later);
@@ -495,7 +495,7 @@ fn a_full_view_periodically_connects_to_a_new_node_to_heal_partitions() {
     assert!(views.is_active(&node(9)) && views.active().count() == ACTIVE_MAX);
     outputs(&mut views, later);
     // No member is supplied, so one from the passive view is used.
-    later += MIX_INTERVAL * 5 / 4;
+    later += MIX_INTERVAL * 2;
     let members: Vec<NodeId> = views.active().collect();
     members
         .iter()

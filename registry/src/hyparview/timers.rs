@@ -3,9 +3,9 @@
 use super::links::Purpose;
 use super::{HyParView, HyParViewOutput};
 use crate::limits::{
-    ACTIVE_ENOUGH, ACTIVE_MAX, ANSWER_TIMEOUT, ANSWER_TRIES, ATTEMPTS_MAX, MIX_CANDIDATE_TIMEOUT,
-    MIX_INTERVAL, MIX_INTERVAL_FACTOR, MIX_INTERVAL_MIN, PROMOTION_PAUSE, PROMOTION_PAUSE_FEW,
-    PROMOTION_PAUSE_MAX, START_DELAY,
+    ACTIVE_ENOUGH, ACTIVE_MAX, ANSWER_TIMEOUT, ANSWER_TRIES, ATTEMPTS_MAX, FIRST_MIX_DELAY,
+    MIX_CANDIDATE_TIMEOUT, MIX_INTERVAL, PROMOTION_PAUSE, PROMOTION_PAUSE_FEW, PROMOTION_PAUSE_MAX,
+    START_DELAY,
 };
 use std::time::{Duration, Instant};
 use wire::{NodeId, SplitMix64, ViewMessage};
@@ -205,19 +205,16 @@ impl Search {
 /// The schedule of attempts outside the current neighbours, which merge separate groups. The
 /// candidate is a member that the caller supplies, or else one from the passive view.
 #[derive(Debug)]
-pub(super) struct ShuffleTimer {
+pub(super) struct MixTimer {
     next: Instant,
-    interval: Duration,
     /// Whether we are waiting for the caller to supply a member.
     awaits_candidate: bool,
 }
 
-impl ShuffleTimer {
+impl MixTimer {
     pub(super) fn new(random: &mut SplitMix64, now: Instant) -> Self {
-        let interval = MIX_INTERVAL_MIN;
         Self {
-            next: now + random.jitter(interval),
-            interval,
+            next: now + random.jitter(FIRST_MIX_DELAY),
             awaits_candidate: false,
         }
     }
@@ -226,8 +223,10 @@ impl ShuffleTimer {
     pub(super) fn take(&mut self, random: &mut SplitMix64, now: Instant) -> bool {
         let is_time = std::mem::take(&mut self.awaits_candidate);
         if is_time {
-            self.interval = (self.interval * MIX_INTERVAL_FACTOR).min(MIX_INTERVAL);
-            self.next = now + random.jitter(self.interval);
+            // An attempt causes several new sessions. With less variation, nodes that started
+            // together would all make theirs in the same minutes, and none in between.
+            let longest_s = 2 * MIX_INTERVAL.as_secs() as usize;
+            self.next = now + Duration::from_secs(random.below(longest_s) as u64);
         }
         is_time
     }
