@@ -12,6 +12,7 @@ mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use ledger::{Changes, Importer, Item, Ledger, Machine, MachineState, Standing, StoredLedger};
@@ -56,7 +57,7 @@ pub(crate) struct Members {
     /// The credential that each node has shown.
     chains: BTreeMap<NodeId, Chain>,
     /// All nodes, except for the machines that have left or were revoked and have no credential here.
-    known: BTreeMap<NodeId, Box<Known>>,
+    known: BTreeMap<NodeId, Arc<Known>>,
     index: Index,
     /// The number of changes of `known`.
     version: u64,
@@ -207,7 +208,7 @@ impl Members {
 
     /// Finds the claims and the status of one node again.
     fn review(&mut self, node: NodeId) {
-        let known = self.find(node).map(Box::new);
+        let known = self.find(node).map(Arc::new);
         // A removed node may be unknown here, and still have records or a place.
         let is_unknown_and_removed = known.is_none() && self.is_removed(&node);
         if self.known.get(&node) == known.as_ref() && !is_unknown_and_removed {

@@ -1,56 +1,55 @@
 //! The address book decides which node owns a prefix if credentials disagree.
 //!
 //! Two admins in different partitions may assign the same address. Once a node knows both claims,
-//! it applies a fixed rule: the lower serial keeps the prefix; if the serials are equal, the lower
-//! node does. The result depends neither on the order of arrival nor on a clock.
+//! it applies a fixed rule: the lowest claimant keeps the prefix. The result depends neither on the order of arrival nor on a clock.
 
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 
-/// The prefixes that nodes claim, and the owner of each prefix.
+/// The prefixes that nodes claim, and the owner of each prefix. The order of the claimants `N` is
+/// their precedence.
 ///
 /// Only equal prefixes conflict. A longer prefix inside another node's prefix is a more specific
 /// route that an admin has signed.
 #[derive(Debug, Clone)]
 pub struct AddressBook<N> {
-    /// Each prefix without host bits, a serial and a node. The first claim to a prefix wins. The node
-    /// is `None` only in the bounds of a search.
-    claims: BTreeSet<(IpNet, u64, Option<N>)>,
+    /// Each prefix without host bits, and its claimant, which is `None` only in the bounds of a search.
+    claims: BTreeSet<(IpNet, Option<N>)>,
 }
 
-impl<N: Ord + Copy> AddressBook<N> {
-    /// Adds a node's claim to a prefix, from its credential with this serial.
-    pub fn insert(&mut self, prefix: IpNet, serial: u64, node: N) {
-        self.claims.insert((prefix.trunc(), serial, Some(node)));
+impl<N: Ord> AddressBook<N> {
+    /// Adds a node's claim to a prefix.
+    pub fn insert(&mut self, prefix: IpNet, node: N) {
+        self.claims.insert((prefix.trunc(), Some(node)));
     }
 
     /// Removes the claim that was inserted with the same arguments.
-    pub fn remove(&mut self, prefix: IpNet, serial: u64, node: N) {
-        self.claims.remove(&(prefix.trunc(), serial, Some(node)));
+    pub fn remove(&mut self, prefix: IpNet, node: N) {
+        self.claims.remove(&(prefix.trunc(), Some(node)));
     }
 
     /// The owner of exactly this prefix.
     #[must_use]
-    pub fn owner(&self, prefix: IpNet) -> Option<N> {
+    pub fn owner(&self, prefix: IpNet) -> Option<&N> {
         self.claimants(prefix).next()
     }
 
     /// The nodes that claim exactly this prefix, the owner first.
-    pub fn claimants(&self, prefix: IpNet) -> impl Iterator<Item = N> + '_ {
+    pub fn claimants(&self, prefix: IpNet) -> impl Iterator<Item = &N> {
         let prefix = prefix.trunc();
-        let claims = self.claims.range((prefix, 0, None)..);
-        let to_it = claims.take_while(move |(claimed, ..)| *claimed == prefix);
-        to_it.filter_map(|(.., node)| *node)
+        let claims = self.claims.range((prefix, None)..);
+        let to_it = claims.take_while(move |(claimed, _)| *claimed == prefix);
+        to_it.filter_map(|(_, node)| node.as_ref())
     }
 
     /// A prefix and all that lie inside it, as far as they have owners, ordered by prefix.
-    pub fn within(&self, outer: IpNet) -> impl Iterator<Item = (IpNet, N)> + '_ {
+    pub fn within(&self, outer: IpNet) -> impl Iterator<Item = (IpNet, &N)> {
         let mut previous = None;
-        let claims = self.claims.range((outer.trunc(), 0, None)..);
+        let claims = self.claims.range((outer.trunc(), None)..);
         claims
-            .take_while(move |(prefix, ..)| outer.contains(prefix))
-            .filter(move |(prefix, ..)| previous.replace(*prefix) != Some(*prefix))
-            .filter_map(|(prefix, _, node)| Some((*prefix, (*node)?)))
+            .take_while(move |(prefix, _)| outer.contains(prefix))
+            .filter(move |(prefix, _)| previous.replace(*prefix) != Some(*prefix))
+            .filter_map(|(prefix, node)| Some((*prefix, node.as_ref()?)))
     }
 }
 
@@ -71,27 +70,27 @@ mod tests {
     }
 
     #[test]
-    fn the_lower_serial_and_then_the_lower_node_owns_a_prefix() {
+    fn the_lowest_claimant_owns_a_prefix() {
         let address = net("10.0.0.5/32");
         let mut book = AddressBook::default();
-        book.insert(address, 9, 'a');
-        book.insert(address, 7, 'c');
-        assert_eq!(book.owner(address), Some('c'));
+        book.insert(address, 'c');
+        book.insert(address, 'b');
+        assert_eq!(book.owner(address), Some(&'b'));
 
-        book.insert(address, 7, 'b');
-        assert_eq!(Vec::from_iter(book.claimants(address)), ['b', 'c', 'a']);
+        book.insert(address, 'a');
+        assert_eq!(Vec::from_iter(book.claimants(address)), [&'a', &'b', &'c']);
     }
 
     #[test]
     fn removing_the_owner_passes_the_prefix_to_the_next_claimant() {
         let mut book = AddressBook::default();
-        book.insert(net("10.1.2.3/16"), 1, 'a');
-        book.insert(net("10.1.9.9/16"), 2, 'b');
+        book.insert(net("10.1.2.3/16"), 'a');
+        book.insert(net("10.1.9.9/16"), 'b');
 
-        book.remove(net("10.1.0.0/16"), 1, 'a');
-        assert_eq!(book.owner(net("10.1.0.0/16")), Some('b'));
+        book.remove(net("10.1.0.0/16"), 'a');
+        assert_eq!(book.owner(net("10.1.0.0/16")), Some(&'b'));
 
-        book.remove(net("10.1.9.9/16"), 2, 'b');
+        book.remove(net("10.1.9.9/16"), 'b');
         assert!(book.claims.is_empty());
     }
 
@@ -109,7 +108,7 @@ mod tests {
             ("fd00::1/128", 'h'),
         ];
         for (prefix, node) in claims {
-            book.insert(net(prefix), 1, node);
+            book.insert(net(prefix), node);
         }
 
         let owners = book.within(net("10.0.1.0/24")).map(|(_, node)| node);

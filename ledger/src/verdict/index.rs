@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
 use wire::invite::SignedTerms;
 use wire::policy::PolicyVersion;
 use wire::record::RemovedGuest;
@@ -20,8 +21,9 @@ pub(crate) struct Index {
     signers: BTreeMap<NodeId, Vec<Position>>,
     /// The grants and ends of each node, its departures, and its revocations by the root key.
     pub(super) offices: BTreeMap<NodeId, Vec<Position>>,
-    /// The entries about each machine, and all machines that were inherited.
-    pub(super) machines: NumberedMap<NodeId, Vec<Position>>,
+    /// The entries about each machine, and all machines that were inherited. Most have only an
+    /// admission, and perhaps a revocation.
+    pub(super) machines: NumberedMap<NodeId, SmallVec<[Position; 2]>>,
     /// The machines to which an admission gives these keys, which are not their first ones.
     pub(crate) successors: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// The invites with valid terms.
@@ -70,7 +72,7 @@ impl Index {
     }
 
     pub(crate) fn about_machine(&self, machine: &NodeId) -> &[Position] {
-        self.machines.get(machine).map_or(&[], Vec::as_slice)
+        self.machines.get(machine).map_or(&[], SmallVec::as_slice)
     }
 
     /// The entries of a subject that may be removals.

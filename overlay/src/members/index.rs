@@ -1,9 +1,11 @@
 //! Finds the few nodes with some name, address or property, without a walk over all members.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use routing::AddressBook;
-use wire::{Name, NodeId};
+use wire::{Claims, Name, NodeId};
 
 use super::{Known, Status};
 
@@ -28,51 +30,88 @@ pub(crate) enum Property {
     Refused,
 }
 
+/// A member that claims a name or a prefix. The lowest one holds it.
+pub(super) struct Claimant(Arc<Known>);
+
+impl Claimant {
+    pub(super) fn claims(&self) -> &Claims {
+        &self.0.claims
+    }
+
+    fn rank(&self) -> (u64, &NodeId) {
+        (self.claims().precedence(), &self.claims().node)
+    }
+}
+
+impl Ord for Claimant {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.rank().cmp(&other.rank())
+    }
+}
+
+impl PartialOrd for Claimant {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Claimant {
+    fn eq(&self, other: &Self) -> bool {
+        self.rank() == other.rank()
+    }
+}
+
+impl Eq for Claimant {}
+
 #[derive(Default)]
 pub(super) struct Index {
-    pub(super) addresses: AddressBook<NodeId>,
-    /// The name of each member, with its precedence. The first one with a name holds it.
-    names: BTreeSet<(Name, u64, NodeId)>,
+    pub(super) addresses: AddressBook<Claimant>,
+    /// The name of each member. The claimant is `None` only in the bounds of a search.
+    names: BTreeSet<(Name, Option<Claimant>)>,
     properties: BTreeSet<(Property, NodeId)>,
     /// The number of nodes that were invited and may get a session.
     pub(super) invited: usize,
 }
 
 impl Index {
-    pub(super) fn insert(&mut self, known: &Known) {
-        let (node, precedence) = (known.claims.node, known.claims.precedence());
+    pub(super) fn insert(&mut self, known: &Arc<Known>) {
+        let node = known.claims.node;
+        let claimant = || Claimant(known.clone());
         self.properties
             .extend(known.properties().map(|it| (it, node)));
         self.invited += usize::from(known.is_invited());
 
         if known.status == Status::Member {
             self.names
-                .insert((known.claims.name.clone(), precedence, node));
+                .insert((known.claims.name.clone(), Some(claimant())));
             for prefix in known.claims.exclusive_prefixes() {
-                self.addresses.insert(prefix, precedence, node);
+                self.addresses.insert(prefix, claimant());
             }
         }
     }
 
     /// Undoes [`Index::insert`].
-    pub(super) fn remove(&mut self, known: &Known) {
-        let (node, precedence) = (known.claims.node, known.claims.precedence());
+    pub(super) fn remove(&mut self, known: &Arc<Known>) {
+        let node = known.claims.node;
+        let claimant = || Claimant(known.clone());
         for property in known.properties() {
             self.properties.remove(&(property, node));
         }
         self.invited -= usize::from(known.is_invited());
 
         self.names
-            .remove(&(known.claims.name.clone(), precedence, node));
+            .remove(&(known.claims.name.clone(), Some(claimant())));
         for prefix in known.claims.exclusive_prefixes() {
-            self.addresses.remove(prefix, precedence, node);
+            self.addresses.remove(prefix, claimant());
         }
     }
 
     /// The members with a name, its holder first.
-    pub(super) fn named(&self, name: &Name) -> impl Iterator<Item = NodeId> + use<'_> {
-        let all = (name.clone(), 0, LOWEST)..=(name.clone(), u64::MAX, HIGHEST);
-        self.names.range(all).map(|(.., node)| *node)
+    pub(super) fn named(&self, name: &Name) -> impl Iterator<Item = &Claims> + use<'_> {
+        let name = name.clone();
+        let from_first = self.names.range((name.clone(), None)..);
+        let with_name = from_first.take_while(move |(it, _)| *it == name);
+        with_name.filter_map(|(_, claimant)| Some(claimant.as_ref()?.claims()))
     }
 
     /// The nodes with a property, in the order of their ids.

@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use routing::Taken;
 use wire::{Claims, Name, NodeId};
 
+use super::index::Claimant;
 use super::{Members, Property};
 
 impl Members {
@@ -33,13 +34,15 @@ impl Members {
     /// A prefix and those inside it, as far as they have owners.
     pub(crate) fn owners_within(&self, outer: IpNet) -> impl Iterator<Item = (IpNet, NodeId)> + '_ {
         let owners = self.index.addresses.within(outer);
-        owners.filter(|(prefix, node)| !self.is_enclosed(*prefix, node))
+        owners
+            .filter(|(prefix, owner)| !self.is_enclosed(*prefix, owner.claims()))
+            .map(|(prefix, owner)| (prefix, owner.claims().node))
     }
 
     /// The owner of exactly this prefix.
     pub(crate) fn owner(&self, prefix: IpNet) -> Option<NodeId> {
-        let owner = self.index.addresses.owner(prefix);
-        owner.filter(|node| !self.is_enclosed(prefix, node))
+        let owner = self.index.addresses.owner(prefix)?.claims();
+        (!self.is_enclosed(prefix, owner)).then_some(owner.node)
     }
 
     /// The owner of the longest prefix that contains this one, which may be an address.
@@ -61,19 +64,18 @@ impl Members {
 
     /// The node that owns a name. Services and guests are not considered.
     pub(crate) fn holder_of_name(&self, name: &Name) -> Option<NodeId> {
-        self.index.named(name).next()
+        Some(self.named(name).next()?.node)
     }
 
     /// The members that claim exactly this address, its owner first.
     pub(crate) fn with_address(&self, address: IpAddr) -> impl Iterator<Item = &Claims> {
-        let nodes = self.index.addresses.claimants(address.into());
-        nodes.filter_map(|node| self.credentials(&node))
+        let claimants = self.index.addresses.claimants(address.into());
+        claimants.map(Claimant::claims)
     }
 
     /// The members that claim a name, its holder first.
     pub(crate) fn named(&self, name: &Name) -> impl Iterator<Item = &Claims> + use<'_> {
-        let nodes = self.index.named(name);
-        nodes.filter_map(|node| self.credentials(&node))
+        self.index.named(name)
     }
 
     /// Whether the name or an address in these claims belongs to another node.
@@ -85,16 +87,13 @@ impl Members {
 
     /// Whether a prefix of an ephemeral member lies in a guest block that another node has got
     /// while it was away.
-    fn is_enclosed(&self, prefix: IpNet, node: &NodeId) -> bool {
-        let claims = self.claims_of(node);
-        let Some(claims) = claims.filter(|it| it.roles.is_ephemeral && prefix.addr().is_ipv4())
-        else {
+    fn is_enclosed(&self, prefix: IpNet, claims: &Claims) -> bool {
+        if !claims.roles.is_ephemeral || !prefix.addr().is_ipv4() {
             return false;
-        };
+        }
         let blocks = std::iter::successors(prefix.supernet(), IpNet::supernet);
-        let mut hosts =
-            blocks.filter_map(|block| self.claims_of(&self.index.addresses.owner(block)?));
-        hosts.any(|host| host.precedence() < claims.precedence())
+        let mut hosts = blocks.filter_map(|block| self.index.addresses.owner(block));
+        hosts.any(|host| host.claims().precedence() < claims.precedence())
     }
 
     /// Addresses and blocks of the network's range that are in use, or claimed in the ledger.
