@@ -10,9 +10,11 @@ use super::size::{PATIENCE, await_up};
 use crate::arguments::Arguments;
 use crate::idle::sent;
 
-/// The pause after the pings, in which their sessions end, and then the duration of the idle
-/// measurement.
-const IDLE: Duration = Duration::from_secs(300);
+/// The pause after the pings, in which their sessions end.
+const SETTLING: Duration = Duration::from_secs(300);
+/// The idle measurement includes a round of dial-backs, and a renewal of each lighthouse's lease.
+const IDLE: Duration = Duration::from_secs(900);
+/// Replaces both with `--quick`.
 const IDLE_QUICK: Duration = Duration::from_secs(10);
 
 /// Returns the table.
@@ -36,7 +38,7 @@ pub(super) fn measure(arguments: &Arguments) -> String {
     let restart_s = restart(&machines, &addresses).as_secs_f64();
 
     let idle = if arguments.is_quick { IDLE_QUICK } else { IDLE };
-    sleep(idle);
+    sleep(idle.min(SETTLING));
     let before = sent(&machines);
     sleep(idle);
     let bytes = sent(&machines)

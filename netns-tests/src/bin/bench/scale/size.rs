@@ -36,12 +36,9 @@ pub(super) fn measure(column: &mut Column, arguments: &Arguments) {
     let network = admin.found_with(column.crowd);
     column.add("ledger, MB", network.ledger_size as f64 / MEGABYTE, 2);
 
-    start(
-        column,
-        &admin,
-        if arguments.is_quick { IDLE_QUICK } else { IDLE },
-    );
-    join(column, &admin, &joiner, network);
+    let idle = if arguments.is_quick { IDLE_QUICK } else { IDLE };
+    start(column, &admin, idle);
+    join(column, &admin, &joiner, network, idle);
 
     for (name, command) in COMMANDS {
         let seconds = median_seconds(arguments.rounds, || drop(run(&admin, command)));
@@ -74,7 +71,7 @@ fn start(column: &mut Column, admin: &Machine, idle: Duration) {
     column.add("anonymous RSS, MB", megabytes(anonymous_kib(pid)), 1);
 }
 
-fn join(column: &mut Column, admin: &Machine, joiner: &Machine, network: Crowded) {
+fn join(column: &mut Column, admin: &Machine, joiner: &Machine, network: Crowded, idle: Duration) {
     joiner.configure("[dht]\nenabled = false\n[port_mapping]\nenabled = false\n");
     let invite = admin.invite(&[]);
     let admin_wrote = written_bytes(admin.pid());
@@ -112,7 +109,11 @@ fn join(column: &mut Column, admin: &Machine, joiner: &Machine, network: Crowded
     );
     let admin_wrote = written_bytes(admin.pid()) - admin_wrote;
     column.add("admin writes for it, kB", admin_wrote as f64 / 1e3, 0);
-    column.add("joiner's RSS, MB", megabytes(rss_kib(joiner.pid())), 1);
+
+    sleep(idle);
+    let peak = megabytes(peak_rss_kib(joiner.pid()));
+    column.add("joiner's highest RSS, MB", peak, 1);
+    column.add("joiner's idle RSS, MB", megabytes(rss_kib(joiner.pid())), 1);
     column.add(
         "joiner's anonymous RSS, MB",
         megabytes(anonymous_kib(joiner.pid())),
