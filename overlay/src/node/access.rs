@@ -334,7 +334,7 @@ impl Access {
             !self.policy.document.allows_all() || it.placement.has_private_replica
         };
         let enforcement = self.enforcement.as_ref().filter(is_needed)?;
-        (!enforcement.unrestricted.contains(node)).then(|| enforcement.filter.clone())
+        (!enforcement.is_unrestricted(node)).then(|| enforcement.filter.clone())
     }
 
     /// Whether the filters have all answers of the Rego documents that this node will ever get.

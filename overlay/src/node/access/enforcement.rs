@@ -10,7 +10,7 @@ use policy::{
 };
 use problem::Problem;
 use registry::Zone;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
@@ -169,8 +169,8 @@ pub(super) struct Enforcement {
     pub(super) flows: Arc<FlowTable>,
     pub(super) table: Arc<Table>,
     pub(super) filter: Arc<Filter>,
-    /// Peers that may send everything to everything on this node.
-    pub(super) unrestricted: BTreeSet<NodeId>,
+    /// [`Self::is_unrestricted`], by the position of a node in the inventory.
+    unrestricted: Vec<bool>,
     /// Sentences about failed expectations and outdated names.
     pub(super) problems: Vec<Problem>,
 }
@@ -204,6 +204,12 @@ impl Enforcement {
         }
     }
 
+    /// Whether a peer may send everything to everything on this node, and so needs no filter.
+    pub(super) fn is_unrestricted(&self, peer: &NodeId) -> bool {
+        let position = self.table.position_of(*peer);
+        position.is_some_and(|at| self.unrestricted[at])
+    }
+
     pub(super) fn is_for(
         &self,
         document: &Arc<Document>,
@@ -216,41 +222,40 @@ impl Enforcement {
     }
 }
 
-fn unrestricted(table: &Table, placement: &Placement) -> BTreeSet<NodeId> {
-    // Find the parties behind each node: itself, its guests, its subnets and its exit.
-    let mut behind = BTreeMap::<NodeId, Vec<usize>>::new();
-    for (number, party) in table.parties().iter().enumerate() {
-        let nodes: Vec<NodeId> = match party {
-            Party::Machine(at) | Party::Internet(at) => vec![table.inventory().machines[*at].node],
-            Party::Subnet(part) => {
-                let subnets = placement
-                    .routers
-                    .iter()
-                    .filter(|(subnet, _)| subnet.contains(part));
-                subnets.flat_map(|(_, routers)| routers).copied().collect()
-            }
-        };
-        nodes
-            .into_iter()
-            .for_each(|node| behind.entry(node).or_default().push(number));
-    }
-
+fn unrestricted(table: &Table, placement: &Placement) -> Vec<bool> {
+    let count = table.inventory().machines.len();
     // We are missing from the inventory while our name belongs to another node. The rules then say
     // nothing about us, so no peer may skip the filter.
-    if table.position_of(placement.own).is_none() {
-        return BTreeSet::new();
-    }
-    let Some(local) = behind.remove(&placement.own) else {
-        return BTreeSet::new();
+    let Some(own) = table.position_of(placement.own) else {
+        return vec![false; count];
     };
 
-    // A peer needs no filter if each of its parties may send everything to each of ours.
-    behind.retain(|_, sources| {
-        sources
-            .iter()
-            .all(|from| local.iter().all(|to| table.allows_all(*from, *to)))
-    });
-    behind.into_keys().collect()
+    let parties = 0..table.parties().len();
+    let nodes_of = |party: usize| nodes_in_front_of(party, table, placement);
+    let is_local = |party: &usize| nodes_of(*party).contains(&placement.own);
+    let local: Vec<usize> = parties.clone().filter(is_local).collect();
+    let is_restricted = |from: &usize| !local.iter().all(|to| table.allows_all(*from, *to));
+
+    // A peer needs a filter if any of its parties does.
+    let mut unrestricted = vec![true; count];
+    unrestricted[own] = false;
+    let restricted = parties.filter(is_restricted).flat_map(nodes_of);
+    for position in restricted.filter_map(|node| table.position_of(node)) {
+        unrestricted[position] = false;
+    }
+    unrestricted
+}
+
+/// The nodes that send the packets of a party: the node itself, or the host, routers or exit.
+fn nodes_in_front_of(party: usize, table: &Table, placement: &Placement) -> Vec<NodeId> {
+    match table.parties()[party] {
+        Party::Machine(at) | Party::Internet(at) => vec![table.inventory().machines[at].node],
+        Party::Subnet(part) => {
+            let subnets = placement.routers.iter();
+            let around = subnets.filter(|(subnet, _)| subnet.contains(&part));
+            around.flat_map(|(_, routers)| routers).copied().collect()
+        }
+    }
 }
 
 fn problems(table: &Table) -> Vec<Problem> {
