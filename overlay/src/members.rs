@@ -97,6 +97,10 @@ impl Members {
         };
         members.note_chain(chain);
         members.refresh();
+
+        // Single insertions leave a B-tree up to half empty, whereas `collect` fills it.
+        members.known = members.known.into_iter().collect();
+        members.index.shrink_to_fit();
         members
     }
 

@@ -28,6 +28,11 @@ impl<N: Ord> AddressBook<N> {
         self.claims.remove(&(prefix.trunc(), Some(node)));
     }
 
+    /// Frees the room that insertions have left unused, about a third.
+    pub fn shrink_to_fit(&mut self) {
+        self.claims = std::mem::take(&mut self.claims).into_iter().collect();
+    }
+
     /// The owner of exactly this prefix.
     #[must_use]
     pub fn owner(&self, prefix: IpNet) -> Option<&N> {

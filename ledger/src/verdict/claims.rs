@@ -1,7 +1,8 @@
 //! The claims of machines to names, addresses and keys. `places` decides between them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::RangeInclusive;
 
 use ipnet::{IpNet, Ipv4Net};
 use wire::{Name, NodeId};
@@ -35,10 +36,15 @@ pub(super) struct Claim {
 /// Finds the machines that may claim a name or an address, in a few bytes for each. It never lacks
 /// one, but may have others too: their entries then show that they have no such claim.
 ///
-/// The key is a hash of the place, and the number of a machine in the index. The value is an entry
-/// with which the machine has given the place up, unless it still uses it as its former name.
+/// A key is a hash of the place, and the number of a machine in the index. It is in one of the two
+/// collections.
 #[derive(Clone, Default)]
-pub(super) struct Claimants(BTreeMap<(u32, u32), Option<Position>>);
+pub(super) struct Claimants {
+    /// The machine still uses the place, if only as its former name.
+    unreleased: BTreeSet<(u32, u32)>,
+    /// The machine has given the place up with this entry.
+    released: BTreeMap<(u32, u32), Position>,
+}
 
 impl Claimants {
     /// Notes the present claims of the machine with this number.
@@ -52,23 +58,31 @@ impl Claimants {
                 .and_modify(|of_other_place| *of_other_place = None)
                 .or_insert(release);
         }
-        self.0.extend(releases);
-    }
 
-    /// The machines that may have or have had a place, each with the entry that has released it.
-    pub(super) fn of(
-        &self,
-        place: &Place,
-    ) -> impl Iterator<Item = (u32, Option<Position>)> + use<'_> {
-        let hash = place.fingerprint();
-        let claimants = self.0.range((hash, 0)..=(hash, u32::MAX));
-        claimants.map(|((_, number), release)| (*number, *release))
+        for (key, release) in releases {
+            if let Some(release) = release {
+                self.unreleased.remove(&key);
+                self.released.insert(key, release);
+            } else {
+                self.released.remove(&key);
+                self.unreleased.insert(key);
+            }
+        }
     }
 
     /// The machines that may still use a place.
     pub(super) fn unreleased(&self, place: &Place) -> impl Iterator<Item = u32> + use<'_> {
-        let unreleased = self.of(place).filter(|(_, release)| release.is_none());
-        unreleased.map(|(number, _)| number)
+        let keys = self.unreleased.range(place.claimant_keys());
+        keys.map(|(_, number)| *number)
+    }
+
+    /// The machines that may have had a place, each with the entry that has released it.
+    pub(super) fn released(
+        &self,
+        place: &Place,
+    ) -> impl Iterator<Item = (u32, Position)> + use<'_> {
+        let releases = self.released.range(place.claimant_keys());
+        releases.map(|((_, number), release)| (*number, *release))
     }
 }
 
@@ -79,6 +93,11 @@ impl Place {
 
     fn fingerprint(&self) -> u32 {
         BuildHasherDefault::<DefaultHasher>::default().hash_one(self) as u32
+    }
+
+    fn claimant_keys(&self) -> RangeInclusive<(u32, u32)> {
+        let hash = self.fingerprint();
+        (hash, 0)..=(hash, u32::MAX)
     }
 }
 

@@ -155,11 +155,13 @@ impl Judge {
     ) -> impl Iterator<Item = (NodeId, Claim)> + 'a {
         let is_known = |release: &Position| self.graph.is_within(*release, &[claim.last]);
         let own = self.number_of(&id);
-        let others = self.claimants.of(place).filter(move |(number, release)| {
-            Some(*number) != own && !release.as_ref().is_some_and(is_known)
-        });
+        let released = self.claimants.released(place);
+        let unknown_releases = released
+            .filter(move |(_, release)| !is_known(release))
+            .map(|(number, _)| number);
+        let claimants = self.claimants.unreleased(place).chain(unknown_releases);
 
-        self.claims_to(place, others.map(|(number, _)| number))
+        self.claims_to(place, claimants.filter(move |number| Some(*number) != own))
             .filter(move |(_, theirs)| !theirs.releases.iter().flatten().any(is_known))
     }
 }

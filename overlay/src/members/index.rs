@@ -106,6 +106,11 @@ impl Index {
         }
     }
 
+    pub(super) fn shrink_to_fit(&mut self) {
+        self.addresses.shrink_to_fit();
+        self.names = std::mem::take(&mut self.names).into_iter().collect();
+    }
+
     /// The members with a name, its holder first.
     pub(super) fn named(&self, name: &Name) -> impl Iterator<Item = &Claims> + use<'_> {
         let name = name.clone();

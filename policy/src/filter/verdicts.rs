@@ -11,14 +11,14 @@ use wire::transport::tcp_flag::ACK;
 /// accepted flow.
 pub(super) struct Verdicts {
     keys: [u64; 6],
-    hashes: [AtomicU64; VERDICTS_MAX],
+    hashes: Box<[AtomicU64; VERDICTS_MAX]>,
 }
 
 impl Verdicts {
     pub(super) fn new(keys: [u64; 6]) -> Self {
         Self {
             keys,
-            hashes: std::array::from_fn(|slot| AtomicU64::new(empty(slot))),
+            hashes: Box::new(std::array::from_fn(|slot| AtomicU64::new(empty(slot)))),
         }
     }
 
