@@ -2,14 +2,16 @@
 
 use super::SECOND;
 use crate::crowd::{self, Calls};
+use overlay::limits::ANCHORS_TARGET;
 use overlay::state::StateFile;
 use overlay::{InviteRequest, PeerState};
 use sim::nat::Kind;
 use sim::{Family, Machine, Random, World, any_member};
+use std::array::from_fn;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
-use wire::Name;
+use wire::{Name, NodeId};
 
 const FOUNDER: usize = 0;
 const MINUTE: Duration = Duration::from_secs(60);
@@ -55,6 +57,13 @@ impl Company {
         for _ in 0..size {
             crowd::add_machine(&mut world);
         }
+        Self::of(world)
+    }
+
+    fn without_nats(size: usize) -> Self {
+        let mut world = World::new(63);
+        world.providers = 64;
+        world.homes(&vec![(Kind::Open, 1); size]);
         Self::of(world)
     }
 
@@ -284,14 +293,58 @@ fn eighty_live_members_connect_by_name_under_churn() {
     Company::new(80).churn(MINUTE);
 }
 
+#[test]
+fn idle_members_without_nats_send_less_than_200_bytes_a_second() {
+    /// The headers of Ethernet, IPv4 and UDP, in bytes.
+    const HEADERS: u64 = 42;
+    let mut world = Company::without_nats(80).world;
+    let sent = |world: &World| -> u64 {
+        let activities = world.machines().iter().map(|it| &it.activity);
+        activities.map(|it| it.bytes + HEADERS * it.datagrams).sum()
+    };
+    world.run_for(REBALANCING_TIME).unwrap();
+
+    // Nodes that started together must not do their rare work in the same minutes.
+    let period = 3 * MINUTE;
+    for _ in 0..3 {
+        let before = sent(&world);
+        world.run_for(period).unwrap();
+        let rate = (sent(&world) - before) / (world.machines().len() as u64 * period.as_secs());
+        assert!(rate < 200, "{rate} B/s until {:?}", world.at());
+    }
+}
+
+#[test]
+fn senior_members_become_lighthouses_and_leaves_move_to_the_nearest() {
+    let Company {
+        mut world, members, ..
+    } = Company::without_nats(80);
+    world.run_for(REBALANCING_TIME).unwrap();
+    let node = |machine: usize| world.machines()[machine].node().unwrap();
+    let mut lighthouses = Vec::from_iter(node(FOUNDER).directory().lighthouses());
+    assert_eq!(lighthouses.len(), 5);
+    for lighthouse in &lighthouses {
+        assert!(world.machine_of(lighthouse).unwrap() <= WAVE);
+    }
+
+    let is_leaf = |machine: &usize| node(*machine).directory().is_leaf();
+    for leaf in members.into_iter().filter(is_leaf) {
+        let own = world.machines()[leaf].id();
+        let distance = |other: &NodeId| -> [u8; 32] { from_fn(|at| own.0[at] ^ other.0[at]) };
+        lighthouses.sort_by_key(distance);
+        for nearest in &lighthouses[..ANCHORS_TARGET] {
+            let peer = node(leaf).status().peer(nearest, world.now());
+            let state = peer.map(|it| it.state);
+            assert_eq!(state, Some(PeerState::Connected), "leaf {leaf}");
+        }
+    }
+}
+
 /// The machines share a processor for 30 datagrams a second each, as 300 daemons do on two cores.
 #[test]
 fn an_overloaded_network_recovers_after_all_machines_have_restarted() {
     const SIZE: usize = 80;
-    let mut world = World::new(63);
-    world.providers = 64;
-    world.homes(&[(Kind::Open, 1); SIZE]);
-    let mut company = Company::of(world);
+    let mut company = Company::without_nats(SIZE);
 
     (0..SIZE).for_each(|machine| company.world.kill(machine));
     company.world.processor.cost = Some(SECOND / (30 * SIZE as u32));
