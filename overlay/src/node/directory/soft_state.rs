@@ -196,6 +196,15 @@ impl Directory {
             receivers.extend(self.peers.followers_of(owner));
         }
 
+        // Each holder forwards a record to all others. For a policy report one suffices: no packet
+        // waits for it, and all members send theirs at the same time.
+        if record.body().kind == Kind::PolicyReport && owner == self.own && self.is_leaf() {
+            let forwarder = self.source(0);
+            for holder in self.peers.holders().filter(|it| Some(*it) != forwarder) {
+                receivers.remove(&holder);
+            }
+        }
+
         // A lighthouse has sent it to all other lighthouses itself.
         let is_from_lighthouse = from.is_some_and(|from| self.is_lighthouse(&from));
         let has_it = |node: &NodeId| {
