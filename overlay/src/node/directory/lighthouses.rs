@@ -39,6 +39,14 @@ pub(super) struct Lighthouses {
     displace_at: Option<Instant>,
 }
 
+impl Lighthouses {
+    /// The next candidacy must wait from its own beginning.
+    fn stop_waiting(&mut self) {
+        self.empty_since = None;
+        self.displace_at = None;
+    }
+}
+
 /// This node's fitness, and the state of its connections to lighthouses.
 pub(crate) struct Candidacy {
     /// `None` unless this node relays for others, and they can probably dial it.
@@ -146,8 +154,7 @@ impl Directory {
             .access
             .filter(|it| may_serve && would_be_chosen(it))
         else {
-            self.lighthouses.empty_since = None;
-            self.lighthouses.displace_at = None;
+            self.lighthouses.stop_waiting();
             return self.resign(context, now);
         };
 
@@ -222,6 +229,7 @@ impl Directory {
 
     fn volunteer(&mut self, access: LighthouseAccess, context: &Context<'_>, now: Instant) {
         self.lighthouses.has_served = true;
+        self.lighthouses.stop_waiting();
         let node = self.own;
         let content = Content::Lighthouse { node, access };
         let key = Key::only(Kind::Lighthouse, node);
