@@ -20,8 +20,8 @@ pub const PROBE_SLACK: Duration = Duration::from_secs(4);
 pub(crate) const PROBE_SLACK_PARTS: u32 = 5;
 /// Probe interval for an idle path: Linux drops an idle UDP mapping after 30 s.
 pub const PROBE_IDLE_INTERVAL: Duration = Duration::from_secs(25);
-/// While the peer probes an idle path, we do so only once in this many intervals. Even with the
-/// longest interval, the peer then reports our address within [`OBSERVATION_LIFE`].
+/// While the peer probes an idle path, we do so only once in this many intervals, to measure
+/// the round trip.
 pub(crate) const OWN_PROBE_EVERY: u32 = 4;
 /// Maximum time to wait for an answer; longer than any round trip on earth, satellites included.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -490,7 +490,7 @@ impl Paths {
             round_trip,
             liveness,
             last_probe,
-            last_answer: None,
+            last_peer_probe: None,
             quality,
         });
 

@@ -1,7 +1,8 @@
 //! The address book decides which node owns a prefix if credentials disagree.
 //!
 //! Two admins in different partitions may assign the same address. Once a node knows both claims,
-//! it applies a fixed rule: the lowest claimant keeps the prefix. The result depends neither on the order of arrival nor on a clock.
+//! the claimant that sorts first keeps the prefix. The result depends neither on the order of
+//! arrival nor on a clock.
 
 use ipnet::IpNet;
 use std::collections::BTreeSet;

@@ -51,7 +51,7 @@ pub(super) struct Primary {
     pub(super) liveness: Liveness,
     pub(super) last_probe: Instant,
     /// When we last answered a probe of the peer on this path.
-    pub(super) last_answer: Option<Instant>,
+    pub(super) last_peer_probe: Option<Instant>,
     pub(super) quality: Quality,
 }
 
@@ -59,7 +59,7 @@ impl Primary {
     /// When to probe the path if it stays idle. A probe of the peer and our answer keep it open as
     /// well, but measure nothing for us.
     fn idle_due(&self, interval: Duration) -> Instant {
-        let last_used = self.last_answer.unwrap_or(self.last_probe);
+        let last_used = self.last_peer_probe.unwrap_or(self.last_probe);
         let keepalive = last_used.max(self.last_probe) + interval;
         keepalive.min(self.last_probe + interval * OWN_PROBE_EVERY)
     }
@@ -113,10 +113,11 @@ impl Paths {
         Some(self.before_challenge_ends(next, reason))
     }
 
-    /// We have answered a probe of the peer on this path.
-    pub fn handle_ping(&mut self, remote: Remote, now: Instant) {
+    /// We have answered a probe of the peer on this path. This postpones our next probe if the path
+    /// is idle.
+    pub fn handle_peer_probe(&mut self, remote: Remote, now: Instant) {
         if let Some(primary) = self.primary.as_mut().filter(|it| it.remote == remote) {
-            primary.last_answer = Some(now);
+            primary.last_peer_probe = Some(now);
         }
     }
 

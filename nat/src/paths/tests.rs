@@ -305,7 +305,7 @@ fn probes_of_the_peer_replace_most_of_ours_on_an_idle_path() {
     let start = f.now;
     let pause = PROBE_IDLE_INTERVAL / 2;
     while f.poll() == Output::Wait {
-        f.paths.handle_ping(address(1), f.now);
+        f.paths.handle_peer_probe(address(1), f.now);
         f.now += pause;
     }
     assert_eq!(f.now - start, PROBE_IDLE_INTERVAL * OWN_PROBE_EVERY);
@@ -315,11 +315,11 @@ fn probes_of_the_peer_replace_most_of_ours_on_an_idle_path() {
 fn an_idle_path_is_probed_one_interval_after_the_last_ping_on_it() {
     let mut f = Fixture::connected();
     f.now += PROBE_IDLE_INTERVAL / 2;
-    f.paths.handle_ping(address(1), f.now);
+    f.paths.handle_peer_probe(address(1), f.now);
     let due = f.now + PROBE_IDLE_INTERVAL;
 
     f.now += PROBE_IDLE_INTERVAL / 2;
-    f.paths.handle_ping(address(2), f.now);
+    f.paths.handle_peer_probe(address(2), f.now);
     assert_eq!(f.wait(), Some((due, WaitReason::NextProbe)));
 }
 

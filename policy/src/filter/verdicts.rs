@@ -16,9 +16,11 @@ pub(super) struct Verdicts {
 
 impl Verdicts {
     pub(super) fn new(keys: [u64; 6]) -> Self {
+        let slots = (0..VERDICTS_MAX).map(|slot| AtomicU64::new(empty(slot)));
+        let hashes = Box::<[AtomicU64]>::from_iter(slots).try_into();
         Self {
             keys,
-            hashes: Box::new(std::array::from_fn(|slot| AtomicU64::new(empty(slot)))),
+            hashes: hashes.expect("there is one hash for each slot"),
         }
     }
 

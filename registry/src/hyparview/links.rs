@@ -37,7 +37,7 @@ pub(super) struct Attempt {
 pub(super) enum Purpose {
     /// The active view has room.
     Promotion,
-    /// The walk of a new node ended here, so room is made for it.
+    /// The walk of a new node ended here, or a neighbour has introduced it, so room is made for it.
     WalkEnd,
     /// Both sides make room, so that separate groups of nodes mix.
     Mix,

@@ -342,8 +342,11 @@ impl Peering {
                 .directory
                 .pong_to(&node, token, remote.candidate(), accepts_shaping);
             context.transport.send(&node, &pong, Some(remote));
-            if let Some(peer) = context.transport.peers.get_mut(&node) {
-                peer.paths.handle_ping(remote, now);
+            // Behind a NAT, our own probes must go on: their answers show a new public address.
+            if !self.reachability().profile.translates
+                && let Some(peer) = context.transport.peers.get_mut(&node)
+            {
+                peer.paths.handle_peer_probe(remote, now);
             }
             punching::handle_ping(node, remote, &mut context.transport.peers, now);
             self.prober.handle_ping(node, token, remote, context, now);
