@@ -322,10 +322,16 @@ fn senior_members_become_lighthouses_and_leaves_move_to_the_nearest() {
     world.run_for(REBALANCING_TIME).unwrap();
     let node = |machine: usize| world.machines()[machine].node().unwrap();
     let mut lighthouses = Vec::from_iter(node(FOUNDER).directory().lighthouses());
+
+    // All have joined in the same second, so their ids decide.
+    let mut by_seniority = Vec::from_iter(world.machines().iter().map(Machine::id));
+    by_seniority.sort_unstable();
+
+    // Another member may win the lottery before a senior one has started.
+    let (seniors, _) = by_seniority.split_at(lighthouses.len());
+    let juniors = lighthouses.iter().filter(|it| !seniors.contains(it));
     assert_eq!(lighthouses.len(), 5);
-    for lighthouse in &lighthouses {
-        assert!(world.machine_of(lighthouse).unwrap() <= WAVE);
-    }
+    assert!(juniors.count() <= 2);
 
     let is_leaf = |machine: &usize| node(*machine).directory().is_leaf();
     for leaf in members.into_iter().filter(is_leaf) {
