@@ -66,8 +66,11 @@ pub const HANDSHAKE_RETRY_MAX: Duration = Duration::from_secs(30);
 /// A peer that has not responded for this long is shown as offline instead of connecting.
 pub const OFFLINE_AFTER: Duration = Duration::from_secs(10);
 /// A response is accepted for this long after its initiation, even if the next initiation has been
-/// sent.
-pub const HANDSHAKE_LIFE: Duration = Duration::from_secs(5);
+/// sent. An overloaded lighthouse answers after more than 5 s, and each wasted response adds to its
+/// load.
+pub const HANDSHAKE_LIFE: Duration = Duration::from_secs(15);
+/// The lease of an ephemeral member must arrive within this time after its handshake.
+pub(crate) const LEASE_AFTER_HANDSHAKE: Duration = Duration::from_secs(5);
 
 /// MTU of a wire whose ends are both on this node, in bytes: that of Ethernet, which the networks
 /// behind it expect.

@@ -11,7 +11,7 @@
 //! remembers all of them. So the credential itself stays valid until it is revoked.
 
 use super::{Event, Node, Output};
-use crate::limits::HANDSHAKE_LIFE;
+use crate::limits::LEASE_AFTER_HANDSHAKE;
 use crate::peer::Peer;
 use problem::Problem;
 use std::time::Instant;
@@ -51,7 +51,7 @@ impl Node {
             peer.is_connected()
                 || peer
                     .clock
-                    .is_some_and(|reading| now < reading.at + HANDSHAKE_LIFE)
+                    .is_some_and(|reading| now < reading.at + LEASE_AFTER_HANDSHAKE)
         };
         let has_ended = |node: &NodeId| {
             !self.directory.has_lease(*node)

@@ -45,7 +45,13 @@ pub(super) fn handle_session(peer: &mut Peer, now: Instant) {
 /// does so in every new session.
 pub(super) fn handle_waiting_packet(peer: &mut Peer, now: Instant) {
     peer.mark_used(now);
-    let is_old = |held: &TimedSession| now >= held.created_at + KEM_RESTART;
+
+    // The exchange and its handshake take two round trips. Between overloaded machines that is many
+    // seconds, and earlier restarts would keep them from ever finishing.
+    let Some(round_trip) = peer.paths.round_trip() else {
+        return;
+    };
+    let is_old = |held: &TimedSession| now >= held.created_at + KEM_RESTART + 2 * round_trip;
     if peer.supports_ml_kem() && peer.sessions.current().is_some_and(is_old) {
         peer.retry_now(now);
     }
