@@ -46,8 +46,8 @@ pub const EXCHANGE_TIME: Duration = Duration::from_secs(8);
 /// After the first session with a peer, packets may travel without an ML-KEM secret for this long.
 /// The first packets then need not wait for two more round trips, nor for two lost keys.
 pub const KEM_GRACE: Duration = Duration::from_secs(5);
-/// While packets wait for an ML-KEM secret, a session is replaced at this age. That restarts the
-/// exchange at its shortest interval.
+/// While packets wait for an ML-KEM secret, a session is replaced at this age plus two round trips.
+/// That restarts the exchange at its shortest interval.
 pub const KEM_RESTART: Duration = Duration::from_secs(2);
 /// First wait for the reply to an encapsulation key; doubles each time.
 pub const KEM_RETRY: Duration = Duration::from_secs(1);

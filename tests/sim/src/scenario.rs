@@ -27,8 +27,8 @@ const TOGETHER: Duration = Duration::from_secs(60);
 /// Nodes must abandon a dead path within this time if they send packets on it.
 const NOTICE: Duration = Duration::from_secs(10);
 /// Datagrams that an idle node may send per peer during [`IDLE`]: probes and their replies, every
-/// 25 s from each side, and one round of link states, which are sent every 30 s at most, with the
-/// gossip and summaries that follow.
+/// 25 s from each side behind NATs, and one round of link states, which are sent every 30 s at most,
+/// with the gossip and summaries that follow.
 const IDLE_DATAGRAMS_PER_PEER: u64 = 13;
 /// Datagrams that an idle node may send per machine that disappears during [`IDLE`]: four probes
 /// and five initiations, each to both families' addresses and to the previous address.

@@ -23,7 +23,7 @@ fn an_idle_node_seldom_wakes_and_seldom_sends() {
         .filter(|f| f.from == a)
         .map(|f| f.bytes.len())
         .sum();
-    // A probe for each of four peers every 25 s, and the review every 5 s.
+    // At most a probe for each of four peers every 25 s, and the review every 5 s.
     assert!(wake_ups <= 4 * 25 + 120, "{wake_ups}");
     // Rekeys cause most of the traffic: an initiation has 1232 bytes, and is repeated with a
     // cookie.
