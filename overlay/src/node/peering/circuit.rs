@@ -414,6 +414,12 @@ pub(super) fn handle_closed(
 fn abandon(label: u64, link_states: &mut LinkStates, transport: &mut Transport, now: Instant) {
     if let Some(end) = transport.circuits.end(label) {
         link_states.handle_failure(&end.hops, now);
+        // The penalty does not suffice if every route passes that node, if only as a later hop.
+        if end.forward.is_none()
+            && let Some(peer) = transport.peers.get_mut(&end.peer)
+        {
+            peer.circuit_search.avoid_first_hop(end.hop);
+        }
         close(label, CircuitEnd::Done, transport, now);
     }
 }

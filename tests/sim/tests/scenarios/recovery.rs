@@ -44,6 +44,22 @@ fn traffic_continues_when_either_end_roams() {
     }
 }
 
+/// Only the line 0, 1, 2, 3 remains. The path from 0 to 2 is idle, so it still seems to work, and to
+/// offer a shorter route.
+#[test]
+fn a_first_hop_that_does_not_answer_is_avoided() {
+    let mut world = network(4, 120 * SECOND);
+    converse(&mut world, 0, 2, SECOND);
+    converse(&mut world, 0, 3, 3 * SECOND);
+    for (one, other) in [(0, 2), (0, 3), (1, 3)] {
+        world.network.blocked.extend([(one, other), (other, one)]);
+    }
+
+    send_in_vain(&mut world, 1, 3, SECOND);
+    let stall = converse(&mut world, 0, 3, 30 * SECOND);
+    assert!(stall <= 10 * SECOND, "{stall:?}");
+}
+
 #[test]
 fn traffic_continues_when_an_interface_returns() {
     after_each_outage(|world, machine, [from, to]| {

@@ -49,6 +49,15 @@ impl CircuitSearch {
         }
     }
 
+    /// Lets the next circuits begin with another hop. Returns whether they did not already.
+    pub(super) fn avoid_first_hop(&mut self, hop: NodeId) -> bool {
+        let is_new = !self.tried_hops.contains(&hop) && self.tried_hops.len() < TRIED_HOPS_MAX;
+        if is_new {
+            self.tried_hops.push(hop);
+        }
+        is_new
+    }
+
     pub(crate) fn forget_failures(&mut self) {
         self.failures = 0;
         self.tried_hops.clear();
@@ -237,8 +246,7 @@ pub(super) fn handle_failure(
         return;
     };
     search.failures += 1;
-    if !search.tried_hops.contains(&end.hop) && search.tried_hops.len() < TRIED_HOPS_MAX {
-        search.tried_hops.push(end.hop);
+    if search.avoid_first_hop(end.hop) {
         search.next = now;
     }
 }
