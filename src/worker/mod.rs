@@ -93,7 +93,7 @@ pub(crate) enum ToWorker {
     /// A broadcast or multicast packet, and the positions of the peers that get a copy.
     Broadcast(Vec<u8>, Vec<usize>),
     /// A packet that arrived over TCP, and its position in the bytes.
-    Received(Box<Opened>, Vec<u8>),
+    Received(Opened, Vec<u8>),
     /// A shaped datagram that arrived over TCP.
     Shaped(Box<Arrival>),
     /// A packet that cannot be delivered.

@@ -14,7 +14,7 @@ impl Shared {
         remote: Remote,
         mut bytes: Vec<u8>,
     ) -> Option<(SlowInput, Remote)> {
-        let received = |(opened, bytes)| ToWorker::Received(Box::new(opened), bytes);
+        let received = |(opened, bytes)| ToWorker::Received(opened, bytes);
         let (message, notice) = match inbound(&self.tables.load_full(), &mut bytes, remote) {
             Inbound::Packet(opened, notice) => (Some(received((opened, bytes))), notice),
             Inbound::Fragment(packet, notice) => (packet.map(received), notice),
