@@ -30,7 +30,8 @@ pub(crate) enum Property {
     Refused,
 }
 
-/// A member that claims a name or a prefix. The lowest one holds it.
+/// A member that claims a name or a prefix. Claimants sort by [`Claims::precedence`], and then by
+/// their ids. The first one holds the name or the prefix.
 pub(super) struct Claimant(Arc<Known>);
 
 impl Claimant {
@@ -149,5 +150,55 @@ impl Known {
 
     fn is_invited(&self) -> bool {
         self.status != Status::Refused && !self.claims.roles.is_public()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use wire::{NetworkId, NoisePublicKey, Roles};
+
+    /// All of these claim the same name and address.
+    fn member(serial: u64, id: u8) -> Arc<Known> {
+        let claims = Claims {
+            network: NetworkId([0; 16]),
+            node: NodeId([id; 32]),
+            noise_key: NoisePublicKey([id; 32]),
+            name: "web".parse().unwrap(),
+            former_name: None,
+            ipv4: "10.0.0.5/24".parse().unwrap(),
+            kept_ipv6: None,
+            prefixes: vec![],
+            tags: vec![],
+            services: vec![],
+            roles: Roles::default(),
+            serial,
+            not_before_s: 0,
+            expires_s: 0,
+            invite: None,
+        };
+        Arc::new(Known {
+            claims,
+            status: Status::Member,
+            has_provisional_credential: false,
+            is_outside: false,
+        })
+    }
+
+    #[test]
+    fn the_lower_serial_and_then_the_lower_node_holds_a_name_or_an_address() {
+        let mut index = Index::default();
+        for (serial, id) in [(9, 1), (7, 3), (7, 2)] {
+            index.insert(&member(serial, id));
+        }
+
+        let id = |claims: &Claims| claims.node.0[0];
+        let named = index.named(&"web".parse().unwrap());
+        assert_eq!(Vec::from_iter(named.map(id)), [2, 3, 1]);
+        let claimants = index.addresses.claimants("10.0.0.5/32".parse().unwrap());
+        assert_eq!(
+            Vec::from_iter(claimants.map(Claimant::claims).map(id)),
+            [2, 3, 1]
+        );
     }
 }

@@ -49,7 +49,7 @@ impl CircuitSearch {
         }
     }
 
-    /// Lets the next circuits begin with another hop. Returns whether they did not already.
+    /// Excludes a first hop from the next circuits. Returns whether it was added to the list.
     pub(super) fn avoid_first_hop(&mut self, hop: NodeId) -> bool {
         let is_new = !self.tried_hops.contains(&hop) && self.tried_hops.len() < TRIED_HOPS_MAX;
         if is_new {
