@@ -255,10 +255,13 @@ impl Directory {
     /// Whether the network has so many such records that a comparison after each would cost more
     /// than the records.
     fn is_routine(&self, record: &Record, was_there: bool) -> bool {
-        if self.goes_through_lighthouses(record) && (was_there || self.is_leaf()) {
-            return true;
+        let Body { kind, owner, .. } = *record.body();
+        if self.goes_through_lighthouses(record) {
+            // Only one lighthouse gets our location from us, and packets may wait for it.
+            let is_own_location = owner == self.own && Kind::LOCATION.contains(&kind);
+            return !is_own_location && (was_there || self.is_leaf());
         }
-        let kind = record.body().kind;
+
         let is_member_lease = kind == Kind::Member && record.ttl().is_some();
         let is_frequent = kind == Kind::LinkState || is_member_lease || self.peers.are_we_unlisted;
         is_frequent && was_there && !self.peers.is_full_mesh()

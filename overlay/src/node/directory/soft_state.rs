@@ -4,7 +4,7 @@
 //! leaf         holds its own, that of its peers, and the locations of the lighthouses
 //! lighthouse   holds that of all members; so do admins, and for a while a node whose user lists all machines
 //!
-//! leaf ── its new record ──▶ its peers, three of which are lighthouses ──▶ all nodes that are not leaves
+//! leaf ── its new record ──▶ the leaves among its peers, and one lighthouse ──▶ all nodes that are not leaves
 //! leaf ── Locate ──▶ lighthouse ── addresses and links of one member ──▶ leaf
 //! ```
 //!
@@ -196,9 +196,8 @@ impl Directory {
             receivers.extend(self.peers.followers_of(owner));
         }
 
-        // Each holder forwards a record to all others. For a policy report one suffices: no packet
-        // waits for it, and all members send theirs at the same time.
-        if record.body().kind == Kind::PolicyReport && owner == self.own && self.is_leaf() {
+        // Each holder would forward our record to all others, so only one gets it from us.
+        if owner == self.own && !self.is_lighthouse(&owner) {
             let forwarder = self.source(0);
             for holder in self.peers.holders().filter(|it| Some(*it) != forwarder) {
                 receivers.remove(&holder);
