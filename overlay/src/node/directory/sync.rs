@@ -215,13 +215,17 @@ impl Directory {
         }
     }
 
-    /// Whether we begin a comparison with a peer. An unlisted member begins all of its own, one at
-    /// a time, or it would receive each record from every peer. No peer waits for long, so a
-    /// hostile one cannot keep the others out.
+    /// Whether we begin a comparison with a peer. An unlisted member or a leaf begins all of its
+    /// own, one at a time. Otherwise it would receive each record from every peer, and so would the
+    /// nodes that serve it. No peer waits for long, so a hostile one cannot keep the others out.
     fn is_our_turn(&mut self, node: &NodeId, now: Instant) -> bool {
-        if !self.peers.are_we_unlisted {
-            return self.peers.are_listed(node);
+        if !self.peers.are_we_unlisted && !self.peers.are_listed(node) {
+            return false;
         }
+        if !self.peers.are_we_unlisted && !self.is_leaf() {
+            return !self.peers.is_leaf(node);
+        }
+
         let is_first = self.sync.last_summary == self.started;
         let has_waited =
             |peer: &mut DirectoryPeer| now >= *peer.last_summary.get_or_insert(now) + SYNC_WAIT_MAX;
