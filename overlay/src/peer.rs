@@ -3,9 +3,9 @@
 use crate::absence::Absence;
 use crate::limits::{
     ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, COOKIE_LIFE, EXCHANGE_TIME,
-    HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER, OTHER_SESSIONS_MAX,
-    REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY, STAGED_LIFE, STAGED_PACKETS_MAX,
-    USED_SESSION_LIFE,
+    HANDSHAKE_LIFE, HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER,
+    OTHER_SESSIONS_MAX, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY, STAGED_LIFE,
+    STAGED_PACKETS_MAX, USED_SESSION_LIFE,
 };
 use crate::node::{CircuitSearch, ClockReading, KeepReason, PeerShaping, Punching};
 use crate::noise::{Handshake, NoiseError};
@@ -518,15 +518,21 @@ impl Peer {
         }
     }
 
-    /// Sends the next initiation now instead of after a long wait, but at most one per
-    /// [`HANDSHAKE_RETRY`].
+    /// The shortest wait for a response. An overloaded peer answers after many seconds, and earlier
+    /// retries would add to its load.
+    fn response_timeout(&self) -> Duration {
+        let round_trip = self.paths.round_trip().unwrap_or_default();
+        (2 * round_trip).clamp(HANDSHAKE_RETRY, HANDSHAKE_LIFE)
+    }
+
+    /// Sends the next initiation as soon as the last one has timed out, instead of after a long wait.
     pub(crate) fn retry_now(&mut self, now: Instant) {
         self.start_handshake(now);
         self.absence.allow_full_attempt(now);
         self.circuit_search.resume_by(now, now);
         let soon = self
             .last_initiation
-            .map_or(now, |sent| now.max(sent + HANDSHAKE_RETRY));
+            .map_or(now, |sent| now.max(sent + self.response_timeout()));
         if let ConnectState::Handshaking { next, .. } = &mut self.connect_state {
             *next = soon.min(*next);
         }
@@ -559,6 +565,7 @@ impl Peer {
             && self
                 .urgent_since
                 .is_some_and(|since| now < since + ADDRESS_RECORD_URGENT_TIME);
+        let timeout = self.response_timeout();
         if let ConnectState::Handshaking { attempts, next, .. } = &mut self.connect_state {
             let doublings = if self.staged.is_empty() {
                 (*attempts).min(8)
@@ -567,7 +574,7 @@ impl Peer {
             };
             let wait = HANDSHAKE_RETRY
                 .saturating_mul(1 << doublings)
-                .min(HANDSHAKE_RETRY_MAX);
+                .clamp(timeout, HANDSHAKE_RETRY_MAX);
             *attempts += 1;
             *next = now + jitter(wait);
             if is_urgent {
