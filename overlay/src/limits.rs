@@ -449,8 +449,8 @@ pub const USED_SESSION_LIFE: Duration = Duration::from_secs(180);
 /// A session without traffic is kept for this long after its handshake: a node that looks for
 /// neighbours only connects briefly.
 pub const UNUSED_SESSION_LIFE: Duration = Duration::from_secs(30);
-/// A node that no longer needs a session proposes to close it at this interval until the peer
-/// agrees.
+/// A node that no longer needs a session proposes to close it until the peer agrees. This is the
+/// first pause; each further one is twice as long.
 pub const REST_INTERVAL: Duration = Duration::from_secs(60);
 /// Unanswered initiations to a potential neighbour before the next one is tried. A circuit has been
 /// found by then.

@@ -22,8 +22,9 @@
 use super::{Context, Reachability, Transport};
 use crate::limits::{
     ANCHOR_CONNECTIONS_MAX, ANCHORS_TARGET, CONNECTIONS_INTERVAL, CONTACTS_DIALLED_MAX,
-    FULL_MESH_MAX, LIGHTHOUSES_MAX, NEIGHBOUR_TRIES, REBALANCING_INTERVAL, REPLICAS_TARGET,
-    REST_INTERVAL, UNLISTED_USED_SESSION_LIFE, UPLINKS_TARGET, USED_SESSION_LIFE, WEB_LIGHTHOUSES,
+    FULL_MESH_MAX, IDLE_REKEY_AFTER, LIGHTHOUSES_MAX, NEIGHBOUR_TRIES, REBALANCING_INTERVAL,
+    REPLICAS_TARGET, REST_INTERVAL, UNLISTED_USED_SESSION_LIFE, UPLINKS_TARGET, USED_SESSION_LIFE,
+    WEB_LIGHTHOUSES,
 };
 use crate::open::Uplinks;
 use crate::peer::{Peer, PeerState};
@@ -121,7 +122,7 @@ impl ConnectionManager {
 
         let has_changed = |peer: &Peer| peer.keep_reason.is_kept != kept.contains(&peer.node);
         for peer in context.transport.peers.matching_mut(has_changed) {
-            peer.keep_reason.is_kept = kept.contains(&peer.node);
+            peer.keep_reason.set_kept(kept.contains(&peer.node));
             if peer.keep_reason.is_kept && !peer.is_connected() {
                 peer.start_handshake(now);
             }
@@ -321,11 +322,7 @@ fn propose_rest(life: Duration, transport: &mut Transport, now: Instant) {
         };
 
         let flows = peer.keep_reason.traffic != peer.shared.traffic();
-        let is_due = peer
-            .keep_reason
-            .offered
-            .is_none_or(|at| now >= at + REST_INTERVAL);
-        if !flows && (peer.is_wanted(now) || !is_due) {
+        if !flows && (peer.is_wanted(now) || !peer.keep_reason.is_proposal_due(now)) {
             continue;
         }
 
@@ -338,7 +335,7 @@ fn propose_rest(life: Duration, transport: &mut Transport, now: Instant) {
             continue;
         }
 
-        peer.keep_reason.offered = Some(now);
+        peer.keep_reason.note_proposal(now);
         transport.send(&node, &Message::Rest { is_agreed: false }, None);
     }
 }
@@ -370,8 +367,9 @@ pub(crate) struct KeepReason {
     until: Option<Instant>,
     /// Traffic at the last review.
     traffic: nat::Traffic,
-    /// When we last proposed to end the session.
-    offered: Option<Instant>,
+    /// When we last proposed to end the session, and the pause before the next proposal. `None` if we
+    /// have needed the session since.
+    proposal: Option<(Instant, Duration)>,
 }
 
 impl KeepReason {
@@ -383,6 +381,23 @@ impl KeepReason {
     /// Keeps the session for at least `life`.
     pub(crate) fn note(&mut self, life: Duration, now: Instant) {
         self.until = self.until.max(Some(now + life));
+        self.proposal = None;
+    }
+
+    /// Sets whether we keep the session even if it is not used.
+    fn set_kept(&mut self, is_kept: bool) {
+        self.is_kept = is_kept;
+        self.proposal = None;
+    }
+
+    fn is_proposal_due(&self, now: Instant) -> bool {
+        self.proposal.is_none_or(|(at, pause)| now >= at + pause)
+    }
+
+    /// Doubles the pause. A peer that still needs the session will propose its end itself.
+    fn note_proposal(&mut self, now: Instant) {
+        let pause = self.proposal.map_or(REST_INTERVAL, |(_, pause)| 2 * pause);
+        self.proposal = Some((now, pause.min(IDLE_REKEY_AFTER)));
     }
 }
 
