@@ -94,6 +94,9 @@ pub(crate) const UNVERIFIED_NETWORKS_MAX: usize = 24;
 pub(crate) const TARGETS_MAX: usize = 8;
 /// Maximum number of hops in a circuit.
 pub const HOPS_MAX: usize = 4;
+/// Up to this many nodes, the search for a route reads the links of all. It runs for each circuit,
+/// and a lighthouse knows thousands.
+pub(crate) const SEARCHED_NODES_MAX: usize = 64;
 /// Cost of a hop in addition to its round trips: processing, and one more node that may fail.
 pub(crate) const HOP_COST_MS: u32 = 5;
 /// Additional cost of a hop whose circuit failed; more than any detour on earth.

@@ -4,7 +4,7 @@
 //! A route that failed recently costs more for a while. Another route is then tried first, and the
 //! failed one again if there is no alternative.
 
-use crate::limits::{HOP_COST_MS, HOPS_MAX, PENALTY_MS, PENALTY_TIME};
+use crate::limits::{HOP_COST_MS, HOPS_MAX, PENALTY_MS, PENALTY_TIME, SEARCHED_NODES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 use wire::NodeId;
@@ -23,8 +23,36 @@ pub struct Route {
 #[derive(Debug, Default)]
 pub struct Topology {
     states: BTreeMap<NodeId, LinkState>,
-    penalties: BTreeMap<NodeId, Instant>,
+    hop_penalties: Penalties<NodeId>,
+    /// For our own links, by their far ends and the destinations of the routes.
+    link_penalties: Penalties<(NodeId, NodeId)>,
 }
+
+/// Until when the routes with a certain part cost more.
+#[derive(Debug)]
+struct Penalties<Part>(BTreeMap<Part, Instant>);
+
+impl<Part> Default for Penalties<Part> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<Part: Ord + Copy> Penalties<Part> {
+    fn add(&mut self, parts: &[Part], now: Instant) {
+        self.0.retain(|_, until| now < *until);
+        self.0
+            .extend(parts.iter().map(|part| (*part, now + PENALTY_TIME)));
+    }
+
+    fn cost_ms(&self, part: Part, now: Instant) -> u32 {
+        let is_penalised = self.0.get(&part).is_some_and(|until| now < *until);
+        if is_penalised { PENALTY_MS } else { 0 }
+    }
+}
+
+/// The far ends of each node's links, with round trips in milliseconds.
+type Edges = BTreeMap<NodeId, Vec<(NodeId, u32)>>;
 
 /// The first bytes of a node id, which identify the node in link states.
 #[must_use]
@@ -92,22 +120,60 @@ impl Topology {
 
     /// A circuit through these hops failed.
     pub fn handle_failure(&mut self, hops: &[NodeId], now: Instant) {
-        self.penalties.retain(|_, until| now < *until);
-        self.penalties
-            .extend(hops.iter().map(|hop| (*hop, now + PENALTY_TIME)));
+        self.hop_penalties.add(hops, now);
     }
 
-    /// The fastest route to every node that can be reached over hops. `own` are our direct links,
-    /// with round trips in milliseconds.
+    /// A request for a circuit to a node got no answer from this first hop. Routes that reach the same
+    /// hop through another then cost less.
+    pub fn handle_silent_link(&mut self, hop: NodeId, to: NodeId, now: Instant) {
+        self.link_penalties.add(&[(hop, to)], now);
+    }
+
+    /// The fastest route to a node over at least one hop. `own` are our direct links, with round trips
+    /// in milliseconds.
+    ///
+    /// Among many nodes, only those near the destination are searched, unless none of them leads
+    /// there. They include its lighthouses, and all that these have links to.
     #[must_use]
-    pub fn routes(&self, own: &[(NodeId, u32)], now: Instant) -> BTreeMap<NodeId, Route> {
-        let edges = self.edges();
-        let direct = |cost_ms| Route {
-            hops: vec![],
-            cost_ms,
+    pub fn route(&self, own: &[(NodeId, u32)], to: &NodeId, now: Instant) -> Option<Route> {
+        let over_all = || self.search(own, &edges(self.states.iter()), to, now);
+        if self.states.len() <= SEARCHED_NODES_MAX {
+            return over_all();
+        }
+
+        self.state(to)?;
+        let near = self.surroundings(*to);
+        let states = near.iter().filter_map(|it| self.states.get_key_value(it));
+        self.search(own, &edges(states), to, now).or_else(over_all)
+    }
+
+    /// A node, and those to which one or two advertised links lead from it.
+    fn surroundings(&self, node: NodeId) -> BTreeSet<NodeId> {
+        let linked = |node: NodeId| {
+            let links = self.state(&node).into_iter().flat_map(|state| &state.links);
+            links.filter_map(|link| self.node_with_prefix(link.node))
         };
-        let mut best: BTreeMap<NodeId, Route> =
-            own.iter().map(|(node, ms)| (*node, direct(*ms))).collect();
+        let second = linked(node).flat_map(linked);
+        linked(node).chain(second).chain([node]).collect()
+    }
+
+    /// The algorithm of Bellman and Ford, for at most [`HOPS_MAX`] rounds.
+    fn search(
+        &self,
+        own: &[(NodeId, u32)],
+        edges: &Edges,
+        to: &NodeId,
+        now: Instant,
+    ) -> Option<Route> {
+        let direct = |&(hop, ms): &(NodeId, u32)| {
+            let cost_ms = ms + self.link_penalties.cost_ms((hop, *to), now);
+            let hops = vec![];
+            (hop, Route { hops, cost_ms })
+        };
+        let first_hops = own
+            .iter()
+            .filter(|(hop, _)| hop != to && edges.contains_key(hop));
+        let mut best: BTreeMap<NodeId, Route> = first_hops.map(direct).collect();
 
         // Nodes whose route improved in the last round. After round n, all routes with up to n hops
         // are known.
@@ -123,12 +189,7 @@ impl Topology {
                     continue;
                 };
 
-                let penalty = if self.penalties.get(&hop).is_some_and(|until| now < *until) {
-                    PENALTY_MS
-                } else {
-                    0
-                };
-                let base = route.cost_ms + HOP_COST_MS + penalty;
+                let base = route.cost_ms + HOP_COST_MS + self.hop_penalties.cost_ms(hop, now);
 
                 for (next, ms) in edges.get(&hop).into_iter().flatten() {
                     let cost_ms = base.saturating_add(*ms);
@@ -147,17 +208,7 @@ impl Topology {
             best.extend(reached);
         }
 
-        // Direct links were only the starting points.
-        best.retain(|_, route| !route.hops.is_empty());
-        best
-    }
-
-    /// The best relay route to a node that we also reach directly, as a fallback for the direct
-    /// path.
-    #[must_use]
-    pub fn route_around(&self, own: &[(NodeId, u32)], to: &NodeId, now: Instant) -> Option<Route> {
-        let others: Vec<_> = own.iter().copied().filter(|(node, _)| node != to).collect();
-        self.routes(&others, now).remove(to)
+        best.remove(to)
     }
 
     /// The nodes in `start`, and those to which links lead from them without passing a node in
@@ -172,7 +223,7 @@ impl Topology {
         gone: &BTreeSet<NodeId>,
         reports_absences: impl Fn(&NodeId) -> bool,
     ) -> BTreeSet<NodeId> {
-        let edges = self.edges();
+        let edges = edges(self.states.iter());
         let mut frontier: Vec<NodeId> = start.iter().copied().collect();
         let mut reached = start;
         while let Some(node) = frontier.pop() {
@@ -197,25 +248,24 @@ impl Topology {
     pub fn advertises(&self, node: &NodeId, other: &NodeId) -> bool {
         self.state(node).is_some_and(|state| has_link(state, other))
     }
+}
 
-    fn edges(&self) -> BTreeMap<NodeId, Vec<(NodeId, u32)>> {
-        let by_prefix: BTreeMap<u64, NodeId> = self
-            .states
-            .keys()
-            .map(|node| (prefix_of(node), *node))
-            .collect();
-        let mut edges: BTreeMap<NodeId, Vec<(NodeId, u32)>> = BTreeMap::new();
-        for (node, state) in &self.states {
-            for link in &state.links {
-                if let Some(other) = by_prefix.get(&link.node).filter(|other| *other != node) {
-                    let ms = u32::from(link.round_trip_ms);
-                    edges.entry(*node).or_default().push((*other, ms));
-                    edges.entry(*other).or_default().push((*node, ms));
-                }
+/// The links among some nodes, in both directions.
+fn edges<'a>(states: impl Iterator<Item = (&'a NodeId, &'a LinkState)> + Clone) -> Edges {
+    let nodes = states.clone().map(|(node, _)| (prefix_of(node), *node));
+    let by_prefix: BTreeMap<u64, NodeId> = nodes.collect();
+
+    let mut edges = Edges::new();
+    for (node, state) in states {
+        for link in &state.links {
+            if let Some(other) = by_prefix.get(&link.node).filter(|other| *other != node) {
+                let ms = u32::from(link.round_trip_ms);
+                edges.entry(*node).or_default().push((*other, ms));
+                edges.entry(*other).or_default().push((*node, ms));
             }
         }
-        edges
     }
+    edges
 }
 
 #[cfg(test)]
@@ -265,8 +315,7 @@ mod tests {
         let own: Vec<_> = own.iter().map(|(n, ms)| (node(*n), *ms)).collect();
         Some(
             topology
-                .routes(&own, now())
-                .get(&node(to))?
+                .route(&own, &node(to), now())?
                 .hops
                 .iter()
                 .map(|hop| hop.0[0])
@@ -307,6 +356,31 @@ mod tests {
     }
 
     #[test]
+    fn a_silent_link_is_used_only_if_no_other_leads_to_its_hop() {
+        let mut topology = topology(&[(1, &[(2, 5)]), (2, &[(9, 5)]), (9, &[])]);
+        topology.handle_silent_link(node(2), node(9), now());
+        assert_eq!(hops(&topology, &[(1, 10), (2, 10)], 9), Some(vec![1, 2]));
+        assert_eq!(hops(&topology, &[(2, 10)], 9), Some(vec![2]));
+    }
+
+    #[test]
+    fn among_many_nodes_distant_hops_are_searched_only_if_near_ones_do_not_suffice() {
+        // A line from 9 to 6, and a fast link to 9 that only 5 advertises.
+        let mut links: Vec<(u8, &[(u8, u16)])> = vec![
+            (9, &[(8, 10)]),
+            (8, &[(7, 10)]),
+            (7, &[(6, 10)]),
+            (6, &[]),
+            (5, &[(9, 1)]),
+        ];
+        links.extend((100..200).map(|n| (n, &[][..])));
+        let topology = topology(&links);
+
+        assert_eq!(hops(&topology, &[(5, 1), (7, 10)], 9), Some(vec![7, 8]));
+        assert_eq!(hops(&topology, &[(6, 10)], 9), Some(vec![6, 7, 8]));
+    }
+
+    #[test]
     fn a_node_that_does_not_relay_is_only_an_endpoint() {
         let mut topology = topology(&[(1, &[(9, 5)]), (9, &[(8, 5)]), (8, &[])]);
         assert_eq!(hops(&topology, &[(1, 10)], 8), Some(vec![1, 9]));
@@ -338,7 +412,7 @@ mod tests {
         let topology = topology(&[(1, &[(2, 5)]), (2, &[])]);
         let own = [(node(1), 10), (node(2), 1)];
         assert_eq!(
-            topology.route_around(&own, &node(2), now()).unwrap().hops,
+            topology.route(&own, &node(2), now()).unwrap().hops,
             [node(1)]
         );
     }

@@ -573,9 +573,6 @@ pub const MESH_SHOWN_MAX: usize = 256;
 pub const LINK_STATE_INTERVAL: Duration = Duration::from_secs(30);
 /// The same without connected peers. A new link is still advertised after [`LINK_STATE_DELAY`].
 pub const LINK_STATE_INTERVAL_ALONE: Duration = Duration::from_secs(3600);
-/// Computed routes are reused for this long unless our own links change: beyond a full mesh,
-/// others' links change all the time.
-pub const ROUTES_LIFE: Duration = Duration::from_millis(200);
 
 // Shaping (`node::peering::shaping`, `fastpath::shaping`).
 

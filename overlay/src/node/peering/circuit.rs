@@ -20,8 +20,10 @@ pub(super) mod table;
 use super::{Context, LinkStates, PeeringOutput, Reachability, Transport};
 use crate::drops::DropReason;
 use crate::limits::{
-    CIRCUIT_OPEN_TIME, CIRCUIT_OPEN_TIME_MIN, CIRCUITS_PER_PEER_MAX, STRANGER_CIRCUITS_MAX,
+    CIRCUIT_OPEN_TIME, CIRCUIT_OPEN_TIME_MIN, CIRCUITS_PER_PEER_MAX, HANDSHAKE_RETRY,
+    STRANGER_CIRCUITS_MAX,
 };
+use crate::peer::SentInitiation;
 use nat::{Remote, Route};
 use relay::{Relay, RelayedCircuit};
 use std::collections::{BTreeSet, VecDeque};
@@ -368,15 +370,14 @@ fn use_opened(node: NodeId, label: u64, transport: &mut Transport, now: Instant)
         peer.untried_fallback = Some(Remote::Circuit(label));
     }
 
-    let pending = peer
-        .attempts
-        .back()
-        .map(|attempt| attempt.initiation(peer.fresh_cookie(now).as_ref()));
-    if is_over_tcp || pending.is_none() {
-        // Keep the count of attempts: if the circuit leads nowhere, the peer's addresses are tried
-        // as well.
-        peer.retry_now(now);
-    }
+    // Keep the count of attempts: if the circuit leads nowhere, the peer's addresses are tried as well.
+    peer.retry_now(now);
+
+    // The next initiation may have to wait, so repeat a recent one. The peer ignores it if it has
+    // arrived on another path.
+    let is_recent = |attempt: &&SentInitiation| now < attempt.sent + HANDSHAKE_RETRY;
+    let pending = peer.attempts.back().filter(is_recent);
+    let pending = pending.map(|attempt| attempt.initiation(peer.fresh_cookie(now).as_ref()));
     if let Some(initiation) = pending {
         transport.transmit(Remote::Circuit(label), initiation);
     }
@@ -414,11 +415,8 @@ pub(super) fn handle_closed(
 fn abandon(label: u64, link_states: &mut LinkStates, transport: &mut Transport, now: Instant) {
     if let Some(end) = transport.circuits.end(label) {
         link_states.handle_failure(&end.hops, now);
-        // The penalty does not suffice if every route passes that node, if only as a later hop.
-        if end.forward.is_none()
-            && let Some(peer) = transport.peers.get_mut(&end.peer)
-        {
-            peer.circuit_search.avoid_first_hop(end.hop);
+        if end.forward.is_none() {
+            link_states.handle_silent_link(end.hop, end.peer, now);
         }
         close(label, CircuitEnd::Done, transport, now);
     }

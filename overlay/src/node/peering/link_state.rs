@@ -5,11 +5,11 @@ use super::{ConnectionManager, Context, PeeringOutput, Reachability};
 use crate::limits::{
     CIRCUIT_RETRY, FULL_MESH_MAX, LIGHTHOUSES_MAX, LINK_DETAILS_PAUSE, LINK_STATE_DELAY,
     LINK_STATE_INTERVAL, LINK_STATE_INTERVAL_ALONE, LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX,
-    LINK_STATE_PAUSE_MAX_PARTIAL, LINK_STATE_REST, LINKS_ADVERTISED_MAX, ROUTES_LIFE,
+    LINK_STATE_PAUSE_MAX_PARTIAL, LINK_STATE_REST, LINKS_ADVERTISED_MAX,
 };
 use crate::peers::Peers;
 use nat::{Route, Topology, has_link, prefix_of};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use wire::record::{Content, Key, Link, LinkState};
 use wire::{Kind, NodeId};
@@ -17,8 +17,6 @@ use wire::{Kind, NodeId};
 /// The links of all nodes, and when to advertise ours.
 pub(crate) struct LinkStates {
     topology: Topology,
-    /// Computed routes, and when they were computed; `None` after a change of links.
-    routes: Option<(BTreeMap<NodeId, Route>, Instant)>,
     /// When to advertise our links again.
     next: Instant,
     /// Whether a change is the reason. Otherwise the check waits for the next poll.
@@ -32,7 +30,6 @@ impl LinkStates {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             topology: Topology::default(),
-            routes: None,
             next: now + LINK_STATE_DELAY,
             has_changed: true,
             last: now,
@@ -70,9 +67,6 @@ impl LinkStates {
                 now + CIRCUIT_RETRY
             };
             peer.circuit_search.retry_by(at);
-            if leads_there {
-                self.routes = None;
-            }
         }
 
         resume_absent(&mut context.transport.peers, now);
@@ -99,32 +93,26 @@ impl LinkStates {
     }
 
     /// The best route to a peer over hops.
-    pub(super) fn route_to(&mut self, node: &NodeId, peers: &Peers, now: Instant) -> Option<Route> {
+    pub(super) fn route_to(&self, node: &NodeId, peers: &Peers, now: Instant) -> Option<Route> {
         let mut own = peers.links();
-        let tried = peers
-            .get(node)
-            .map_or(&[][..], |peer| &peer.circuit_search.tried_hops);
-        if !tried.is_empty() || own.iter().any(|(link, _)| link == node) {
-            own.retain(|(hop, _)| !tried.contains(hop));
-            return self.topology.route_around(&own, node, now);
+        if let Some(peer) = peers.get(node) {
+            own.retain(|(hop, _)| !peer.circuit_search.tried_hops.contains(hop));
         }
-        self.routes
-            .take_if(|(_, found)| now >= *found + ROUTES_LIFE);
-        let (routes, _) = self
-            .routes
-            .get_or_insert_with(|| (self.topology.routes(&own, now), now));
-        routes.get(node).cloned()
+        self.topology.route(&own, node, now)
     }
 
     /// Avoids these hops for a while, because a circuit over them has failed.
     pub(super) fn handle_failure(&mut self, hops: &[NodeId], now: Instant) {
         self.topology.handle_failure(hops, now);
-        self.routes = None;
+    }
+
+    /// Avoids this first hop to a node for a while, because a request for a circuit got no answer.
+    pub(super) fn handle_silent_link(&mut self, hop: NodeId, to: NodeId, now: Instant) {
+        self.topology.handle_silent_link(hop, to, now);
     }
 
     /// Schedules a new link state record, because our links may have changed.
     pub(crate) fn handle_change(&mut self, peers: &mut Peers, now: Instant) {
-        self.routes = None;
         for lost in awaiting_route(peers) {
             if let Some(peer) = peers.get_mut(&lost) {
                 peer.circuit_search.retry_by(now + CIRCUIT_RETRY);

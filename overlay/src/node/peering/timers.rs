@@ -115,7 +115,7 @@ impl Peering {
                 self.initiator.handle_timeout(
                     node,
                     &mut self.sessions,
-                    &mut self.link_states,
+                    self.link_states.topology(),
                     &mut self.discovery.knocks,
                     context,
                     now,
@@ -224,7 +224,7 @@ impl Peering {
     fn ensure_circuit(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
         let needed = search::route_if_due(node, &mut self.link_states, context.transport, now);
         if let Some(route) = needed
-            .or_else(|| search::detour_if_due(node, &mut self.link_states, context.transport, now))
+            .or_else(|| search::detour_if_due(node, &self.link_states, context.transport, now))
         {
             self.circuits.open(node, route, context, now);
         }

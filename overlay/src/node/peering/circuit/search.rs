@@ -49,15 +49,6 @@ impl CircuitSearch {
         }
     }
 
-    /// Excludes a first hop from the next circuits. Returns whether it was added to the list.
-    pub(super) fn avoid_first_hop(&mut self, hop: NodeId) -> bool {
-        let is_new = !self.tried_hops.contains(&hop) && self.tried_hops.len() < TRIED_HOPS_MAX;
-        if is_new {
-            self.tried_hops.push(hop);
-        }
-        is_new
-    }
-
     pub(crate) fn forget_failures(&mut self) {
         self.failures = 0;
         self.tried_hops.clear();
@@ -118,7 +109,7 @@ pub(crate) fn route_if_due(
 /// that circuit already.
 pub(crate) fn detour_if_due(
     node: NodeId,
-    link_states: &mut LinkStates,
+    link_states: &LinkStates,
     transport: &mut Transport,
     now: Instant,
 ) -> Option<Route> {
@@ -246,7 +237,8 @@ pub(super) fn handle_failure(
         return;
     };
     search.failures += 1;
-    if search.avoid_first_hop(end.hop) {
+    if !search.tried_hops.contains(&end.hop) && search.tried_hops.len() < TRIED_HOPS_MAX {
+        search.tried_hops.push(end.hop);
         search.next = now;
     }
 }

@@ -8,7 +8,7 @@ use crate::limits::{
     HANDSHAKE_LIFE, HANDSHAKE_RETRY,
 };
 use crate::node::peering::discovery::knocks::Knocks;
-use crate::node::peering::{Context, LinkStates, PeeringOutput, SessionTable, Transport};
+use crate::node::peering::{Context, PeeringOutput, SessionTable, Transport};
 use crate::node::{ClockReading, Params};
 use crate::noise::Noise;
 use crate::peer::{ConnectState, Peer, SentInitiation};
@@ -16,7 +16,7 @@ use crate::peers::Peers;
 use crate::random::Random;
 use crate::secrets::Secrets;
 use crate::session::{Role, Session};
-use nat::Remote;
+use nat::{Remote, Topology};
 use std::sync::Arc;
 use std::time::Instant;
 use wire::address::is_private;
@@ -80,7 +80,7 @@ impl Initiator {
         &self,
         node: NodeId,
         sessions: &mut SessionTable,
-        link_states: &mut LinkStates,
+        topology: &Topology,
         knocks: &mut Knocks,
         context: &mut Context<'_>,
         now: Instant,
@@ -114,7 +114,7 @@ impl Initiator {
             });
         }
         let avoids_nat = attempts <= DIRECT_INITIATION_AFTER
-            && has_hop_to_nat(&node, link_states, &context.transport.peers, now);
+            && has_hop_to_nat(&node, topology, &context.transport.peers);
         let is_alone = context.transport.peers.is_alone();
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return;
@@ -407,19 +407,11 @@ fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecre
 /// Whether to make the first contact with a peer through a hop, instead of sending unsolicited
 /// datagrams to its NAT. Those make some NATs assign another port to the path to us (Linux with an
 /// open input chain does).
-fn has_hop_to_nat(
-    node: &NodeId,
-    link_states: &mut LinkStates,
-    peers: &Peers,
-    now: Instant,
-) -> bool {
+fn has_hop_to_nat(node: &NodeId, topology: &Topology, peers: &Peers) -> bool {
     // The peer's link state, which describes its NAT, arrives shortly after its addresses. If the
     // hops do not help, we try all addresses.
-    let may_translate = link_states
-        .topology()
-        .state(node)
-        .is_none_or(LinkState::may_translate);
-    may_translate && (link_states.route_to(node, peers, now).is_some() || !peers.links().is_empty())
+    let may_translate = topology.state(node).is_none_or(LinkState::may_translate);
+    may_translate && !peers.links().is_empty()
 }
 
 /// Finds and removes the initiation that a response answers. If both ends initiate at once, one
