@@ -263,6 +263,10 @@ pub const ENDED_EPHEMERALS_MAX: usize = 128;
 
 /// Records and contacts are written this long after a change, so that a burst causes one write.
 pub const PERSIST_DELAY: Duration = Duration::from_millis(500);
+/// A file that is replaced as a whole gets changes that can wait at no more than this average rate.
+pub(crate) const REWRITE_BYTES_PER_SECOND: usize = 4096;
+/// However large it is, they wait no longer than this.
+pub(crate) const REWRITE_PAUSE_MAX: Duration = Duration::from_secs(900);
 /// A failed write is retried after this long. A full disk is not fixed any sooner.
 pub const PERSIST_RETRY: Duration = Duration::from_secs(5);
 /// Delay between a change and the comparison of records with peers. A peer whose records differ

@@ -466,7 +466,7 @@ impl Node {
         self.run_certificates(now);
         self.access.inbound.age_flows(now);
         self.broadcast_mut().send_broadcasts(now);
-        self.write_files(now, now);
+        self.write_files(now);
     }
 
     /// The earliest deadline and its reason.

@@ -1,7 +1,7 @@
 //! Arguments and errors of commands, and the shutdown.
 
 use super::Node;
-use crate::limits::{DELEGATED_LENGTH_MAX, INVITES_MAX, PERSIST_RETRY, PINGS_MAX};
+use crate::limits::{DELEGATED_LENGTH_MAX, INVITES_MAX, PINGS_MAX};
 use crate::state::StateFile;
 use ipnet::{IpNet, Ipv4Net};
 use routing::range::AddressError;
@@ -313,8 +313,7 @@ impl Node {
         self.with_directory(|directory, _| directory.run_gossip(now), now);
         self.write_file(StateFile::Leases, now);
         self.write_file(StateFile::LastSeen, now);
-        // Write everything that is pending: no write is due later than this.
-        self.write_files(now + PERSIST_RETRY, now);
+        self.flush_files(now);
         let nodes: Vec<NodeId> = self.transport.peers.keys().copied().collect();
         for node in nodes {
             self.send(&node, &Message::Close, now);

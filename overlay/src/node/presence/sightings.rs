@@ -121,7 +121,7 @@ impl PresenceCommands<'_> {
             );
             self.node
                 .files
-                .write_by(StateFile::LastSeen, now + LAST_SEEN_DELAY);
+                .write_lazily(StateFile::LastSeen, now + LAST_SEEN_DELAY);
         }
     }
 
@@ -131,7 +131,7 @@ impl PresenceCommands<'_> {
         self.node.sightings.needs_review = true;
         self.node
             .files
-            .write_by(StateFile::LastSeen, now + LAST_SEEN_DELAY);
+            .write_lazily(StateFile::LastSeen, now + LAST_SEEN_DELAY);
     }
 
     fn note_seen(&mut self, address: Ipv6Addr, unix_s: u64, now: Instant) {
@@ -141,7 +141,7 @@ impl PresenceCommands<'_> {
             .last_seen
             .insert(address, unix_s)
             .is_none();
-        self.node.files.write_by(
+        self.node.files.write_lazily(
             StateFile::LastSeen,
             now + if is_first {
                 LAST_SEEN_DELAY

@@ -71,6 +71,9 @@ impl Node {
                 }
             }
             DirectoryOutput::Outdated(key) => self.publish_again(&key, now),
+            DirectoryOutput::Write { file, at } if file == StateFile::Leases => {
+                self.files.write_lazily(file, at)
+            }
             DirectoryOutput::Write { file, at } => self.files.write_by(file, at),
             DirectoryOutput::WriteAppRecords { is_changed } => {
                 // After a failed write, the caller must not be told that an unchanged record is

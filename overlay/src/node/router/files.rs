@@ -2,14 +2,16 @@
 //!
 //! The ledger and the records are large, so their changes are appended. Such a file is replaced
 //! only if a write of it has failed, if entries were taken back, or if most of its records are dead.
+//! The other files are replaced. Those that grow with the network hold nothing that peers could not
+//! supply again, so the larger they are, the longer their changes wait.
 
-use crate::limits::PERSIST_RETRY;
+use crate::limits::{PERSIST_RETRY, REWRITE_BYTES_PER_SECOND, REWRITE_PAUSE_MAX};
 use crate::node::open::required_policy;
 use crate::node::{Node, Output, Params};
 use crate::state::{self, Leases, StateFile, StoredLedger, encode_leases};
 use ledger::Ledger;
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use wire::EntryId;
 use zeroize::Zeroizing;
 
@@ -18,6 +20,8 @@ use zeroize::Zeroizing;
 pub(crate) struct StateFiles {
     /// When to write each of them.
     pub(crate) due: BTreeMap<StateFile, Instant>,
+    /// When the pause after the latest replacement of each file ends.
+    pauses: BTreeMap<StateFile, Instant>,
     /// Ticket of the latest write of each file.
     latest: BTreeMap<StateFile, u64>,
     tickets: u64,
@@ -36,6 +40,7 @@ impl StateFiles {
     pub(in crate::node) fn new(params: &Params, ledger: &Ledger) -> Self {
         Self {
             due: BTreeMap::new(),
+            pauses: BTreeMap::new(),
             latest: BTreeMap::new(),
             tickets: 0,
             sizes: BTreeMap::from([
@@ -58,6 +63,13 @@ impl StateFiles {
             .entry(file)
             .and_modify(|due| *due = at.min(*due))
             .or_insert(at);
+    }
+
+    /// Like [`Self::write_by`], for a change that a crash may lose. It also waits for the end of the
+    /// file's pause.
+    pub(in crate::node) fn write_lazily(&mut self, file: StateFile, at: Instant) {
+        let pause_end = self.pauses.get(&file).copied();
+        self.write_by(file, pause_end.map_or(at, |end| end.max(at)));
     }
 }
 
@@ -100,9 +112,15 @@ impl Node {
         }
     }
 
-    /// Writes all files that are due at `by`.
-    pub(in crate::node) fn write_files(&mut self, by: Instant, now: Instant) {
-        let due = self.files.due.iter().filter(|(_, at)| by >= **at);
+    /// Writes all files that have changed, even if they are not due.
+    pub(in crate::node) fn flush_files(&mut self, now: Instant) {
+        self.files.due.values_mut().for_each(|at| *at = now);
+        self.write_files(now);
+    }
+
+    /// Writes all files that are due.
+    pub(in crate::node) fn write_files(&mut self, now: Instant) {
+        let due = self.files.due.iter().filter(|(_, at)| now >= **at);
         for file in due.map(|(file, _)| *file).collect::<Vec<_>>() {
             self.write_file(file, now);
         }
@@ -134,6 +152,10 @@ impl Node {
             // Only the daemon writes it.
             StateFile::Identity => return,
         };
+
+        let pause = Duration::from_secs((bytes.len() / REWRITE_BYTES_PER_SECOND) as u64);
+        let pause_end = now + pause.min(REWRITE_PAUSE_MAX);
+        self.files.pauses.insert(file, pause_end);
         self.persist(file, 0, bytes);
     }
 
@@ -188,7 +210,7 @@ impl Node {
 
         if !written && let Some(file) = file {
             self.files.sizes.remove(&file);
-            self.files.due.entry(file).or_insert(now + PERSIST_RETRY);
+            self.files.write_by(file, now + PERSIST_RETRY);
         }
         if !written && self.membership.waits_for(ticket) {
             // Entries are taken back, and a version of the policy may be among them.

@@ -1,7 +1,7 @@
 //! Connects peering with the other components: provides its context, and carries out its outputs.
 
 use crate::drops::DropReason;
-use crate::limits::{FULL_MESH_MAX, PERSIST_DELAY};
+use crate::limits::PERSIST_DELAY;
 use crate::node::peering::{Context, Peering, PeeringOutput, Prober, handle_cookie_reply};
 use crate::node::{Event, Node, Output};
 use crate::state::StateFile;
@@ -118,12 +118,9 @@ impl Node {
         }
     }
 
-    /// Schedules a write of all contacts. The delay grows with their number, so that a lighthouse writes
-    /// no more bytes a second than a node in a small network.
     fn save_contacts_soon(&mut self, now: Instant) {
-        let factor = self.transport.peers.len().div_ceil(FULL_MESH_MAX).max(1) as u32;
         self.files
-            .write_by(StateFile::Contacts, now + PERSIST_DELAY * factor);
+            .write_lazily(StateFile::Contacts, now + PERSIST_DELAY);
     }
 
     fn report(&mut self, event: Event) {

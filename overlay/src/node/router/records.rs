@@ -83,12 +83,12 @@ impl Node {
             let body = record.body();
             let is_our_attestation =
                 body.kind == Kind::Attestation && body.owner == self.identity.node();
-            let write_at = if is_our_attestation {
-                now
+            if is_our_attestation {
+                self.files.write_by(StateFile::Leases, now);
             } else {
-                now + LEASES_DELAY
-            };
-            self.files.write_by(StateFile::Leases, write_at);
+                self.files
+                    .write_lazily(StateFile::Leases, now + LEASES_DELAY);
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 
 use super::lab::{Lab, UNIX_S};
 use super::{revision, sharding};
+use crate::limits::LEASES_DELAY;
 use crate::node::Node;
 use crate::state::StateFile;
 use crate::{AppRecordError, DropReason};
@@ -535,4 +536,31 @@ fn in_a_large_network_each_node_holds_a_shard_and_looks_up_the_rest() {
         (vec![], of("m3", "changed"))
     );
     assert_eq!(find(&mut lab, 0, "hub/3/1"), []);
+}
+
+#[test]
+fn a_large_file_of_leases_is_replaced_rarely_and_at_the_shutdown() {
+    let mut lab = Lab::with(&["b"]);
+    for n in 0..1000 {
+        let name = format!("app{}/{n}", n % 4);
+        put(&mut lab, 0, &name, &"x".repeat(700), None).unwrap();
+        lab.run(SECOND / 20);
+    }
+
+    lab.machines[1].writes.clear();
+    for n in 0..20 {
+        put(&mut lab, 0, "app/counter", &n.to_string(), None).unwrap();
+        lab.run(LEASES_DELAY);
+    }
+    let writes = lab.machines[1].writes.iter();
+    let writes = writes
+        .filter(|(file, ..)| *file == StateFile::Leases)
+        .count();
+    assert!(writes <= 5, "{writes} writes");
+
+    lab.command(1, Node::close);
+    lab.machines[0].is_up = false;
+    lab.restart(1);
+    lab.run(SECOND);
+    assert_eq!(seen(&lab, 1, "app/counter"), of("a", "19"));
 }
