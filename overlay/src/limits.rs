@@ -426,7 +426,7 @@ pub const ZONE_PAUSE_PER_NAME: Duration = Duration::from_micros(30);
 pub const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval at which we ask a member to send us a datagram from its second port.
 pub const DIAL_BACK_INTERVAL: Duration = Duration::from_secs(600);
-/// That datagram must arrive within this time.
+/// That datagram must arrive within this time plus two round trips.
 pub const DIAL_BACK_TIME: Duration = Duration::from_secs(2);
 /// For this long after a member has first reported our address, we wake up to see whether it can dial
 /// back. Its link state and a direct path take some seconds.

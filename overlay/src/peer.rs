@@ -518,21 +518,27 @@ impl Peer {
         }
     }
 
-    /// The shortest wait for a response. An overloaded peer answers after many seconds, and earlier
-    /// retries would add to its load.
-    fn response_timeout(&self) -> Duration {
-        let round_trip = self.paths.round_trip().unwrap_or_default();
-        (2 * round_trip).clamp(HANDSHAKE_RETRY, HANDSHAKE_LIFE)
+    /// The time for two round trips, up to [`HANDSHAKE_LIFE`]; `None` until one has been measured.
+    pub(crate) fn two_round_trips(&self) -> Option<Duration> {
+        Some((2 * self.paths.round_trip()?).min(HANDSHAKE_LIFE))
     }
 
-    /// Sends the next initiation as soon as the last one has timed out, instead of after a long wait.
+    /// The shortest pause between initiations. An overloaded peer answers after many seconds, and
+    /// earlier retries would add to its load.
+    fn initiation_pause_min(&self) -> Duration {
+        self.two_round_trips()
+            .unwrap_or_default()
+            .max(HANDSHAKE_RETRY)
+    }
+
+    /// Sends the next initiation after the shortest pause, instead of after a long one.
     pub(crate) fn retry_now(&mut self, now: Instant) {
         self.start_handshake(now);
         self.absence.allow_full_attempt(now);
         self.circuit_search.resume_by(now, now);
         let soon = self
             .last_initiation
-            .map_or(now, |sent| now.max(sent + self.response_timeout()));
+            .map_or(now, |sent| now.max(sent + self.initiation_pause_min()));
         if let ConnectState::Handshaking { next, .. } = &mut self.connect_state {
             *next = soon.min(*next);
         }
@@ -565,7 +571,7 @@ impl Peer {
             && self
                 .urgent_since
                 .is_some_and(|since| now < since + ADDRESS_RECORD_URGENT_TIME);
-        let timeout = self.response_timeout();
+        let pause_min = self.initiation_pause_min();
         if let ConnectState::Handshaking { attempts, next, .. } = &mut self.connect_state {
             let doublings = if self.staged.is_empty() {
                 (*attempts).min(8)
@@ -574,7 +580,7 @@ impl Peer {
             };
             let wait = HANDSHAKE_RETRY
                 .saturating_mul(1 << doublings)
-                .clamp(timeout, HANDSHAKE_RETRY_MAX);
+                .clamp(pause_min, HANDSHAKE_RETRY_MAX);
             *attempts += 1;
             *next = now + jitter(wait);
             if is_urgent {

@@ -18,7 +18,7 @@
 
 use super::{Context, Transport};
 use crate::drops::DropReason;
-use crate::limits::KEM_RESTART;
+use crate::limits::{HANDSHAKE_LIFE, KEM_RESTART};
 use crate::peer::{ConnectState, Peer, TimedSession};
 use std::time::{Duration, Instant};
 use wire::NodeId;
@@ -48,10 +48,8 @@ pub(super) fn handle_waiting_packet(peer: &mut Peer, now: Instant) {
 
     // The exchange and its handshake take two round trips. Between overloaded machines that is many
     // seconds, and earlier restarts would keep them from ever finishing.
-    let Some(round_trip) = peer.paths.round_trip() else {
-        return;
-    };
-    let is_old = |held: &TimedSession| now >= held.created_at + KEM_RESTART + 2 * round_trip;
+    let exchange_time = peer.two_round_trips().unwrap_or(HANDSHAKE_LIFE);
+    let is_old = |held: &TimedSession| now >= held.created_at + KEM_RESTART + exchange_time;
     if peer.supports_ml_kem() && peer.sessions.current().is_some_and(is_old) {
         peer.retry_now(now);
     }

@@ -6,6 +6,7 @@ use crate::limits::{
     ANCHOR_LIFE, DIAL_BACK_HURRY, DIAL_BACK_INTERVAL, DIAL_BACK_TIME, DIAL_BACKS_MAX,
 };
 use crate::node::peering::{Context, PeeringOutput};
+use crate::peer::Peer;
 use crate::peers::Peers;
 use nat::{Observer, Remote, SocketId, Topology};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,7 @@ pub(crate) struct Prober {
     test_port: u16,
     /// Members whose dial-back arrived, with their address and the time.
     dialled: BTreeMap<NodeId, (IpAddr, Instant)>,
-    /// Members that we have asked to dial back, by the token that we expect.
+    /// Members that we have asked to dial back, and until when we wait, by the token that we expect.
     asked: BTreeMap<u64, (NodeId, Instant)>,
     last_asked: BTreeMap<NodeId, Instant>,
     /// When to ask the next member.
@@ -248,7 +249,11 @@ impl Prober {
                 continue;
             };
             let token = context.random.u64();
-            self.asked.insert(token, (node, now));
+            // An overloaded lighthouse that missed the answers would lose its place to any anchor.
+            let peer = context.transport.peers.get(&node);
+            let delay = peer.and_then(Peer::two_round_trips).unwrap_or_default();
+            self.asked
+                .insert(token, (node, now + DIAL_BACK_TIME + delay));
             let request = Message::DialBack {
                 token,
                 port: observed.port(),
@@ -409,7 +414,7 @@ impl Prober {
         if self.sampler.deadline().is_some_and(|until| now >= until) {
             self.sampler.finish(context.transport);
         }
-        let is_late = |(_, at): &(NodeId, Instant)| now >= *at + DIAL_BACK_TIME;
+        let is_late = |(_, until): &(NodeId, Instant)| now >= *until;
         if self.asked.values().any(is_late) {
             self.asked.retain(|_, entry| !is_late(entry));
             self.note_dial_back(false, context, now);
@@ -418,11 +423,7 @@ impl Prober {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let asked = self
-            .asked
-            .values()
-            .map(|(_, at)| *at + DIAL_BACK_TIME)
-            .min();
+        let asked = self.asked.values().map(|(_, until)| *until).min();
         // If the maximum number of requests is in progress, wait for one of them to finish.
         let may_ask = self.asked.len() < DIAL_BACKS_MAX;
         let is_hurried = self.next_ask <= self.hurry_until;
