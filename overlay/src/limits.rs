@@ -21,6 +21,11 @@ pub use wire::record::LINKS_ADVERTISED_MAX;
 
 use std::time::Duration;
 
+/// Whether nine tenths of a limit are used. It is a problem from then on.
+pub(crate) fn is_near_limit(used: usize, max: usize) -> bool {
+    used.saturating_mul(10) >= max.saturating_mul(9)
+}
+
 /// A session is replaced at this age. This is WireGuard's value: keys live for minutes, not hours.
 pub const REKEY_AFTER: Duration = Duration::from_secs(120);
 /// One side starts a rekey; the other waits this much longer, so that they do not start at once.
@@ -116,8 +121,6 @@ pub const MEMBER_CHANGES_DELAY: Duration = Duration::from_secs(1);
 /// `status` lists the members that are not peers only up to this size of the network, and this many
 /// former ones.
 pub const MEMBERS_SHOWN_MAX: usize = 256;
-/// A limit is a problem once this many tenths of it are used.
-pub const LIMIT_WARNING_TENTHS: usize = 9;
 /// How long a node uses a cookie from a peer. This is also the minimum interval between changes of
 /// the cookie secret.
 pub const COOKIE_LIFE: Duration = Duration::from_secs(120);
@@ -290,8 +293,6 @@ pub const CLAIM_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval at which a node checks its shard, while it holds less than the whole registry or may
 /// lack records.
 pub const SHARD_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum time between two counts of the members while records arrive quickly.
-pub const SHARD_COUNT_PAUSE: Duration = Duration::from_secs(1);
 /// After this long without a connected peer, a node no longer assumes that it has all records of
 /// others.
 pub const ISOLATED_AFTER: Duration = Duration::from_secs(10);
@@ -456,6 +457,8 @@ pub const UNUSED_SESSION_LIFE: Duration = Duration::from_secs(30);
 /// A node that no longer needs a session proposes to close it until the peer agrees. This is the
 /// first pause; each further one is twice as long.
 pub const REST_INTERVAL: Duration = Duration::from_secs(60);
+/// The longest such pause. A session that nobody needs ends within it, whatever was lost.
+pub(crate) const REST_INTERVAL_MAX: Duration = Duration::from_secs(960);
 /// Unanswered initiations to a potential neighbour before the next one is tried. A circuit has been
 /// found by then.
 pub const NEIGHBOUR_TRIES: u32 = 3;

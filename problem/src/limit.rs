@@ -24,7 +24,21 @@ pub enum Limit {
     Guests,
     /// The names that programs have reserved.
     Reservations,
+    /// The members that have offered routes or an exit.
+    Routers,
+    /// The members that announce DNS names or URLs at which they can be dialled.
+    Endpoints,
+    /// The names of services that this admin has confirmed.
+    Attestations,
+    /// The records about services in a shard that too few members could take over.
+    Services,
+    /// The pairs of machines for which this node asks Rego documents about ports.
+    RegoPairs,
+    /// The machines whose grants Rego documents decide.
+    RegoGrants,
 }
+
+const REVOKE_MACHINES: &str = "Revoke the machines that you no longer need: `hopmesh machines` shows when each was last seen.";
 
 impl Limit {
     /// The problem's summary and its remedy.
@@ -49,7 +63,7 @@ impl Limit {
                     "The network uses {used} of its {max} IPv4 addresses. Beyond that, no machine \
                      can join."
                 ),
-                "Revoke the machines that you no longer need: `hopmesh machines` shows when each was last seen.",
+                REVOKE_MACHINES,
             ),
             Self::Ledger => (
                 format!(
@@ -77,7 +91,7 @@ impl Limit {
                     "{used} members have announced their addresses. Beyond {max}, some cannot be \
                      dialled."
                 ),
-                "Revoke the machines that you no longer need: `hopmesh machines` shows when each was last seen.",
+                REVOKE_MACHINES,
             ),
             Self::Guests => (
                 format!("The network has {used} guests. Beyond {max}, some cannot be reached."),
@@ -88,6 +102,45 @@ impl Limit {
                     "Programs have reserved {used} names. Beyond {max}, some are not protected."
                 ),
                 "Delete the workloads that you no longer need.",
+            ),
+            Self::Routers => (
+                format!("{used} members have offered routes. Beyond {max}, some are not used."),
+                REVOKE_MACHINES,
+            ),
+            Self::Endpoints => (
+                format!(
+                    "{used} members have announced DNS names or URLs. Beyond {max}, some cannot be \
+                     dialled there."
+                ),
+                REVOKE_MACHINES,
+            ),
+            Self::Attestations => (
+                format!(
+                    "This admin has confirmed {used} names of services, including recently ended \
+                     ones. Beyond {max}, further names remain `claimed`."
+                ),
+                "Make another machine an admin, or publish several instances under one name.",
+            ),
+            Self::Services => (
+                format!(
+                    "This machine holds {used} records of services, and too few members could \
+                     share them. Beyond {max}, some services cannot be found."
+                ),
+                "Increase `registry.full_replication_max` on all machines.",
+            ),
+            Self::RegoPairs => (
+                format!(
+                    "Rego decides about {used} pairs of machines here, two for each peer. Beyond \
+                     {max}, further pairs get no access from it."
+                ),
+                "Replace the Rego documents with rules in `policy.toml`.",
+            ),
+            Self::RegoGrants => (
+                format!(
+                    "Rego decides the grants of {used} machines. Beyond {max}, further machines \
+                     get none from it."
+                ),
+                "Move the grants to the rules of `policy.toml`.",
             ),
         }
     }

@@ -194,11 +194,17 @@ impl Registry {
         quota
     }
 
+    /// Number of an owner's keys that count against its quota, including those of ended leases.
+    #[must_use]
+    pub fn total_of(&self, kind: Kind, owner: NodeId) -> usize {
+        self.owners.get(&(kind, owner)).map_or(0, BTreeMap::len)
+    }
+
     /// Whether there is room for a new key of this owner without removing another one.
     #[must_use]
     pub fn has_room(&self, kind: Kind, owner: NodeId) -> bool {
         let quota = self.quota_of(kind, &owner);
-        self.owners.get(&(kind, owner)).map_or(0, BTreeMap::len) < quota.per_owner
+        self.total_of(kind, owner) < quota.per_owner
             && self
                 .totals
                 .get(&kind)

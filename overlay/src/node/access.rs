@@ -29,7 +29,7 @@ pub use reports::MachinePolicy;
 
 use super::Node;
 use super::WaitReason;
-use crate::limits::{REJECTION_INTERVAL, RESET_DELAY};
+use crate::limits::{REGO_PAIRS_MAX, REJECTION_INTERVAL, RESET_DELAY};
 use crate::members::Members;
 use crate::random::Random;
 use enforcement::Enforcement;
@@ -39,7 +39,7 @@ use policy::dns::Entries;
 use policy::files::{self, RULES};
 use policy::limits::FLOW_AGE_INTERVAL;
 use policy::{Comparer, Document, Filter, History, Inventory, RegoResults, Table};
-use problem::Problem;
+use problem::{Limit, Problem};
 use registry::Zone;
 use rego::RegoCache;
 use std::collections::BTreeSet;
@@ -372,6 +372,14 @@ impl Access {
             problems.extend(enforcement.problems.iter().cloned());
         }
         problems
+    }
+
+    /// Each limit of Rego, how much of it is used, and its maximum.
+    pub(super) fn rego_usage(&self) -> [(Limit, usize, usize); 2] {
+        [
+            (Limit::RegoPairs, self.rego.wanted_pairs, REGO_PAIRS_MAX),
+            (Limit::RegoGrants, self.rego.wanted_grants, REGO_PAIRS_MAX),
+        ]
     }
 }
 

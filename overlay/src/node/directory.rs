@@ -32,6 +32,7 @@ mod lighthouses;
 mod lookup;
 mod neighbours;
 mod peers;
+mod positions;
 mod records;
 mod sharding;
 mod soft_state;

@@ -99,8 +99,13 @@ impl Registry {
     /// Whether the shard is full and may not be made smaller.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.shard_state.shard.depth() >= self.shard_state.deepest
-            && self.shard_state.total() >= self.shard_state.max
+        !self.can_split() && self.in_shard() >= self.shard_state.max
+    }
+
+    /// Whether [`Self::allow_depth`] permits a smaller shard.
+    #[must_use]
+    pub fn can_split(&self) -> bool {
+        self.shard_state.shard.depth() < self.shard_state.deepest
     }
 
     /// Whether the shard exceeds its maximum size.
@@ -167,7 +172,7 @@ impl Registry {
     /// Halves the shard until it fits. Returns the removed keys.
     pub fn split(&mut self) -> Vec<Key> {
         let mut given_up = vec![];
-        while self.is_over_capacity() && self.shard().depth() < self.shard_state.deepest {
+        while self.is_over_capacity() && self.can_split() {
             given_up.extend(self.split_to(self.shard().depth() + 1));
         }
         given_up

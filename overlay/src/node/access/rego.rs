@@ -28,6 +28,9 @@ pub(super) struct RegoCache {
     peers: Option<BTreeSet<NodeId>>,
     pending: Vec<(Machine, Machine)>,
     is_evaluating: bool,
+    /// The numbers of pairs with a peer and of machines with grants, even beyond their limit.
+    pub(super) wanted_pairs: usize,
+    pub(super) wanted_grants: usize,
 }
 
 impl RegoCache {
@@ -88,23 +91,19 @@ impl RegoCache {
         let expected = table
             .expected_pairs()
             .filter_map(|(from, to)| machines.get(from).zip(machines.get(to)));
-        let wanted = pairs
-            .chain(expected)
-            .filter(|(from, to)| from != to)
-            .take(REGO_PAIRS_MAX);
+        let pairs = pairs.filter(|(from, to)| from != to);
+        self.wanted_pairs = pairs.clone().count();
+        let wanted = pairs.chain(expected.filter(|(from, to)| from != to));
 
         // The link ports of a node depend on the grants of all others too.
-        let grantees = if files::may_grant(&self.documents) {
-            REGO_PAIRS_MAX
-        } else {
-            0
-        };
-        let reflexive = machines
-            .iter()
-            .take(grantees)
-            .map(|machine| (machine, machine));
+        let may_grant = files::may_grant(&self.documents);
+        let grantees = if may_grant { &machines[..] } else { &[] };
+        self.wanted_grants = grantees.len();
+
+        let reflexive = grantees.iter().map(|machine| (machine, machine));
         let wanted: BTreeSet<_> = wanted
-            .chain(reflexive)
+            .take(REGO_PAIRS_MAX)
+            .chain(reflexive.take(REGO_PAIRS_MAX))
             .map(|(from, to)| (from.clone(), to.clone()))
             .collect();
 

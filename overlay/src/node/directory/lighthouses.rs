@@ -115,6 +115,9 @@ impl Directory {
             _ => self.lighthouses.leases.remove(&node),
         };
 
+        if let Some(positions) = &mut self.sharding.positions {
+            positions.set_member(node, context.members.credentials(&node).is_some());
+        }
         self.review_common_location(node, context.members.chain(&node), context);
         if self.lighthouses.leases.get(&node) != before.as_ref() {
             self.review_leaf_role(context, now);

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 use wire::control::{FOUND_MAX, HaveEntry, Message};
 use wire::record::{AppRecordName, LookupName};
-use wire::{Name, NodeId, Record, ShardKey};
+use wire::{Name, NodeId, Record, Shard, ShardKey};
 
 /// Names that are being looked up, and cached ones.
 pub(super) struct Lookups {
@@ -494,14 +494,18 @@ impl Directory {
             let is_outdated = revision.is_some_and(|revision| revision < name.revision());
             let lacks_shard = is_outdated || reported.is_some_and(|known| !known.covers(position));
             let is_offline = peer.is_some_and(|it| it.connection.state(now) == PeerState::Offline);
-            let distance = self.position_of(&node).distance(position);
+            let distance = ShardKey::of_node(&node).distance(position);
             (lacks_shard, is_offline, reported.is_none(), distance)
         };
 
-        let others = self
-            .reachable()
-            .into_iter()
-            .filter(|node| !but.contains(node));
+        // Among the members that are not peers, only the distance counts.
+        let peers = self.peers.values().map(|peer| peer.node);
+        let strangers = self
+            .nearest_members(Shard::WHOLE, position)
+            .filter(|node| self.peers.get(node).is_none() && !but.contains(node))
+            .take(count);
+
+        let others = peers.filter(|node| !but.contains(node)).chain(strangers);
         let mut others: Vec<_> = others.map(|node| (place(node), node)).collect();
         others.sort_unstable();
         others

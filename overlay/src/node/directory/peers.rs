@@ -35,6 +35,8 @@ pub(super) struct DirectoryPeer {
     followed: VecDeque<NodeId>,
     /// When we last sent it a summary.
     pub(super) last_summary: Option<Instant>,
+    /// Since when its records have differed while it was the turn of other peers.
+    pub(super) waiting_since: Option<Instant>,
     /// Our summaries since it last had the same records, or sent news.
     pub(super) fruitless_summaries: u32,
     /// Records that we sent in reply to its lookups in the current second.
@@ -106,6 +108,7 @@ impl DirectoryPeers {
             has_agreed: false,
             followed: VecDeque::new(),
             last_summary: None,
+            waiting_since: None,
             fruitless_summaries: 0,
             lookup_replies: Window::default(),
             reply_budget: TokenBucket::default(),
@@ -285,6 +288,7 @@ impl Directory {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.reported = None;
             peer.has_agreed = false;
+            peer.waiting_since = None;
             peer.fruitless_summaries = 0;
         }
     }
@@ -361,17 +365,21 @@ impl Directory {
     }
 
     /// The other nodes whose addresses we may know: our peers, and beyond a full mesh all that have a
-    /// member record. A leaf can locate any member that it has counted for its shard.
+    /// member record.
     pub(crate) fn reachable(&self) -> BTreeSet<NodeId> {
         let mut nodes: BTreeSet<NodeId> = self.peers.by_node.keys().copied().collect();
         if self.peers.is_partial {
             nodes.extend(self.registry.owners_of(Kind::Member));
-            if self.peers.are_we_leaf {
-                nodes.extend(self.sharding.counted_members());
-            }
             nodes.remove(&self.own);
         }
         nodes
+    }
+
+    /// Whether a member is among the [reachable](Self::reachable) ones. A leaf can locate any other.
+    pub(super) fn is_reachable(&self, node: &NodeId) -> bool {
+        let has_record = || self.registry.of_owner(Kind::Member, *node).next().is_some();
+        let may_find = || self.peers.is_partial && (self.peers.are_we_leaf || has_record());
+        *node != self.own && (self.peers.get(node).is_some() || may_find())
     }
 
     /// Whether this node keeps sessions with all listed peers.

@@ -12,13 +12,13 @@
 //! (`lookup`).
 
 use super::peers::DirectoryPeer;
+use super::positions::Positions;
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
-    ISOLATED_AFTER, MERGE_AFTER, SHARD_COUNT_PAUSE, SHARD_INTERVAL, SHARD_MERGE_TIMEOUT,
-    SHARD_SYNC_TIMEOUT,
+    ISOLATED_AFTER, MERGE_AFTER, SHARD_INTERVAL, SHARD_MERGE_TIMEOUT, SHARD_SYNC_TIMEOUT,
+    is_near_limit,
 };
 use registry::limits::{DEPTH_MAX, HOLDERS_MIN};
-use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::control::{Message, ShardReport};
 use wire::record::Key;
@@ -36,9 +36,8 @@ pub(super) struct Sharding {
     /// Since when there has been room for a larger shard.
     has_room_since: Option<Instant>,
     pub(super) next: Option<Instant>,
-    /// Positions in key space of all counted members.
-    positions: BTreeMap<NodeId, ShardKey>,
-    counted: Option<Instant>,
+    /// `None` until the network is sharded, or nearly has to be.
+    pub(super) positions: Option<Positions>,
 }
 
 impl Sharding {
@@ -50,14 +49,8 @@ impl Sharding {
             alone: Some(now),
             has_room_since: None,
             next: Some(now),
-            positions: BTreeMap::new(),
-            counted: None,
+            positions: None,
         }
-    }
-
-    /// The members whose positions we have computed; none unless the network is sharded.
-    pub(super) fn counted_members(&self) -> impl Iterator<Item = NodeId> {
-        self.positions.keys().copied()
     }
 
     fn doubt(&mut self, now: Instant) {
@@ -170,13 +163,16 @@ impl Directory {
         self.sharding.known.covers(ShardKey::of_name(name.as_ref()))
     }
 
-    /// Position of a member in key space.
-    pub(crate) fn position_of(&self, node: &NodeId) -> ShardKey {
-        self.sharding
-            .positions
-            .get(node)
-            .copied()
-            .unwrap_or_else(|| ShardKey::of_node(node))
+    /// The other members in a shard that we may be able to dial, ordered by their distance from a
+    /// position. There are none before the registry has been nearly full, or sharded.
+    pub(crate) fn nearest_members(
+        &self,
+        shard: Shard,
+        position: ShardKey,
+    ) -> impl Iterator<Item = NodeId> {
+        let positions = self.sharding.positions.iter();
+        let members = positions.flat_map(move |it| it.nearest(shard, position));
+        members.filter(|node| self.is_reachable(node))
     }
 
     /// A peer was connected or lost.
@@ -233,16 +229,18 @@ impl Directory {
 
     /// Switches to a smaller shard if the current one is full.
     pub(super) fn fit(&mut self, context: &Context<'_>, now: Instant) {
+        let (used, max) = (
+            self.registry.in_shard(),
+            self.registry.full_replication_max(),
+        );
+        if !is_near_limit(used, max) {
+            return;
+        }
+        self.limit_depth(context, now);
         if !self.registry.is_full() && !self.registry.is_over_capacity() {
             return;
         }
-        if self
-            .sharding
-            .counted
-            .is_none_or(|at| now >= at + SHARD_COUNT_PAUSE)
-        {
-            self.count_members(context, now);
-        }
+
         self.keep_own_names(context);
         let given_up = self.registry.split();
         self.given_up(given_up, now);
@@ -260,26 +258,14 @@ impl Directory {
 
     /// Determines how small our shard may be: every half that we give up must be held by enough
     /// other members.
-    fn count_members(&mut self, context: &Context<'_>, now: Instant) {
-        self.sharding.counted = Some(now);
-        let members = context.members;
-        self.sharding
-            .positions
-            .retain(|node, _| members.credentials(node).is_some());
-        for claims in members.iter() {
-            self.sharding
-                .positions
-                .entry(claims.node)
-                .or_insert_with(|| ShardKey::of_node(&claims.node));
-        }
+    fn limit_depth(&mut self, context: &Context<'_>, now: Instant) {
+        let of_all_members = || Positions::new(context.members.iter().map(|claims| claims.node));
+        let positions = self.sharding.positions.get_or_insert_with(of_all_members);
 
         let own = self.registry.position();
         let has_enough_replicas = |depth: &u8| {
             let half = Shard::around(own, *depth).sibling();
-            let holders = members
-                .iter()
-                .filter(|claims| half.covers(self.position_of(&claims.node)));
-            holders.take(HOLDERS_MIN).count() == HOLDERS_MIN
+            positions.within(half).take(HOLDERS_MIN).count() == HOLDERS_MIN
         };
         let deepest = (1..=DEPTH_MAX).take_while(has_enough_replicas).count();
 
@@ -300,16 +286,10 @@ impl Directory {
             self.sharding.known = self.registry.shard();
         }
 
+        self.fit(context, now);
         if self.is_sharded() {
-            if self
-                .sharding
-                .counted
-                .is_none_or(|at| now >= at + SHARD_INTERVAL)
-            {
-                self.count_members(context, now);
-            }
+            self.limit_depth(context, now);
             self.push(DirectoryOutput::ConnectionsChanged);
-            self.fit(context, now);
             self.merge_if_room(now);
         }
 
@@ -370,7 +350,7 @@ impl Directory {
         match widest {
             _ if is_known_to_peer => {}
             Some(depth) if self.sharding.known == Shard::NOTHING && depth > shard.depth() => {
-                self.count_members(context, now);
+                self.limit_depth(context, now);
                 self.keep_own_names(context);
                 let given_up = self.registry.split_to(depth);
                 self.given_up(given_up, now);

@@ -77,10 +77,11 @@ impl Directory {
             .collect();
 
         // Records of the latest kinds are held only by peers that use the latest revision, and
-        // private ones only by invited members.
+        // private ones only by invited members. Soft state spreads only through its holders.
         let rank = |peer: &DirectoryPeer| {
             let audience = self.peers.audience(&peer.node);
-            (audience.revision, !audience.is_public)
+            let is_holder = !self.peers.is_leaf(&peer.node);
+            (audience.revision, !audience.is_public, is_holder)
         };
         let latest = self.partners().map(rank).max();
         let is_latest = |peer: &&&DirectoryPeer| Some(rank(peer)) == latest;
@@ -172,6 +173,7 @@ impl Directory {
         let is_recent = peer.last_summary.is_some_and(|last| now < last + pause);
 
         if digest == own {
+            self.end_waiting(&node);
             self.reset_summary_pause(&node);
             self.note_known(share, now);
             self.note_equal_soft_state(&node);
@@ -190,6 +192,7 @@ impl Directory {
 
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.last_summary = Some(now);
+            peer.waiting_since = None;
             peer.fruitless_summaries += 1;
         }
         self.sync.last_summary = now;
@@ -215,20 +218,25 @@ impl Directory {
         }
     }
 
-    /// Whether we begin a comparison with a peer. An unlisted member or a leaf begins all of its
-    /// own, one at a time. Otherwise it would receive each record from every peer, and so would the
-    /// nodes that serve it. No peer waits for long, so a hostile one cannot keep the others out.
-    fn is_our_turn(&mut self, node: &NodeId, now: Instant) -> bool {
-        if !self.peers.are_we_unlisted && !self.peers.are_listed(node) {
-            return false;
+    fn end_waiting(&mut self, node: &NodeId) {
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.waiting_since = None;
         }
+    }
+
+    /// Whether we begin a comparison with a peer. A node that began them with all its peers at once
+    /// would receive each record from all. So leaves and unlisted members begin one at a time, and the
+    /// nodes that serve them begin none with them.
+    fn is_our_turn(&mut self, node: &NodeId, now: Instant) -> bool {
         if !self.peers.are_we_unlisted && !self.is_leaf() {
-            return !self.peers.is_leaf(node);
+            return self.peers.are_listed(node) && !self.peers.is_leaf(node);
         }
 
+        // No peer waits for long, so a hostile one cannot keep the others out.
         let is_first = self.sync.last_summary == self.started;
-        let has_waited =
-            |peer: &mut DirectoryPeer| now >= *peer.last_summary.get_or_insert(now) + SYNC_WAIT_MAX;
+        let has_waited = |peer: &mut DirectoryPeer| {
+            now >= *peer.waiting_since.get_or_insert(now) + SYNC_WAIT_MAX
+        };
         is_first
             || now >= self.sync.last_summary + SYNC_RETRY
             || self.peers.get_mut(node).is_some_and(has_waited)

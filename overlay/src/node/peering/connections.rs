@@ -22,9 +22,9 @@
 use super::{Context, Reachability, Transport};
 use crate::limits::{
     ANCHOR_CONNECTIONS_MAX, ANCHORS_TARGET, CONNECTIONS_INTERVAL, CONTACTS_DIALLED_MAX,
-    FULL_MESH_MAX, IDLE_REKEY_AFTER, LIGHTHOUSES_MAX, NEIGHBOUR_TRIES, REBALANCING_INTERVAL,
-    REPLICAS_TARGET, REST_INTERVAL, UNLISTED_USED_SESSION_LIFE, UPLINKS_TARGET, USED_SESSION_LIFE,
-    WEB_LIGHTHOUSES,
+    FULL_MESH_MAX, LIGHTHOUSES_MAX, NEIGHBOUR_TRIES, REBALANCING_INTERVAL, REPLICAS_TARGET,
+    REST_INTERVAL, REST_INTERVAL_MAX, UNLISTED_USED_SESSION_LIFE, UPLINKS_TARGET,
+    USED_SESSION_LIFE, WEB_LIGHTHOUSES,
 };
 use crate::open::Uplinks;
 use crate::peer::{Peer, PeerState};
@@ -280,25 +280,17 @@ fn wanted_replicas(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
 
     let own = context.directory.registry().position();
     let near_half = Shard::around(own, shard.depth() + 1);
-    let position = |node: &NodeId| context.directory.position_of(node);
-    // Offline peers sort last, and only fill places that would otherwise stay empty.
-    let rank = |node: NodeId| {
-        let peer = context.transport.peers.get(&node);
-        (
-            peer.is_some_and(|peer| peer.state(now) == PeerState::Offline),
-            own.distance(position(&node)),
-            node,
-        )
+    let is_offline = |node: &NodeId| {
+        let peer = context.transport.peers.get(node);
+        peer.is_some_and(|peer| peer.state(now) == PeerState::Offline)
     };
-    let reachable = context.directory.reachable();
     let nearest = |half: Shard| {
-        let in_half = reachable.iter().filter(|node| half.covers(position(node)));
-        let mut replicas: Vec<_> = in_half.copied().map(rank).collect();
-        replicas.sort_unstable();
-        replicas
-            .into_iter()
+        let members = move || context.directory.nearest_members(half, own);
+        // Offline peers only fill places that would otherwise stay empty.
+        let others = members().filter(move |node| !is_offline(node));
+        others
+            .chain(members().filter(is_offline))
             .take(REPLICAS_TARGET)
-            .map(|(.., node)| node)
     };
 
     nearest(near_half)
@@ -397,7 +389,7 @@ impl KeepReason {
     /// Doubles the pause. A peer that still needs the session will propose its end itself.
     fn note_proposal(&mut self, now: Instant) {
         let pause = self.proposal.map_or(REST_INTERVAL, |(_, pause)| 2 * pause);
-        self.proposal = Some((now, pause.min(IDLE_REKEY_AFTER)));
+        self.proposal = Some((now, pause.min(REST_INTERVAL_MAX)));
     }
 }
 

@@ -7,7 +7,7 @@ use problem::{Limit, Problem};
 use registry::limits::quota;
 use wire::{Claims, Kind};
 
-use crate::limits::{INVITES_MAX, LABELS_MAX, LIMIT_WARNING_TENTHS, PEERS_MAX};
+use crate::limits::{INVITES_MAX, LABELS_MAX, PEERS_MAX, is_near_limit};
 use crate::members::Property;
 use crate::node::StatusQueries;
 
@@ -25,12 +25,20 @@ impl StatusQueries<'_> {
                 LABELS_MAX,
             ),
         ];
+        usages.extend(self.node.access.rego_usage());
+
+        let registry = self.node.directory.registry();
+        if !registry.can_split() {
+            let (used, max) = (registry.in_shard(), registry.full_replication_max());
+            usages.push((Limit::Services, used, max));
+        }
+
         // Only an admin can do anything about the others.
         if self.node.membership.is_admin() {
             usages.extend(self.limits_of_network(now));
         }
 
-        let is_near = |(_, used, max): &Usage| used * 10 >= max * LIMIT_WARNING_TENTHS;
+        let is_near = |(_, used, max): &Usage| is_near_limit(*used, *max);
         let problem = |(limit, used, max)| Problem::LimitNear { limit, used, max };
         usages.into_iter().filter(is_near).map(problem).collect()
     }
@@ -52,10 +60,16 @@ impl StatusQueries<'_> {
         ];
 
         let registry = self.node.directory.registry();
+        let attestations = registry.total_of(Kind::Attestation, own);
+        let attestations_max = quota(Kind::Attestation).per_owner;
+        usages.push((Limit::Attestations, attestations, attestations_max));
+
         let records = [
             (Limit::Announcements, Kind::Member),
             (Limit::Guests, Kind::Guest),
             (Limit::Reservations, Kind::Reservation),
+            (Limit::Routers, Kind::Routes),
+            (Limit::Endpoints, Kind::Endpoints),
         ];
         usages
             .extend(records.map(|(limit, kind)| (limit, registry.total(kind), quota(kind).total)));

@@ -2,6 +2,7 @@
 
 use super::lab::Lab;
 use crate::{HealthCheck, NameStatus, PublishedService, Sharing, Zone};
+use problem::{Limit, Problem};
 use std::sync::Arc;
 use std::time::Duration;
 use wire::service::Protocol;
@@ -317,4 +318,31 @@ fn excessive_queries_are_not_answered() {
     let before = answers(&lab);
     lab.run(SECOND / 2);
     assert!(answers(&lab) - before <= u64::from(crate::limits::LOOKUP_RECORDS_PER_SECOND));
+}
+
+#[test]
+fn a_machine_is_told_before_it_holds_more_services_than_others_can_share() {
+    let mut lab = Lab::new();
+    lab.machines[0].full_replication_max = MAX;
+    lab.restart(0);
+    let is_warned = |lab: &Lab| {
+        let mut problems = lab.view(0).problems.into_iter();
+        problems
+            .any(|it| matches!(it, Problem::LimitNear { limit, .. } if limit == Limit::Services))
+    };
+
+    for n in 0..MAX {
+        if is_warned(&lab) {
+            break;
+        }
+        let service = service(name(0, n), 80);
+        lab.command(0, |node, now| node.naming_mut().publish(service, now))
+            .unwrap();
+        lab.run(15 * SECOND);
+    }
+    assert!(is_warned(&lab));
+    assert_eq!(
+        lab.machines[0].node.directory.registry().in_shard(),
+        MAX * 9 / 10
+    );
 }

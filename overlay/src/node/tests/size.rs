@@ -15,7 +15,7 @@ use wire::{Candidate, NodeId, Shard, ShardKey};
 
 use super::handshake::is_initiation;
 use super::lab::{Flight, Lab, packet};
-use super::policy::{only, publish};
+use super::policy::{only, publish, publish_file};
 use crate::drops::DropReason;
 use crate::limits::{CONNECTIONS_INTERVAL, IDLE_PEERS_MAX, USED_SESSION_LIFE};
 use crate::log::Log;
@@ -295,6 +295,21 @@ fn an_admin_is_told_before_the_addresses_run_out() {
     };
     assert_eq!(lab.view(0).problems, [problem]);
     assert_eq!(lab.view(1).problems, []);
+}
+
+#[test]
+fn a_member_is_told_before_rego_leaves_machines_without_grants() {
+    let mut lab = crowded("10.7.0.0/16", 3700);
+    lab.command(1, |node, now| node.access_mut().handle_rego_support(now));
+    publish(&mut lab, 0, &only(&[])).unwrap();
+    publish_file(&mut lab, 0, "teams.rego", "package hopmesh\ngrants := []").unwrap();
+
+    let problem = Problem::LimitNear {
+        limit: Limit::RegoGrants,
+        used: 3702,
+        max: 4096,
+    };
+    assert!(lab.view(1).problems.contains(&problem));
 }
 
 #[test]
