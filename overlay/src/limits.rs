@@ -621,7 +621,10 @@ pub(crate) const WEB_LIGHTHOUSES: usize = 2;
 pub(crate) const DISPLACEMENT_DELAY: Duration = Duration::from_secs(600);
 /// It waits this much longer for each member that has joined before it. The best candidates then come
 /// first, and one at a time: each new lighthouse fetches everything, and moves leaves.
-pub(crate) const DISPLACEMENT_STAGGER: Duration = Duration::from_secs(5);
+pub(crate) const DISPLACEMENT_STAGGER: Duration = Duration::from_secs(15);
+/// For this long after its start, one of the most senior members takes a place at once, and ranks as
+/// an anchor. An overloaded network has recovered by then.
+pub(crate) const RETURN_TIME: Duration = Duration::from_secs(300);
 /// A leaf that has had peers but no lighthouse for so long holds all soft state itself. It must first
 /// give up those that have crashed, and wait for an election.
 pub(crate) const LIGHTHOUSE_PATIENCE: Duration = Duration::from_secs(150);

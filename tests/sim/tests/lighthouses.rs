@@ -2,8 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
-use overlay::limits::LARGE_NETWORK_MEMBERS;
-use overlay::{InviteRequest, Node};
+use overlay::limits::{ANCHORS_TARGET, LARGE_NETWORK_MEMBERS, REKEY_AFTER};
+use overlay::{ExitParams, HopParams, InviteRequest, Node};
 use sim::nat::Kind;
 use sim::{Conditions, Family, World, any_member};
 use std::collections::BTreeSet;
@@ -13,6 +13,9 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
+
+/// After this time, the best members have displaced the first lighthouses.
+const DISPLACEMENT_TIME: Duration = Duration::from_secs(30 * 60);
 
 const ADMIN: usize = 0;
 /// The running machines: first those with public addresses, then those behind NATs.
@@ -135,6 +138,28 @@ fn replicated_bytes(world: &World) -> u64 {
         .sum()
 }
 
+/// Datagrams of one kind that some machines have sent.
+fn datagrams(world: &World, machines: &[usize], kind: &str) -> u64 {
+    let sent = machines
+        .iter()
+        .flat_map(|it| node(world, *it).peering().sent().iter());
+    sent.filter(|(other, _)| *other == kind)
+        .map(|(_, counter)| counter.datagrams)
+        .sum()
+}
+
+/// Lets a machine start or stop relaying for others. That changes its link state.
+fn set_hop(world: &mut World, machine: usize, enabled: bool) {
+    let hop = HopParams {
+        enabled,
+        rate_max: None,
+    };
+    world.command(machine, |node, now| {
+        node.handle_settings(REKEY_AFTER, hop, ExitParams::default(), now);
+        Ok(())
+    });
+}
+
 /// Anti-entropy has finished: nothing is compared in five minutes, apart from a few link states.
 fn assert_quiet(world: &mut World) {
     let before = replicated_bytes(world);
@@ -185,7 +210,7 @@ fn leaves_hold_few_records_and_reach_every_member() {
     assert_connected(&mut world);
 
     // The anchors that joined first take over, and then stay: the founder, and those behind full cones.
-    run(&mut world, 20 * MINUTE);
+    run(&mut world, DISPLACEMENT_TIME);
     assert_eq!(
         BTreeSet::from_iter(self::lighthouses(&world)),
         [ADMIN, 17, 20, 23].into()
@@ -225,17 +250,7 @@ fn a_network_reconnects_after_all_machines_have_restarted() {
 
 #[test]
 fn all_nodes_hold_everything_if_none_can_be_a_lighthouse() {
-    let mut world = network_with(4, |world, machine| {
-        let hop = overlay::HopParams {
-            enabled: false,
-            rate_max: None,
-        };
-        let rekey_after = overlay::limits::REKEY_AFTER;
-        world.command(machine, |node, now| {
-            node.handle_settings(rekey_after, hop, overlay::ExitParams::default(), now);
-            Ok(())
-        });
-    });
+    let mut world = network_with(4, |world, machine| set_hop(world, machine, false));
     assert!(lighthouses(&world).is_empty());
     assert!(leaves(&world).is_empty());
 
@@ -325,7 +340,7 @@ fn leaves_reach_a_machine_that_joins_while_the_admin_is_off() {
 
     // Its record then becomes soft state, on all nodes alike.
     world.start(ADMIN);
-    run(&mut world, 15 * MINUTE);
+    run(&mut world, DISPLACEMENT_TIME);
     let id = world.machines()[NEWCOMER].id();
     assert!(node(&world, ADMIN).ledger().machine_of(&id).is_some());
     assert_quiet(&mut world);
@@ -369,13 +384,14 @@ fn late_answers_do_not_multiply_the_traffic() {
     world.network.conditions.jitter = 2 * SECOND;
     datagrams_in_a_minute(&mut world);
     let overloaded = datagrams_in_a_minute(&mut world);
-    assert!(overloaded < 5 * usual, "{overloaded}, usually {usual}");
+    let four_a_second = 4 * MINUTE.as_secs() * RUNNING.len() as u64;
+    assert!(overloaded < four_a_second, "{overloaded}, usually {usual}");
 }
 
 #[test]
 fn a_leaf_that_reaches_only_one_lighthouse_stays_reachable() {
     let mut world = network(11);
-    run(&mut world, 20 * MINUTE);
+    run(&mut world, DISPLACEMENT_TIME);
     let (caller, _) = strangers(&world);
     let mut confined = leaves(&world);
     confined.retain(|leaf| *leaf != caller && !PUBLIC.contains(leaf));
@@ -400,7 +416,7 @@ fn a_leaf_that_reaches_only_one_lighthouse_stays_reachable() {
 #[test]
 fn a_lighthouse_takes_its_place_again_after_a_restart() {
     let mut world = network(12);
-    run(&mut world, 20 * MINUTE);
+    run(&mut world, DISPLACEMENT_TIME);
     // No other member could take the place.
     let lighthouses = lighthouses(&world);
     for machine in PUBLIC.filter(|it| !lighthouses.contains(it)) {
@@ -423,4 +439,106 @@ fn a_lighthouse_takes_its_place_again_after_a_restart() {
         );
         run(&mut world, MINUTE);
     }
+}
+
+#[test]
+fn only_one_lighthouse_forwards_a_link_state() {
+    let mut world = network(13);
+    run(&mut world, DISPLACEMENT_TIME);
+    let lighthouses = lighthouses(&world);
+    let (leaf, _) = strangers(&world);
+
+    let before = datagrams(&world, &lighthouses, "record");
+    set_hop(&mut world, leaf, false);
+    run(&mut world, 3 * SECOND);
+    let forwarded = datagrams(&world, &lighthouses, "record") - before;
+    assert!(forwarded < 2 * LIGHTHOUSES as u64, "{forwarded}");
+}
+
+#[test]
+fn all_lighthouses_get_a_link_state_even_if_its_only_copy_is_lost() {
+    let mut world = network(16);
+    run(&mut world, DISPLACEMENT_TIME);
+    let lighthouses = lighthouses(&world);
+
+    for leaf in leaves(&world) {
+        let id = world.machines()[leaf].id();
+        let blocked = lighthouses.iter().map(|lighthouse| (leaf, *lighthouse));
+        world.network.blocked.extend(blocked);
+        set_hop(&mut world, leaf, false);
+        run(&mut world, SECOND / 2);
+        world.network.blocked.clear();
+        run(&mut world, 8 * SECOND);
+
+        for lighthouse in &lighthouses {
+            let nodes = node(&world, *lighthouse).status().mesh().nodes;
+            let has_arrived = nodes.iter().any(|it| it.node == id && !it.is_hop);
+            assert!(has_arrived, "from {leaf} at {lighthouse}");
+        }
+    }
+}
+
+#[test]
+fn a_senior_member_takes_its_place_at_once_when_it_starts() {
+    // No other member joins in the founder's second.
+    let mut world = network_with(17, |world, _| run(world, SECOND));
+    world.stop(ADMIN);
+    run(&mut world, DISPLACEMENT_TIME);
+    assert_eq!(lighthouses(&world).len(), LIGHTHOUSES);
+
+    world.start(ADMIN);
+    run(&mut world, MINUTE);
+    assert!(lighthouses(&world).contains(&ADMIN));
+}
+
+#[test]
+fn lighthouses_rarely_propose_to_end_the_sessions_that_their_leaves_need() {
+    let mut world = network(14);
+    run(&mut world, DISPLACEMENT_TIME);
+    let lighthouses = lighthouses(&world);
+    let sessions = (ANCHORS_TARGET * leaves(&world).len()) as u64;
+
+    let before = datagrams(&world, &lighthouses, "rest");
+    run(&mut world, 20 * MINUTE);
+    let proposals = datagrams(&world, &lighthouses, "rest") - before;
+    assert!(proposals < 5 * sessions, "{proposals} in {sessions}");
+}
+
+#[test]
+fn overloaded_lighthouses_find_out_that_they_are_anchors() {
+    let mut world = network(15);
+    run(&mut world, DISPLACEMENT_TIME);
+    let before = lighthouses(&world);
+
+    // A round trip takes 3 s.
+    RUNNING.for_each(|machine| world.kill(machine));
+    world.network.conditions.delay = 3 * SECOND / 2;
+    RUNNING.for_each(|machine| world.start(machine));
+    run(&mut world, 2 * MINUTE);
+    for lighthouse in before {
+        let nodes = node(&world, lighthouse).status().mesh().nodes;
+        let own = world.machines()[lighthouse].id();
+        assert!(nodes.iter().any(|it| it.node == own && it.is_anchor));
+    }
+}
+
+#[test]
+fn leaves_do_not_displace_a_lighthouse_that_was_once_silent_for_them() {
+    let mut world = network(18);
+    run(&mut world, DISPLACEMENT_TIME);
+    let before = lighthouses(&world);
+    let silent = *before.last().unwrap();
+
+    // Its leaves give it up.
+    let count = world.machines().len();
+    world.network.groups = (0..count).map(|it| usize::from(it == silent)).collect();
+    run(&mut world, 2 * MINUTE);
+    world.network.heal();
+
+    for _ in 0..DISPLACEMENT_TIME.as_secs() {
+        run(&mut world, SECOND);
+        let known = node(&world, ADMIN).directory().lighthouses();
+        assert_eq!(known.len(), LIGHTHOUSES, "at {:?}", world.at());
+    }
+    assert_eq!(lighthouses(&world), before);
 }

@@ -9,6 +9,7 @@
 //! a place is empty           a fit member volunteers, with a chance that grows with time
 //!                            (the most senior ones and restarted lighthouses at once)
 //! it would be chosen         it volunteers after a long delay
+//!                            (one of the most senior at once, if it has just started)
 //! it is no longer chosen     it resigns
 //! ```
 //!
@@ -18,7 +19,7 @@
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
     ANCHORS_TARGET, DISPLACEMENT_DELAY, DISPLACEMENT_STAGGER, LIGHTHOUSE_TTL_S, LIGHTHOUSES_MAX,
-    MEMBERS_PER_LIGHTHOUSE, VOLUNTEER_DIVISOR, VOLUNTEER_DOUBLING, WEB_LIGHTHOUSES,
+    MEMBERS_PER_LIGHTHOUSE, RETURN_TIME, VOLUNTEER_DIVISOR, VOLUNTEER_DOUBLING, WEB_LIGHTHOUSES,
 };
 use crate::members::Members;
 use crate::random::Random;
@@ -135,47 +136,57 @@ impl Directory {
     ) {
         let may_serve = self.peers.is_large && !context.is_revoked && !self.is_closing;
         let is_lighthouse = self.is_lighthouse(&self.own);
-        // A lighthouse yields only to those that it reaches.
-        let is_rival = |node: &NodeId| {
-            let answers = if is_lighthouse {
-                self.peers.is_connected(node)
-            } else {
-                !candidacy.silent.contains(node)
-            };
-            answers && *node != self.own
-        };
-        let rivals: Vec<Volunteer> = self
-            .volunteers()
-            .filter(|(node, _)| is_rival(node))
-            .collect();
+        let rivals = self.rivals(candidacy);
         let would_be_chosen = |access: &LighthouseAccess| {
             let all = rivals.iter().copied().chain([(self.own, *access)]);
             choose(all, context.members).contains(&self.own)
         };
 
-        let Some(access) = candidacy
-            .access
-            .filter(|it| may_serve && would_be_chosen(it))
-        else {
+        // The place of a senior member would return to it in the end, and each change moves leaves.
+        // After a restart of all machines, it may be too busy to find out that it is an anchor.
+        let is_returning = now < self.started + RETURN_TIME && is_senior(context.members);
+        let access = candidacy.access.map(|access| LighthouseAccess {
+            is_anchor: access.is_anchor || is_returning,
+            ..access
+        });
+        let Some(access) = access.filter(|it| may_serve && would_be_chosen(it)) else {
             self.lighthouses.stop_waiting();
             return self.resign(context, now);
         };
 
         let is_due = if is_lighthouse {
             self.is_lease_outdated(access, now)
+        } else if !self.peers.connected().any(|peer| peer.has_agreed) {
+            // Until a peer has had the same records, we may lack the leases.
+            false
+        } else if is_returning {
+            true
         } else {
-            // While enough lighthouses answer, the silent ones keep their places for a while: they may
-            // only be overloaded, and each new one fetches everything.
-            let holders = if rivals.len() < ANCHORS_TARGET {
-                rivals
-            } else {
-                self.volunteers().collect()
-            };
-            let empty_places = empty_places(&holders, access, context.members);
+            let empty_places = empty_places(&rivals, access, context.members);
             self.is_our_turn_to_volunteer(empty_places, context, random, now)
         };
         if is_due {
             self.volunteer(access, context, now);
+        }
+    }
+
+    /// The other lighthouses with which this node competes for a place.
+    fn rivals(&self, candidacy: &Candidacy) -> Vec<Volunteer> {
+        let others = || self.volunteers().filter(|(node, _)| *node != self.own);
+        if self.is_lighthouse(&self.own) {
+            // A lighthouse yields only to those that it reaches.
+            let reached = others().filter(|(node, _)| self.peers.is_connected(node));
+            return reached.collect();
+        }
+
+        // While enough lighthouses answer, the silent ones keep their places until their leases end.
+        // They may only have been overloaded, and we have not dialled them since.
+        let answering = others().filter(|(node, _)| !candidacy.silent.contains(node));
+        let answering: Vec<Volunteer> = answering.collect();
+        if answering.len() < ANCHORS_TARGET {
+            answering
+        } else {
+            others().collect()
         }
     }
 
@@ -186,11 +197,6 @@ impl Directory {
         random: &mut Random,
         now: Instant,
     ) -> bool {
-        // Until a peer has had the same records, we may lack the leases.
-        if !self.peers.connected().any(|peer| peer.has_agreed) {
-            return false;
-        }
-
         let state = &mut self.lighthouses;
         if empty_places == 0 {
             state.empty_since = None;
@@ -206,8 +212,7 @@ impl Directory {
         }
 
         // The most senior members would displace any others later, so they go first.
-        let places = places(context.members);
-        if seniors(context.members).take(places).count() < places {
+        if is_senior(context.members) {
             return true;
         }
         let waited = now - *state.empty_since.get_or_insert(now);
@@ -295,6 +300,12 @@ fn seniority(claims: &Claims) -> u64 {
     } else {
         claims.not_before_s
     }
+}
+
+/// Whether fewer members than there are places have joined before this one.
+fn is_senior(members: &Members) -> bool {
+    let places = places(members);
+    seniors(members).take(places).count() < places
 }
 
 /// The members that rank above this one by their seniority.

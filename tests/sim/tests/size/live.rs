@@ -323,15 +323,14 @@ fn senior_members_become_lighthouses_and_leaves_move_to_the_nearest() {
     let node = |machine: usize| world.machines()[machine].node().unwrap();
     let mut lighthouses = Vec::from_iter(node(FOUNDER).directory().lighthouses());
 
-    // All have joined in the same second, so their ids decide.
     let mut by_seniority = Vec::from_iter(world.machines().iter().map(Machine::id));
-    by_seniority.sort_unstable();
+    let joined_s = |id: &NodeId| node(FOUNDER).ledger().machine_of(id).unwrap().joined_s;
+    by_seniority.sort_by_key(|id| (joined_s(id), *id));
 
-    // Another member may win the lottery before a senior one has started.
-    let (seniors, _) = by_seniority.split_at(lighthouses.len());
-    let juniors = lighthouses.iter().filter(|it| !seniors.contains(it));
-    assert_eq!(lighthouses.len(), 5);
-    assert!(juniors.count() <= 2);
+    // Other members may have won the lottery before these have started.
+    let seniors = &mut by_seniority[..5];
+    seniors.sort_unstable();
+    assert_eq!(lighthouses, seniors);
 
     let is_leaf = |machine: &usize| node(*machine).directory().is_leaf();
     for leaf in members.into_iter().filter(is_leaf) {
@@ -370,6 +369,13 @@ fn an_overloaded_network_recovers_after_all_machines_have_restarted() {
         calls.retain(|(_, packets)| !packets.iter().any(has_arrived));
     }
     assert_eq!(calls.len(), 0, "calls must connect within two minutes");
+
+    // A node must not get each missing record from all its peers.
+    let nodes = world.machines().iter().filter_map(Machine::node);
+    let sent = nodes.flat_map(|node| node.peering().sent().iter());
+    let records = sent.filter(|(kind, _)| *kind == "record");
+    let records = records.map(|(_, it)| it.datagrams).sum::<u64>() / SIZE as u64;
+    assert!(records < 400, "{records} records per node");
 
     let datagrams = |world: &World| -> u64 {
         let machines = world.machines().iter();
