@@ -28,7 +28,7 @@ pub struct Topology {
     link_penalties: Penalties<(NodeId, NodeId)>,
 }
 
-/// Until when the routes with a certain part cost more.
+/// The hops or links that have failed, each with the end of its penalty.
 #[derive(Debug)]
 struct Penalties<Part>(BTreeMap<Part, Instant>);
 

@@ -266,9 +266,10 @@ pub const ENDED_EPHEMERALS_MAX: usize = 128;
 
 /// Records and contacts are written this long after a change, so that a burst causes one write.
 pub const PERSIST_DELAY: Duration = Duration::from_millis(500);
-/// A file that is replaced as a whole gets changes that can wait at no more than this average rate.
+/// After a state file has been rewritten, the next write that is not urgent waits one second for this
+/// many bytes of its size.
 pub(crate) const REWRITE_BYTES_PER_SECOND: usize = 4096;
-/// However large it is, they wait no longer than this.
+/// Upper limit of that pause.
 pub(crate) const REWRITE_PAUSE_MAX: Duration = Duration::from_secs(900);
 /// A failed write is retried after this long. A full disk is not fixed any sooner.
 pub const PERSIST_RETRY: Duration = Duration::from_secs(5);
@@ -457,7 +458,7 @@ pub const UNUSED_SESSION_LIFE: Duration = Duration::from_secs(30);
 /// A node that no longer needs a session proposes to close it until the peer agrees. This is the
 /// first pause; each further one is twice as long.
 pub const REST_INTERVAL: Duration = Duration::from_secs(60);
-/// The longest such pause. A session that nobody needs ends within it, whatever was lost.
+/// Upper limit of that pause, so that a lost proposal is repeated.
 pub(crate) const REST_INTERVAL_MAX: Duration = Duration::from_secs(960);
 /// Unanswered initiations to a potential neighbour before the next one is tried. A circuit has been
 /// found by then.
@@ -622,8 +623,8 @@ pub(crate) const DISPLACEMENT_DELAY: Duration = Duration::from_secs(600);
 /// It waits this much longer for each member that has joined before it. The best candidates then come
 /// first, and one at a time: each new lighthouse fetches everything, and moves leaves.
 pub(crate) const DISPLACEMENT_STAGGER: Duration = Duration::from_secs(15);
-/// For this long after its start, one of the most senior members takes a place at once, and ranks as
-/// an anchor. An overloaded network has recovered by then.
+/// For this long after its start, one of the earliest members becomes a lighthouse without a delay,
+/// and ranks as an anchor. An overloaded network has recovered by then.
 pub(crate) const RETURN_TIME: Duration = Duration::from_secs(300);
 /// A leaf that has had peers but no lighthouse for so long holds all soft state itself. It must first
 /// give up those that have crashed, and wait for an election.

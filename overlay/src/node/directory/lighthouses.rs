@@ -142,7 +142,7 @@ impl Directory {
             choose(all, context.members).contains(&self.own)
         };
 
-        // The place of a senior member would return to it in the end, and each change moves leaves.
+        // A senior member would displace another lighthouse later anyway, and each change moves leaves.
         // After a restart of all machines, it may be too busy to find out that it is an anchor.
         let is_returning = now < self.started + RETURN_TIME && is_senior(context.members);
         let access = candidacy.access.map(|access| LighthouseAccess {

@@ -500,12 +500,12 @@ impl Directory {
 
         // Among the members that are not peers, only the distance counts.
         let peers = self.peers.values().map(|peer| peer.node);
-        let strangers = self
+        let non_peers = self
             .nearest_members(Shard::WHOLE, position)
             .filter(|node| self.peers.get(node).is_none() && !but.contains(node))
             .take(count);
 
-        let others = peers.filter(|node| !but.contains(node)).chain(strangers);
+        let others = peers.filter(|node| !but.contains(node)).chain(non_peers);
         let mut others: Vec<_> = others.map(|node| (place(node), node)).collect();
         others.sort_unstable();
         others

@@ -2,8 +2,8 @@
 //!
 //! The ledger and the records are large, so their changes are appended. Such a file is replaced
 //! only if a write of it has failed, if entries were taken back, or if most of its records are dead.
-//! The other files are replaced. Those that grow with the network hold nothing that peers could not
-//! supply again, so the larger they are, the longer their changes wait.
+//! The other files are replaced. The larger such a file is, the longer its changes wait, unless a
+//! crash must not lose them.
 
 use crate::limits::{PERSIST_RETRY, REWRITE_BYTES_PER_SECOND, REWRITE_PAUSE_MAX};
 use crate::node::open::required_policy;
