@@ -33,6 +33,10 @@ pub const PROBE_TIMEOUT_MIN: Duration = Duration::from_millis(400);
 /// other quickly, and there are many of them because a hop may only just have learnt our new
 /// address.
 pub const PROBE_TRIES: u32 = 12;
+/// A slow path gets this many round trips before it counts as overdue if it is idle, or as lost if it is
+/// in use. That is TCP's timeout after a single measurement (RFC 6298, section 2.2). Each pause is still
+/// limited, by [`PROBE_IDLE_PAUSE_MAX`].
+pub(crate) const PATIENCE_ROUND_TRIPS: u32 = 3;
 /// Interval of retries on an idle path. Unless they back off, it is lost after 7 s, so that a busy
 /// machine does not lose it.
 pub(crate) const PROBE_IDLE_PAUSE: Duration = Duration::from_millis(500);

@@ -127,6 +127,8 @@ pub struct Paths {
     /// Whether the retries on an idle path back off. It is then lost after 40 s instead of 7 s,
     /// so an overloaded peer keeps its session.
     pub backs_off: bool,
+    /// The round trip of the latest handshake, including any delay by losses.
+    pub handshake_time: Duration,
     /// Traffic counters at the latest check.
     traffic: Traffic,
     /// Whether they had changed at that check, and whether they have changed since the latest

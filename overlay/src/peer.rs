@@ -518,9 +518,18 @@ impl Peer {
         }
     }
 
-    /// The time for two round trips, up to [`HANDSHAKE_LIFE`]; `None` until one has been measured.
+    /// The peer has answered a handshake message that we `sent`. An answer that took longer than a
+    /// handshake may take was delayed by an outage, and measures nothing.
+    pub(crate) fn note_handshake_time(&mut self, sent: Instant, now: Instant) {
+        let elapsed = now.saturating_duration_since(sent);
+        if elapsed < HANDSHAKE_LIFE {
+            self.paths.handshake_time = elapsed;
+        }
+    }
+
+    /// The time for two round trips, up to [`HANDSHAKE_LIFE`]; `None` without a path.
     pub(crate) fn two_round_trips(&self) -> Option<Duration> {
-        Some((2 * self.paths.round_trip()?).min(HANDSHAKE_LIFE))
+        Some((2 * self.paths.expected_round_trip()?).min(HANDSHAKE_LIFE))
     }
 
     /// The shortest pause between initiations. An overloaded peer answers after many seconds, and

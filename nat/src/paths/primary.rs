@@ -4,9 +4,9 @@
 use super::quality::Quality;
 use super::{Output, Paths, WaitReason};
 use crate::limits::{
-    CHALLENGE_MARGIN, CHALLENGE_TIME, OWN_PROBE_EVERY, PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY,
-    PROBE_IDLE_INTERVAL, PROBE_IDLE_PAUSE, PROBE_IDLE_PAUSE_MAX, PROBE_MARGIN, PROBE_SLACK,
-    PROBE_SLACK_PARTS, PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, PROBE_TRIES, SILENCE_MARGIN,
+    CHALLENGE_MARGIN, CHALLENGE_TIME, OWN_PROBE_EVERY, PATIENCE_ROUND_TRIPS, PROBE_ACTIVE_INTERVAL,
+    PROBE_ALL_EVERY, PROBE_IDLE_INTERVAL, PROBE_IDLE_PAUSE, PROBE_IDLE_PAUSE_MAX, PROBE_MARGIN,
+    PROBE_SLACK, PROBE_SLACK_PARTS, PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, PROBE_TRIES, SILENCE_MARGIN,
     SILENCE_TIMEOUT_MIN, TRAFFIC_CHECK_ACTIVE,
 };
 use crate::remote::Remote;
@@ -72,6 +72,13 @@ impl Primary {
         usual.clamp(PROBE_TIMEOUT_MIN, PROBE_TIMEOUT)
     }
 
+    /// How long the answer on an idle path may take. The round trips of overloaded machines vary widely.
+    fn idle_timeout(&self) -> Duration {
+        let round_trip = self.round_trip.unwrap_or_default();
+        let patience = PATIENCE_ROUND_TRIPS * round_trip.min(PROBE_IDLE_PAUSE_MAX);
+        patience.max(PROBE_TIMEOUT)
+    }
+
     /// The pause before a retry on an idle path: one round trip if the last was long. Overloaded
     /// machines answer late, and more probes would keep them overloaded.
     fn idle_pause(&self) -> Duration {
@@ -111,6 +118,12 @@ impl Paths {
         let fallback = self.choice.deadline().filter(|at| *at < next);
         let (next, reason) = fallback.map_or((next, reason), |at| (at, WaitReason::ProbeAnswer));
         Some(self.before_challenge_ends(next, reason))
+    }
+
+    /// The round trip of the primary path. Until a probe has measured it, that of its handshake.
+    #[must_use]
+    pub fn expected_round_trip(&self) -> Option<Duration> {
+        Some(self.primary?.round_trip.unwrap_or(self.handshake_time))
     }
 
     /// We have answered a probe of the peer on this path. This postpones our next probe if the path
@@ -173,8 +186,21 @@ impl Paths {
     }
 
     /// Lets an idle path whose answers are overdue retry at the pace of one in use, starting now. At
-    /// least one round to all addresses remains.
+    /// least one round to all addresses remains. An answer that is not overdue yet gets the timeout of
+    /// a path in use.
     pub fn hurry(&mut self, now: Instant) {
+        if let Some(primary) = &mut self.primary {
+            let soon = now + primary.timeout();
+            if let Liveness::Suspect {
+                unanswered: 0,
+                next,
+                urgency: RetryUrgency::Idle,
+            } = &mut primary.liveness
+            {
+                *next = soon.min(*next);
+            }
+        }
+
         if self.is_overdue_while_idle() {
             let unanswered = self.overdue_answers().min(PROBE_TRIES - PROBE_ALL_EVERY);
             if let Some(primary) = &mut self.primary {
@@ -282,7 +308,7 @@ impl Paths {
             let (urgency, timeout) = match (is_silent, self.has_flowed) {
                 (true, _) => (RetryUrgency::Silent, primary.silence_timeout()),
                 (false, true) => (RetryUrgency::InUse, primary.timeout()),
-                (false, false) => (RetryUrgency::Idle, primary.idle_pause() * 2),
+                (false, false) => (RetryUrgency::Idle, primary.idle_timeout()),
             };
             self.has_flowed = false;
             primary.last_probe = now;
@@ -311,6 +337,9 @@ impl Paths {
 
     /// An answer from the primary path is overdue: probes it again, along with the alternatives.
     fn miss(&mut self, unanswered: u32, is_idle: bool, now: Instant) {
+        // All retries together must last some round trips, or an overloaded peer could never answer in time.
+        let patience = PATIENCE_ROUND_TRIPS * self.expected_round_trip().unwrap_or_default();
+        let pause_min = (patience / PROBE_TRIES).min(PROBE_IDLE_PAUSE_MAX);
         let Some(primary) = &mut self.primary else {
             return;
         };
@@ -325,7 +354,7 @@ impl Paths {
         };
         primary.liveness = Liveness::Suspect {
             unanswered: unanswered + 1,
-            next: now + pause,
+            next: now + pause.max(pause_min),
             urgency,
         };
 

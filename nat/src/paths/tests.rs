@@ -502,6 +502,21 @@ fn a_path_is_probed_once_more_after_traffic_stops() {
 }
 
 #[test]
+fn a_slow_idle_path_gets_three_round_trips_until_a_packet_needs_it() {
+    let mut f = Fixture::new();
+    let round_trip = Duration::from_secs(3);
+    f.paths.handle_handshake(address(1), f.now);
+    let (token, remote) = f.probe();
+    f.now += round_trip;
+    f.paths.handle_pong(token, remote, f.now);
+
+    assert!(matches!(f.advance().1, Output::Probe(..)));
+    assert_eq!(f.wait().unwrap().0, f.now + 3 * round_trip);
+    f.traffic.sent += 1;
+    assert_eq!(f.wait().unwrap().0, f.now + PROBE_TIMEOUT);
+}
+
+#[test]
 fn outbound_traffic_shortens_the_timeout_of_an_idle_path() {
     let lost_after = |sends: bool| {
         let mut f = Fixture::connected();

@@ -193,6 +193,13 @@ pub(super) fn establish(peer: &mut Peer, remote: Remote, now: Instant) -> (Optio
     peer.last_initiation = None;
     peer.refusal = None;
     peer.absence.needs_stream = matches!(remote, Remote::Stream(_));
+
+    // The first use of a session answers our response.
+    if let Some(held) = peer.sessions.current()
+        && held.session.role == Role::Responder
+    {
+        peer.note_handshake_time(held.created_at, now);
+    }
     peer.paths.handle_handshake(remote, now);
     ((!is_rekey).then_some(remote), !was_connected)
 }

@@ -449,24 +449,27 @@ fn a_handshake_completes_when_the_round_trip_exceeds_the_first_timeout() {
 }
 
 #[test]
-fn overloaded_peers_exchange_packets_although_a_round_trip_takes_six_seconds() {
-    let mut lab = Lab::with(&["b"]);
-    lab.machines[0].is_up = false;
-    lab.run(SECOND);
-    lab.latency = 3 * SECOND;
-    lab.restart(0);
-    lab.restart(1);
-    lab.machines[0].is_up = true;
-    lab.received(0);
-    lab.sent.clear();
+fn overloaded_peers_exchange_packets_although_a_round_trip_takes_many_seconds() {
+    for (round_trip_s, received_min) in [(6, 31), (8, 31), (12, 10)] {
+        let mut lab = Lab::with(&["b"]);
+        lab.machines[0].is_up = false;
+        lab.run(SECOND);
+        lab.latency = round_trip_s * SECOND / 2;
+        lab.restart(0);
+        lab.restart(1);
+        lab.machines[0].is_up = true;
+        lab.received(0);
+        lab.sent.clear();
 
-    for _ in 0..60 {
-        lab.send(1, 0, b"hello");
-        lab.run(2 * SECOND);
+        for _ in 0..60 {
+            lab.send(1, 0, b"hello");
+            lab.run(2 * SECOND);
+        }
+        let is_initiation =
+            |it: &&Flight| matches!(Datagram::parse(&it.bytes), Some(Datagram::Initiation(_)));
+        let initiations = lab.sent.iter().filter(is_initiation).count();
+        let received = lab.received(0).len();
+        assert!(received >= received_min, "{received} at {round_trip_s} s");
+        assert!(initiations < 25, "{initiations} at {round_trip_s} s");
     }
-    let is_initiation =
-        |it: &&Flight| matches!(Datagram::parse(&it.bytes), Some(Datagram::Initiation(_)));
-    let initiations = lab.sent.iter().filter(is_initiation).count();
-    assert!(lab.received(0).len() > 30);
-    assert!(initiations < 25, "{initiations}");
 }

@@ -262,6 +262,10 @@ impl Initiator {
             return None;
         };
 
+        if let Some(peer) = context.transport.peers.get_mut(&node) {
+            peer.note_handshake_time(attempt.sent, now);
+        }
+
         let local_index = attempt.local_index;
         let session = Arc::new(Session::new(
             &keys,
