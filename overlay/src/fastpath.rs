@@ -11,6 +11,7 @@
 //! that they cannot decide becomes a [`SlowInput`] for the Node, and only then are bytes copied.
 //! Datagrams of unauthenticated senders are dropped and counted here.
 
+mod backlog;
 mod broadcast;
 mod coalescer;
 mod fit;
@@ -24,6 +25,7 @@ mod segmenter;
 mod shaping;
 mod vwire;
 
+pub use backlog::Backlog;
 pub use broadcast::outbound_copy;
 pub use coalescer::{Coalescer, Joins, Written};
 pub use guest::{GUEST_MTU, for_guest, sum};

@@ -70,6 +70,7 @@ use std::sync::{Arc, mpsc};
 
 use anyhow::Result;
 use overlay::Node;
+use overlay::fastpath::Backlog;
 use platform::clock;
 use platform::device::Device;
 use platform::firewall::Needs;
@@ -88,7 +89,7 @@ use crate::guests::{GuestThread, Guests};
 use crate::host::{HostManager, HostOutput, HostParams, NameSources};
 use crate::net::Network;
 use crate::reach::nat64::Nat64Discovery;
-use crate::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, WorkerPool};
+use crate::worker::{RELEASED_MAX, Shared, ToNode, WorkerPool};
 
 /// A running node. [`run`](crate::engine::run) drives it, and commands act on its public parts in
 /// between.
@@ -158,7 +159,7 @@ impl Driver {
         }
 
         let (guests, guest_datagrams) = Guests::new(guest_key, node.drops());
-        let (to_node, from_worker) = channel(SLOW_MAX);
+        let (to_node, from_worker) = channel(Backlog::CAPACITY);
         let (to_worker, from_node) = mpsc::sync_channel(RELEASED_MAX);
         let (lookup, lookups) = channel(LOOKUPS_MAX);
 
@@ -340,7 +341,10 @@ impl Driver {
     fn handle_worker_messages(&mut self, first: ToNode) {
         for message in self.inputs.worker_batch(first) {
             match message {
-                ToNode::Slow(input, remote) => self.node.handle_slow(input, remote, clock::now()),
+                ToNode::Slow(input, remote) => {
+                    self.shared.backlog.leave(&input);
+                    self.node.handle_slow(input, remote, clock::now());
+                }
                 ToNode::Stun(from, bytes) => self.reach.handle_stun(from, &bytes, &self.shared),
                 ToNode::TooLong(remote) => {
                     self.shared.too_long_reported.store(false, Relaxed);

@@ -33,7 +33,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::{Result, anyhow};
 use arc_swap::ArcSwap;
-use overlay::fastpath::{Arrival, Coalescer, Joins, Opened, RUN_MAX, SegmentBatches, SlowInput};
+use overlay::fastpath::{
+    Arrival, Backlog, Coalescer, Joins, Opened, RUN_MAX, SegmentBatches, SlowInput,
+};
 use overlay::{DropReason, Drops, Node, Port, Remote, Tables};
 use wire::icmp::Unreachable;
 use wire::offload::OFFLOAD_LENGTH;
@@ -52,8 +54,6 @@ use wire::limiter::PrefixLimiter;
 
 pub(crate) use pool::{WorkerPool, count};
 
-/// Maximum number of messages that wait for the Node: about 20 ms of its work.
-pub(crate) const SLOW_MAX: usize = 512;
 /// Maximum number of packets that wait for the first worker: many times the number that one peer
 /// stages.
 pub(crate) const RELEASED_MAX: usize = 4096;
@@ -105,6 +105,8 @@ pub(crate) struct Shared {
     pub(crate) udp: Udp,
     pub(crate) tables: ArcSwap<Tables>,
     pub(crate) drops: Arc<Drops>,
+    /// Counts each [`ToNode::Slow`] until the control thread takes it.
+    pub(crate) backlog: Backlog,
     /// Sends datagrams over TCP.
     pub(crate) streams: Option<Arc<StreamSender>>,
     /// Set by a worker when it reports fragmentation, cleared when the Node handles the report.
@@ -146,6 +148,7 @@ impl Shared {
             udp,
             tables: ArcSwap::new(node.snapshot()),
             drops: node.drops(),
+            backlog: Backlog::default(),
             streams,
             too_long_reported: AtomicBool::new(false),
             guests,
@@ -379,8 +382,13 @@ impl<D: Device> Worker<D> {
     }
 
     fn notify_node(&self, message: ToNode) {
-        if self.to_node.try_send(message).is_err() {
-            self.shared.drops.count(DropReason::SlowPathFull);
+        let is_admitted = || match &message {
+            ToNode::Slow(input, _) => self.shared.backlog.enter(input),
+            _ => true,
+        };
+        match self.to_node.try_reserve() {
+            Ok(place) if is_admitted() => place.send(message),
+            Ok(_) | Err(_) => self.shared.drops.count(DropReason::SlowPathFull),
         }
     }
 }

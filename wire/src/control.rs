@@ -439,6 +439,13 @@ impl Message {
         bytes.len() <= MESSAGE_LENGTH_MAX || bytes.starts_with(&MEASURE_PREFIX)
     }
 
+    /// Whether an encoded message is a [`Message::EncapsulationKey`] or a [`Message::Ciphertext`].
+    /// It reads only the first bytes.
+    #[must_use]
+    pub fn is_key_exchange(bytes: &[u8]) -> bool {
+        KEY_EXCHANGE_PREFIXES.iter().any(|it| bytes.starts_with(it))
+    }
+
     /// Encodes a [`Message::Measure`] with `length` bytes, but at least [`MEASURE_LENGTH_MIN`]. It
     /// probes whether a packet of this length fits on the path, because sealing adds the same
     /// number of bytes to both.
@@ -458,6 +465,8 @@ impl Message {
 /// The start of an encoded [`Message::Measure`]: an array of two elements, and the number of the
 /// message.
 const MEASURE_PREFIX: [u8; 2] = [0x82, 20];
+/// The same for [`Message::EncapsulationKey`] and [`Message::Ciphertext`].
+const KEY_EXCHANGE_PREFIXES: [[u8; 2]; 2] = [[0x82, 22], [0x82, 23]];
 
 /// Minimum length of a [`Message::measure`]. From this length on, the CBOR length of the padding
 /// always takes two bytes.
@@ -638,6 +647,19 @@ mod tests {
             }
             assert_eq!(Message::measure(token, 0).len(), MEASURE_LENGTH_MIN);
         }
+    }
+
+    #[test]
+    fn the_messages_of_a_key_exchange_are_recognized_without_parsing() {
+        let is_key_exchange = |message| Message::is_key_exchange(&cbor::encode(&message));
+        assert!(is_key_exchange(Message::EncapsulationKey {
+            key: vec![0; 1184].into()
+        }));
+        assert!(is_key_exchange(Message::Ciphertext {
+            secret: 1,
+            ciphertext: vec![0; 1088].into()
+        }));
+        assert!(!is_key_exchange(Message::Measured { token: 22 }));
     }
 
     #[test]

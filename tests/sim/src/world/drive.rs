@@ -29,7 +29,8 @@ impl World {
         if is_damaged {
             self.arrive_damaged(machine, remote, bytes);
         } else {
-            self.enqueue(machine, remote, bytes);
+            self.inbound(machine, remote, bytes);
+            self.drive(machine);
         }
     }
 
@@ -74,7 +75,7 @@ impl World {
                 Inbound::Answer(bytes) => self.transmit(machine, remote, None, bytes),
                 // Simulated machines have no guests.
                 Inbound::WireGuard => up.drops.count(overlay::DropReason::Guest),
-                Inbound::Slow(input, from) => up.node.handle_slow(input, from, now),
+                Inbound::Slow(input, from) => self.enqueue(machine, input, from),
                 Inbound::Drop(reason) => {
                     up.drops.count(reason);
                     self.trace.note(self.at, machine, reason.as_str(), &[]);
