@@ -114,6 +114,8 @@ pub(super) enum DirectoryOutput {
     Outdated(Key),
     /// Write a state file, at this time at the latest.
     Write { file: StateFile, at: Instant },
+    /// Write the leases soon. A crash may lose this change.
+    WriteLeases,
     /// Write our permanent application records at once, if they have changed or are not on disk
     /// yet.
     WriteAppRecords { is_changed: bool },

@@ -2,7 +2,7 @@
 //! publishes a reissue, which counts until the machine has started.
 
 use super::{Context, Directory, DirectoryOutput};
-use crate::limits::{ENDED_EPHEMERALS_MAX, EPHEMERAL_RENEWAL, LEASES_DELAY, PERSIST_DELAY};
+use crate::limits::{ENDED_EPHEMERALS_MAX, EPHEMERAL_RENEWAL, PERSIST_DELAY};
 use crate::state::StateFile;
 use std::time::{Duration, Instant};
 use wire::credential::CLOCK_SKEW_S;
@@ -77,10 +77,7 @@ impl Directory {
             file: StateFile::Records,
             at: now + PERSIST_DELAY,
         });
-        self.push(DirectoryOutput::Write {
-            file: StateFile::Leases,
-            at: now + LEASES_DELAY,
-        });
+        self.push(DirectoryOutput::WriteLeases);
     }
 
     /// The age of a record from the state file, by the wall clock. Our own lease counts as ended,

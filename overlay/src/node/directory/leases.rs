@@ -3,8 +3,8 @@
 
 use super::ephemeral::is_postdated;
 use super::{Context, Directory, DirectoryOutput};
-use crate::limits::{APP_RECORDS_STORED_MAX, LEASE_SLACK, LEASES_DELAY};
-use crate::state::{Leases, StateFile};
+use crate::limits::{APP_RECORDS_STORED_MAX, LEASE_SLACK};
+use crate::state::Leases;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use wire::credential::CLOCK_SKEW_S;
@@ -89,10 +89,7 @@ impl Directory {
         if self.lease_deadline().is_some_and(|at| now >= at) {
             let ended = self.registry.end_leases(now);
             if !ended.is_empty() {
-                self.push(DirectoryOutput::Write {
-                    file: StateFile::Leases,
-                    at: now + LEASES_DELAY,
-                });
+                self.push(DirectoryOutput::WriteLeases);
             }
             for key in ended.iter().filter(|key| key.kind == Kind::Lighthouse) {
                 self.review_owner(key.owner, context, now);

@@ -1,6 +1,7 @@
 //! Connects the directory with the other components: passes inputs to it, and carries out its
 //! outputs.
 
+use crate::limits::LEASES_DELAY;
 use crate::node::directory::{Context, Directory, DirectoryOutput};
 use crate::node::{Node, Output};
 use crate::random::Random;
@@ -71,10 +72,10 @@ impl Node {
                 }
             }
             DirectoryOutput::Outdated(key) => self.publish_again(&key, now),
-            DirectoryOutput::Write { file, at } if file == StateFile::Leases => {
-                self.files.write_lazily(file, at)
-            }
             DirectoryOutput::Write { file, at } => self.files.write_by(file, at),
+            DirectoryOutput::WriteLeases => self
+                .files
+                .write_lazily(StateFile::Leases, now + LEASES_DELAY),
             DirectoryOutput::WriteAppRecords { is_changed } => {
                 // After a failed write, the caller must not be told that an unchanged record is
                 // safe.
