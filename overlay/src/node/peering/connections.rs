@@ -34,7 +34,7 @@ use nat::Topology;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use wire::control::Message;
-use wire::{NodeId, Shard};
+use wire::{Kind, NodeId, Shard};
 
 /// The chosen anchors, and when to review the connections. In a full mesh there is no review until
 /// something changes.
@@ -402,6 +402,8 @@ struct OpenConnections {
     /// than handshakes finish.
     chosen: Vec<NodeId>,
     next_choice: Instant,
+    /// The number of link states at the last choice.
+    known_states: usize,
 }
 
 impl OpenConnections {
@@ -411,6 +413,7 @@ impl OpenConnections {
             uplinks: Uplinks::new(seed),
             chosen: vec![],
             next_choice: now,
+            known_states: 0,
         }
     }
 
@@ -449,14 +452,20 @@ impl OpenConnections {
             }
             self.uplinks
                 .retain_failures(|node| peers.get(node).is_some_and(|peer| !peer.is_connected()));
-            let serves = |node| {
+            let serves = |node: &NodeId| {
                 topology
                     .state(node)
                     .is_some_and(|it| it.is_hop && it.may_be_dialled())
             };
+            let works =
+                |node: &NodeId| serves(node) && peers.get(node).is_some_and(Peer::is_connected);
+            let known_states = context.directory.registry().total(Kind::LinkState);
+            let may_improve = known_states != self.known_states || !self.chosen.iter().all(works);
+
             // While records arrive, the best uplinks change faster than handshakes finish, so a
             // complete choice holds for a while.
-            if self.chosen.len() < UPLINKS_TARGET || now >= self.next_choice {
+            if self.chosen.len() < UPLINKS_TARGET || (may_improve && now >= self.next_choice) {
+                self.known_states = known_states;
                 let reachable = context.directory.reachable();
                 let listed = reachable.iter().filter(|node| members.is_listed(node));
                 self.chosen = self
