@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
+mod election;
+
 use overlay::limits::{ANCHORS_TARGET, LARGE_NETWORK_MEMBERS, REKEY_AFTER};
 use overlay::{ExitParams, HopParams, InviteRequest, Node};
 use sim::nat::Kind;
@@ -23,6 +25,8 @@ const PUBLIC: Range<usize> = 0..14;
 const RUNNING: Range<usize> = 0..26;
 /// A machine that has not joined yet.
 const NEWCOMER: usize = LARGE_NETWORK_MEMBERS + 1;
+/// The most senior member after the admin. It is off.
+const FIRST_JOINER: usize = NEWCOMER - 1;
 /// One for 16 members.
 const LIGHTHOUSES: usize = 4;
 
@@ -36,11 +40,17 @@ fn node(world: &World, machine: usize) -> &Node {
 
 /// A network that has elected its lighthouses. `prepare` sees each running machine once before.
 fn network_with(seed: u64, prepare: impl Fn(&mut World, usize)) -> World {
+    network_behind(seed, Kind::Open, prepare)
+}
+
+/// The same, with this kind of router in front of [`FIRST_JOINER`].
+fn network_behind(seed: u64, router: Kind, prepare: impl Fn(&mut World, usize)) -> World {
     let mut world = World::new(seed);
     let nats = [Kind::PortRestricted, Kind::SymRandom, Kind::FullCone];
     let mut plan = vec![(Kind::Open, 1); PUBLIC.len()];
     plan.extend((PUBLIC.end..RUNNING.end).map(|machine| (nats[machine % nats.len()], 1)));
     plan.extend(vec![(Kind::Open, 1); NEWCOMER + 1 - RUNNING.end]);
+    plan[FIRST_JOINER] = (router, 1);
     world.homes(&plan);
     world.network.conditions = Conditions {
         delay: SECOND / 50,
@@ -219,27 +229,6 @@ fn leaves_hold_few_records_and_reach_every_member() {
 }
 
 #[test]
-fn new_lighthouses_replace_those_that_have_crashed_together() {
-    let mut world = network(2);
-    // Nobody is left who would report this leaf as gone.
-    let (asker, leaf) = strangers(&world);
-    for machine in lighthouses(&world).into_iter().chain([ADMIN, leaf]) {
-        world.kill(machine);
-    }
-    // An idle path is lost after a minute.
-    run(&mut world, 3 * MINUTE);
-
-    let lighthouses = lighthouses(&world);
-    assert!(lighthouses.len() >= 3, "{lighthouses:?}");
-    assert_eq!(
-        leaves(&world).len() + lighthouses.len(),
-        running(&world).len()
-    );
-    assert_connected(&mut world);
-    assert_eq!(online_at(&mut world, asker), running(&world));
-}
-
-#[test]
 fn a_network_reconnects_after_all_machines_have_restarted() {
     let mut world = network(3);
     RUNNING.for_each(|machine| world.kill(machine));
@@ -414,34 +403,6 @@ fn a_leaf_that_reaches_only_one_lighthouse_stays_reachable() {
 }
 
 #[test]
-fn a_lighthouse_takes_its_place_again_after_a_restart() {
-    let mut world = network(12);
-    run(&mut world, DISPLACEMENT_TIME);
-    // No other member could take the place.
-    let lighthouses = lighthouses(&world);
-    for machine in PUBLIC.filter(|it| !lighthouses.contains(it)) {
-        world.stop(machine);
-    }
-
-    for lighthouse in lighthouses {
-        let id = world.machines()[lighthouse].id();
-        world.stop(lighthouse);
-        world.start(lighthouse);
-        let is_back = |world: &World| {
-            node(world, lighthouse)
-                .directory()
-                .lighthouses()
-                .contains(&id)
-        };
-        assert!(
-            world.run_until(20 * SECOND, is_back).unwrap(),
-            "{lighthouse}"
-        );
-        run(&mut world, MINUTE);
-    }
-}
-
-#[test]
 fn only_one_lighthouse_forwards_a_link_state() {
     let mut world = network(13);
     run(&mut world, DISPLACEMENT_TIME);
@@ -479,19 +440,6 @@ fn all_lighthouses_get_a_link_state_even_if_its_only_copy_is_lost() {
 }
 
 #[test]
-fn a_senior_member_takes_its_place_at_once_when_it_starts() {
-    // No other member joins in the founder's second.
-    let mut world = network_with(17, |world, _| run(world, SECOND));
-    world.stop(ADMIN);
-    run(&mut world, DISPLACEMENT_TIME);
-    assert_eq!(lighthouses(&world).len(), LIGHTHOUSES);
-
-    world.start(ADMIN);
-    run(&mut world, MINUTE);
-    assert!(lighthouses(&world).contains(&ADMIN));
-}
-
-#[test]
 fn lighthouses_rarely_propose_to_end_the_sessions_that_their_leaves_need() {
     let mut world = network(14);
     run(&mut world, DISPLACEMENT_TIME);
@@ -502,43 +450,4 @@ fn lighthouses_rarely_propose_to_end_the_sessions_that_their_leaves_need() {
     run(&mut world, 20 * MINUTE);
     let proposals = datagrams(&world, &lighthouses, "rest") - before;
     assert!(proposals < 5 * sessions, "{proposals} in {sessions}");
-}
-
-#[test]
-fn overloaded_lighthouses_find_out_that_they_are_anchors() {
-    let mut world = network(15);
-    run(&mut world, DISPLACEMENT_TIME);
-    let before = lighthouses(&world);
-
-    // A round trip takes 3 s.
-    RUNNING.for_each(|machine| world.kill(machine));
-    world.network.conditions.delay = 3 * SECOND / 2;
-    RUNNING.for_each(|machine| world.start(machine));
-    run(&mut world, 2 * MINUTE);
-    for lighthouse in before {
-        let nodes = node(&world, lighthouse).status().mesh().nodes;
-        let own = world.machines()[lighthouse].id();
-        assert!(nodes.iter().any(|it| it.node == own && it.is_anchor));
-    }
-}
-
-#[test]
-fn leaves_do_not_displace_a_lighthouse_that_was_once_silent_for_them() {
-    let mut world = network(18);
-    run(&mut world, DISPLACEMENT_TIME);
-    let before = lighthouses(&world);
-    let silent = *before.last().unwrap();
-
-    // Its leaves give it up.
-    let count = world.machines().len();
-    world.network.groups = (0..count).map(|it| usize::from(it == silent)).collect();
-    run(&mut world, 2 * MINUTE);
-    world.network.heal();
-
-    for _ in 0..DISPLACEMENT_TIME.as_secs() {
-        run(&mut world, SECOND);
-        let known = node(&world, ADMIN).directory().lighthouses();
-        assert_eq!(known.len(), LIGHTHOUSES, "at {:?}", world.at());
-    }
-    assert_eq!(lighthouses(&world), before);
 }

@@ -38,9 +38,25 @@ pub(super) struct Lighthouses {
     has_served: bool,
     /// When to displace a lighthouse of lower rank.
     displace_at: Option<Instant>,
+    /// The last result of [`Self::is_senior`], and the [`Members::version`] for which it holds.
+    seniority: Option<(bool, u64)>,
 }
 
 impl Lighthouses {
+    /// Whether fewer members than there are places have joined before this one. Finding that out may
+    /// walk over all members, so it happens only after they have changed.
+    fn is_senior(&mut self, members: &Members) -> bool {
+        if let Some((is_senior, version)) = self.seniority
+            && version == members.version()
+        {
+            return is_senior;
+        }
+        let places = places(members);
+        let is_senior = seniors(members).take(places).count() < places;
+        self.seniority = Some((is_senior, members.version()));
+        is_senior
+    }
+
     /// The next candidacy must wait from its own beginning.
     fn stop_waiting(&mut self) {
         self.empty_since = None;
@@ -52,6 +68,8 @@ impl Lighthouses {
 pub(crate) struct Candidacy {
     /// `None` unless this node relays for others, and they can probably dial it.
     pub(crate) access: Option<LighthouseAccess>,
+    /// Whether all dial-backs have failed, although this node was never too busy for them.
+    pub(crate) is_firewalled: bool,
     /// The lighthouses that have ignored our initiations.
     pub(crate) silent: BTreeSet<NodeId>,
 }
@@ -144,7 +162,9 @@ impl Directory {
 
         // A senior member would displace another lighthouse later anyway, and each change moves leaves.
         // After a restart of all machines, it may be too busy to find out that it is an anchor.
-        let is_returning = now < self.started + RETURN_TIME && is_senior(context.members);
+        let is_returning = now < self.started + RETURN_TIME
+            && !candidacy.is_firewalled
+            && self.lighthouses.is_senior(context.members);
         let access = candidacy.access.map(|access| LighthouseAccess {
             is_anchor: access.is_anchor || is_returning,
             ..access
@@ -212,7 +232,7 @@ impl Directory {
         }
 
         // The most senior members would displace any others later, so they go first.
-        if is_senior(context.members) {
+        if state.is_senior(context.members) {
             return true;
         }
         let waited = now - *state.empty_since.get_or_insert(now);
@@ -300,12 +320,6 @@ fn seniority(claims: &Claims) -> u64 {
     } else {
         claims.not_before_s
     }
-}
-
-/// Whether fewer members than there are places have joined before this one.
-fn is_senior(members: &Members) -> bool {
-    let places = places(members);
-    seniors(members).take(places).count() < places
 }
 
 /// The members that rank above this one by their seniority.

@@ -11,7 +11,7 @@ use super::{
     Responder, Roster, SessionTable, ShapingParams, Staging, Streams, Transport, Vwires,
     connections, path_mtu, secrecy, session,
 };
-use crate::drops::DropReason;
+use crate::drops::{DropReason, Drops};
 use crate::limits::STREAM_PORT;
 use crate::node::Params;
 use crate::node::directory::Candidacy;
@@ -24,7 +24,7 @@ use std::time::Instant;
 use wire::control::Message;
 use wire::datagram::Response;
 use wire::record::LighthouseAccess;
-use wire::{Candidate, NodeId};
+use wire::{Candidate, Dependence, NodeId};
 
 impl Peering {
     pub(crate) fn new(params: &Params, random: &mut Random, now: Instant) -> Self {
@@ -59,14 +59,16 @@ impl Peering {
     }
 
     /// Our fitness as a lighthouse, and the lighthouses that ignore us.
-    pub(crate) fn candidacy(&self) -> Candidacy {
+    pub(crate) fn candidacy(&self, drops: &Drops) -> Candidacy {
         let reachability = self.reachability();
         let may_be_dialled = reachability.is_anchor || !reachability.profile.may_translate();
         let access = LighthouseAccess {
             is_anchor: reachability.is_anchor,
             has_web_port: reachability.stream_port == Some(STREAM_PORT),
         };
+        let is_filtered = reachability.profile.filtering == Dependence::AddressAndPortDependent;
         Candidacy {
+            is_firewalled: is_filtered && drops.of(DropReason::SlowPathFull) == 0,
             access: (may_be_dialled && self.relay.is_enabled()).then_some(access),
             silent: self.connections.silent_anchors().collect(),
         }

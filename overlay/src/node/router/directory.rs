@@ -120,7 +120,7 @@ impl Node {
     /// Decides whether this node is a lighthouse or a leaf, and drops the soft state that it does not
     /// need.
     pub(super) fn review_soft_state(&mut self, now: Instant) {
-        let candidacy = self.peering.candidacy();
+        let candidacy = self.peering.candidacy(&self.drops);
         self.call_directory(
             |directory, context, random| {
                 directory.review_leaf_role(context, now);
