@@ -34,7 +34,7 @@ use nat::Topology;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use wire::control::Message;
-use wire::{Kind, NodeId, Shard};
+use wire::{NodeId, Shard};
 
 /// The chosen anchors, and when to review the connections. In a full mesh there is no review until
 /// something changes.
@@ -402,8 +402,8 @@ struct OpenConnections {
     /// than handshakes finish.
     chosen: Vec<NodeId>,
     next_choice: Instant,
-    /// The number of link states at the last choice.
-    known_states: usize,
+    /// [`Topology::open_hops_version`] at the last choice.
+    open_hops_version: u64,
 }
 
 impl OpenConnections {
@@ -413,7 +413,7 @@ impl OpenConnections {
             uplinks: Uplinks::new(seed),
             chosen: vec![],
             next_choice: now,
-            known_states: 0,
+            open_hops_version: 0,
         }
     }
 
@@ -452,25 +452,20 @@ impl OpenConnections {
             }
             self.uplinks
                 .retain_failures(|node| peers.get(node).is_some_and(|peer| !peer.is_connected()));
-            let serves = |node: &NodeId| {
-                topology
-                    .state(node)
-                    .is_some_and(|it| it.is_hop && it.may_be_dialled())
-            };
-            let works =
-                |node: &NodeId| serves(node) && peers.get(node).is_some_and(Peer::is_connected);
-            let known_states = context.directory.registry().total(Kind::LinkState);
-            let may_improve = known_states != self.known_states || !self.chosen.iter().all(works);
+            let is_connected = |node| peers.get(node).is_some_and(Peer::is_connected);
+            let version = topology.open_hops_version();
+            let may_improve =
+                version != self.open_hops_version || !self.chosen.iter().all(is_connected);
 
             // While records arrive, the best uplinks change faster than handshakes finish, so a
             // complete choice holds for a while.
             if self.chosen.len() < UPLINKS_TARGET || (may_improve && now >= self.next_choice) {
-                self.known_states = known_states;
+                self.open_hops_version = version;
                 let reachable = context.directory.reachable();
                 let listed = reachable.iter().filter(|node| members.is_listed(node));
                 self.chosen = self
                     .uplinks
-                    .choose(listed.map(|node| (*node, serves(node))));
+                    .choose(listed.map(|node| (*node, topology.is_open_hop(node))));
                 self.next_choice = now + CONNECTIONS_INTERVAL;
             }
             kept.extend(&self.chosen);
