@@ -34,8 +34,8 @@ pub const PROBE_TIMEOUT_MIN: Duration = Duration::from_millis(400);
 /// address.
 pub const PROBE_TRIES: u32 = 12;
 /// A slow path gets this many round trips before it counts as overdue if it is idle, or as lost if it is
-/// in use. That is TCP's timeout after a single measurement (RFC 6298, section 2.2). Each pause is still
-/// limited, by [`PROBE_IDLE_PAUSE_MAX`].
+/// in use. That is TCP's timeout after a single measurement (RFC 6298, section 2.2). On an idle path, a round
+/// trip counts only up to [`PROBE_IDLE_PAUSE_MAX`].
 pub(crate) const PATIENCE_ROUND_TRIPS: u32 = 3;
 /// Interval of retries on an idle path. Unless they back off, it is lost after 7 s, so that a busy
 /// machine does not lose it.

@@ -161,7 +161,11 @@ impl Paths {
     /// Whether the path had carried no packets at the latest check, whether it answers or not.
     #[must_use]
     pub fn is_unused(&self) -> bool {
-        self.is_idle() || self.is_overdue_while_idle()
+        let liveness = self.primary.map(|primary| primary.liveness);
+        match liveness {
+            Some(Liveness::Suspect { urgency, .. }) => urgency == RetryUrgency::Idle,
+            Some(Liveness::Alive { .. }) | None => self.is_idle(),
+        }
     }
 
     /// Whether the path works, and had carried no packets at the latest check.

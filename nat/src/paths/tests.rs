@@ -512,6 +512,10 @@ fn a_slow_idle_path_gets_three_round_trips_until_a_packet_needs_it() {
 
     assert!(matches!(f.advance().1, Output::Probe(..)));
     assert_eq!(f.wait().unwrap().0, f.now + 3 * round_trip);
+    assert!(
+        f.paths.is_resting(f.traffic),
+        "or no packet would cause a poll"
+    );
     f.traffic.sent += 1;
     assert_eq!(f.wait().unwrap().0, f.now + PROBE_TIMEOUT);
 }
