@@ -26,11 +26,11 @@ pub(crate) fn is_near_limit(used: usize, max: usize) -> bool {
     used.saturating_mul(10) >= max.saturating_mul(9)
 }
 
-/// While fewer inputs of the fast path wait for the Node, any other may too: about 20 ms of its work.
+/// Below this length, the queue to the Node accepts inputs of every class: about 20 ms of its work.
 pub(crate) const BACKLOG_SHARED: usize = 512;
-/// Handshakes and notices may always take this many places in that queue.
+/// Control messages cannot keep handshakes and notices from taking this many places in that queue.
 pub(crate) const BACKLOG_URGENT_MIN: usize = 384;
-/// The same for control messages, so that a flood of handshakes does not stop all probes.
+/// The reverse, so that a flood of handshakes does not stop all probes.
 pub(crate) const BACKLOG_MESSAGES_MIN: usize = 128;
 
 /// A session is replaced at this age. This is WireGuard's value: keys live for minutes, not hours.

@@ -2,7 +2,8 @@
 //!
 //! Packets wait for handshakes, whereas gossip and probes are repeated anyway. So handshakes get more
 //! places, but neither class can exclude the other. All inputs stay in one queue and in their order,
-//! because a peer's last records must precede its goodbye.
+//! because a peer's last records must precede its goodbye. Other messages in that queue, such as the
+//! packets of local programs, are not counted.
 
 use super::SlowInput;
 use crate::limits::{BACKLOG_MESSAGES_MIN, BACKLOG_SHARED, BACKLOG_URGENT_MIN};
@@ -14,7 +15,7 @@ use wire::control::Message;
 pub struct Backlog {
     /// Control messages and rejected packets.
     messages: AtomicUsize,
-    /// Handshakes, key exchanges, and notices of the fast path, which may not be repeated.
+    /// Datagrams outside sessions, such as handshakes; key exchanges; and notices, which are sent only once.
     urgent: AtomicUsize,
 }
 
