@@ -382,13 +382,14 @@ impl<D: Device> Worker<D> {
     }
 
     fn notify_node(&self, message: ToNode) {
-        let is_admitted = || match &message {
-            ToNode::Slow(input, _) => self.shared.backlog.enter(input),
-            _ => true,
+        let Ok(place) = self.to_node.try_reserve() else {
+            return self.shared.drops.count(DropReason::SlowPathFull);
         };
-        match self.to_node.try_reserve() {
-            Ok(place) if is_admitted() => place.send(message),
-            Ok(_) | Err(_) => self.shared.drops.count(DropReason::SlowPathFull),
+        if let ToNode::Slow(input, _) = &message
+            && !self.shared.backlog.enter(input)
+        {
+            return self.shared.drops.count(DropReason::SlowPathFull);
         }
+        place.send(message);
     }
 }
