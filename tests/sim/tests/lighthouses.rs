@@ -72,6 +72,10 @@ fn network_behind(seed: u64, router: Kind, prepare: impl Fn(&mut World, usize)) 
         } else {
             world.kill(machine);
         }
+        // Seniority counts in seconds.
+        if machine == FIRST_JOINER {
+            run(&mut world, SECOND);
+        }
     }
     run(&mut world, 4 * MINUTE);
     world
