@@ -23,8 +23,8 @@ pub struct Route {
 #[derive(Debug, Default)]
 pub struct Topology {
     states: BTreeMap<NodeId, LinkState>,
-    /// How often a node has become an open hop, or has ceased to be one.
-    open_hops_version: u64,
+    /// How often a node has become a dialable hop, or has ceased to be one.
+    dialable_hops_version: u64,
     hop_penalties: Penalties<NodeId>,
     /// For our own links, by their far ends and the destinations of the routes.
     link_penalties: Penalties<(NodeId, NodeId)>,
@@ -84,25 +84,25 @@ pub fn has_link(state: &LinkState, node: &NodeId) -> bool {
 impl Topology {
     /// Stores a node's link state; `None` removes a node that is no longer a member.
     pub fn handle_state(&mut self, node: NodeId, state: Option<LinkState>) {
-        let was_open_hop = self.is_open_hop(&node);
+        let was_dialable_hop = self.is_dialable_hop(&node);
         match state {
             Some(state) => self.states.insert(node, state),
             None => self.states.remove(&node),
         };
-        self.open_hops_version += u64::from(self.is_open_hop(&node) != was_open_hop);
+        self.dialable_hops_version += u64::from(self.is_dialable_hop(&node) != was_dialable_hop);
     }
 
     /// Whether a node relays for others, and they can probably dial it.
     #[must_use]
-    pub fn is_open_hop(&self, node: &NodeId) -> bool {
+    pub fn is_dialable_hop(&self, node: &NodeId) -> bool {
         self.state(node)
             .is_some_and(|it| it.is_hop && it.may_be_dialled())
     }
 
-    /// A number that changes whenever [`Self::is_open_hop`] does for any node.
+    /// A number that changes whenever [`Self::is_dialable_hop`] does for any node.
     #[must_use]
-    pub fn open_hops_version(&self) -> u64 {
-        self.open_hops_version
+    pub fn dialable_hops_version(&self) -> u64 {
+        self.dialable_hops_version
     }
 
     /// The link state of a node.

@@ -30,7 +30,7 @@ pub(crate) fn is_near_limit(used: usize, max: usize) -> bool {
 pub(crate) const BACKLOG_SHARED: usize = 512;
 /// Control messages cannot keep handshakes and notices from taking this many places in that queue.
 pub(crate) const BACKLOG_URGENT_MIN: usize = 384;
-/// The reverse, so that a flood of handshakes does not stop all probes.
+/// Places that handshakes cannot take from control messages, so that their flood does not stop all probes.
 pub(crate) const BACKLOG_MESSAGES_MIN: usize = 128;
 
 /// A session is replaced at this age. This is WireGuard's value: keys live for minutes, not hours.

@@ -518,8 +518,8 @@ impl Peer {
         }
     }
 
-    /// The peer has answered a handshake message that we `sent`. An answer that took longer than a
-    /// handshake may take was delayed by an outage, and measures nothing.
+    /// The peer has answered a handshake message that we `sent`. A time beyond [`HANDSHAKE_LIFE`] is
+    /// ignored, because it measures an outage.
     pub(crate) fn note_handshake_time(&mut self, sent: Instant, now: Instant) {
         let elapsed = now.saturating_duration_since(sent);
         if elapsed < HANDSHAKE_LIFE {

@@ -402,8 +402,8 @@ struct OpenConnections {
     /// than handshakes finish.
     chosen: Vec<NodeId>,
     next_choice: Instant,
-    /// [`Topology::open_hops_version`] at the last choice.
-    open_hops_version: u64,
+    /// [`Topology::dialable_hops_version`] at the last choice.
+    dialable_hops_version: u64,
 }
 
 impl OpenConnections {
@@ -413,7 +413,7 @@ impl OpenConnections {
             uplinks: Uplinks::new(seed),
             chosen: vec![],
             next_choice: now,
-            open_hops_version: 0,
+            dialable_hops_version: 0,
         }
     }
 
@@ -453,19 +453,19 @@ impl OpenConnections {
             self.uplinks
                 .retain_failures(|node| peers.get(node).is_some_and(|peer| !peer.is_connected()));
             let is_connected = |node| peers.get(node).is_some_and(Peer::is_connected);
-            let version = topology.open_hops_version();
+            let version = topology.dialable_hops_version();
             let may_improve =
-                version != self.open_hops_version || !self.chosen.iter().all(is_connected);
+                version != self.dialable_hops_version || !self.chosen.iter().all(is_connected);
 
             // While records arrive, the best uplinks change faster than handshakes finish, so a
             // complete choice holds for a while.
             if self.chosen.len() < UPLINKS_TARGET || (may_improve && now >= self.next_choice) {
-                self.open_hops_version = version;
+                self.dialable_hops_version = version;
                 let reachable = context.directory.reachable();
                 let listed = reachable.iter().filter(|node| members.is_listed(node));
                 self.chosen = self
                     .uplinks
-                    .choose(listed.map(|node| (*node, topology.is_open_hop(node))));
+                    .choose(listed.map(|node| (*node, topology.is_dialable_hop(node))));
                 self.next_choice = now + CONNECTIONS_INTERVAL;
             }
             kept.extend(&self.chosen);

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn new_lighthouses_replace_those_that_have_crashed_together() {
     let mut world = network(2);
-    // Nobody is left who would report this leaf as gone.
+    // This leaf crashes with its lighthouses, so no peer reports it as gone.
     let (asker, leaf) = strangers(&world);
     for machine in lighthouses(&world).into_iter().chain([ADMIN, leaf]) {
         world.kill(machine);
