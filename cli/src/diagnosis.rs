@@ -316,6 +316,7 @@ fn describe_shaping(shaping: &api::Shaping, node: &str) -> String {
             .queue_ms
             .map(|queue| format!("queue {}", text::milliseconds(queue))),
         (shaping.repairs > 0).then(|| format!("{} repairs so far", shaping.repairs)),
+        (shaping.copies > 0).then(|| format!("{} packets sent twice", shaping.copies)),
     ];
     let figures = figures.into_iter().flatten().collect::<Vec<_>>().join(", ");
 

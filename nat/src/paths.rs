@@ -176,6 +176,13 @@ impl Paths {
         self.quality(self.data_path()?)?.loss_per_mille()
     }
 
+    /// Whether the path for packets loses more probes than a good one does by chance.
+    #[must_use]
+    pub fn is_lossy(&self) -> bool {
+        let quality = self.data_path().and_then(|path| self.quality(path));
+        quality.is_some_and(|quality| quality.is_lossy())
+    }
+
     /// Whether an answer from the primary path is outstanding, overdue or not.
     #[must_use]
     pub fn awaits_answer(&self) -> bool {

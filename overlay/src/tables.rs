@@ -49,7 +49,7 @@ pub struct PeerShared {
     pub(crate) watch: TrafficWatch,
 }
 
-/// The shaper's measurements of the packets to a peer. All but `repairs` are zero while there are
+/// The shaper's measurements of the packets to a peer. All but the totals are zero while there are
 /// none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ShapingFigures {
@@ -63,6 +63,8 @@ pub struct ShapingFigures {
     pub is_saturated: bool,
     /// All retransmissions so far.
     pub repairs: u64,
+    /// All packets that were sent twice so far.
+    pub copies: u64,
 }
 
 /// The same, as a worker shares it with the Node.
@@ -73,6 +75,7 @@ pub(crate) struct SharedFigures {
     queue_us: AtomicU32,
     is_saturated: AtomicBool,
     repairs: AtomicU64,
+    copies: AtomicU64,
 }
 
 impl SharedFigures {
@@ -85,6 +88,7 @@ impl SharedFigures {
         );
         self.is_saturated.store(statistics.is_saturated, Relaxed);
         self.repairs.fetch_add(statistics.repairs, Relaxed);
+        self.copies.fetch_add(statistics.copies, Relaxed);
     }
 
     pub(crate) fn load(&self) -> ShapingFigures {
@@ -94,6 +98,7 @@ impl SharedFigures {
             queue_us: self.queue_us.load(Relaxed),
             is_saturated: self.is_saturated.load(Relaxed),
             repairs: self.repairs.load(Relaxed),
+            copies: self.copies.load(Relaxed),
         }
     }
 }
@@ -130,6 +135,10 @@ pub struct PeerRow {
     pub(crate) other_ways: Vec<Way>,
     /// The paths over which packets are shaped; empty if they are not. Each has a way above.
     pub(crate) shaped_paths: Vec<Remote>,
+    /// Whether the shaper may send packets twice.
+    pub(crate) copying: shaper::Copying,
+    /// Whether the peer's revision allows shaped frames of wires.
+    pub(crate) accepts_shaped_vwires: bool,
     /// Maximum length of packets to the peer.
     pub mtu: Mtu,
     /// Counters.

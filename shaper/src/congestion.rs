@@ -13,23 +13,32 @@
 //!   et al., "Delay-based AIMD congestion control", 2007).
 //! * That would starve us beside a TCP that fills the queue, so we then ignore the delay, as Copa
 //!   does (Arun and Balakrishnan, NSDI 2018).
+//! * Beside a call or a game, losses reduce the window more. On a lossy path, the queue then stays
+//!   almost empty, as it would with a TCP that is not repaired.
 //!
-//! A round lasts from a moment until the fate of a datagram that was sent after it is known.
-//! Windows are in bytes.
+//! Windows are in bytes, and limit only TCP segments. All datagrams measure the path.
 
 mod cubic;
 mod delay;
+mod headroom;
 mod loss;
+mod policer;
+mod round;
 
 use crate::clock_us;
 use crate::limits::{
-    DRAIN_INTERVAL, DRAIN_TIME_MIN, FLIGHT_NEGLIGIBLE, FUTILE_REDUCTIONS_MAX, HEAVY_LOSS,
-    LOSSY_STREAM_QUEUE_TARGET, QUEUE_DRAINED, QUEUE_SLACK_MAX, QUEUE_STANDING_TIME, QUEUE_TARGET,
-    SEGMENT, STREAM_QUEUE_TARGET, WINDOW_INITIAL, WINDOW_MAX, WINDOW_MIN,
+    DEPTH_MEMORY, DRAIN_INTERVAL, DRAIN_TIME_MIN, FLIGHT_NEGLIGIBLE, FUTILE_REDUCTIONS_MAX,
+    HEADROOM_FLIGHT_MIN, LOSSY_STREAM_QUEUE_TARGET, QUEUE_DRAINED, QUEUE_SLACK_MAX,
+    QUEUE_STANDING_TIME, QUEUE_TARGET, REAL_TIME_FUTILE_REDUCTIONS_MAX, REAL_TIME_QUEUE_TARGET,
+    REAL_TIME_STANDING_TIME, REAL_TIME_STEP, SEGMENT, STREAM_QUEUE_TARGET, WINDOW_INITIAL,
+    WINDOW_MAX, WINDOW_MIN,
 };
-use cubic::{BETA, Cubic};
+use cubic::{Cubic, Manner};
 use delay::Delay;
-use loss::{RandomLoss, Sample, Tally};
+use headroom::Headroom;
+use loss::{RandomLoss, Tally};
+use policer::Policer;
+use round::Round;
 use std::time::{Duration, Instant};
 
 /// During a drain, the window is this share of the one that would leave no queue.
@@ -41,10 +50,10 @@ const OVERTAKEN_MIN: u32 = 8;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Departure {
     pub(crate) at: Instant,
-    /// Its length, and the bytes in flight with it.
+    /// Its length, and the bytes of the segments in flight with it.
     pub(crate) length: usize,
     pub(crate) flight: usize,
-    /// Whether further packets had to wait.
+    /// Whether further segments had to wait.
     pub(crate) is_limited: bool,
 }
 
@@ -77,43 +86,13 @@ struct Drain {
     since: Option<Instant>,
 }
 
+/// The datagrams that were lost since the latest arrival.
 #[derive(Debug, Clone, Copy)]
-struct Round {
+struct Run {
+    count: u32,
+    /// The departure of the first, and whether a policer would have let it pass.
     start: Instant,
-    /// The latest departure before the round's datagrams.
-    sent_after: Instant,
-    sent_bytes: f64,
-    arrived_bytes: f64,
-    flight_max: f64,
-    is_limited: bool,
-    was_empty: bool,
-    unqueued: Tally,
-    /// The datagrams that were sent after the latest reduction.
-    recent: Tally,
-}
-
-impl Round {
-    fn new(sent_after: Instant, start: Instant) -> Self {
-        Self {
-            start,
-            sent_after,
-            sent_bytes: 0.0,
-            arrived_bytes: 0.0,
-            flight_max: 0.0,
-            is_limited: false,
-            was_empty: false,
-            unqueued: Tally::default(),
-            recent: Tally::default(),
-        }
-    }
-
-    fn arrived_share(&self) -> f64 {
-        self.arrived_bytes / self.sent_bytes
-    }
-
-    fn has_heavy_loss(&self) -> bool {
-        self.sent_bytes - self.arrived_bytes > (HEAVY_LOSS * self.sent_bytes).max(FLIGHT_NEGLIGIBLE)
-    }
+    conforms: bool,
 }
 
 /// The congestion controller of one path.
@@ -131,15 +110,22 @@ pub(crate) struct Congestion {
     delay: Delay,
     /// Whether the path is a TCP stream.
     pub(crate) is_stream: bool,
+    /// Whether the path also carries a call or a game.
+    pub(crate) has_real_time: bool,
     /// The queue that the latest datagram has met.
     queue: Duration,
     /// The time from its departure to its report: a round trip, and the wait for a request.
     cycle: Duration,
-    /// The receiver's clock when the queue exceeded its target.
-    above_since_us: Option<u32>,
+    /// The receiver's clock when the queue exceeded its target, and the shortest queue since.
+    above: Option<(u32, Duration)>,
+    /// Until when we trust that the buffer holds a longer queue than the target.
+    deep_until: Option<Instant>,
+    headroom: Headroom,
+    /// Bytes per second that arrived in the previous round.
+    rate: f64,
     random_loss: RandomLoss,
-    /// Datagrams that were lost since the latest arrival.
-    run: u32,
+    policer: Policer,
+    run: Option<Run>,
     round: Round,
     previous: Round,
     empty_rounds: u32,
@@ -161,11 +147,16 @@ impl Congestion {
             next_drain: now,
             delay: Delay::default(),
             is_stream: false,
+            has_real_time: false,
             queue: Duration::ZERO,
             cycle: Duration::ZERO,
-            above_since_us: None,
+            above: None,
+            deep_until: None,
+            headroom: Headroom::default(),
+            rate: 0.0,
             random_loss: RandomLoss::default(),
-            run: 0,
+            policer: Policer::default(),
+            run: None,
             round: Round::new(now, now),
             previous: Round::new(now, now),
             empty_rounds: 0,
@@ -201,10 +192,30 @@ impl Congestion {
         self.queue
     }
 
+    /// The same if our segments are too few to have caused it, or else zero.
+    pub(crate) fn foreign_queue(&self) -> Duration {
+        if self.flight() < FLIGHT_NEGLIGIBLE {
+            self.queue
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// Whether the path has recently lost datagrams at random; `None` if that is not known yet.
+    pub(crate) fn is_lossy(&self) -> Option<bool> {
+        self.random_loss.is_recent()
+    }
+
     /// A datagram was lost. Report datagrams in the order of their departure.
     pub(crate) fn handle_loss(&mut self, sent: Departure, now: Instant) {
         self.count(sent, now);
-        self.run += 1;
+        let conforms = self.policer.handle_loss(sent);
+        let first = Run {
+            count: 0,
+            start: sent.at,
+            conforms,
+        };
+        self.run.get_or_insert(first).count += 1;
     }
 
     /// A datagram has arrived, at this time of the receiver's clock, if that is known.
@@ -218,13 +229,21 @@ impl Congestion {
         self.round.arrived_bytes += sent.length as f64;
         self.cycle = now.saturating_duration_since(sent.at);
 
-        let was_empty = self.delay.is_empty(self.queue);
+        // The losses before this datagram are judged with it, by the time of the first.
+        let alone = Run {
+            count: 0,
+            start: sent.at,
+            conforms: self.policer.handle_arrival(sent),
+        };
+        let run = self.run.take().unwrap_or(alone);
+
+        let queue_before = self.queue;
         // A datagram after a long gap may have overtaken the others.
-        if self.run < OVERTAKEN_MIN
+        if run.count < OVERTAKEN_MIN
             && let Some(arrival_us) = arrival_us
             && let Some(queue) = self.delay.add(
                 arrival_us.wrapping_sub(clock_us(self.epoch, sent.at)),
-                sent.at,
+                sent,
                 now,
             )
         {
@@ -232,16 +251,16 @@ impl Congestion {
             self.handle_queue(sent, arrival_us, now);
         }
 
-        let run = std::mem::take(&mut self.run);
         let tally = Tally {
-            datagrams: f64::from(run + 1),
-            runs: f64::from(run.min(1)),
+            datagrams: f64::from(run.count + 1),
+            runs: f64::from(run.count.min(1)),
         };
-        if was_empty && self.delay.is_empty(self.queue) {
-            self.round.unqueued += tally;
-            self.round.was_empty = true;
+        let queue = self.queue.max(queue_before);
+        self.round.was_empty |= self.delay.is_empty(queue);
+        if run.conforms && self.cannot_overflow(queue, now) {
+            self.round.uncongested += tally;
         }
-        if sent.at > self.reduced_at {
+        if run.start > self.reduced_at {
             self.round.recent += tally;
         }
 
@@ -250,8 +269,8 @@ impl Congestion {
             if self.window < 3.0 * self.flight() {
                 self.set_window(self.window + sent.length as f64, now);
             }
-        } else if run > 0
-            && sent.at > self.reduced_at
+        } else if run.count > 0
+            && run.start > self.reduced_at
             && !self.random_loss.explains(recent)
             && self.may_cause_loss()
         {
@@ -288,18 +307,60 @@ impl Congestion {
         }
     }
 
+    /// Whether a datagram that has met this queue cannot have been dropped from it. Active queue
+    /// management drops none from a drained queue either.
+    fn cannot_overflow(&self, queue: Duration, now: Instant) -> bool {
+        let is_deep = self.deep_until.is_some_and(|until| now < until);
+        self.delay.is_empty(queue) || (is_deep && queue <= QUEUE_DRAINED)
+    }
+
     /// Traffic that neither waits here nor meets a queue, such as a call, gains nothing from a
     /// smaller window.
     fn may_cause_loss(&self) -> bool {
         self.round.is_limited || self.previous.is_limited || !self.delay.is_empty(self.queue)
     }
 
+    /// Whether the queue must stay almost empty: without repair, TCP would be too slow to fill it,
+    /// and a call would have no delay.
+    fn is_careful(&self) -> bool {
+        self.has_real_time && self.random_loss.exists()
+    }
+
+    fn manner(&self) -> Manner {
+        match self.mode {
+            Mode::Competing => Manner::COMPETING,
+            Mode::Startup { .. } | Mode::Alone(_) if self.has_real_time => Manner::YIELDING,
+            Mode::Startup { .. } | Mode::Alone(_) => Manner::USUAL,
+        }
+    }
+
     fn queue_target(&self) -> Duration {
         match (self.is_stream, self.delay.pauses_often()) {
+            (false, _) if self.is_careful() => REAL_TIME_QUEUE_TARGET,
             (false, _) => QUEUE_TARGET,
             (true, false) => STREAM_QUEUE_TARGET,
             (true, true) => LOSSY_STREAM_QUEUE_TARGET,
         }
+    }
+
+    /// The queue that keeps a path busy although it pauses or its rate varies. A call takes
+    /// precedence.
+    fn reserve(&self) -> Duration {
+        if self.has_real_time {
+            Duration::ZERO
+        } else {
+            self.delay.pause().max(self.headroom.queue())
+        }
+    }
+
+    /// The queue that mere single datagrams cause on a slow path.
+    fn granularity(&self) -> Duration {
+        let seconds = if self.has_real_time {
+            SEGMENT as f64 / self.rate.max(1.0)
+        } else {
+            self.cycle.as_secs_f64() * 2.0 * SEGMENT as f64 / self.window
+        };
+        QUEUE_SLACK_MAX.min(Duration::from_secs_f64(seconds))
     }
 
     /// The most bytes that were in flight recently.
@@ -309,9 +370,8 @@ impl Congestion {
 
     /// Reacts to the queue that a datagram has met.
     fn handle_queue(&mut self, sent: Departure, arrival_us: u32, now: Instant) {
-        let datagrams = self.cycle.mul_f64(2.0 * SEGMENT as f64 / self.window);
-        let slack = (datagrams + self.delay.pause()).min(QUEUE_SLACK_MAX);
-        if self.queue <= QUEUE_DRAINED + slack {
+        let (granularity, reserve) = (self.granularity(), self.reserve());
+        if self.queue <= QUEUE_DRAINED + granularity + reserve {
             match (self.mode, self.drain) {
                 (Mode::Startup { .. }, _) => {}
                 (Mode::Competing, Some(drain)) => {
@@ -322,23 +382,39 @@ impl Congestion {
             }
         }
 
-        if self.queue <= self.queue_target() + slack || sent.at <= self.reduced_at {
-            self.above_since_us = None;
+        // Tunnels that share a link must have the same target, whatever their rates are.
+        let target = self.queue_target().max(granularity) + reserve;
+        if self.queue <= target || sent.at <= self.reduced_at {
+            self.above = None;
             return;
         }
 
-        let above_us = arrival_us
-            .wrapping_sub(*self.above_since_us.get_or_insert(arrival_us))
-            .cast_signed();
-        if i128::from(above_us) >= QUEUE_STANDING_TIME.as_micros().cast_signed() {
-            self.reduce_for_queue(now);
+        let (since_us, least) = self.above.get_or_insert((arrival_us, self.queue));
+        *least = self.queue.min(*least);
+        let above = arrival_us.wrapping_sub(*since_us).cast_signed().max(0);
+        // The peaks are the frames of a video, and no smaller window removes them.
+        let (standing_time, queue) = if self.has_real_time {
+            (REAL_TIME_STANDING_TIME, *least)
+        } else {
+            (QUEUE_STANDING_TIME, self.queue)
+        };
+        if Duration::from_micros(above.unsigned_abs().into()) >= standing_time {
+            if queue > QUEUE_TARGET {
+                self.deep_until = Some(now + DEPTH_MEMORY);
+            }
+            // Little's law gives the rate.
+            let rate = sent.flight as f64 / self.cycle.as_secs_f64().max(1e-4);
+            let has_idled =
+                matches!(self.mode, Mode::Alone(None)) && sent.flight >= HEADROOM_FLIGHT_MIN;
+            self.headroom.handle_queue(rate, has_idled);
+            self.reduce_for_queue(queue, now);
         }
     }
 
-    fn reduce_for_queue(&mut self, now: Instant) {
+    fn reduce_for_queue(&mut self, queue: Duration, now: Instant) {
         let first = Attempt {
             window_before: self.window,
-            queue: self.queue,
+            queue,
             futile: 0,
         };
         let attempt = match self.mode {
@@ -353,9 +429,9 @@ impl Congestion {
             Mode::Alone(None) => first,
             Mode::Alone(Some(attempt)) => {
                 // A reduction was futile unless it has drained at least a quarter of the queue.
-                let is_futile = self.queue > attempt.queue * 3 / 4;
+                let is_futile = queue > attempt.queue * 3 / 4;
                 Attempt {
-                    queue: self.queue,
+                    queue,
                     futile: attempt.futile + u32::from(is_futile),
                     ..attempt
                 }
@@ -363,31 +439,42 @@ impl Congestion {
         };
 
         // Other traffic holds the queue. Further reductions would starve us, so undo them.
-        if attempt.futile >= FUTILE_REDUCTIONS_MAX {
+        let futile_max = if self.has_real_time {
+            REAL_TIME_FUTILE_REDUCTIONS_MAX
+        } else {
+            FUTILE_REDUCTIONS_MAX
+        };
+        if attempt.futile >= futile_max {
             self.mode = Mode::Competing;
             return self.set_window(attempt.window_before, now);
         }
 
         self.mode = Mode::Alone(Some(attempt));
-        // Give up the share of the flight that waits in the queue, but at most half.
-        self.reduce_to(
-            self.window.min(self.flight()) * self.unqueued_share().max(0.5),
-            now,
-        );
+        // Give up the part of the flight that waits in the queue. A video that starts may take most
+        // of the link at once.
+        let flight = self.window.min(self.flight());
+        let least = flight / if self.has_real_time { 4.0 } else { 2.0 };
+        self.reduce_to(self.unqueued(flight, queue).max(least), now);
     }
 
-    /// The share of the bytes in flight that do not wait in the queue.
-    fn unqueued_share(&self) -> f64 {
-        let queue = self
-            .queue
-            .saturating_sub(self.delay.jitter().max(self.delay.pause()));
+    /// The part of the bytes in flight that would not have to wait in this queue.
+    fn unqueued(&self, flight: f64, queue: Duration) -> f64 {
+        let queue = queue.saturating_sub(self.delay.jitter().max(self.reserve()));
         // A TCP that runs dry shrinks its own window, so a stream keeps a short queue.
         let queue = queue.saturating_sub(if self.is_stream {
             QUEUE_DRAINED
         } else {
             Duration::ZERO
         });
-        1.0 - queue.as_secs_f64() / self.cycle.as_secs_f64().max(1e-4)
+
+        // Real-time traffic does not slow down, so we give up its share of the queue too.
+        let own_rate = flight / self.cycle.as_secs_f64().max(1e-4);
+        let rate = if self.has_real_time {
+            own_rate.max(self.rate)
+        } else {
+            own_rate
+        };
+        flight - rate * queue.as_secs_f64()
     }
 
     fn reduce_for_loss(&mut self, flight: f64, cause: Option<Tally>, now: Instant) {
@@ -402,7 +489,8 @@ impl Congestion {
         };
         let previous = self.ceiling.map(|(cubic, _)| cubic);
         let window = previous.map_or(window, |previous| window.min(previous.window(now)));
-        self.ceiling = Some((Cubic::after_loss(window, previous, now), cause));
+        let beta = self.manner().beta;
+        self.ceiling = Some((Cubic::after_loss(window, beta, previous, now), cause));
         self.reduce_to(self.window, now);
     }
 
@@ -424,19 +512,13 @@ impl Congestion {
     /// `departure` is that of the first datagram of the next round.
     fn finish_round(&mut self, departure: Instant, now: Instant) {
         let round = self.round;
-        let sending = departure
-            .saturating_duration_since(round.sent_after)
-            .as_secs_f64()
-            .max(1e-4);
-        let delivering = now
-            .saturating_duration_since(round.start)
-            .as_secs_f64()
-            .max(sending);
-        let delivered_rate = round.arrived_bytes / delivering;
+        self.rate = round.delivered_rate(departure, now);
+        self.headroom
+            .fade(now.saturating_duration_since(round.start));
 
         let is_startup = matches!(self.mode, Mode::Startup { .. });
         if round.has_heavy_loss() {
-            self.random_loss.forget_rates();
+            self.policer.forget_rates();
             let carried = round.flight_max * round.arrived_share();
             if is_startup && self.flight() >= FLIGHT_NEGLIGIBLE {
                 // Our bursts may have overflowed a short queue on a fast link, so this says too
@@ -445,37 +527,28 @@ impl Congestion {
                 self.reduce_to(carried.min(self.window), now);
             } else if self.previous.has_heavy_loss() && round.sent_after >= self.reduced_at {
                 // One such round may be a burst of random loss, but two are not.
-                self.reduce_for_loss(carried / BETA, None, now);
+                self.reduce_for_loss(carried / Manner::USUAL.beta, None, now);
             }
         } else {
-            let sent_rate = if round.flight_max < FLIGHT_NEGLIGIBLE {
-                0.0
-            } else {
-                round.sent_bytes / sending
-            };
-            self.random_loss.add_round(Sample {
-                unqueued: round.unqueued,
-                sent_rate,
-                delivered_rate,
-            });
+            self.random_loss.add(round.uncongested);
         }
 
         self.ceiling
             .take_if(|(_, cause)| cause.is_some_and(|cause| self.random_loss.explains(cause)));
-        self.grow(delivered_rate, now);
+        self.grow(now);
         self.drain_if_due(now);
         self.previous = std::mem::replace(&mut self.round, Round::new(departure, now));
     }
 
     /// Enlarges the window at the end of a round, if it was in the way.
-    fn grow(&mut self, delivered_rate: f64, now: Instant) {
+    fn grow(&mut self, now: Instant) {
         let segment = SEGMENT as f64;
         let step = match self.mode {
             Mode::Startup {
                 best_rate,
                 lossy_rounds,
             } => {
-                return self.review_startup(best_rate, lossy_rounds, delivered_rate, now);
+                return self.review_startup(best_rate, lossy_rounds, now);
             }
             _ if !self.round.is_limited
                 || self.drain.is_some()
@@ -483,44 +556,58 @@ impl Congestion {
             {
                 return;
             }
-            Mode::Competing => self.window / 8.0,
+            Mode::Competing => segment.max(self.window / 8.0),
             Mode::Alone(_) if self.is_stream && self.queue > QUEUE_DRAINED => segment,
-            Mode::Alone(_) => {
-                self.empty_rounds = if self.round.was_empty {
-                    self.empty_rounds + 1
-                } else {
-                    0
-                };
-                // While the queue stays empty, the step doubles from 1/64 to a quarter of the
-                // window. On a stream it stops at 1/16, because an overflow there delays every
-                // packet behind the lost one.
-                let doublings = self.empty_rounds.min(if self.is_stream { 3 } else { 5 });
-                let gain = f64::from((1 << doublings) / 2) / 64.0;
-                // The root lets senders converge to equal shares, and is fast enough for large
-                // windows.
-                (self.window * gain).max((self.window * segment).sqrt() / 2.0)
-            }
+            Mode::Alone(_) => self.step_alone(),
         };
 
+        let manner = self.manner();
         if let Some((cubic, _)) = &mut self.ceiling {
-            cubic.finish_round(matches!(self.mode, Mode::Competing));
+            cubic.finish_round(manner);
         }
         // Something else may be in the way, such as a TCP stream that carries the datagrams (RFC
         // 7661).
         if self.window < 1.5 * self.flight() {
-            self.set_window(self.window + step.max(segment), now);
+            self.set_window(self.window + step, now);
         }
+    }
+
+    /// The growth of the window after a round in which the queue was ours.
+    fn step_alone(&mut self) -> f64 {
+        let Round { was_empty, .. } = self.round;
+        self.empty_rounds = if was_empty { self.empty_rounds + 1 } else { 0 };
+
+        if self.is_careful() {
+            // Only a round without a queue adds a step, and every third one doubles it.
+            let steps = u32::from(was_empty) << (self.empty_rounds / 3).min(8);
+            let step = self.rate * REAL_TIME_STEP.as_secs_f64() * f64::from(steps);
+            return step.min(self.window / 8.0);
+        }
+
+        // While the queue stays empty, the step doubles from 1/64 to a quarter of the window. On a
+        // stream it stops at 1/16, because an overflow there delays every packet behind the lost one.
+        let head_start = if self.headroom.is_varying() && was_empty {
+            3
+        } else {
+            0
+        };
+        let doublings = (self.empty_rounds + head_start).min(if self.is_stream { 3 } else { 5 });
+        let gain = f64::from((1 << doublings) / 2) / 64.0;
+        // The root lets senders converge to equal shares, and is fast enough for large windows.
+        let segment = SEGMENT as f64;
+        let root = (self.window * segment).sqrt() / 2.0;
+        (self.window * gain).max(root).max(segment)
     }
 
     /// Ends the start after three rounds with losses in which the rate has not grown by a quarter,
     /// as BBR does.
-    fn review_startup(&mut self, best_rate: f64, lossy_rounds: u32, rate: f64, now: Instant) {
+    fn review_startup(&mut self, best_rate: f64, lossy_rounds: u32, now: Instant) {
         let is_lossy = self.round.arrived_bytes < self.round.sent_bytes
             && self.flight() > WINDOW_INITIAL / 8.0;
         let lossy_rounds = lossy_rounds + u32::from(is_lossy);
-        self.mode = if rate > 1.25 * best_rate {
+        self.mode = if self.rate > 1.25 * best_rate {
             Mode::Startup {
-                best_rate: rate,
+                best_rate: self.rate,
                 lossy_rounds: 0,
             }
         } else if lossy_rounds < 3 {
@@ -551,8 +638,8 @@ impl Congestion {
             Mode::Competing => true,
         };
         if is_needed && self.round.is_limited {
-            let window = (self.window.min(self.flight()) * self.unqueued_share() * DRAIN_SHARE)
-                .max(WINDOW_MIN);
+            let unqueued = self.unqueued(self.window.min(self.flight()), self.queue);
+            let window = WINDOW_MIN.max(unqueued * DRAIN_SHARE);
             let duration = (2 * self.cycle.saturating_sub(self.queue)).max(DRAIN_TIME_MIN);
             self.drain = Some(Drain {
                 window,

@@ -11,7 +11,7 @@ pub const PEER_BYTES_MAX: usize = 32 << 20;
 pub const TOTAL_BYTES_MAX: usize = 96 << 20;
 /// Memory that a packet needs beside its bytes.
 pub(crate) const PACKET_OVERHEAD: usize = 192;
-/// Maximum number of flows per peer, as in RFC 8290. Further ones share a queue, and are not
+/// Maximum number of flows per peer, as in RFC 8290. Further ones are neither queued nor
 /// repaired.
 pub(crate) const FLOWS_MAX: usize = 1024;
 /// Maximum number of packets that are dropped from the longest queue at once, so that a flood
@@ -35,17 +35,39 @@ pub(crate) const CODEL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// CoDel's interval in round trips. A TCP that waits for our queue and for repairs needs this long
 /// to react.
 pub(crate) const CODEL_INTERVAL_ROUND_TRIPS: u32 = 4;
-/// Packets that are not repaired are dropped after this time in a queue. CoDel alone is too slow
-/// for a flood.
-pub(crate) const SOJOURN_MAX: Duration = Duration::from_millis(250);
-/// On a long path they may wait for this many round trips, in which a new window grows to hold a
-/// burst.
-pub(crate) const SOJOURN_ROUND_TRIPS_MAX: u32 = 6;
 /// A path is saturated if most packets wait for this long.
 pub(crate) const SATURATED_SOJOURN: Duration = Duration::from_millis(5);
+/// It is saturated too if it loses more than this per cent of at least so many datagrams a second.
+pub(crate) const SATURATED_LOSS_PERCENT: u64 = 15;
+pub(crate) const SATURATED_DATAGRAMS_MIN: u64 = 100;
 /// Bytes per round trip that sparse flows may send beyond the window, or an eighth of the window if
 /// that is more.
 pub(crate) const OVERDRAFT_MIN: usize = 4 * SEGMENT;
+
+// Calls and games.
+
+/// Packets that are neither TCP nor ICMP are real-time traffic if they come more often than this.
+/// Calls and games send 20 to 120 a second.
+pub(crate) const REAL_TIME_INTERVAL_MAX: Duration = Duration::from_millis(100);
+/// Such traffic still counts as present for this long after its last packet.
+pub(crate) const REAL_TIME_HOLD: Duration = Duration::from_secs(1);
+/// A flow is light up to this many bytes per second, with the outer headers: a call or a game, but
+/// no video.
+pub(crate) const LIGHT_RATE_MAX: f64 = 300e3 / 8.0;
+/// A light flow may be ahead of that rate by this time, and so may all copies together of theirs.
+pub(crate) const LIGHT_BURST_TIME: Duration = Duration::from_millis(100);
+/// A heavy flow becomes light again after at most this pause.
+pub(crate) const LIGHT_DEBT_MAX: Duration = Duration::from_secs(1);
+/// Maximum rate of all copies to one peer, in bytes per second.
+pub(crate) const COPY_RATE_MAX: f64 = 3.0 * LIGHT_RATE_MAX;
+/// A copy follows after this time. That outlasts a collision on Wi-Fi, and no jitter buffer
+/// notices it.
+pub(crate) const COPY_DELAY: Duration = Duration::from_millis(4);
+/// Copies overload the path if its queue exceeds [`QUEUE_TARGET`] for this long. The pauses of
+/// Wi-Fi are shorter.
+pub(crate) const OVERLOAD_TIME: Duration = Duration::from_millis(300);
+/// No copies are sent for this long afterwards.
+pub(crate) const COPY_PAUSE: Duration = Duration::from_secs(60);
 
 // Reports and repair.
 
@@ -101,6 +123,8 @@ pub(crate) const FLIGHT_NEGLIGIBLE: f64 = 2.5 * SEGMENT as f64;
 /// The queue at the bottleneck may grow to this delay. It covers the pauses of Wi-Fi, and a call
 /// does not notice it.
 pub(crate) const QUEUE_TARGET: Duration = Duration::from_millis(20);
+/// The same beside real-time traffic. On a lossy link, a TCP without repair would leave no queue.
+pub(crate) const REAL_TIME_QUEUE_TARGET: Duration = Duration::from_millis(2);
 /// The same on a TCP stream, whose own bursts come on top.
 pub(crate) const STREAM_QUEUE_TARGET: Duration = Duration::from_millis(12);
 /// The same on a stream that pauses often. Its datagrams wait for its retransmissions, and a
@@ -108,12 +132,27 @@ pub(crate) const STREAM_QUEUE_TARGET: Duration = Duration::from_millis(12);
 pub(crate) const LOSSY_STREAM_QUEUE_TARGET: Duration = Duration::from_millis(110);
 /// The queue must exceed the target for this long. Shorter peaks are jitter.
 pub(crate) const QUEUE_STANDING_TIME: Duration = Duration::from_millis(25);
+/// The same beside real-time traffic, whose frames are bursts: one interval at 15 frames a second.
+pub(crate) const REAL_TIME_STANDING_TIME: Duration = Duration::from_millis(70);
+/// Beside it, the queue of a lossy path grows by this much per round.
+pub(crate) const REAL_TIME_STEP: Duration = Duration::from_millis(1);
+/// The rate of a path has risen if it has idled, and then carries this many times more.
+pub(crate) const HEADROOM_RISE: f64 = 1.3;
+/// With fewer bytes in flight, the rate changes that much whenever another sender backs off.
+pub(crate) const HEADROOM_FLIGHT_MIN: usize = 16 * SEGMENT;
+/// The queue may then be longer by this step, up to the following maximum.
+pub(crate) const HEADROOM_STEP: Duration = Duration::from_millis(25);
+pub(crate) const HEADROOM_MAX: Duration = Duration::from_millis(125);
+/// The additional queue fades with this time constant.
+pub(crate) const HEADROOM_MEMORY: Duration = Duration::from_secs(10);
 /// A shorter queue counts as drained.
 pub(crate) const QUEUE_DRAINED: Duration = Duration::from_millis(5);
+/// A standing queue shows for this long that a drained one cannot overflow.
+pub(crate) const DEPTH_MEMORY: Duration = Duration::from_secs(30);
 /// A shorter queue counts as empty, so it cannot have overflowed.
 pub(crate) const QUEUE_EMPTY: Duration = Duration::from_millis(1);
-/// The limits of the queue grow by the time of two datagrams and by a recent pause of the path, but
-/// at most by this.
+/// The limits of the queue grow with the time of two datagrams and with a recent pause of the path,
+/// but with each at most by this.
 pub(crate) const QUEUE_SLACK_MAX: Duration = Duration::from_millis(100);
 /// A jump of the delay counts as a pause of the path only if the queue before it was at most this
 /// long.
@@ -126,6 +165,8 @@ pub(crate) const PAUSES_RARE_MAX: Duration = Duration::from_millis(150);
 pub(crate) const PAUSES_MEMORY: Duration = Duration::from_secs(8);
 /// Other traffic holds the queue if this many reductions in a row have not drained it.
 pub(crate) const FUTILE_REDUCTIONS_MAX: u32 = 2;
+/// The same beside real-time traffic. It leaves us a part of the link, so our queue drains slowly.
+pub(crate) const REAL_TIME_FUTILE_REDUCTIONS_MAX: u32 = 5;
 /// Interval at which a sender drains its own share of the queue, to check its assumptions, like
 /// BBR's ProbeRTT.
 pub(crate) const DRAIN_INTERVAL: Duration = Duration::from_secs(5);
@@ -140,8 +181,6 @@ pub(crate) const BASE_DELAY_PERIOD: Duration = Duration::from_secs(10);
 pub(crate) const DELAY_DOUBTS_MAX: u32 = 3;
 /// A round with a greater share of losses is congested, whatever the random loss is.
 pub(crate) const HEAVY_LOSS: f64 = 0.3;
-/// Rounds whose rates are compared, to find those that did not fill the path.
-pub(crate) const ROUNDS_COMPARED: usize = 8;
 /// The pacer permits bursts of this duration, because timers have a resolution of a millisecond.
 pub(crate) const BURST_TIME: Duration = Duration::from_micros(1500);
 /// Some systems have coarser timers. The bursts then grow up to this duration.

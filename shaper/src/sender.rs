@@ -1,96 +1,28 @@
-//! The sending side: queues packets, chooses a path and a time for each, and retransmits lost TCP
-//! segments.
+//! The sending side: queues TCP segments, chooses a path and a time for each, and retransmits the
+//! lost ones. All other packets leave at once.
 
+mod copies;
+mod express;
 mod pacer;
 mod path;
 mod queues;
+mod statistics;
+
+pub use copies::Copying;
+pub use statistics::Statistics;
 
 use crate::congestion::Congestion;
 use crate::limits::{
-    COUNTERS_REMEMBERED, DATAGRAM_OVERHEAD, OVERDRAFT_MIN, STATISTICS_PERIOD, STREAM_BATCH_TIME,
+    COUNTERS_REMEMBERED, DATAGRAM_OVERHEAD, OVERDRAFT_MIN, REPAIR_TIME, STREAM_BATCH_TIME,
 };
-use path::{Outcomes, Path};
+use crate::packet::{Class, Packet};
+use copies::Copies;
+use express::Express;
+use path::{Load, Path};
 use queues::{Entry, Queues};
-use std::net::{IpAddr, Ipv4Addr};
-use std::time::{Duration, Instant};
+use statistics::Meter;
+use std::time::Instant;
 use wire::datagram::{Report, ShapedContent, ShapedHeader};
-use wire::transport::{Transport, TransportKind, tcp_flag};
-
-/// The packets that share a queue, and whose order is kept.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Flow {
-    /// The source and destination ports; zeros for fragments and for protocols without ports.
-    ports: [u8; 4],
-    protocol: u8,
-    source: IpAddr,
-    destination: IpAddr,
-}
-
-impl Flow {
-    /// All flows beyond the maximum number.
-    const OTHERS: Self = {
-        let none = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-        Self {
-            ports: [0; 4],
-            protocol: 0,
-            source: none,
-            destination: none,
-        }
-    };
-}
-
-/// An inner packet to send.
-#[derive(Debug)]
-pub struct Packet {
-    bytes: Vec<u8>,
-    is_checksum_offloaded: bool,
-    flow: Flow,
-    /// Whether it is repaired and delivered in order.
-    is_reliable: bool,
-}
-
-impl Packet {
-    /// Classifies an IP packet. `None` if it is malformed.
-    #[must_use]
-    pub fn new(bytes: Vec<u8>, is_checksum_offloaded: bool) -> Option<Self> {
-        let parsed = wire::packet::Packet::parse(&bytes).ok()?;
-        let transport = Transport::of(&parsed, &bytes);
-        let ports = transport.and_then(|transport| bytes[transport.start..].first_chunk().copied());
-
-        let wire::packet::Packet {
-            protocol,
-            source,
-            destination,
-            ..
-        } = parsed;
-        let flow = Flow {
-            ports: ports.unwrap_or_default(),
-            protocol,
-            source,
-            destination,
-        };
-
-        // A bare acknowledgement needs no repair, because the next one replaces it.
-        let is_reliable = transport.is_some_and(
-            |Transport {
-                 kind,
-                 start,
-                 headers,
-             }| {
-                let control = tcp_flag::SYN | tcp_flag::FIN | tcp_flag::RST;
-                kind == TransportKind::Tcp
-                    && (parsed.length > headers || bytes[start + 13] & control != 0)
-            },
-        );
-
-        Some(Self {
-            bytes,
-            is_checksum_offloaded,
-            flow,
-            is_reliable,
-        })
-    }
-}
 
 /// A datagram to send.
 #[derive(Debug)]
@@ -103,46 +35,6 @@ pub struct Transmit<'a, P> {
     pub payload: &'a [u8],
 }
 
-/// The measurements of a sender.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Statistics {
-    /// Bytes per second that arrived in the last second, with the outer headers.
-    pub rate: u64,
-    /// Lost datagrams per million, over about the last thousand.
-    pub loss_ppm: u32,
-    /// The queue that the latest datagram has met on the best path.
-    pub queue: Duration,
-    /// Whether packets had to wait for most of that second.
-    pub is_saturated: bool,
-    /// Retransmissions since the last call of [`Sender::take_statistics`].
-    pub repairs: u64,
-    /// Packets that were dropped from the queues since then.
-    pub dropped: u64,
-    /// Whether the best path has stopped answering since then.
-    pub has_stalled: bool,
-}
-
-/// The measurements of the current second.
-#[derive(Debug)]
-struct Period {
-    start: Instant,
-    outcomes: Outcomes,
-    /// Datagrams that were sent, and those of them that had to wait.
-    sent: u32,
-    delayed: u32,
-}
-
-impl Period {
-    fn new(start: Instant) -> Self {
-        Self {
-            start,
-            outcomes: Outcomes::default(),
-            sent: 0,
-            delayed: 0,
-        }
-    }
-}
-
 /// Sends the packets for one peer over paths of type `P`.
 ///
 /// After each input, call [`Sender::poll_transmit`] until it returns `None`, and again at
@@ -150,17 +42,18 @@ impl Period {
 #[derive(Debug)]
 pub struct Sender<P> {
     epoch: Instant,
+    express: Express,
+    copies: Copies,
     queues: Queues,
     /// The best path first.
     paths: Vec<Path<P>>,
     /// Bytes that sparse flows have sent beyond the window, and when they are forgiven.
     overdraft: (usize, Instant),
-    /// The packet of the latest [`Transmit`], unless it is kept for a repair.
-    unkept: Option<Entry>,
-    period: Period,
-    /// The datagrams on which `statistics.loss_ppm` rests.
-    loss_weight: u64,
-    statistics: Statistics,
+    /// While a new session waits: when to stop repairing the segments of the current one.
+    session_end: Option<Instant>,
+    /// The payload of the latest [`Transmit`], unless it is kept for a repair.
+    unkept: Vec<u8>,
+    meter: Meter,
 }
 
 impl<P: Copy + PartialEq> Sender<P> {
@@ -170,13 +63,14 @@ impl<P: Copy + PartialEq> Sender<P> {
     pub fn new(epoch: Instant, now: Instant) -> Self {
         Self {
             epoch,
+            express: Express::default(),
+            copies: Copies::default(),
             queues: Queues::default(),
             paths: vec![],
             overdraft: (0, now),
-            unkept: None,
-            period: Period::new(now),
-            loss_weight: 0,
-            statistics: Statistics::default(),
+            session_end: None,
+            unkept: vec![],
+            meter: Meter::new(now),
         }
     }
 
@@ -206,6 +100,20 @@ impl<P: Copy + PartialEq> Sender<P> {
         }
     }
 
+    /// Sets whether the packets of light flows may be sent twice.
+    pub fn set_copying(&mut self, copying: Copying) {
+        self.copies.copying = copying;
+    }
+
+    /// A new session is ready. New segments wait from now on, while those of the current session
+    /// are repaired. Returns whether that is over: call [`Sender::handle_new_session`] then, and
+    /// otherwise this function again after the next input.
+    pub fn finish_session(&mut self, now: Instant) -> bool {
+        let end = *self.session_end.get_or_insert(now + REPAIR_TIME);
+        self.queues.holds_new_segments = true;
+        now >= end || !self.queues.has_outstanding() || self.paths.iter().all(Path::is_stalled)
+    }
+
     /// Counters start again, in a new session. The datagrams of the previous one are no longer
     /// repaired.
     pub fn handle_new_session(&mut self) {
@@ -213,19 +121,42 @@ impl<P: Copy + PartialEq> Sender<P> {
             path.abandon().for_each(|entry| self.queues.discard(&entry));
         }
         self.queues.discard_retransmissions();
+        self.queues.holds_new_segments = false;
+        self.copies.clear();
+        self.session_end = None;
     }
 
-    /// Queues a packet. If [`Sender::memory`] would exceed `memory_max`, the longest queue loses
+    /// Takes a packet. If [`Sender::memory`] would exceed `memory_max`, the longest queue loses
     /// packets.
     pub fn handle_packet(&mut self, packet: Packet, memory_max: usize, now: Instant) {
-        self.queues.push(packet, memory_max, now);
+        if packet.class == Class::Segment && self.queues.admits(&packet.flow) {
+            self.queues.push(packet, now);
+        } else {
+            self.express.push(packet, now);
+        }
+
+        while self.memory() > memory_max {
+            if !self.queues.drop_from_longest() {
+                let Some(_oldest) = self.express.pop() else {
+                    return;
+                };
+                self.meter.statistics.dropped += 1;
+            }
+        }
     }
 
     /// Handles a report on the current session. It may be false: that affects only these packets.
     pub fn handle_report(&mut self, report: &Report, now: Instant) {
-        for path in &mut self.paths {
-            path.handle_report(report, &mut self.queues, &mut self.period.outcomes, now);
+        let (best, has_real_time) = (self.best(), self.express.has_real_time(now));
+        for (position, path) in self.paths.iter_mut().enumerate() {
+            path.congestion.has_real_time = has_real_time && position == best;
+            path.handle_report(report, &mut self.queues, &mut self.meter.outcomes, now);
         }
+        if let Some(path) = self.paths.get(best) {
+            self.copies
+                .handle_queue(path.congestion.foreign_queue(), now);
+        }
+
         // A path must be clearly better to move ahead, because that reorders the packets that are
         // not repaired.
         let cost = |path: &Path<P>| path.round_trip().saturating_sub(path.congestion.queue());
@@ -245,31 +176,22 @@ impl<P: Copy + PartialEq> Sender<P> {
         now: Instant,
     ) -> Option<Transmit<'_, P>> {
         self.handle_timeouts(now);
-        if let Some((position, entry)) = self.next_packet(now) {
-            return Some(self.transmit(position, entry, take_counter(), now));
+        let best = self.best();
+        self.paths.get(best)?;
+
+        if let Some(packet) = self.express.pop() {
+            return Some(self.transmit_express(best, packet, take_counter(), now));
+        }
+        if let Some((packet, original)) = self.copies.poll(now) {
+            return Some(self.transmit_copy(best, packet, original, take_counter(), now));
+        }
+        if let Some((position, entry)) = self.next_segment(best, now) {
+            return Some(self.transmit_segment(position, entry, take_counter(), now));
         }
 
-        let has_backlog = self.queues.has_backlog();
-        let is_due = |path: &&mut Path<P>| path.next_request().is_some_and(|at| now >= at);
-        let path = self.paths.iter_mut().find(is_due)?;
-        path.handle_sent(
-            take_counter(),
-            DATAGRAM_OVERHEAD,
-            true,
-            has_backlog,
-            None,
-            now,
-        );
-
-        let header = ShapedHeader {
-            is_request: true,
-            ..ShapedHeader::of(ShapedContent::Empty)
-        };
-        Some(Transmit {
-            path: path.id,
-            header,
-            payload: &[],
-        })
+        let is_due = |path: &Path<P>| path.next_request().is_some_and(|at| now >= at);
+        let position = self.paths.iter().position(is_due)?;
+        Some(self.transmit_request(position, take_counter(), now))
     }
 
     /// When to call [`Sender::poll_transmit`] again.
@@ -278,53 +200,36 @@ impl<P: Copy + PartialEq> Sender<P> {
         let paced = self.paths.iter().filter_map(|path| path.pacer.deadline());
         paced
             .chain(self.paths.iter().filter_map(Path::next_request))
+            .chain(self.copies.deadline().filter(|_| !self.paths.is_empty()))
             .min()
     }
 
     /// The memory of the packets that are queued or kept for a repair, in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
-        self.queues.memory()
+        self.queues.memory() + self.express.memory
     }
 
     /// Returns the measurements, and resets their counters.
     pub fn take_statistics(&mut self, now: Instant) -> Statistics {
-        let elapsed = now.saturating_duration_since(self.period.start);
-        if elapsed >= STATISTICS_PERIOD {
-            let Period {
-                outcomes,
-                sent,
-                delayed,
-                ..
-            } = std::mem::replace(&mut self.period, Period::new(now));
-            self.statistics.rate = (outcomes.arrived_bytes as f64 / elapsed.as_secs_f64()) as u64;
-            self.statistics.is_saturated = delayed > sent / 2;
-            let earlier = self.loss_weight.min(1000);
-            self.loss_weight = earlier + outcomes.arrived + outcomes.lost;
-            let lost_ppm =
-                earlier * u64::from(self.statistics.loss_ppm) + outcomes.lost * 1_000_000;
-            self.statistics.loss_ppm = (lost_ppm / self.loss_weight.max(1)) as u32;
-        }
+        let statistics = &mut self.meter.statistics;
+        let queue = self.paths.first().map(|path| path.congestion.queue());
+        statistics.queue = queue.unwrap_or_default();
+        statistics.dropped += std::mem::take(&mut self.queues.dropped);
+        self.meter.take(now)
+    }
 
-        self.statistics.queue = self
-            .paths
-            .first()
-            .map_or(Duration::ZERO, |path| path.congestion.queue());
-        self.statistics.dropped = std::mem::take(&mut self.queues.dropped);
-
-        let rest = Statistics {
-            repairs: 0,
-            has_stalled: false,
-            ..self.statistics
-        };
-        std::mem::replace(&mut self.statistics, rest)
+    /// The position of the best path that has not stalled, or else 0.
+    fn best(&self) -> usize {
+        let works = |path: &Path<P>| !path.is_stalled();
+        self.paths.iter().position(works).unwrap_or(0)
     }
 
     fn handle_timeouts(&mut self, now: Instant) {
         let has_alternative = self.paths.iter().filter(|path| !path.is_stalled()).count() > 1;
         for path in &mut self.paths {
             let has_stalled = path.handle_timeout(now);
-            self.statistics.has_stalled |= has_stalled && !has_alternative;
+            self.meter.statistics.has_stalled |= has_stalled && !has_alternative;
             if path.is_dead(now) {
                 path.congestion = Congestion::new(self.epoch, now);
             } else if !(has_stalled && has_alternative) {
@@ -335,16 +240,9 @@ impl<P: Copy + PartialEq> Sender<P> {
         }
     }
 
-    /// The next packet that may leave, and the position of its path. Only TCP uses other paths than
-    /// the best one, because the receiver does not restore the order of other packets.
-    fn next_packet(&mut self, now: Instant) -> Option<(usize, Entry)> {
-        let best = self
-            .paths
-            .iter()
-            .position(|path| !path.is_stalled())
-            .unwrap_or(0);
-        let path = self.paths.get(best)?;
-
+    /// The next segment that may leave, and the position of its path.
+    fn next_segment(&mut self, best: usize, now: Instant) -> Option<(usize, Entry)> {
+        let path = &self.paths[best];
         if now >= self.overdraft.1 {
             self.overdraft = (0, now + path.round_trip());
         }
@@ -360,7 +258,11 @@ impl<P: Copy + PartialEq> Sender<P> {
             .queues
             .pop_sparse(if is_open { usize::MAX } else { allowance })
         {
-            self.overdraft.0 += if is_open { 0 } else { entry.datagram_length() };
+            self.overdraft.0 += if is_open {
+                0
+            } else {
+                entry.packet.datagram_length()
+            };
             return Some((best, entry));
         }
 
@@ -376,94 +278,144 @@ impl<P: Copy + PartialEq> Sender<P> {
             }
             if !path.pacer.is_open(now) {
                 path.pacer.await_next();
-            } else if let Some(entry) = self.queues.pop(position != best, round_trip, now) {
+            } else if let Some(entry) = self.queues.pop(round_trip, now) {
                 return Some((position, entry));
             }
         }
         None
     }
 
-    fn transmit(
+    /// Sends a packet that is not repaired. The receiver does not restore the order of such
+    /// packets, so they all take the best path.
+    fn transmit_express(
+        &mut self,
+        best: usize,
+        packet: Packet,
+        counter: u32,
+        now: Instant,
+    ) -> Transmit<'_, P> {
+        let is_lossy = self.paths[best].congestion.is_lossy();
+        let load = if self.copies.offer(&packet, counter, is_lossy, now) {
+            Load::Copied
+        } else {
+            Load::Express
+        };
+        let header = ShapedHeader::of(packet.content);
+        self.transmit_unkept(best, header, packet, load, counter, now)
+    }
+
+    fn transmit_copy(
+        &mut self,
+        best: usize,
+        packet: Packet,
+        original: u32,
+        counter: u32,
+        now: Instant,
+    ) -> Transmit<'_, P> {
+        let Some(original_distance) = distance(original, counter) else {
+            return self.transmit_request(best, counter, now);
+        };
+        self.meter.statistics.copies += 1;
+        let header = ShapedHeader {
+            original_distance,
+            ..ShapedHeader::of(packet.content)
+        };
+        self.transmit_unkept(best, header, packet, Load::Express, counter, now)
+    }
+
+    fn transmit_unkept(
+        &mut self,
+        position: usize,
+        mut header: ShapedHeader,
+        packet: Packet,
+        load: Load,
+        counter: u32,
+        now: Instant,
+    ) -> Transmit<'_, P> {
+        let is_limited = self.queues.has_backlog();
+        let path = &mut self.paths[position];
+        if path.can_track_express() {
+            header.is_request =
+                !matches!(load, Load::Copied) && path.should_request(is_limited, now);
+            let length = packet.datagram_length();
+            path.handle_sent(counter, length, header.is_request, is_limited, load, now);
+        }
+
+        self.unkept = packet.bytes;
+        Transmit {
+            path: path.id,
+            header,
+            payload: &self.unkept,
+        }
+    }
+
+    fn transmit_segment(
         &mut self,
         position: usize,
         mut entry: Entry,
         counter: u32,
         now: Instant,
     ) -> Transmit<'_, P> {
-        let is_limited = self.queues.has_backlog();
-        self.period.sent += 1;
-        self.period.delayed += u32::from(entry.was_delayed(now));
+        self.meter.count_segment(entry.was_delayed(now));
         if entry.original.is_some() {
-            self.statistics.repairs += 1;
-        } else if entry.packet.is_reliable {
+            self.meter.statistics.repairs += 1;
+        } else {
             self.queues.number(&mut entry, counter, now);
         }
 
-        let path = &mut self.paths[position];
-        let is_request = path.should_request(entry.packet.is_reliable || is_limited, now);
-        let (id, length) = (path.id, entry.datagram_length());
-
-        let Some(header) = header_of(&entry, counter, is_request) else {
-            // The receiver could not tell whether it has this packet already, so TCP must repair
+        let Some(mut header) = header_of(&entry, counter) else {
+            // The receiver could not tell whether it has this segment already, so TCP must repair
             // it.
             self.queues.give_up(&entry);
-            path.handle_sent(
-                counter,
-                DATAGRAM_OVERHEAD,
-                is_request,
-                is_limited,
-                None,
-                now,
-            );
-            let header = ShapedHeader {
-                is_request,
-                ..ShapedHeader::of(ShapedContent::Empty)
-            };
-            return Transmit {
-                path: id,
-                header,
-                payload: &[],
-            };
+            return self.transmit_request(position, counter, now);
         };
 
-        let entry = if entry.packet.is_reliable {
-            path.handle_sent(counter, length, is_request, is_limited, Some(entry), now)
-        } else {
-            self.queues.discard(&entry);
-            path.handle_sent(counter, length, is_request, is_limited, None, now);
-            Some(&*self.unkept.insert(entry))
-        };
+        let is_limited = self.queues.has_backlog();
+        let path = &mut self.paths[position];
+        header.is_request = path.should_request(true, now);
+        let (id, length) = (path.id, entry.packet.datagram_length());
+        let load = Load::Segment(entry);
+        let payload = path.handle_sent(counter, length, header.is_request, is_limited, load, now);
         Transmit {
             path: id,
             header,
-            payload: entry.map_or(&[], |entry| &entry.packet.bytes),
+            payload,
+        }
+    }
+
+    /// Sends an empty datagram that requests a report.
+    fn transmit_request(&mut self, position: usize, counter: u32, now: Instant) -> Transmit<'_, P> {
+        let is_limited = self.queues.has_backlog();
+        let path = &mut self.paths[position];
+        let load = Load::Express;
+        path.handle_sent(counter, DATAGRAM_OVERHEAD, true, is_limited, load, now);
+        Transmit {
+            path: path.id,
+            header: ShapedHeader {
+                is_request: true,
+                ..ShapedHeader::of(ShapedContent::Empty)
+            },
+            payload: &[],
         }
     }
 }
 
-/// The header of a packet under this counter. `None` if it was first sent too long ago.
-fn header_of(entry: &Entry, counter: u32, is_request: bool) -> Option<ShapedHeader> {
-    let distance = |from: u32, to: u32| {
-        let distance = to.checked_sub(from)?;
-        if distance >= COUNTERS_REMEMBERED {
-            return None;
-        }
-        u16::try_from(distance).ok()
-    };
-
+/// The header of a segment under this counter. `None` if it was first sent too long ago.
+fn header_of(entry: &Entry, counter: u32) -> Option<ShapedHeader> {
     let original = entry.original.unwrap_or(counter);
-    let is_offloaded = entry.packet.is_checksum_offloaded;
+    let previous_distance = entry.previous.and_then(|it| distance(it, original));
     Some(ShapedHeader {
-        content: if is_offloaded {
-            ShapedContent::ChecksumOffloaded
-        } else {
-            ShapedContent::Packet
-        },
-        is_request,
         original_distance: distance(original, counter)?,
-        previous_distance: entry
-            .previous
-            .and_then(|previous| distance(previous, original))
-            .unwrap_or(0),
+        previous_distance: previous_distance.unwrap_or(0),
+        ..ShapedHeader::of(entry.packet.content)
     })
+}
+
+/// The distance between two counters; `None` if the receiver may have forgotten the first.
+fn distance(from: u32, to: u32) -> Option<u16> {
+    let distance = to.checked_sub(from)?;
+    if distance >= COUNTERS_REMEMBERED {
+        return None;
+    }
+    u16::try_from(distance).ok()
 }

@@ -16,7 +16,7 @@ pub use shaped::{
     REPORT_ARRIVALS_MAX, REPORT_COUNTERS_MAX, Report, SHAPED_CLEAR_LENGTH, SHAPED_HEADER_LENGTH,
     ShapedContent, ShapedHeader,
 };
-pub use vwire::{VwireAddress, VwireForm, VwireHeader};
+pub use vwire::{VwireAddress, VwireForm, VwireHeader, VwirePrefix};
 
 use crate::mac::{COOKIE_NONCE_LENGTH, Cookie, MAC_LENGTH, MacKeys, SEALED_COOKIE_LENGTH};
 use crate::open::{FIRST_BODY_LENGTH, FIRST_DATAGRAM_LENGTH};

@@ -1752,6 +1752,9 @@ pub struct Shaping {
     /// TCP segments that were retransmitted inside the tunnel since the daemon started.
     #[prost(uint64, tag = "7")]
     pub repairs: u64,
+    /// Packets of calls and other light flows that were sent twice since then, because the path loses some.
+    #[prost(uint64, tag = "8")]
+    pub copies: u64,
 }
 /// The path of packets to a peer.
 #[derive(serde::Serialize)]

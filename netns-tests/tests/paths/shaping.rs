@@ -6,8 +6,8 @@ use std::net::{IpAddr, TcpStream};
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Fault, Lab, LinkConditions, Machine, Up, hashed_transfer, iperf_tcp, peer, stop_ping,
-    wait_until,
+    DEADLINE, Fault, Lab, LinkConditions, Machine, Up, Video, hashed_transfer, iperf_tcp, peer,
+    stop_ping, wait_until,
 };
 use platform::firewall::SPEEDTEST_PORT;
 use serde_json::Value;
@@ -79,6 +79,27 @@ fn losses_are_repaired_below_tcp_and_reported() {
         metrics.contains("hopmesh_peer_repairs_total") && metrics.contains(r#"reason=\"usual\""#),
         "{metrics}"
     );
+}
+
+#[test]
+fn a_call_is_sent_twice_while_the_link_loses_packets_and_arrives_once() {
+    let lab = Lab::new();
+    let machines = lab.wired(["a", "b"], &link());
+    let [a, b] = &machines;
+    let address = connect(&machines, ["", ""]).v4.into();
+    await_shaping(a, "b", "state", "on");
+    let call = |seconds| Video::start((a, b), address, 0.1, 50, seconds).end();
+    call(1);
+    assert_eq!(shaping(a, "b")["copies"], 0);
+
+    a.on_wire(|wire| wire.behave(lossy(0.1)));
+    let quality = call(10);
+    assert!(
+        quality.broken_percent < 5.0 && quality.duplicates == 0,
+        "{quality:?}"
+    );
+    let why = a.hopmesh(&["why", "b"]).stdout;
+    assert!(why.contains("packets sent twice"), "{why}");
 }
 
 #[test]

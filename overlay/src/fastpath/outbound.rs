@@ -9,7 +9,9 @@ use crate::session::{PlaintextKind, Session};
 use crate::tables::{PeerRow, PeerShared, Port, Tables};
 use nat::Mtu;
 use wire::checksum::Sum;
-use wire::datagram::{Fragment, HEADER_LENGTH, OVERHEAD, TAG_LENGTH, WHOLE_LENGTH_MIN};
+use wire::datagram::{
+    Fragment, HEADER_LENGTH, OVERHEAD, ShapedContent, TAG_LENGTH, WHOLE_LENGTH_MIN,
+};
 use wire::icmp::Unreachable;
 use wire::mss::{clamp_mss, is_syn};
 use wire::offload::{Offload, PartialChecksum};
@@ -21,7 +23,7 @@ pub(super) struct PeerRoute<'a> {
     pub(super) session: &'a Session,
     pub(super) to: Destination,
     pub(super) mtu: Mtu,
-    is_shaped: bool,
+    pub(super) is_shaped: bool,
     pub(super) shared: &'a PeerShared,
 }
 
@@ -304,12 +306,14 @@ fn queue(
 ) {
     let mut bytes = vec![0; length];
     write(&mut bytes);
-    let packet = shaper::Packet::new(bytes, kind == PlaintextKind::ChecksumOffloaded);
-    batches.queued.extend(packet.map(|packet| Queued {
-        peer: way.session.peer,
-        session: way.session.local_index,
-        packet,
-    }));
+    let content = if kind == PlaintextKind::ChecksumOffloaded {
+        ShapedContent::ChecksumOffloaded
+    } else {
+        ShapedContent::Packet
+    };
+    let packet = shaper::Packet::new(bytes, 0, content);
+    let queued = packet.map(|packet| Queued::new(way.session, packet));
+    batches.queued.extend(queued);
 }
 
 /// Encrypts a packet as two halves, under a counter and the next one. Only whole packets can leave

@@ -10,7 +10,7 @@
 
 use super::inbound::{Sender, admit, notice, reason_of};
 use super::segment_batch::{Destination, SegmentBatch, SegmentBatches};
-use super::{Inbound, Opened, SlowInput};
+use super::{Inbound, Opened, SlowInput, vwire};
 use crate::drops::{DropReason, Drops};
 use crate::limits::SHAPING_REVIEW_INTERVAL;
 use crate::session::Session;
@@ -32,8 +32,18 @@ pub struct Queued {
     /// Position of its peer in the tables.
     pub peer: usize,
     /// Identifies that peer if the position has been reused since.
-    pub(super) session: u32,
-    pub(super) packet: shaper::Packet,
+    session: u32,
+    packet: shaper::Packet,
+}
+
+impl Queued {
+    pub(super) fn new(session: &Session, packet: shaper::Packet) -> Self {
+        Self {
+            peer: session.peer,
+            session: session.local_index,
+            packet,
+        }
+    }
 }
 
 /// A decrypted datagram for a [`Shaper`].
@@ -60,7 +70,7 @@ enum Content {
 #[derive(Debug, PartialEq, Eq)]
 struct Received {
     bytes: Vec<u8>,
-    is_checksum_offloaded: bool,
+    content: ShapedContent,
 }
 
 impl AsRef<[u8]> for Received {
@@ -97,16 +107,11 @@ pub(super) fn inbound(
         ShapedContent::Empty => Content::Nothing,
         // All transmissions of a packet compete for one place in the replay window, so it is
         // delivered only once.
-        ShapedContent::Packet | ShapedContent::ChecksumOffloaded
-            if original != sealed.counter && !session.accept(original) =>
-        {
-            Content::Nothing
-        }
-        ShapedContent::Packet | ShapedContent::ChecksumOffloaded => {
-            let is_checksum_offloaded = header.content == ShapedContent::ChecksumOffloaded;
+        _ if original != sealed.counter && !session.accept(original) => Content::Nothing,
+        ShapedContent::Packet | ShapedContent::ChecksumOffloaded | ShapedContent::Vwire => {
             Content::Packet(Received {
                 bytes: payload.to_vec(),
-                is_checksum_offloaded,
+                content: header.content,
             })
         }
     };
@@ -337,6 +342,9 @@ impl Shaper {
             turn.receive(peer, peer.memory_max(&self.memory), deliveries, now);
             if row.session.is_some() {
                 turn.transmit(peer, has_backlog, deliveries, now);
+            } else {
+                // The previous session may no longer carry packets.
+                peer.session = None;
             }
             peer.update_memory(&self.memory);
 
@@ -376,7 +384,7 @@ struct Turn<'a> {
     drops: &'a Drops,
 }
 
-impl Turn<'_> {
+impl<'a> Turn<'a> {
     /// Checks the packets that are ready against the current tables, and sends the requested
     /// reports.
     fn receive(
@@ -387,31 +395,34 @@ impl Turn<'_> {
         now: Instant,
     ) {
         let memory_max = memory_max.saturating_sub(peer.sender.memory());
-        while let Some(Received {
-            bytes,
-            is_checksum_offloaded,
-        }) = peer.receiver.poll_packet(memory_max, now)
-        {
+        while let Some(Received { bytes, content }) = peer.receiver.poll_packet(memory_max, now) {
             let Some(remote) = self.row.remote.or(peer.arrived_on) else {
                 self.drops.count(DropReason::PeerOffline);
                 continue;
             };
 
-            let range = deliveries.bytes.len()..deliveries.bytes.len() + bytes.len();
-            deliveries.bytes.extend(bytes);
-            let sender = Sender {
-                session: self.session,
-                peer: self.row,
+            let buffer = &mut deliveries.bytes;
+            let range = buffer.len()..buffer.len() + bytes.len();
+            buffer.extend(bytes);
+            let verdict = if content == ShapedContent::Vwire {
+                vwire::admit_shaped(self.row, buffer, range)
+                    .map_or_else(Inbound::Drop, |opened| Inbound::Packet(opened, None))
+            } else {
+                let sender = Sender {
+                    session: self.session,
+                    peer: self.row,
+                };
+                let is_offloaded = content == ShapedContent::ChecksumOffloaded;
+                admit(
+                    self.tables,
+                    sender,
+                    buffer,
+                    range,
+                    is_offloaded,
+                    None,
+                    remote,
+                )
             };
-            let verdict = admit(
-                self.tables,
-                sender,
-                &mut deliveries.bytes,
-                range,
-                is_checksum_offloaded,
-                None,
-                remote,
-            );
 
             if let Inbound::Packet(opened, notice) = verdict {
                 deliveries.packets.push(opened);
@@ -451,9 +462,8 @@ impl Turn<'_> {
         deliveries: &mut Deliveries,
         now: Instant,
     ) {
-        if peer.session.replace(self.session.local_index) != Some(self.session.local_index) {
-            peer.sender.handle_new_session();
-        }
+        let session = self.sending_session(peer, now);
+        peer.sender.set_copying(self.row.copying);
 
         // If shaping has just ended, the queued packets leave over the usual path.
         let usual = if self.row.shaped_paths.is_empty() {
@@ -473,14 +483,14 @@ impl Turn<'_> {
         loop {
             let mut counter = u64::MAX;
             let take_counter = || {
-                counter = self.session.take_counters(1).unwrap_or(u64::MAX);
+                counter = session.take_counters(1).unwrap_or(u64::MAX);
                 u32::try_from(counter).unwrap_or(u32::MAX)
             };
             let Some(transmit) = peer.sender.poll_transmit(take_counter, now) else {
                 break;
             };
             if let Some(to) = self.row.destination(transmit.path) {
-                self.seal(self.session, to, counter, transmit.header, transmit.payload);
+                self.seal(session, to, counter, transmit.header, transmit.payload);
             }
         }
 
@@ -497,6 +507,25 @@ impl Turn<'_> {
                 remote,
             ));
         }
+    }
+
+    /// The session to send in. After a rekey, that is still the previous one until its segments
+    /// have arrived: the receiver restores the order only within a session.
+    fn sending_session(&self, peer: &mut Shaped, now: Instant) -> &'a Session {
+        let current = self.session.local_index;
+        if peer.session == Some(current) {
+            return self.session;
+        }
+
+        let previous = peer.session.and_then(|index| self.tables.session(index));
+        if let Some(previous) = previous.filter(|previous| previous.peer == self.session.peer)
+            && !peer.sender.finish_session(now)
+        {
+            return previous;
+        }
+        peer.session = Some(current);
+        peer.sender.handle_new_session();
+        self.session
     }
 
     fn seal(

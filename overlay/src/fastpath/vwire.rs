@@ -3,11 +3,14 @@
 //!
 //! An IP wire fits packets to the path like the mesh. An Ethernet wire also carries longer frames,
 //! in two halves, because the machines of a bridged LAN do not know its MTU.
+//!
+//! IP packets are shaped like those of the mesh if a [`VwirePrefix`] fits before them. The MSS of
+//! TCP always leaves room for it.
 
 use super::fit::{Form, MALFORMED, PacketLimits, fit};
 use super::inbound::{notice, open};
 use super::outbound::{PeerRoute, complete};
-use super::{Inbound, Opened, Outbound, SegmentBatch, SegmentBatches, sum};
+use super::{Inbound, Opened, Outbound, Queued, SegmentBatch, SegmentBatches, sum};
 use crate::drops::DropReason;
 use crate::session::PlaintextKind;
 use crate::tables::{PeerRow, Port, Tables};
@@ -15,7 +18,8 @@ use crate::vwire::{VwireEnd, VwireRoute};
 use nat::{Mtu, Remote};
 use std::ops::Range;
 use wire::datagram::{
-    Fragment, HEADER_LENGTH, OVERHEAD, Sealed, VwireForm, VwireHeader, WHOLE_LENGTH_MIN,
+    Fragment, HEADER_LENGTH, OVERHEAD, Sealed, ShapedContent, VwireForm, VwireHeader, VwirePrefix,
+    WHOLE_LENGTH_MIN,
 };
 use wire::frame::ip_packet;
 use wire::mss::{clamp_mss, is_syn};
@@ -46,10 +50,12 @@ pub fn outbound_vwire(
             port.map_or(no_vwire, |port| Outbound::Deliver(Port::Vwire(port)))
         }
         Some(VwireRoute::Peer(position)) => {
-            let Some(way) = tables.peer(*position).and_then(PeerRoute::to) else {
+            let row = tables.peer(*position);
+            let Some((row, way)) = row.zip(row.and_then(PeerRoute::to)) else {
                 return OFFLINE;
             };
             Sealer {
+                is_shaped: way.is_shaped && row.accepts_shaped_vwires,
                 way,
                 from,
                 batches,
@@ -65,6 +71,8 @@ pub fn outbound_vwire(
 /// Encrypts the frames of one end.
 struct Sealer<'a> {
     way: PeerRoute<'a>,
+    /// Whether the frame may go through the shaper.
+    is_shaped: bool,
     from: &'a VwireEnd,
     batches: &'a mut SegmentBatches,
     send: &'a mut dyn FnMut(&SegmentBatch),
@@ -82,7 +90,12 @@ impl Sealer<'_> {
         let room = room(self.way.mtu, link);
         let (link, packet) = frame.split_at_mut(link);
         if room.is_measured && is_syn(&parsed, packet) {
-            clamp_mss(&parsed, packet, room.whole, offload.checksum.is_none());
+            clamp_mss(
+                &parsed,
+                packet,
+                segment_max(room),
+                offload.checksum.is_none(),
+            );
         }
 
         match fit(offload, parsed, packet, room)? {
@@ -132,6 +145,7 @@ impl Sealer<'_> {
             return Err(Outbound::Drop(DropReason::TooBig));
         }
         complete(offload, frame);
+        self.is_shaped = false;
         self.pieces(
             VwireForm::Whole,
             &[],
@@ -151,6 +165,13 @@ impl Sealer<'_> {
         write: impl Fn(usize, &mut [u8]),
     ) -> Result<(), Outbound> {
         let whole = usize::from(self.way.mtu.whole());
+        if self.is_shaped && VwirePrefix::LENGTH + link.len() + length(0) <= whole {
+            for number in 0..count {
+                self.queue(form, link, length(number), &|into| write(number, into));
+            }
+            return Ok(());
+        }
+
         // Two halves need consecutive counters. If the first packet needs two, every packet gets
         // two, and a packet that is sent whole skips one.
         let step = if link.len() + length(0) > whole { 2 } else { 1 };
@@ -184,6 +205,26 @@ impl Sealer<'_> {
 
         self.way.shared.count_sent(count as u64, bytes);
         Ok(())
+    }
+
+    /// Keeps a copy of a packet for the shaper.
+    #[inline(never)]
+    fn queue(&mut self, form: VwireForm, link: &[u8], length: usize, write: &dyn Fn(&mut [u8])) {
+        let prefix = VwirePrefix {
+            to: self.from.address.opposite(),
+            is_ethernet: self.from.is_ethernet,
+            is_checksum_offloaded: form == VwireForm::ChecksumOffloaded,
+        };
+        let start = VwirePrefix::LENGTH + link.len();
+        let mut bytes = vec![0; start + length];
+        bytes[..VwirePrefix::LENGTH].copy_from_slice(&prefix.encode());
+        bytes[VwirePrefix::LENGTH..start].copy_from_slice(link);
+        write(&mut bytes[start..]);
+
+        self.way.shared.count_sent(1, (link.len() + length) as u64);
+        let packet = shaper::Packet::new(bytes, start, ShapedContent::Vwire);
+        let queued = packet.map(|packet| Queued::new(self.way.session, packet));
+        self.batches.queued.extend(queued);
     }
 
     #[cold]
@@ -243,6 +284,11 @@ fn room(mtu: Mtu, link: usize) -> PacketLimits {
     }
 }
 
+/// The longest TCP packet that can be shaped.
+fn segment_max(room: PacketLimits) -> u16 {
+    room.whole - VwirePrefix::LENGTH as u16
+}
+
 /// Decrypts a wire's datagram in place. A peer reaches only the ends that were opened for it.
 #[inline(never)]
 pub(super) fn inbound_vwire(
@@ -252,16 +298,16 @@ pub(super) fn inbound_vwire(
     remote: Remote,
 ) -> Result<Inbound, DropReason> {
     let (sender, range) = open(tables, header.sealed, datagram)?;
-    let port = sender
-        .peer
-        .vwires
-        .as_ref()
-        .and_then(|ends| ends.port(header.to, header.is_ethernet));
-    let port = port.ok_or(DropReason::NoVwire)?;
+    let prefix = VwirePrefix {
+        to: header.to,
+        is_ethernet: header.is_ethernet,
+        is_checksum_offloaded: header.form == VwireForm::ChecksumOffloaded,
+    };
+    let port = port_of(sender.peer, prefix)?;
 
     let VwireForm::Half(half) = header.form else {
         return Ok(Inbound::Packet(
-            admit(sender.peer, header, port, datagram, range)?,
+            admit(sender.peer, prefix, port, datagram, range)?,
             notice(sender, remote),
         ));
     };
@@ -274,7 +320,7 @@ pub(super) fn inbound_vwire(
         .join(Some(port), half, header.sealed.counter, &datagram[range])
         .map(|mut bytes| {
             let range = 0..bytes.len();
-            admit(sender.peer, header, port, &mut bytes, range).map(|opened| (opened, bytes))
+            admit(sender.peer, prefix, port, &mut bytes, range).map(|opened| (opened, bytes))
         });
     Ok(Inbound::Fragment(
         joined.transpose()?,
@@ -282,18 +328,37 @@ pub(super) fn inbound_vwire(
     ))
 }
 
+/// Checks the payload of a shaped datagram, at this range of a buffer.
+pub(super) fn admit_shaped(
+    peer: &PeerRow,
+    buffer: &mut [u8],
+    payload: Range<usize>,
+) -> Result<Opened, DropReason> {
+    let prefix = VwirePrefix::parse(&buffer[payload.clone()]).ok_or(DropReason::MalformedPacket)?;
+    let frame = payload.start + VwirePrefix::LENGTH..payload.end;
+    admit(peer, prefix, port_of(peer, prefix)?, buffer, frame)
+}
+
+/// The port of the end that was opened for this peer.
+#[inline]
+fn port_of(peer: &PeerRow, prefix: VwirePrefix) -> Result<u32, DropReason> {
+    let ends = peer.vwires.as_ref().ok_or(DropReason::NoVwire)?;
+    ends.port(prefix.to, prefix.is_ethernet)
+        .ok_or(DropReason::NoVwire)
+}
+
 /// Describes and counts a frame. In a SYN, lowers the MSS for the direction back to the peer.
 #[inline]
 fn admit(
     peer: &PeerRow,
-    header: VwireHeader,
+    prefix: VwirePrefix,
     port: u32,
     buffer: &mut [u8],
     frame: Range<usize>,
 ) -> Result<Opened, DropReason> {
-    let is_checksum_offloaded = header.form == VwireForm::ChecksumOffloaded;
+    let is_checksum_offloaded = prefix.is_checksum_offloaded;
     // A wire also carries frames without an IP packet, such as ARP.
-    let (link, packet) = ip_packet(&buffer[frame.clone()], header.is_ethernet)
+    let (link, packet) = ip_packet(&buffer[frame.clone()], prefix.is_ethernet)
         .unwrap_or_else(|| (0, Packet::opaque(frame.len())));
     let range = frame.start + link..frame.end;
     let bytes = &mut buffer[range.clone()];
@@ -308,7 +373,7 @@ fn admit(
         clamp_mss(
             &packet,
             bytes,
-            room(peer.mtu, link).whole,
+            segment_max(room(peer.mtu, link)),
             !is_checksum_offloaded,
         );
     }

@@ -4,22 +4,42 @@
 use crate::limits::{SEGMENT, WINDOW_MIN};
 use std::time::Instant;
 
-/// The factor by which a loss reduces the window. CUBIC has 0.7, but a part of our window only
-/// waits for a report, and our batches meet a full queue more often than segments that
-/// acknowledgements release one by one. Measured beside Linux's CUBIC, this value gives both at
-/// least a third of the link.
-pub(super) const BETA: f64 = 0.88;
+/// How a window falls and grows.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Manner {
+    /// The factor by which a loss reduces the window. CUBIC has 0.7.
+    pub(super) beta: f64,
+    /// The least growth per round trip, in segments (section 4.3). CUBIC has 0.53.
+    reno_step: f64,
+}
+
+impl Manner {
+    /// A part of our window only waits for a report, and our batches meet a full queue more often
+    /// than segments that acknowledgements release one by one. Measured beside Linux's CUBIC, these
+    /// values give both at least a third of the link.
+    pub(super) const USUAL: Self = Self {
+        beta: 0.88,
+        reno_step: 0.35,
+    };
+    /// While other traffic holds the queue. The step makes up for our attempts to drain that queue,
+    /// which a TCP does not make.
+    pub(super) const COMPETING: Self = Self {
+        reno_step: 0.8,
+        ..Self::USUAL
+    };
+    /// Beside real-time traffic, which suffers from each overflow. They must be rarer than with
+    /// CUBIC.
+    pub(super) const YIELDING: Self = Self {
+        beta: 0.6,
+        reno_step: 0.12,
+    };
+}
+
 /// A small window falls by this many bytes, down to CUBIC's 0.7. A smaller step would not change
 /// the rate enough to tell random loss from a policer.
 const REDUCTION_MIN: f64 = 4.0 * SEGMENT as f64;
 /// The growth, in bytes per second cubed.
 const C: f64 = 0.4 * SEGMENT as f64;
-/// The least growth per round trip, in bytes (section 4.3). CUBIC has 0.53 segments; ours is less,
-/// because [`BETA`] is more.
-const RENO_STEP: f64 = 0.35 * SEGMENT as f64;
-/// The same while other traffic holds the queue. It makes up for our attempts to drain that queue,
-/// which a TCP does not make.
-const RENO_STEP_COMPETING: f64 = 0.8 * SEGMENT as f64;
 
 /// The curve that starts at a loss. Windows are in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -33,18 +53,19 @@ pub(super) struct Cubic {
 }
 
 impl Cubic {
-    /// Starts after a loss at this window. `previous` is the curve until now.
-    pub(super) fn after_loss(window: f64, previous: Option<Self>, now: Instant) -> Self {
+    /// Starts after a loss at this window, which falls by the factor `beta`. `previous` is the
+    /// curve until now.
+    pub(super) fn after_loss(window: f64, beta: f64, previous: Option<Self>, now: Instant) -> Self {
         // Fast convergence (section 4.7): leave room for a new flow.
         let is_shrinking = previous.is_some_and(|previous| window < previous.plateau);
         let plateau = if is_shrinking {
-            window * (1.0 + BETA) / 2.0
+            window * (1.0 + beta) / 2.0
         } else {
             window
         };
-        let reno = (window * BETA)
+        let reno = (window * beta)
             .min(window - REDUCTION_MIN)
-            .max(window * 0.7)
+            .max(window * beta.min(0.7))
             .max(WINDOW_MIN);
         Self {
             start: now,
@@ -55,12 +76,8 @@ impl Cubic {
     }
 
     /// A round trip has passed.
-    pub(super) fn finish_round(&mut self, is_competing: bool) {
-        self.reno += if is_competing {
-            RENO_STEP_COMPETING
-        } else {
-            RENO_STEP
-        };
+    pub(super) fn finish_round(&mut self, manner: Manner) {
+        self.reno += manner.reno_step * SEGMENT as f64;
     }
 
     pub(super) fn window(&self, now: Instant) -> f64 {

@@ -2,9 +2,10 @@
 //! LEDBAT (RFC 6817). The offset between the two clocks cancels out, and a queue in the other
 //! direction has no effect.
 
+use super::Departure;
 use crate::limits::{
     BASE_DELAY_PERIOD, DELAY_DOUBTS_MAX, PAUSE_MEMORY, PAUSE_QUEUE_MAX, PAUSES_MEMORY,
-    PAUSES_RARE_MAX, QUEUE_DRAINED, QUEUE_EMPTY, QUEUE_SLACK_MAX, QUEUE_TARGET,
+    PAUSES_RARE_MAX, QUEUE_DRAINED, QUEUE_EMPTY, QUEUE_SLACK_MAX, QUEUE_TARGET, SEGMENT,
 };
 use std::time::{Duration, Instant};
 
@@ -13,9 +14,11 @@ use std::time::{Duration, Instant};
 pub(super) struct Delay {
     /// The latest delay in microseconds, with the offset of the clocks. `None` before the first.
     latest_us: Option<i64>,
-    /// The lowest delays of the last periods, the current one first, and when that one ends.
-    lowest_us: [i64; 3],
-    period_end: Option<Instant>,
+    /// The queue that it has met.
+    queue: Duration,
+    /// The delays of short and of long datagrams on the empty path. On a slow link, they differ by
+    /// more than an empty queue does from a short one.
+    bases: [Base; 2],
     /// The mean difference between consecutive delays (RFC 3550 section 6.4.1).
     jitter: Duration,
     /// The longest recent pause of the path, which fades, and the departure of the latest datagram.
@@ -27,19 +30,45 @@ pub(super) struct Delay {
     doubts: u32,
 }
 
+/// The lowest recent delay.
+#[derive(Debug, Default)]
+struct Base {
+    /// The lowest delays of the last periods, the current one first, and when that one ends.
+    lowest_us: [i64; 3],
+    period_end: Option<Instant>,
+}
+
+impl Base {
+    /// Adds a delay, and returns its distance from the lowest.
+    fn add(&mut self, delay_us: i64, round_trip: Duration, now: Instant) -> Duration {
+        if self.period_end.is_none() {
+            self.lowest_us.fill(delay_us);
+        }
+        if self.period_end.is_none_or(|end| now >= end) {
+            self.period_end = Some(now + BASE_DELAY_PERIOD);
+            self.lowest_us.rotate_right(1);
+            self.lowest_us[0] = delay_us;
+        }
+
+        // No queue is longer than the round trip. If it seems so, the receiver has restarted with
+        // another clock.
+        let floor_us = delay_us - round_trip.as_micros() as i64;
+        self.lowest_us = self
+            .lowest_us
+            .map(|lowest| if lowest < floor_us { delay_us } else { lowest });
+        self.lowest_us[0] = self.lowest_us[0].min(delay_us);
+
+        let base_us = self.lowest_us.into_iter().fold(delay_us, i64::min);
+        Duration::from_micros(delay_us.abs_diff(base_us))
+    }
+}
+
 impl Delay {
-    /// Adds a delay: the receiver's clock at the arrival less ours at the `departure`.
+    /// Adds a delay: the receiver's clock at the arrival less ours at the departure.
     /// Returns the time that the datagram has spent in queues; `None` for an outlier.
-    pub(super) fn add(
-        &mut self,
-        delay_us: u32,
-        departure: Instant,
-        now: Instant,
-    ) -> Option<Duration> {
-        let latest_us = *self.latest_us.get_or_insert_with(|| {
-            self.lowest_us.fill(delay_us.into());
-            delay_us.into()
-        });
+    pub(super) fn add(&mut self, delay_us: u32, sent: Departure, now: Instant) -> Option<Duration> {
+        let departure = sent.at;
+        let latest_us = *self.latest_us.get_or_insert(delay_us.into());
         let step_us = delay_us.wrapping_sub(latest_us as u32).cast_signed();
         let step = Duration::from_micros(step_us.unsigned_abs().into());
 
@@ -63,33 +92,16 @@ impl Delay {
 
         // A queue cannot grow much faster than we send, so such a jump is a pause. If a queue was
         // there before, we may have caused the pause ourselves, by overflowing it.
-        let queue_us = latest_us.abs_diff(self.lowest_us.into_iter().fold(latest_us, i64::min));
-        if step_us > 0
-            && step > QUEUE_DRAINED + 2 * gap
-            && Duration::from_micros(queue_us) <= PAUSE_QUEUE_MAX
-        {
+        if step_us > 0 && step > QUEUE_DRAINED + 2 * gap && self.queue <= PAUSE_QUEUE_MAX {
             self.pause = self.pause.max(step.min(QUEUE_SLACK_MAX));
             self.pauses += step.min(QUEUE_SLACK_MAX);
         }
 
         let delay_us = latest_us + i64::from(step_us);
         self.latest_us = Some(delay_us);
-        if self.period_end.is_none_or(|end| now >= end) {
-            self.period_end = Some(now + BASE_DELAY_PERIOD);
-            self.lowest_us.rotate_right(1);
-            self.lowest_us[0] = delay_us;
-        }
-
-        // No queue is longer than the round trip. If it seems so, the receiver has restarted with
-        // another clock.
-        let floor_us = delay_us - now.saturating_duration_since(departure).as_micros() as i64;
-        self.lowest_us = self
-            .lowest_us
-            .map(|lowest| if lowest < floor_us { delay_us } else { lowest });
-        self.lowest_us[0] = self.lowest_us[0].min(delay_us);
-
-        let base_us = self.lowest_us.into_iter().fold(delay_us, i64::min);
-        Some(Duration::from_micros(delay_us.abs_diff(base_us)))
+        let base = &mut self.bases[usize::from(sent.length > SEGMENT / 2)];
+        self.queue = base.add(delay_us, now.saturating_duration_since(departure), now);
+        Some(self.queue)
     }
 
     pub(super) fn jitter(&self) -> Duration {
@@ -130,11 +142,13 @@ mod tests {
                 .checked_sub(interval_ms - 40)
                 .map_or(0, |into| 40 - into);
             let departure = start + Duration::from_millis(sent_ms.into());
-            delay.add(
-                1000 * wait_ms,
-                departure,
-                departure + Duration::from_millis(80),
-            );
+            let sent = Departure {
+                at: departure,
+                length: SEGMENT,
+                flight: 0,
+                is_limited: true,
+            };
+            delay.add(1000 * wait_ms, sent, departure + Duration::from_millis(80));
         }
         delay.pauses_often()
     }

@@ -17,6 +17,18 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use wire::datagram::Report;
 
+/// What a datagram carries.
+#[derive(Debug)]
+pub(super) enum Load {
+    /// A TCP segment that may still need a repair. Only these count against the window.
+    Segment(Entry),
+    /// Anything that needs none.
+    Express,
+    /// A packet that is sent again in any case. Reports do not show whether this transmission or
+    /// the next one has arrived, so it measures nothing.
+    Copied,
+}
+
 #[derive(Debug)]
 struct Sent {
     counter: u32,
@@ -25,8 +37,7 @@ struct Sent {
     has_arrived: bool,
     /// The receiver's clock at its arrival, unless the report with that was lost.
     arrival_us: Option<u32>,
-    /// Its packet, while that may need a repair.
-    entry: Option<Entry>,
+    load: Load,
 }
 
 /// The datagrams whose fate a report has decided.
@@ -45,9 +56,8 @@ pub(super) struct Path<P> {
     pub(super) pacer: Pacer,
     /// From the oldest datagram whose fate is open to the newest.
     flight: VecDeque<Sent>,
-    /// The bytes of those that have not arrived, and how many of them may need a repair.
+    /// The bytes of the segments among them that have not arrived.
     flight_bytes: usize,
-    reliable: usize,
     /// The smoothed round trip and its mean deviation (RFC 9002 section 5.3).
     round_trip: Option<(Duration, Duration)>,
     /// The latest departure of a datagram that has arrived.
@@ -73,7 +83,6 @@ impl<P> Path<P> {
             pacer: Pacer::new(now),
             flight: VecDeque::new(),
             flight_bytes: 0,
-            reliable: 0,
             round_trip: None,
             newest_arrived: None,
             reorder_window: REORDER_WINDOW_MIN,
@@ -105,6 +114,12 @@ impl<P> Path<P> {
         self.flight.len() >= FLIGHT_DATAGRAMS_MAX
     }
 
+    /// Whether there is room to remember a packet that is not repaired. A flood must leave room
+    /// for segments.
+    pub(super) fn can_track_express(&self) -> bool {
+        self.flight.len() < FLIGHT_DATAGRAMS_MAX / 2
+    }
+
     /// Whether a datagram that is sent now should request a report.
     pub(super) fn should_request(&self, is_urgent: bool, now: Instant) -> bool {
         let is_urgent = is_urgent || 2 * self.flight_bytes > self.congestion.window();
@@ -117,19 +132,22 @@ impl<P> Path<P> {
             || self.requested.is_none_or(|at| now >= at + interval)
     }
 
-    /// Notes a datagram of `length` bytes. Returns its packet, if that is kept for a repair.
+    /// Notes a datagram of `length` bytes. Returns the payload if it is kept for a repair.
     pub(super) fn handle_sent(
         &mut self,
         counter: u32,
         length: usize,
         is_request: bool,
         is_limited: bool,
-        entry: Option<Entry>,
+        load: Load,
         now: Instant,
-    ) -> Option<&Entry> {
-        if self.round_trip.is_some() {
-            self.pacer
-                .take(length, self.congestion.pacing_rate(self.round_trip()), now);
+    ) -> &[u8] {
+        if let Load::Segment(_) = load {
+            self.flight_bytes += length;
+            if self.round_trip.is_some() {
+                let rate = self.congestion.pacing_rate(self.round_trip());
+                self.pacer.take(length, rate, now);
+            }
         }
 
         self.unrequested += 1;
@@ -138,8 +156,6 @@ impl<P> Path<P> {
             self.awaited_since.get_or_insert(now);
         }
 
-        self.flight_bytes += length;
-        self.reliable += usize::from(entry.is_some());
         let departure = Departure {
             at: now,
             length,
@@ -152,9 +168,12 @@ impl<P> Path<P> {
             is_request,
             has_arrived: false,
             arrival_us: None,
-            entry,
+            load,
         });
-        self.flight.back()?.entry.as_ref()
+        match self.flight.back().map(|sent| &sent.load) {
+            Some(Load::Segment(entry)) => &entry.packet.bytes,
+            Some(Load::Express | Load::Copied) | None => &[],
+        }
     }
 
     /// Handles a report, which may have come over another path.
@@ -204,11 +223,13 @@ impl<P> Path<P> {
                 continue;
             }
             sent.has_arrived = true;
+            if let Load::Copied = sent.load {
+                continue;
+            }
             oldest_news.get_or_insert(sent.departure.at);
-            self.flight_bytes -= sent.departure.length;
             self.newest_arrived = self.newest_arrived.max(Some(sent.departure.at));
-            if let Some(entry) = sent.entry.take() {
-                self.reliable -= 1;
+            if let Load::Segment(entry) = std::mem::replace(&mut sent.load, Load::Express) {
+                self.flight_bytes -= sent.departure.length;
                 queues.discard(&entry);
             }
         }
@@ -277,6 +298,10 @@ impl<P> Path<P> {
                 return;
             };
 
+            if let Load::Copied = sent.load {
+                continue;
+            }
+
             if sent.has_arrived {
                 outcomes.arrived += 1;
                 outcomes.arrived_bytes += sent.departure.length as u64;
@@ -286,14 +311,13 @@ impl<P> Path<P> {
             }
 
             outcomes.lost += 1;
-            self.flight_bytes -= sent.departure.length;
             self.congestion.handle_loss(sent.departure, now);
             if self.lost.len() == LOST_REMEMBERED {
                 self.lost.pop_front();
             }
             self.lost.push_back((sent.counter, sent.departure.at));
-            if let Some(entry) = sent.entry {
-                self.reliable -= 1;
+            if let Load::Segment(entry) = sent.load {
+                self.flight_bytes -= sent.departure.length;
                 queues.retransmit(entry);
             }
         }
@@ -301,7 +325,7 @@ impl<P> Path<P> {
 
     /// When to send an empty request: no packet has carried one, or no report has answered it.
     pub(super) fn next_request(&self) -> Option<Instant> {
-        let needs_report = self.reliable > 0 || !self.has_room();
+        let needs_report = self.flight_bytes > 0 || self.is_full();
         let is_due = match self.awaited_since {
             // The report that is under way does not cover the latest datagrams.
             Some(_) => needs_report && self.unrequested > 0,
@@ -349,11 +373,14 @@ impl<P> Path<P> {
 
     /// Forgets the datagrams in flight, and returns the packets that were kept for a repair.
     pub(super) fn abandon(&mut self) -> impl Iterator<Item = Entry> + use<P> {
-        (self.flight_bytes, self.reliable, self.unrequested) = (0, 0, 0);
+        (self.flight_bytes, self.unrequested) = (0, 0);
         self.awaited_since = None;
         self.lost.clear();
         std::mem::take(&mut self.flight)
             .into_iter()
-            .filter_map(|sent| sent.entry)
+            .filter_map(|sent| match sent.load {
+                Load::Segment(entry) => Some(entry),
+                Load::Express | Load::Copied => None,
+            })
     }
 }

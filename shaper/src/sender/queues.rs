@@ -1,16 +1,15 @@
-//! One queue for each flow. Flows take turns by deficit round robin, and CoDel keeps each queue
-//! short (RFC 8290).
+//! One queue for each TCP flow. Flows take turns by deficit round robin, and CoDel keeps each
+//! queue short (RFC 8290).
 
-use super::{Flow, Packet};
 use crate::limits::{
-    CODEL_INTERVAL_MIN, CODEL_INTERVAL_ROUND_TRIPS, CODEL_TARGET_MIN, DATAGRAM_OVERHEAD,
-    DROP_BATCH_MAX, FLOWS_MAX, PACKET_OVERHEAD, REPAIR_TIME, SATURATED_SOJOURN, SEGMENT,
-    SOJOURN_MAX, SOJOURN_ROUND_TRIPS_MAX,
+    CODEL_INTERVAL_MIN, CODEL_INTERVAL_ROUND_TRIPS, CODEL_TARGET_MIN, DROP_BATCH_MAX, FLOWS_MAX,
+    REPAIR_TIME, SATURATED_SOJOURN, SEGMENT,
 };
+use crate::packet::{Flow, Packet};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// A packet that is queued or in flight.
+/// A segment that is queued or in flight.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) packet: Packet,
@@ -23,17 +22,9 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) fn datagram_length(&self) -> usize {
-        self.packet.bytes.len() + DATAGRAM_OVERHEAD
-    }
-
     /// Whether it has waited for longer than the pacer needs to spread a burst.
     pub(super) fn was_delayed(&self, now: Instant) -> bool {
         self.original.is_none() && now >= self.since + SATURATED_SOJOURN
-    }
-
-    fn memory(&self) -> usize {
-        self.packet.bytes.len() + PACKET_OVERHEAD
     }
 }
 
@@ -57,22 +48,12 @@ impl Queue {
     /// Whether to drop a packet that is about to be sent (RFC 8289).
     fn should_drop(&mut self, entry: &Entry, round_trip: Duration, now: Instant) -> bool {
         let sojourn = now.saturating_duration_since(entry.since);
-        let is_reliable = entry.packet.is_reliable;
-        let limit = if is_reliable {
-            REPAIR_TIME
-        } else {
-            SOJOURN_MAX.max(SOJOURN_ROUND_TRIPS_MAX * round_trip)
-        };
-        if sojourn > limit || entry.original.is_some() {
-            return sojourn > limit;
+        if sojourn > REPAIR_TIME || entry.original.is_some() {
+            return sojourn > REPAIR_TIME;
         }
 
         // With a queue of one round trip, TCP still fills the path after it has backed off.
-        let target = if is_reliable {
-            CODEL_TARGET_MIN.max(round_trip)
-        } else {
-            CODEL_TARGET_MIN
-        };
+        let target = CODEL_TARGET_MIN.max(round_trip);
         if sojourn < target || self.entries.is_empty() {
             self.dropping = None;
             return false;
@@ -90,7 +71,7 @@ impl Queue {
     }
 }
 
-/// The packets to one peer that have not arrived yet.
+/// The segments to one peer that have not arrived yet.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     flows: BTreeMap<Flow, Queue>,
@@ -102,6 +83,8 @@ pub(super) struct Queues {
     memory: usize,
     /// Packets that were dropped, until the sender takes the number.
     pub(super) dropped: u64,
+    /// Whether only retransmissions may leave.
+    pub(super) holds_new_segments: bool,
 }
 
 impl Queues {
@@ -109,16 +92,22 @@ impl Queues {
         self.memory
     }
 
+    /// Whether a segment waits for the window or the pacer.
     pub(super) fn has_backlog(&self) -> bool {
-        !self.rotation.is_empty()
+        self.next_in_turn().is_some()
     }
 
-    /// Queues a packet. If the memory then exceeds `memory_max` bytes, drops packets of the longest
-    /// queue.
-    pub(super) fn push(&mut self, mut packet: Packet, memory_max: usize, now: Instant) {
-        if self.flows.len() >= FLOWS_MAX && !self.flows.contains_key(&packet.flow) {
-            (packet.flow, packet.is_reliable) = (Flow::OTHERS, false);
-        }
+    /// Whether a segment that was sent may still need a repair.
+    pub(super) fn has_outstanding(&self) -> bool {
+        self.flows.values().any(|queue| queue.outstanding > 0)
+    }
+
+    /// Whether this flow has a queue, or can get one.
+    pub(super) fn admits(&self, flow: &Flow) -> bool {
+        self.flows.len() < FLOWS_MAX || self.flows.contains_key(flow)
+    }
+
+    pub(super) fn push(&mut self, packet: Packet, now: Instant) {
         let flow = packet.flow;
         let entry = Entry {
             packet,
@@ -126,17 +115,16 @@ impl Queues {
             original: None,
             previous: None,
         };
-        self.memory += entry.memory();
+        self.memory += entry.packet.memory();
         let queue = self.flows.entry(flow).or_default();
         queue.entries.push_back(entry);
         if !std::mem::replace(&mut queue.is_listed, true) {
             self.sparse.push_back(flow);
         }
-        while self.memory > memory_max && self.drop_from_longest() {}
     }
 
-    /// Returns whether there was anything to drop.
-    fn drop_from_longest(&mut self) -> bool {
+    /// Drops segments of the longest queue. Returns whether there were any.
+    pub(super) fn drop_from_longest(&mut self) -> bool {
         let Some(longest) = self
             .flows
             .values_mut()
@@ -158,9 +146,10 @@ impl Queues {
             let Some(queue) = self.flows.get_mut(&flow) else {
                 continue;
             };
-            let entry = queue
-                .entries
-                .pop_front_if(|entry| entry.datagram_length() <= length_max);
+            let may_leave = |entry: &mut Entry| {
+                !self.holds_new_segments && entry.packet.datagram_length() <= length_max
+            };
+            let entry = queue.entries.pop_front_if(may_leave);
             queue.is_listed = !queue.entries.is_empty();
             if queue.is_listed {
                 self.rotation.push_back(flow);
@@ -173,20 +162,21 @@ impl Queues {
         None
     }
 
-    /// Takes the next packet in turn; with `only_reliable`, the next one that the receiver can put
-    /// in order.
-    pub(super) fn pop(
-        &mut self,
-        only_reliable: bool,
-        round_trip: Duration,
-        now: Instant,
-    ) -> Option<Entry> {
+    /// The place in the rotation of the first flow that may send.
+    fn next_in_turn(&self) -> Option<usize> {
+        let is_repair = |flow: &Flow| {
+            let next = self.flows.get(flow).and_then(|queue| queue.entries.front());
+            next.is_none_or(|entry| entry.original.is_some())
+        };
+        self.rotation
+            .iter()
+            .position(|flow| !self.holds_new_segments || is_repair(flow))
+    }
+
+    /// Takes the next segment in turn.
+    pub(super) fn pop(&mut self, round_trip: Duration, now: Instant) -> Option<Entry> {
         loop {
-            let is_eligible = |flow: &Flow| {
-                let next = self.flows.get(flow).and_then(|queue| queue.entries.front());
-                !only_reliable || next.is_none_or(|entry| entry.packet.is_reliable)
-            };
-            let position = self.rotation.iter().position(is_eligible)?;
+            let position = self.next_in_turn()?;
             let flow = self.rotation[position];
             let queue = self.flows.get_mut(&flow)?;
 
@@ -208,14 +198,14 @@ impl Queues {
                 None => self.remove_if_unused(flow),
                 Some(entry) if queue.should_drop(&entry, round_trip, now) => self.give_up(&entry),
                 Some(entry) => {
-                    queue.deficit -= entry.datagram_length().cast_signed();
+                    queue.deficit -= entry.packet.datagram_length().cast_signed();
                     return Some(entry);
                 }
             }
         }
     }
 
-    /// Notes the first transmission of a reliable packet, and links it to the previous one of its
+    /// Notes the first transmission of a segment, and links it to the previous one of its
     /// flow.
     pub(super) fn number(&mut self, entry: &mut Entry, counter: u32, now: Instant) {
         let queue = self.flows.entry(entry.packet.flow).or_default();
@@ -241,7 +231,7 @@ impl Queues {
 
     /// Forgets a packet that was taken from a queue: it has arrived, or will not be sent again.
     pub(super) fn discard(&mut self, entry: &Entry) {
-        self.memory -= entry.memory();
+        self.memory -= entry.packet.memory();
         if let Some(queue) = self.flows.get_mut(&entry.packet.flow) {
             queue.outstanding -= usize::from(entry.original.is_some());
         }

@@ -87,6 +87,37 @@ fn a_ping_leaves_at_once_while_the_window_is_full() {
 }
 
 #[test]
+fn a_segment_that_is_lost_before_a_rekey_is_repaired_in_its_session() {
+    let mut now = start();
+    let (mut sender, mut receiver) = (Sender::new(now, now), Receiver::new(now));
+    sender.set_paths(0..1, now);
+    (0..200).for_each(|number| sender.handle_packet(packet(Some(1), number), MEMORY_MAX, now));
+
+    let (mut counter, mut delivered) = (0, vec![]);
+    // The new session is ready after the first window, whose tenth datagram is lost.
+    while counter == 0 || !sender.finish_session(now) {
+        while let Some(transmit) = sender.poll_transmit(|| counter + 1, now) {
+            counter += 1;
+            let payload = (!transmit.payload.is_empty()).then(|| transmit.payload.to_vec());
+            if counter != 10 {
+                receiver.handle_datagram((), counter, transmit.header, payload, now);
+            }
+        }
+        now += ms(10.0);
+        let packets = std::iter::from_fn(|| receiver.poll_packet(MEMORY_MAX, now));
+        delivered.extend(packets.map(|packet| number_of(&packet)));
+        if let Some(((), report)) = receiver.poll_report(now) {
+            sender.handle_report(&report, now);
+        }
+    }
+    assert_eq!(delivered, Vec::from_iter(0..64));
+
+    sender.handle_new_session();
+    let next = sender.poll_transmit(|| 1, now + ms(10.0)).unwrap();
+    assert_eq!(number_of(next.payload), 64);
+}
+
+#[test]
 fn a_gap_delays_only_its_own_flow_and_not_for_ever() {
     let now = start();
     let mut receiver = Receiver::new(now);

@@ -1,7 +1,7 @@
 //! One direction of a simulated link: a policer, random loss, a bottleneck with a drop-tail queue,
 //! and a delay.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 use wire::SplitMix64;
 
@@ -12,7 +12,7 @@ pub(crate) struct Conditions {
     pub(crate) rate: f64,
     /// One way.
     pub(crate) delay: f64,
-    /// The longest wait at the bottleneck.
+    /// The longest wait at the bottleneck, at the full rate.
     pub(crate) buffer: f64,
     /// The chance that a burst of losses begins, and its mean length in datagrams.
     pub(crate) loss: f64,
@@ -23,6 +23,12 @@ pub(crate) struct Conditions {
     pub(crate) shortcut: f64,
     /// A token bucket without a queue: its rate, and its size in bytes.
     pub(crate) policer: Option<(f64, f64)>,
+    /// The rate wanders down to this part of itself, and changes at this interval.
+    pub(crate) variation: Option<(f64, f64)>,
+    /// The longest wait for the medium. All datagrams that are due then leave together.
+    pub(crate) turn: f64,
+    /// The link is silent at this interval, for this long.
+    pub(crate) pauses: Option<(f64, f64)>,
 }
 
 impl Conditions {
@@ -36,6 +42,9 @@ impl Conditions {
             jitter: 0.0,
             shortcut: 0.0,
             policer: None,
+            variation: None,
+            turn: 0.0,
+            pauses: None,
         }
     }
 }
@@ -56,7 +65,12 @@ pub(crate) struct Link<T> {
     random: SplitMix64,
     is_in_burst: bool,
     tokens: (f64, Instant),
-    busy_until: Instant,
+    start: Instant,
+    seed: u64,
+    /// The datagrams at the bottleneck: when each will have passed it, and its length.
+    queue: VecDeque<(Instant, usize)>,
+    queued_bytes: usize,
+    next_turn: Instant,
     travelling: BTreeMap<(Instant, u64), T>,
 }
 
@@ -69,7 +83,11 @@ impl<T> Link<T> {
             random: SplitMix64::new(seed),
             is_in_burst: false,
             tokens: (f64::MAX, now),
-            busy_until: now,
+            start: now,
+            seed,
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            next_turn: now,
             travelling: BTreeMap::new(),
         }
     }
@@ -89,12 +107,16 @@ impl<T> Link<T> {
         self.sent += 1;
         let continues = self.is_in_burst && uniform(&mut self.random) > 1.0 / burst;
         self.is_in_burst = continues || uniform(&mut self.random) * 100.0 < loss;
-        if self.is_in_burst || self.busy_until > now + ms(buffer) || !self.conforms(length, now) {
+        while let Some((_, length)) = self.queue.pop_front_if(|(passed, _)| *passed <= now) {
+            self.queued_bytes -= length;
+        }
+        let is_full = self.queued_bytes as f64 > buffer * rate * 125.0;
+        if self.is_in_burst || is_full || !self.conforms(length, now) {
             self.lost += 1;
             return false;
         }
-        self.busy_until = self.busy_until.max(now) + ms(length as f64 * 8e-3 / rate);
-        let usual = self.busy_until + ms(delay + jitter * uniform(&mut self.random));
+        let usual =
+            self.pass_bottleneck(length, now) + ms(delay + jitter * uniform(&mut self.random));
         let arrival = if uniform(&mut self.random) * 100.0 < shortcut {
             now
         } else {
@@ -102,6 +124,29 @@ impl<T> Link<T> {
         };
         self.travelling.insert((arrival, self.sent), datagram);
         true
+    }
+
+    /// Queues a datagram, and returns when it leaves.
+    fn pass_bottleneck(&mut self, length: usize, now: Instant) -> Instant {
+        let mut start = self.queue.back().map_or(now, |(passed, _)| *passed);
+        let start_ms = (start - self.start).as_secs_f64() * 1e3;
+        if let Some((interval, pause)) = self.conditions.pauses {
+            start += ms((pause - start_ms % interval).max(0.0));
+        }
+
+        // The rate depends only on the seed and the time, so that two runs can be compared.
+        let share = self.conditions.variation.map_or(1.0, |(least, interval)| {
+            let period = (start_ms / interval) as u64;
+            least.powf(uniform(&mut SplitMix64::new(self.seed << 32 | period)))
+        });
+        let passed = start + ms(length as f64 * 8e-3 / (self.conditions.rate * share));
+        self.queue.push_back((passed, length));
+        self.queued_bytes += length;
+
+        if self.next_turn < passed && self.conditions.turn > 0.0 {
+            self.next_turn = passed + ms(self.conditions.turn * uniform(&mut self.random));
+        }
+        passed.max(self.next_turn)
     }
 
     fn conforms(&mut self, length: usize, now: Instant) -> bool {

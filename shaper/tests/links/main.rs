@@ -5,7 +5,9 @@
 
 mod hostile;
 mod link;
+mod real_time;
 mod tcp;
+mod video;
 mod world;
 
 use link::{Conditions, uniform};
@@ -23,6 +25,17 @@ const LOSSY: Conditions = Conditions {
 const BAD: Conditions = Conditions {
     loss: 5.0,
     ..Conditions::new(20.0, 50.0, 100.0)
+};
+
+const WIFI: Conditions = Conditions {
+    variation: Some((0.33, 200.0)),
+    turn: 10.0,
+    ..Conditions::new(40.0, 5.0, 100.0)
+};
+const LTE: Conditions = Conditions {
+    variation: Some((0.25, 500.0)),
+    turn: 8.0,
+    ..Conditions::new(30.0, 25.0, 270.0)
 };
 
 /// One tunnel, alone for 15 s.
@@ -112,7 +125,7 @@ fn the_tunnel_backs_off_at_a_policer() {
         world.run(5.0);
         let results = world.run(20.0);
         assert!(
-            results.tunnels[0].rate > 0.8 * rate && results.loss_percent < 12.0,
+            results.tunnels[0].rate > 0.9 * rate && results.loss_percent < 4.0,
             "{rate} {bucket}: {results:?}"
         );
     }
@@ -138,7 +151,12 @@ fn the_tunnel_and_tcp_share_a_link_and_the_queue_is_short_again_afterwards() {
 
 #[test]
 fn tunnels_share_an_uplink_and_keep_its_queue_short() {
-    for (conditions, count) in [(BLOATED, 5), (CABLE, 2), (SHALLOW, 2)] {
+    for (conditions, count) in [
+        (BLOATED, 5),
+        (Conditions::new(20.0, 15.0, 60.0), 6),
+        (CABLE, 2),
+        (SHALLOW, 2),
+    ] {
         let mut world = World::new(&[conditions], 1);
         for _ in 1..count {
             world.run(1.3);
@@ -170,6 +188,57 @@ fn the_rate_follows_a_change_by_a_factor_of_ten() {
         assert!(
             figures.rate > 0.9 * conditions.rate && figures.ping_p99 < 70.0,
             "{conditions:?}: {figures:?}"
+        );
+    }
+}
+
+#[test]
+fn a_link_whose_rate_varies_is_used_almost_as_well_as_by_a_tcp_that_fills_its_queue() {
+    let restless = Conditions {
+        variation: Some((0.2, 100.0)),
+        ..LTE
+    };
+    let scanning = Conditions {
+        pauses: Some((1000.0, 150.0)),
+        ..WIFI
+    };
+    for conditions in [LTE, WIFI, restless, scanning] {
+        let shaped = World::new(&[conditions], 1).run(20.0).tunnels[0];
+        let mut bare = World::bare(&[conditions], 1);
+        bare.tcp = Some(Tcp::new());
+        let share = shaped.rate / bare.run(20.0).tcp_rate;
+        assert!(share > 0.87, "{conditions:?}: {share}, {shaped:?}");
+    }
+}
+
+#[test]
+fn a_slow_and_lossy_link_is_filled_from_the_start() {
+    for (rate, delay, loss) in [(1.0, 40.0, 2.0), (2.0, 50.0, 5.0), (4.0, 75.0, 1.0)] {
+        let conditions = Conditions {
+            loss,
+            ..Conditions::new(rate, delay, 200.0)
+        };
+        for seed in 0..5 {
+            let figures = World::new(&[conditions], seed).run(15.0).tunnels[0];
+            assert!(
+                figures.rate > 0.7 * rate,
+                "seed {seed}, {conditions:?}: {figures:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_second_tunnel_gets_its_share_of_a_lossy_link() {
+    for (conditions, seed) in [(LOSSY, 0), (LOSSY, 1), (LOSSY, 2), (BAD, 1)] {
+        let mut world = World::new(&[conditions], seed);
+        world.run(5.3);
+        world.add_tunnel();
+        world.run(10.0);
+        let second = world.run(10.0).tunnels[1];
+        assert!(
+            second.rate > 0.3 * conditions.rate,
+            "seed {seed}, {conditions:?}: {second:?}"
         );
     }
 }

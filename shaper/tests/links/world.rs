@@ -1,35 +1,43 @@
 //! Tunnels and a plain TCP stream that share links, in virtual time. Each tunnel carries a download
-//! and 20 pings a second.
+//! and 20 pings a second. A video takes the first tunnel, or the bare link if there is none.
 //!
 //! Every run checks that no packet is delivered twice.
 
 use crate::link::{Conditions, Link, ms};
 use crate::tcp::Tcp;
-use shaper::{PEER_BYTES_MAX, Packet, Receiver, Sender};
+use crate::video::{Video, VideoFigures};
+use shaper::{Copying, PEER_BYTES_MAX, Packet, Receiver, Sender};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use wire::datagram::{Report, ShapedHeader};
+use wire::datagram::{Report, ShapedContent, ShapedHeader};
 
 const STEP: Duration = Duration::from_micros(200);
 /// The length of a segment of the download, without and with the outer headers.
 const PACKET_LENGTH: usize = 1440;
 const DATAGRAM_LENGTH: usize = 1500;
+const ICMP: u8 = 1;
+const TCP: u8 = 6;
+pub(crate) const UDP: u8 = 17;
 
 /// A packet from 10.0.0.1 to 10.0.0.2 that ends with a number: a TCP segment of this port, or else
 /// a ping.
 pub(crate) fn packet(port: Option<u16>, number: u64) -> Packet {
-    let length = if port.is_some() { PACKET_LENGTH } else { 84 };
+    match port {
+        Some(port) => packet_of(TCP, port, PACKET_LENGTH, number),
+        None => packet_of(ICMP, 0, 84, number),
+    }
+}
+
+pub(crate) fn packet_of(protocol: u8, port: u16, length: usize, number: u64) -> Packet {
     let mut bytes = vec![
-        0x45, 0, 0, 0, 0, 0, 0, 0, 64, 1, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2,
+        0x45, 0, 0, 0, 0, 0, 0, 0, 64, protocol, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2,
     ];
     bytes[2..4].copy_from_slice(&(length as u16).to_be_bytes());
     bytes.resize(length - 8, 0);
-    if let Some(port) = port {
-        (bytes[9], bytes[32]) = (6, 0x50);
-        bytes[20..22].copy_from_slice(&port.to_be_bytes());
-    }
+    bytes[20..22].copy_from_slice(&port.to_be_bytes());
+    bytes[32] = 0x50;
     bytes.extend(number.to_be_bytes());
-    Packet::new(bytes, false).unwrap()
+    Packet::new(bytes, 0, ShapedContent::Packet).unwrap()
 }
 
 pub(crate) fn number_of(packet: &[u8]) -> u64 {
@@ -52,6 +60,8 @@ enum Datagram {
         payload: Vec<u8>,
     },
     Tcp,
+    /// A packet of the frame with this number.
+    Video(u64),
 }
 
 /// The number of a tunnel, and a report for its sender.
@@ -73,6 +83,7 @@ impl Numbers {
 struct Tunnel {
     sender: Sender<usize>,
     receiver: Receiver<usize, Vec<u8>>,
+    has_download: bool,
     counter: u32,
     /// The counters that the session has accepted.
     replay_window: Numbers,
@@ -90,6 +101,7 @@ struct Measured {
     segments: u64,
     reordered: u64,
     repairs: u64,
+    copies: u64,
     pings: u64,
     ping_delays: BTreeMap<u64, Duration>,
 }
@@ -105,6 +117,7 @@ pub(crate) struct Figures {
     /// Segments that were delivered after a later one, and retransmissions per hundred segments.
     pub(crate) reordered: u64,
     pub(crate) repair_percent: f64,
+    pub(crate) copies: u64,
 }
 
 /// The results of a run.
@@ -112,6 +125,7 @@ pub(crate) struct Figures {
 pub(crate) struct Results {
     pub(crate) tunnels: Vec<Figures>,
     pub(crate) tcp_rate: f64,
+    pub(crate) video: VideoFigures,
     /// Of all datagrams on the first link.
     pub(crate) loss_percent: f64,
 }
@@ -123,11 +137,19 @@ pub(crate) struct World {
     links: Vec<(Link<Datagram>, Link<EncodedReport>)>,
     tunnels: Vec<Tunnel>,
     pub(crate) tcp: Option<Tcp>,
+    pub(crate) video: Option<Video>,
 }
 
 impl World {
     /// One tunnel over these paths.
     pub(crate) fn new(paths: &[Conditions], seed: u64) -> Self {
+        let mut world = Self::bare(paths, seed);
+        world.add_tunnel();
+        world
+    }
+
+    /// These paths without a tunnel.
+    pub(crate) fn bare(paths: &[Conditions], seed: u64) -> Self {
         let now = start();
         let link = |(path, conditions): (usize, &Conditions)| {
             let seed = seed << 8 | (path as u64) << 1;
@@ -137,15 +159,14 @@ impl World {
             )
         };
         let links = paths.iter().enumerate().map(link).collect();
-        let mut world = Self {
+        Self {
             epoch: now,
             now,
             links,
             tunnels: vec![],
             tcp: None,
-        };
-        world.add_tunnel();
-        world
+            video: None,
+        }
     }
 
     pub(crate) fn add_tunnel(&mut self) {
@@ -155,6 +176,7 @@ impl World {
             sender,
             // The receiver's clock has another origin.
             receiver: Receiver::new(self.now),
+            has_download: true,
             counter: 0,
             replay_window: Numbers::default(),
             offered: 0,
@@ -164,6 +186,15 @@ impl World {
             next_timer: None,
             measured: Measured::default(),
         });
+    }
+
+    /// Sets whether the first tunnel carries a download.
+    pub(crate) fn set_download(&mut self, has_download: bool) {
+        self.tunnels[0].has_download = has_download;
+    }
+
+    pub(crate) fn set_copying(&mut self, copying: Copying) {
+        self.tunnels[0].sender.set_copying(copying);
     }
 
     pub(crate) fn set_conditions(&mut self, path: usize, conditions: Conditions) {
@@ -185,6 +216,7 @@ impl World {
                 segments,
                 reordered,
                 repairs,
+                copies,
                 pings,
                 ping_delays,
             } = std::mem::take(&mut tunnel.measured);
@@ -206,6 +238,7 @@ impl World {
                 ping_loss_percent: 100.0 - 100.0 * delays.len() as f64 / pings as f64,
                 reordered,
                 repair_percent: 100.0 * repairs as f64 / segments as f64,
+                copies,
             }
         };
         Results {
@@ -214,6 +247,11 @@ impl World {
                 .tcp
                 .as_mut()
                 .map_or(0.0, |tcp| rate(std::mem::take(&mut tcp.delivered))),
+            video: self
+                .video
+                .as_mut()
+                .map(|video| video.take_figures(self.now))
+                .unwrap_or_default(),
             loss_percent: 100.0 * self.links[0].0.lost as f64 / self.links[0].0.sent as f64,
         }
     }
@@ -238,6 +276,9 @@ impl World {
                         tcp.handle_arrival(now, self.links[0].1.conditions)
                     }
                     (Datagram::Tcp, None) => {}
+                    (Datagram::Video(frame), _) => {
+                        self.video.as_mut().unwrap().receive(frame, now);
+                    }
                 }
             }
             while let Some((tunnel, report)) = self.links[path].1.receive(now) {
@@ -247,6 +288,7 @@ impl World {
                 self.tunnels[tunnel].next_timer = Some(now);
             }
         }
+        self.send_video();
         if let Some(tcp) = &mut self.tcp {
             tcp.run(
                 || self.links[0].0.send(Datagram::Tcp, DATAGRAM_LENGTH, now),
@@ -254,7 +296,7 @@ impl World {
             );
         }
         for (number, tunnel) in self.tunnels.iter_mut().enumerate() {
-            tunnel.deliver(now);
+            tunnel.deliver(&mut self.video, now);
             while let Some((path, report)) = tunnel.receiver.poll_report(now) {
                 let bytes = report.encode();
                 let length = bytes.len() + DATAGRAM_LENGTH - PACKET_LENGTH;
@@ -275,6 +317,20 @@ impl World {
             });
         }
     }
+
+    fn send_video(&mut self) {
+        let now = self.now;
+        for (frame, length) in self.video.iter_mut().flat_map(|video| video.send(now)) {
+            if let Some(tunnel) = self.tunnels.first_mut() {
+                let packet = packet_of(UDP, 1, length, frame);
+                tunnel.sender.handle_packet(packet, PEER_BYTES_MAX, now);
+                tunnel.next_timer = Some(now);
+            } else {
+                let length = length + DATAGRAM_LENGTH - PACKET_LENGTH;
+                self.links[0].0.send(Datagram::Video(frame), length, now);
+            }
+        }
+    }
 }
 
 impl Tunnel {
@@ -288,8 +344,9 @@ impl Tunnel {
             return;
         }
         loop {
-            // The download always has a few segments in the queue.
-            while self.offered < self.taken + 3 {
+            // After its slow start, the download always has a few segments in the queue.
+            let slow_start = 10 + 2 * self.delivered.0.len() as u64;
+            while self.has_download && self.offered < slow_start.min(self.taken + 3) {
                 self.sender
                     .handle_packet(packet(Some(1), self.offered), PEER_BYTES_MAX, now);
                 self.offered += 1;
@@ -306,6 +363,7 @@ impl Tunnel {
         }
         let statistics = self.sender.take_statistics(now);
         self.measured.repairs += statistics.repairs;
+        self.measured.copies += statistics.copies;
         self.taken += statistics.dropped;
         // Timers have a resolution of a millisecond.
         self.next_timer = self.sender.deadline().map(|at| at.max(now + ms(1.0)));
@@ -328,10 +386,12 @@ impl Tunnel {
         }
     }
 
-    fn deliver(&mut self, now: Instant) {
+    fn deliver(&mut self, video: &mut Option<Video>, now: Instant) {
         while let Some(packet) = self.receiver.poll_packet(PEER_BYTES_MAX, now) {
             let number = number_of(&packet);
-            if packet.len() == PACKET_LENGTH {
+            if packet[9] == UDP {
+                video.as_mut().unwrap().receive(number, now);
+            } else if packet[9] == TCP {
                 self.measured.segments += 1;
                 self.measured.reordered += u64::from(self.delivered.0.len() as u64 > number);
                 assert!(

@@ -53,6 +53,9 @@ pub enum ShapedContent {
     ChecksumOffloaded = 2,
     /// A [`Report`].
     Report = 3,
+    /// A [`super::VwirePrefix`], and a packet or frame of a virtual wire. Since
+    /// [`crate::Revision::NINTH`].
+    Vwire = 4,
 }
 
 /// The start of the plaintext of a shaped datagram.
@@ -62,7 +65,7 @@ pub struct ShapedHeader {
     pub content: ShapedContent,
     /// Whether the receiver should send a report at once.
     pub is_request: bool,
-    /// How many counters ago this packet was first sent; 0 unless it is a retransmission. That
+    /// How many counters ago this packet was first sent; 0 unless it is sent again. That
     /// counter identifies the packet.
     pub original_distance: u16,
     /// How many counters before that the previous packet of the flow was first sent, which must be
@@ -93,6 +96,7 @@ impl ShapedHeader {
             1 => ShapedContent::Packet,
             2 => ShapedContent::ChecksumOffloaded,
             3 => ShapedContent::Report,
+            4 => ShapedContent::Vwire,
             _ => return None,
         };
         Some(Self {

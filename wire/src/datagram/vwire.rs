@@ -48,6 +48,45 @@ pub enum VwireForm {
     Half(Fragment),
 }
 
+/// The start of the payload of a shaped datagram that carries a whole packet or frame of a wire.
+/// The header of such a datagram has no room for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct VwirePrefix {
+    /// The receiving end.
+    pub to: VwireAddress,
+    /// Whether the wire carries Ethernet frames, and not IP packets.
+    pub is_ethernet: bool,
+    /// Whether the packet lacks a valid TCP or UDP checksum.
+    pub is_checksum_offloaded: bool,
+}
+
+impl VwirePrefix {
+    /// Its length in bytes.
+    pub const LENGTH: usize = 6;
+
+    /// Parses the start of a payload. `None` if it is too short or has an unknown value.
+    #[must_use]
+    pub fn parse(payload: &[u8]) -> Option<Self> {
+        let &[link @ (IP | ETHERNET), unsummed @ (0 | 1), a, b, c, d] = payload.first_chunk()?
+        else {
+            return None;
+        };
+        Some(Self {
+            to: VwireAddress(u32::from_le_bytes([a, b, c, d])),
+            is_ethernet: link == ETHERNET,
+            is_checksum_offloaded: unsummed == 1,
+        })
+    }
+
+    /// Encodes the prefix.
+    #[must_use]
+    pub fn encode(&self) -> [u8; Self::LENGTH] {
+        let link = if self.is_ethernet { ETHERNET } else { IP };
+        let [a, b, c, d] = self.to.0.to_le_bytes();
+        [link, self.is_checksum_offloaded.into(), a, b, c, d]
+    }
+}
+
 /// The header of a wire's datagram. The cipher authenticates all of it. Since
 /// [`crate::Revision::FOURTH`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -299,6 +299,7 @@ pub(super) fn shaping(view: &ShapingView, path: &PathView) -> Option<api::Shapin
         loss_ppm: measured.map(|figures| figures.loss_ppm),
         queue_ms: measured.map(|figures| f64::from(figures.queue_us) / 1000.0),
         repairs: view.figures.repairs,
+        copies: view.figures.copies,
     };
 
     let has_path = !matches!(

@@ -13,6 +13,7 @@ use crate::peer::Peer;
 use crate::peers::Peers;
 use crate::tables::ShapingFigures;
 use nat::{Diversion, Remote, SocketId};
+use shaper::Copying;
 use std::time::Instant;
 use wire::{NodeId, Revision};
 
@@ -60,6 +61,7 @@ pub(crate) struct PeerShaping {
     pub(crate) is_accepted: bool,
     /// The paths of shaped packets; empty if they are not shaped.
     pub(crate) paths: Vec<Remote>,
+    pub(crate) copying: Copying,
     /// The path for packets, and the further ones on which packets of the peer are expected.
     data_path: Option<Remote>,
     pub(crate) alternatives: Vec<Remote>,
@@ -131,9 +133,19 @@ impl ShapingParams {
             .filter(|remote| peer.paths.is_expected(*remote))
             .collect();
 
+        let copying = if peer.paths.is_lossy() {
+            Copying::UnlessClean
+        } else {
+            Copying::AfterLoss
+        };
+
         let shaping = &mut peer.shaping;
-        if (&shaping.paths, shaping.data_path, &shaping.alternatives)
-            == (&paths, data_path, &alternatives)
+        if (
+            &shaping.paths,
+            shaping.data_path,
+            &shaping.alternatives,
+            shaping.copying,
+        ) == (&paths, data_path, &alternatives, copying)
         {
             return;
         }
@@ -141,7 +153,7 @@ impl ShapingParams {
         let before = std::mem::replace(&mut shaping.data_path, data_path);
         let was_diverted =
             std::mem::replace(&mut shaping.is_diverted, peer.paths.diversion().is_some());
-        (shaping.paths, shaping.alternatives) = (paths, alternatives);
+        (shaping.paths, shaping.alternatives, shaping.copying) = (paths, alternatives, copying);
         if let Some(remote) = data_path
             && before != data_path
             && (was_diverted || shaping.is_diverted)

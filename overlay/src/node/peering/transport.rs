@@ -213,6 +213,8 @@ impl Transport {
                     .copied()
                     .filter(|path| way(*path).is_some())
                     .collect(),
+                copying: peer.shaping.copying,
+                accepts_shaped_vwires: peer.revision() >= Some(Revision::NINTH),
                 mtu: peer.path_mtu.mtu(),
                 shared: peer.shared.clone(),
                 filter: None,

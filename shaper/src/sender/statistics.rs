@@ -1,0 +1,91 @@
+//! The measurements of a sender, for people and for the choice of paths.
+
+use super::path::Outcomes;
+use crate::limits::{SATURATED_DATAGRAMS_MIN, SATURATED_LOSS_PERCENT, STATISTICS_PERIOD};
+use std::time::{Duration, Instant};
+
+/// The measurements of a sender.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Statistics {
+    /// Bytes per second that arrived in the last second, with the outer headers.
+    pub rate: u64,
+    /// Lost datagrams per million, over about the last thousand.
+    pub loss_ppm: u32,
+    /// The queue that the latest datagram has met on the best path.
+    pub queue: Duration,
+    /// Whether the path has limited the rate in that second: most segments had to wait, or a heavy
+    /// stream lost many datagrams.
+    pub is_saturated: bool,
+    /// Retransmissions since the last call of [`super::Sender::take_statistics`].
+    pub repairs: u64,
+    /// Packets that were sent twice since then.
+    pub copies: u64,
+    /// Packets that were dropped from the queues since then.
+    pub dropped: u64,
+    /// Whether the best path has stopped answering since then.
+    pub has_stalled: bool,
+}
+
+/// Collects the statistics, a second at a time.
+#[derive(Debug)]
+pub(super) struct Meter {
+    pub(super) statistics: Statistics,
+    /// The start of the current second, and its datagrams.
+    start: Instant,
+    pub(super) outcomes: Outcomes,
+    /// Segments that were sent in it, and those of them that had to wait.
+    segments: u32,
+    delayed: u32,
+    /// The datagrams on which `statistics.loss_ppm` rests.
+    loss_weight: u64,
+}
+
+impl Meter {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            statistics: Statistics::default(),
+            start: now,
+            outcomes: Outcomes::default(),
+            segments: 0,
+            delayed: 0,
+            loss_weight: 0,
+        }
+    }
+
+    pub(super) fn count_segment(&mut self, was_delayed: bool) {
+        self.segments += 1;
+        self.delayed += u32::from(was_delayed);
+    }
+
+    /// Returns the measurements, and resets their counters.
+    pub(super) fn take(&mut self, now: Instant) -> Statistics {
+        if now >= self.start + STATISTICS_PERIOD {
+            self.finish_period(now);
+        }
+        let rest = Statistics {
+            repairs: 0,
+            copies: 0,
+            dropped: 0,
+            has_stalled: false,
+            ..self.statistics
+        };
+        std::mem::replace(&mut self.statistics, rest)
+    }
+
+    fn finish_period(&mut self, now: Instant) {
+        let elapsed = now - std::mem::replace(&mut self.start, now);
+        let outcomes = std::mem::take(&mut self.outcomes);
+        let datagrams = outcomes.arrived + outcomes.lost;
+        self.statistics.rate = (outcomes.arrived_bytes as f64 / elapsed.as_secs_f64()) as u64;
+
+        let is_overrun = datagrams >= SATURATED_DATAGRAMS_MIN
+            && 100 * outcomes.lost > SATURATED_LOSS_PERCENT * datagrams;
+        self.statistics.is_saturated = is_overrun || self.delayed > self.segments / 2;
+        (self.segments, self.delayed) = (0, 0);
+
+        let earlier = self.loss_weight.min(1000);
+        self.loss_weight = earlier + datagrams;
+        let lost_ppm = earlier * u64::from(self.statistics.loss_ppm) + outcomes.lost * 1_000_000;
+        self.statistics.loss_ppm = (lost_ppm / self.loss_weight.max(1)) as u32;
+    }
+}
