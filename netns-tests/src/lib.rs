@@ -16,6 +16,7 @@ mod add_on;
 pub mod bench;
 mod binary;
 mod booted;
+mod bottleneck;
 mod cache;
 mod capture;
 mod command_line;
@@ -57,6 +58,7 @@ mod router;
 mod segment;
 mod traffic;
 mod userspace;
+mod video;
 mod wire;
 
 use std::time::{Duration, Instant};
@@ -64,6 +66,7 @@ use std::time::{Duration, Instant};
 pub use add_on::AddOn;
 pub use binary::{hopmesh, oldest_hopmesh, portable_hopmesh};
 pub use booted::Booted;
+pub use bottleneck::{Bottleneck, BottleneckKind};
 pub use capture::{Capture, captured_udp};
 pub use command_line::{await_output, words};
 pub use crowd::{Crowd, Crowded};
@@ -100,7 +103,8 @@ pub use refusal::refused;
 pub use resolver::RESOLVER;
 pub use router::{Ipv6, Plan, Router};
 pub use traffic::{hashed_transfer, iperf_server, iperf_tcp, iperf_udp, receives};
-pub use wire::{Bottleneck, Fault, LinkConditions, Wire, WireCounters};
+pub use video::{Video, VideoQuality};
+pub use wire::{Fault, LinkConditions, Wire, WireCounters};
 
 /// Polling interval for conditions outside this process.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

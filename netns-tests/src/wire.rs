@@ -15,6 +15,7 @@ use ::wire::SplitMix64;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tun_rs::{DeviceBuilder, Layer, SyncDevice};
 
+use crate::bottleneck::{Bottleneck, BottleneckKind, Passage, fraction};
 use crate::frame::{alter_udp, udp_payload};
 use crate::preconditions::Namespace;
 
@@ -41,15 +42,6 @@ pub struct LinkConditions {
     pub bottleneck: Option<Bottleneck>,
 }
 
-/// A rate, and a queue before it that drops what it has no room for.
-#[derive(Debug, Clone, Copy)]
-pub struct Bottleneck {
-    /// The rate in bits of Ethernet frames per second.
-    pub bit_s: f64,
-    /// The longest time that a frame waits.
-    pub queue: Duration,
-}
-
 impl LinkConditions {
     /// A wire that delays every frame by `ms` milliseconds.
     #[must_use]
@@ -67,6 +59,7 @@ impl LinkConditions {
         let bottleneck = Bottleneck {
             bit_s: f64::from(mbit_s) * 1e6,
             queue: Duration::from_millis(queue_ms),
+            kind: BottleneckKind::Steady,
         };
         Self {
             bottleneck: Some(bottleneck),
@@ -154,7 +147,7 @@ impl Wire {
             in_flight: BTreeMap::new(),
             numbered: 0,
             latest: [Instant::now(); 2],
-            busy_until: [Instant::now(); 2],
+            passages: [(); 2].map(|()| Passage::new(Instant::now())),
             rng: SplitMix64::new(1),
         };
         let carrier = std::thread::spawn(move || carrier.run(&stopped));
@@ -220,8 +213,8 @@ struct Carrier {
     numbered: u64,
     /// Arrival time of the last frame to each end that was not deliberately reordered.
     latest: [Instant; 2],
-    /// When the bottleneck towards each end has sent its queue.
-    busy_until: [Instant; 2],
+    /// The bottleneck towards each end.
+    passages: [Passage; 2],
     rng: SplitMix64,
 }
 
@@ -276,20 +269,18 @@ impl Carrier {
         tally: &mut WireCounters,
     ) {
         let mut now = Instant::now();
-        if let Some(Bottleneck { bit_s, queue }) = conditions.bottleneck {
-            if self.busy_until[to] > now + queue {
+        if let Some(bottleneck) = conditions.bottleneck {
+            let Some(passed) = self.passages[to].pass(bottleneck, bytes.len(), now) else {
                 tally.lost += 1;
                 return;
-            }
-            now = now.max(self.busy_until[to])
-                + Duration::from_secs_f64(8.0 * bytes.len() as f64 / bit_s);
-            self.busy_until[to] = now;
+            };
+            now = passed;
         }
-        let jitter = conditions.jitter.mul_f64(self.fraction());
+        let jitter = conditions.jitter.mul_f64(fraction(&mut self.rng));
         // Jitter must not reorder frames.
         let mut due = (now + conditions.delay + jitter).max(self.latest[to]);
         self.latest[to] = due;
-        let mut lost = self.fraction() < conditions.loss;
+        let mut lost = fraction(&mut self.rng) < conditions.loss;
         let mut copies = 1;
         if let Some(fault) = conditions
             .fault
@@ -297,17 +288,17 @@ impl Carrier {
             .filter(|fault| fault.concerns(&bytes))
         {
             tally.concerned += 1;
-            lost |= self.fraction() < fault.dropped;
-            if self.fraction() < fault.altered {
+            lost |= fraction(&mut self.rng) < fault.dropped;
+            if fraction(&mut self.rng) < fault.altered {
                 tally.altered += 1;
                 let position = self.rng.below(FRAME);
                 alter_udp(&mut bytes, position, 1 << self.rng.below(8));
             }
-            if self.fraction() < fault.duplicated {
+            if fraction(&mut self.rng) < fault.duplicated {
                 tally.duplicated += 1;
                 copies = 2;
             }
-            if self.fraction() < fault.reordered {
+            if fraction(&mut self.rng) < fault.reordered {
                 tally.reordered += 1;
                 due += fault.late;
             }
@@ -346,10 +337,5 @@ impl Carrier {
                 .unwrap_or_else(PoisonError::into_inner)
                 .carried += arrived;
         }
-    }
-
-    /// A random number from 0 (inclusive) to 1 (exclusive).
-    fn fraction(&mut self) -> f64 {
-        (self.rng.draw() >> 11) as f64 / (1_u64 << 53) as f64
     }
 }

@@ -151,7 +151,13 @@ pub(crate) const PLATFORMS: Packages = Packages {
 
 /// For `cargo xtask bench`.
 pub(crate) const BENCH: Packages = Packages {
-    installed: &["dnsperf", "ethtool", "fastd"],
+    installed: &[
+        "dnsperf",
+        "ethtool",
+        "fastd",
+        "ngtcp2-client",
+        "ngtcp2-server",
+    ],
     downloaded: &["mosquitto"],
 };
 

@@ -16,18 +16,20 @@ Usage: bench [--rounds N] [--peers A,B,…] [--reference PEER] [--seconds N] [--
        bench policy [--rounds N] [--write]
        bench scale [--quick] [--sizes A,B,…] [--live N] [--rounds N] [--write]
        bench start [--rounds N] [--write]
-       bench links|many|userspace [--rounds N] [--seconds N] [--write]
+       bench links [--scenarios A,B,…] [--peers A,B,…] [--rounds N] [--seconds N] [--write]
+       bench many|userspace [--rounds N] [--seconds N] [--write]
 
-  --rounds N        measurements per peer (3)
+  --rounds N        measurements per peer (3; for links, 5)
   --peers A,B,…     any of veth, hopmesh, wireguard-go, nebula, fastd, vpncloud, boringtun, gotatun (all that are installed)
   --reference PEER  the peer that others are compared with (wireguard-go, otherwise the first except veth)
   --only A,B,…      any of the measurements idle, memory, ping, tcp, udp, sojourn (all)
-  --seconds N       duration of each TCP stream (5)
+  --seconds N       duration of each stream (5; for links, 20)
   --quick           one round of short measurements without repetitions, to check that everything works
   --offload WHAT    offload of the underlay (on). on: superpackets cross it whole, as with veth; soft: the kernel splits
                     them before it and joins them after it, as with an ordinary NIC; off: every packet is separate
   --mtu N           MTU of the tunnel (the default of each program)
   --veth-mtu N      MTU of the underlay (1500)
+  --scenarios A,B,… the scenarios whose names start with one of these words (all)
   --nodes N         number of idle nodes (60)
   --minutes N       duration of the idle measurement (60)
   --sizes A,B,…     numbers of members that are off, or none (100,1000,10000,50000; after --quick, 1000)
@@ -97,6 +99,8 @@ pub(crate) struct Arguments {
     pub(crate) rounds: usize,
     pub(crate) seconds: u32,
     pub(crate) is_quick: bool,
+    /// For `bench links`; empty selects all.
+    pub(crate) scenarios: Vec<String>,
     /// For `bench idle`.
     pub(crate) nodes: usize,
     pub(crate) minutes: u32,
@@ -120,6 +124,7 @@ impl Arguments {
             rounds: 3,
             seconds: 5,
             is_quick: false,
+            scenarios: vec![],
             nodes: 60,
             minutes: 60,
             sizes: vec![100, 1000, 10_000, 50_000],
@@ -153,10 +158,16 @@ impl Arguments {
         Some(arguments)
     }
 
+    /// Whether `--scenarios` selects the one with this name.
+    pub(crate) fn selects(&self, name: &str) -> bool {
+        self.scenarios.is_empty() || self.scenarios.iter().any(|it| name.starts_with(it))
+    }
+
     fn set(&mut self, option: &str, value: &str) -> Option<()> {
         match option {
             "--rounds" => self.rounds = value.parse().ok().filter(|n| *n > 0)?,
             "--seconds" => self.seconds = value.parse().ok().filter(|n| *n > 0)?,
+            "--scenarios" => self.scenarios = value.split(',').map(str::to_owned).collect(),
             "--nodes" => self.nodes = value.parse().ok().filter(|n| *n > 0)?,
             "--minutes" => self.minutes = value.parse().ok().filter(|n| *n > 0)?,
             "--sizes" if value == "none" => self.sizes.clear(),

@@ -72,6 +72,12 @@ impl Iperf {
         );
         told["end"].clone()
     }
+
+    /// Waits for the end of a TCP run, and returns its rate in Mbit/s.
+    pub(crate) fn mbit_s(self) -> f64 {
+        let stream = Stream::read(&self.end()).expect("iperf3 reports a rate");
+        stream.gbit_s * 1e3
+    }
 }
 
 /// The received data of a TCP run.

@@ -1,7 +1,8 @@
 //! `bench links`: one cubic stream and 20 pings a second over slow and lossy links, bare and
-//! through two tunnels.
+//! through two tunnels. `paired` then compares other traffic with and without shaping.
 
 mod chart;
+mod paired;
 
 use std::net::IpAddr;
 use std::thread::sleep;
@@ -11,9 +12,11 @@ use netns_tests::bench::{attempt, host, page};
 use netns_tests::{DEADLINE, Lab, LinkConditions, Machine, Wire, median, quantile, stop_ping};
 
 use crate::arguments::Arguments;
-use crate::iperf::{Iperf, Stream};
+use crate::iperf::Iperf;
 use crate::peers::{self, Peer, hopmesh};
 
+/// Congestion control needs longer and more runs than the other measurements.
+pub(crate) const DEFAULTS: [&str; 4] = ["--rounds", "5", "--seconds", "20"];
 /// The tunnels, each with its title. The first is the bare link.
 const TUNNELS: [(&str, &str); 3] = [
     ("veth", "bare link"),
@@ -54,7 +57,7 @@ type Link = (u32, u64, u64, u32);
 const CABLE: Link = (50, 30, 31, 0);
 const SHALLOW: Link = (100, 30, 3, 0);
 
-const SCENARIOS: [Scenario; 12] = [
+const SCENARIOS: [Scenario; 13] = [
     Scenario {
         name: "cable",
         link: CABLE,
@@ -83,6 +86,11 @@ const SCENARIOS: [Scenario; 12] = [
     Scenario {
         name: "no-udp",
         link: (20, 30, 33, 0),
+        extra: Extra::NoUdp,
+    },
+    Scenario {
+        name: "no-udp-lossy",
+        link: (20, 30, 33, 1),
         extra: Extra::NoUdp,
     },
     Scenario {
@@ -132,29 +140,38 @@ struct Figures {
 /// The medians of a scenario, for each of [`TUNNELS`] that can run it.
 type Row = (&'static Scenario, [Option<Figures>; 3]);
 
-/// Prints the table.
+/// Prints both tables.
 ///
 /// # Errors
 /// Returns an error message if the page cannot be written.
 pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
-    let rows: Vec<Row> = SCENARIOS
-        .iter()
-        .map(|scenario| (scenario, medians(scenario, arguments)))
-        .collect();
     let Arguments {
         rounds, seconds, ..
     } = arguments;
     let method = format!("Rounds: {rounds}, of {seconds} s each. {}", host::machine());
-    let text = format!(
+    if arguments.writes && !arguments.scenarios.is_empty() {
+        return Err("--write needs all scenarios".to_owned());
+    }
+
+    let rows: Vec<Row> = SCENARIOS
+        .iter()
+        .filter(|scenario| arguments.selects(scenario.name))
+        .map(|scenario| (scenario, medians(scenario, arguments)))
+        .collect();
+    let tunnels = format!(
         "![The rates of the table as bars](links.svg)\n\n{}\n{method}\n",
         table(&rows)
     );
-    println!("{text}");
+    println!("{tunnels}");
+    let paired = format!("{}\n{method}\n", paired::table(arguments));
+    println!("{paired}");
+
     if arguments.writes {
-        page::write_file("links.svg", &chart::svg(&rows)).and(page::write("links", &text))
-    } else {
-        Ok(())
+        page::write_file("links.svg", &chart::svg(&rows))?;
+        page::write("links", &tunnels)?;
+        page::write("paired", &paired)?;
     }
+    Ok(())
 }
 
 fn medians(scenario: &Scenario, arguments: &Arguments) -> [Option<Figures>; 3] {
@@ -166,7 +183,13 @@ fn medians(scenario: &Scenario, arguments: &Arguments) -> [Option<Figures>; 3] {
                 Extra::Failure => name == "hopmesh",
                 Extra::Nothing | Extra::Competitor | Extra::Detour | Extra::Combined => true,
             };
-            if let Some(peer) = peers::named(name).filter(|peer| can_run && peer.lacks().is_none())
+            let is_selected = |peer: &&Peer| {
+                let selected = arguments.peers.as_ref();
+                selected.is_none_or(|all| all.iter().any(|it| it.name == peer.name))
+            };
+            if let Some(peer) = peers::named(name).filter(is_selected)
+                && can_run
+                && peer.lacks().is_none()
             {
                 eprintln!(
                     "{}, round {round} of {}: {title}",
@@ -209,12 +232,6 @@ fn run(scenario: &Scenario, peer: &Peer, seconds: u32) -> Figures {
     });
     let _paths = (peer.name == "hopmesh").then(|| add_paths(scenario.extra, &machines, address));
     let stream = |address| Iperf::start(a, b, address, seconds, &["-C", "cubic"]);
-    let rate_of = |iperf: Iperf| {
-        Stream::read(&iperf.end())
-            .expect("iperf3 reports a rate")
-            .gbit_s
-            * 1e3
-    };
     let competitor = (scenario.extra == Extra::Competitor).then(|| {
         // On the bare link, both streams would need the same address and port.
         b.ip("addr add 10.200.255.1/32 dev eth0");
@@ -225,12 +242,12 @@ fn run(scenario: &Scenario, peer: &Peer, seconds: u32) -> Figures {
     let rate = if scenario.extra == Extra::Failure {
         fail(a)
     } else {
-        rate_of(stream(address))
+        stream(address).mbit_s()
     };
     let pings = stop_ping(pings);
     Figures {
         rate,
-        competitor_rate: competitor.map_or(0.0, rate_of),
+        competitor_rate: competitor.map_or(0.0, Iperf::mbit_s),
         ping_p50: median(&pings.rtt_ms),
         ping_p99: quantile(&pings.rtt_ms, 0.99),
         ping_loss_percent: 100.0 * pings.lost().len() as f64 / f64::from(pings.sent),

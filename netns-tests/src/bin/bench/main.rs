@@ -62,7 +62,13 @@ fn main() -> ExitCode {
         }
         _ => (String::new(), words),
     };
-    let Some(arguments) = Arguments::parse(&words) else {
+    let defaults = if what == "links" {
+        &links::DEFAULTS[..]
+    } else {
+        &[]
+    };
+    let defaults = defaults.iter().map(|word| (*word).to_owned());
+    let Some(arguments) = Arguments::parse(&defaults.chain(words).collect::<Vec<_>>()) else {
         eprint!("{HELP}");
         return ExitCode::from(2);
     };

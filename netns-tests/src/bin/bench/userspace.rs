@@ -3,12 +3,11 @@
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
-use std::time::Duration;
 
 use netns_tests::bench::{host, page};
 use netns_tests::{
-    Bottleneck, DEADLINE, Internet, Lab, LinkConditions, Machine, Process, Underlay, Up,
-    iperf_server, peak_rss_kib,
+    DEADLINE, Internet, Lab, LinkConditions, Machine, Process, Underlay, Up, iperf_server,
+    peak_rss_kib,
 };
 
 use crate::arguments::Arguments;
@@ -93,14 +92,7 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
 
 /// A link that loses frames only when its queue of one round trip overflows.
 fn cable() -> LinkConditions {
-    let bottleneck = Bottleneck {
-        bit_s: 50e6,
-        queue: Duration::from_millis(30),
-    };
-    LinkConditions {
-        bottleneck: Some(bottleneck),
-        ..LinkConditions::delay_ms(15)
-    }
+    LinkConditions::limited(50, 30, 30)
 }
 
 impl Line {
