@@ -84,7 +84,8 @@ impl TimedSession {
 pub(crate) struct Sessions {
     /// The session that encrypts. It also decrypts.
     current: Option<TimedSession>,
-    /// Sessions that only decrypt, in the order in which they were added. The peer may still
+    /// Sessions that only decrypt and finish repairs, in the order in which they were added.
+    /// The peer may still
     /// encrypt with any of them: if both nodes initiate at once, there are two sessions, and an
     /// ML-KEM exchange can add a third before each node knows which one the other uses.
     others: Vec<TimedSession>,

@@ -135,7 +135,7 @@ pub struct PeerRow {
     pub(crate) other_ways: Vec<Way>,
     /// The paths over which packets are shaped; empty if they are not. Each has a way above.
     pub(crate) shaped_paths: Vec<Remote>,
-    /// Whether the shaper may send packets twice.
+    /// When the shaper sends packets twice.
     pub(crate) copying: shaper::Copying,
     /// Whether the peer's revision allows shaped frames of wires.
     pub(crate) accepts_shaped_vwires: bool,

@@ -20,24 +20,24 @@
 
 mod cubic;
 mod delay;
+mod growth;
 mod headroom;
 mod loss;
 mod policer;
+mod queue;
 mod round;
 
 use crate::clock_us;
 use crate::limits::{
-    DEPTH_MEMORY, DRAIN_INTERVAL, DRAIN_TIME_MIN, FLIGHT_NEGLIGIBLE, FUTILE_REDUCTIONS_MAX,
-    HEADROOM_FLIGHT_MIN, LOSSY_STREAM_QUEUE_TARGET, QUEUE_DRAINED, QUEUE_SLACK_MAX,
-    QUEUE_STANDING_TIME, QUEUE_TARGET, REAL_TIME_FUTILE_REDUCTIONS_MAX, REAL_TIME_QUEUE_TARGET,
-    REAL_TIME_STANDING_TIME, REAL_TIME_STEP, SEGMENT, STREAM_QUEUE_TARGET, WINDOW_INITIAL,
-    WINDOW_MAX, WINDOW_MIN,
+    DRAIN_INTERVAL, DRAIN_TIME_MIN, FLIGHT_NEGLIGIBLE, QUEUE_DRAINED, QUEUE_SHALLOW, SEGMENT,
+    WINDOW_INITIAL, WINDOW_MAX, WINDOW_MIN,
 };
 use cubic::{Cubic, Manner};
 use delay::Delay;
 use headroom::Headroom;
 use loss::{RandomLoss, Tally};
 use policer::Policer;
+use queue::Depth;
 use round::Round;
 use std::time::{Duration, Instant};
 
@@ -118,8 +118,7 @@ pub(crate) struct Congestion {
     cycle: Duration,
     /// The receiver's clock when the queue exceeded its target, and the shortest queue since.
     above: Option<(u32, Duration)>,
-    /// Until when we trust that the buffer holds a longer queue than the target.
-    deep_until: Option<Instant>,
+    depth: Depth,
     headroom: Headroom,
     /// Bytes per second that arrived in the previous round.
     rate: f64,
@@ -151,7 +150,7 @@ impl Congestion {
             queue: Duration::ZERO,
             cycle: Duration::ZERO,
             above: None,
-            deep_until: None,
+            depth: Depth::default(),
             headroom: Headroom::default(),
             rate: 0.0,
             random_loss: RandomLoss::default(),
@@ -248,6 +247,7 @@ impl Congestion {
             )
         {
             self.queue = queue;
+            self.depth.add(queue, arrival_us, now);
             self.handle_queue(sent, arrival_us, now);
         }
 
@@ -297,6 +297,7 @@ impl Congestion {
         self.round.sent_bytes += sent.length as f64;
         self.round.flight_max = self.round.flight_max.max(sent.flight as f64);
         self.round.is_limited |= sent.is_limited;
+        self.drain_if_due(now);
         if let Some(drain) = &mut self.drain
             && sent.flight as f64 <= drain.window + SEGMENT as f64
         {
@@ -308,10 +309,15 @@ impl Congestion {
     }
 
     /// Whether a datagram that has met this queue cannot have been dropped from it. Active queue
-    /// management drops none from a drained queue either.
+    /// management drops none from a drained queue either. Beyond that, datagrams only refine a loss
+    /// that is known to exist: beside another tunnel, too few meet a drained queue.
     fn cannot_overflow(&self, queue: Duration, now: Instant) -> bool {
-        let is_deep = self.deep_until.is_some_and(|until| now < until);
-        self.delay.is_empty(queue) || (is_deep && queue <= QUEUE_DRAINED)
+        let limit = if self.random_loss.exists() {
+            QUEUE_SHALLOW
+        } else {
+            QUEUE_DRAINED
+        };
+        self.delay.is_empty(queue) || (self.depth.is_deep(now) && queue <= limit)
     }
 
     /// Traffic that neither waits here nor meets a queue, such as a call, gains nothing from a
@@ -334,147 +340,9 @@ impl Congestion {
         }
     }
 
-    fn queue_target(&self) -> Duration {
-        match (self.is_stream, self.delay.pauses_often()) {
-            (false, _) if self.is_careful() => REAL_TIME_QUEUE_TARGET,
-            (false, _) => QUEUE_TARGET,
-            (true, false) => STREAM_QUEUE_TARGET,
-            (true, true) => LOSSY_STREAM_QUEUE_TARGET,
-        }
-    }
-
-    /// The queue that keeps a path busy although it pauses or its rate varies. A call takes
-    /// precedence.
-    fn reserve(&self) -> Duration {
-        if self.has_real_time {
-            Duration::ZERO
-        } else {
-            self.delay.pause().max(self.headroom.queue())
-        }
-    }
-
-    /// The queue that mere single datagrams cause on a slow path.
-    fn granularity(&self) -> Duration {
-        let seconds = if self.has_real_time {
-            SEGMENT as f64 / self.rate.max(1.0)
-        } else {
-            self.cycle.as_secs_f64() * 2.0 * SEGMENT as f64 / self.window
-        };
-        QUEUE_SLACK_MAX.min(Duration::from_secs_f64(seconds))
-    }
-
     /// The most bytes that were in flight recently.
     fn flight(&self) -> f64 {
         self.round.flight_max.max(self.previous.flight_max)
-    }
-
-    /// Reacts to the queue that a datagram has met.
-    fn handle_queue(&mut self, sent: Departure, arrival_us: u32, now: Instant) {
-        let (granularity, reserve) = (self.granularity(), self.reserve());
-        if self.queue <= QUEUE_DRAINED + granularity + reserve {
-            match (self.mode, self.drain) {
-                (Mode::Startup { .. }, _) => {}
-                (Mode::Competing, Some(drain)) => {
-                    self.mode = Mode::Alone(None);
-                    self.set_window(drain.window / DRAIN_SHARE, now);
-                }
-                (Mode::Alone(_) | Mode::Competing, _) => self.mode = Mode::Alone(None),
-            }
-        }
-
-        // Tunnels that share a link must have the same target, whatever their rates are.
-        let target = self.queue_target().max(granularity) + reserve;
-        if self.queue <= target || sent.at <= self.reduced_at {
-            self.above = None;
-            return;
-        }
-
-        let (since_us, least) = self.above.get_or_insert((arrival_us, self.queue));
-        *least = self.queue.min(*least);
-        let above = arrival_us.wrapping_sub(*since_us).cast_signed().max(0);
-        // The peaks are the frames of a video, and no smaller window removes them.
-        let (standing_time, queue) = if self.has_real_time {
-            (REAL_TIME_STANDING_TIME, *least)
-        } else {
-            (QUEUE_STANDING_TIME, self.queue)
-        };
-        if Duration::from_micros(above.unsigned_abs().into()) >= standing_time {
-            if queue > QUEUE_TARGET {
-                self.deep_until = Some(now + DEPTH_MEMORY);
-            }
-            // Little's law gives the rate.
-            let rate = sent.flight as f64 / self.cycle.as_secs_f64().max(1e-4);
-            let has_idled =
-                matches!(self.mode, Mode::Alone(None)) && sent.flight >= HEADROOM_FLIGHT_MIN;
-            self.headroom.handle_queue(rate, has_idled);
-            self.reduce_for_queue(queue, now);
-        }
-    }
-
-    fn reduce_for_queue(&mut self, queue: Duration, now: Instant) {
-        let first = Attempt {
-            window_before: self.window,
-            queue,
-            futile: 0,
-        };
-        let attempt = match self.mode {
-            // So little traffic cannot have caused the queue.
-            _ if self.flight() < FLIGHT_NEGLIGIBLE && self.window > FLIGHT_NEGLIGIBLE => return,
-            Mode::Competing => return,
-            // During the start, the window may be far above the bytes that were really in flight.
-            Mode::Startup { .. } => Attempt {
-                window_before: self.window.min(self.flight()),
-                ..first
-            },
-            Mode::Alone(None) => first,
-            Mode::Alone(Some(attempt)) => {
-                // A reduction was futile unless it has drained at least a quarter of the queue.
-                let is_futile = queue > attempt.queue * 3 / 4;
-                Attempt {
-                    queue,
-                    futile: attempt.futile + u32::from(is_futile),
-                    ..attempt
-                }
-            }
-        };
-
-        // Other traffic holds the queue. Further reductions would starve us, so undo them.
-        let futile_max = if self.has_real_time {
-            REAL_TIME_FUTILE_REDUCTIONS_MAX
-        } else {
-            FUTILE_REDUCTIONS_MAX
-        };
-        if attempt.futile >= futile_max {
-            self.mode = Mode::Competing;
-            return self.set_window(attempt.window_before, now);
-        }
-
-        self.mode = Mode::Alone(Some(attempt));
-        // Give up the part of the flight that waits in the queue. A video that starts may take most
-        // of the link at once.
-        let flight = self.window.min(self.flight());
-        let least = flight / if self.has_real_time { 4.0 } else { 2.0 };
-        self.reduce_to(self.unqueued(flight, queue).max(least), now);
-    }
-
-    /// The part of the bytes in flight that would not have to wait in this queue.
-    fn unqueued(&self, flight: f64, queue: Duration) -> f64 {
-        let queue = queue.saturating_sub(self.delay.jitter().max(self.reserve()));
-        // A TCP that runs dry shrinks its own window, so a stream keeps a short queue.
-        let queue = queue.saturating_sub(if self.is_stream {
-            QUEUE_DRAINED
-        } else {
-            Duration::ZERO
-        });
-
-        // Real-time traffic does not slow down, so we give up its share of the queue too.
-        let own_rate = flight / self.cycle.as_secs_f64().max(1e-4);
-        let rate = if self.has_real_time {
-            own_rate.max(self.rate)
-        } else {
-            own_rate
-        };
-        flight - rate * queue.as_secs_f64()
     }
 
     fn reduce_for_loss(&mut self, flight: f64, cause: Option<Tally>, now: Instant) {
@@ -536,93 +404,11 @@ impl Congestion {
         self.ceiling
             .take_if(|(_, cause)| cause.is_some_and(|cause| self.random_loss.explains(cause)));
         self.grow(now);
-        self.drain_if_due(now);
         self.previous = std::mem::replace(&mut self.round, Round::new(departure, now));
     }
 
-    /// Enlarges the window at the end of a round, if it was in the way.
-    fn grow(&mut self, now: Instant) {
-        let segment = SEGMENT as f64;
-        let step = match self.mode {
-            Mode::Startup {
-                best_rate,
-                lossy_rounds,
-            } => {
-                return self.review_startup(best_rate, lossy_rounds, now);
-            }
-            _ if !self.round.is_limited
-                || self.drain.is_some()
-                || self.reduced_at > self.round.start =>
-            {
-                return;
-            }
-            Mode::Competing => segment.max(self.window / 8.0),
-            Mode::Alone(_) if self.is_stream && self.queue > QUEUE_DRAINED => segment,
-            Mode::Alone(_) => self.step_alone(),
-        };
-
-        let manner = self.manner();
-        if let Some((cubic, _)) = &mut self.ceiling {
-            cubic.finish_round(manner);
-        }
-        // Something else may be in the way, such as a TCP stream that carries the datagrams (RFC
-        // 7661).
-        if self.window < 1.5 * self.flight() {
-            self.set_window(self.window + step, now);
-        }
-    }
-
-    /// The growth of the window after a round in which the queue was ours.
-    fn step_alone(&mut self) -> f64 {
-        let Round { was_empty, .. } = self.round;
-        self.empty_rounds = if was_empty { self.empty_rounds + 1 } else { 0 };
-
-        if self.is_careful() {
-            // Only a round without a queue adds a step, and every third one doubles it.
-            let steps = u32::from(was_empty) << (self.empty_rounds / 3).min(8);
-            let step = self.rate * REAL_TIME_STEP.as_secs_f64() * f64::from(steps);
-            return step.min(self.window / 8.0);
-        }
-
-        // While the queue stays empty, the step doubles from 1/64 to a quarter of the window. On a
-        // stream it stops at 1/16, because an overflow there delays every packet behind the lost one.
-        let head_start = if self.headroom.is_varying() && was_empty {
-            3
-        } else {
-            0
-        };
-        let doublings = (self.empty_rounds + head_start).min(if self.is_stream { 3 } else { 5 });
-        let gain = f64::from((1 << doublings) / 2) / 64.0;
-        // The root lets senders converge to equal shares, and is fast enough for large windows.
-        let segment = SEGMENT as f64;
-        let root = (self.window * segment).sqrt() / 2.0;
-        (self.window * gain).max(root).max(segment)
-    }
-
-    /// Ends the start after three rounds with losses in which the rate has not grown by a quarter,
-    /// as BBR does.
-    fn review_startup(&mut self, best_rate: f64, lossy_rounds: u32, now: Instant) {
-        let is_lossy = self.round.arrived_bytes < self.round.sent_bytes
-            && self.flight() > WINDOW_INITIAL / 8.0;
-        let lossy_rounds = lossy_rounds + u32::from(is_lossy);
-        self.mode = if self.rate > 1.25 * best_rate {
-            Mode::Startup {
-                best_rate: self.rate,
-                lossy_rounds: 0,
-            }
-        } else if lossy_rounds < 3 {
-            Mode::Startup {
-                best_rate,
-                lossy_rounds,
-            }
-        } else {
-            self.set_window(self.window.min(1.5 * self.flight()), now);
-            Mode::Alone(None)
-        };
-    }
-
     /// All senders with the same epoch drain at the same time, so that each sees the queue without
-    /// the others.
+    /// the others. The end of a round would be too late: with a long queue, rounds outlast a drain.
     fn drain_if_due(&mut self, now: Instant) {
         if now < self.next_drain {
             return;

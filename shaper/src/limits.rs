@@ -9,6 +9,8 @@ use std::time::Duration;
 pub const PEER_BYTES_MAX: usize = 32 << 20;
 /// The same for all peers together.
 pub const TOTAL_BYTES_MAX: usize = 96 << 20;
+/// Maximum memory for the packets that leave at once. They wait only for the end of a batch.
+pub(crate) const EXPRESS_BYTES_MAX: usize = 4 << 20;
 /// Memory that a packet needs beside its bytes.
 pub(crate) const PACKET_OVERHEAD: usize = 192;
 /// Maximum number of flows per peer, as in RFC 8290. Further ones are neither queued nor
@@ -66,6 +68,8 @@ pub(crate) const COPY_DELAY: Duration = Duration::from_millis(4);
 /// Copies overload the path if its queue exceeds [`QUEUE_TARGET`] for this long. The pauses of
 /// Wi-Fi are shorter.
 pub(crate) const OVERLOAD_TIME: Duration = Duration::from_millis(300);
+/// They also overload it if [`HEAVY_LOSS`] of so many datagrams are lost.
+pub(crate) const OVERLOAD_DATAGRAMS: u64 = 64;
 /// No copies are sent for this long afterwards.
 pub(crate) const COPY_PAUSE: Duration = Duration::from_secs(60);
 
@@ -140,14 +144,17 @@ pub(crate) const REAL_TIME_STEP: Duration = Duration::from_millis(1);
 pub(crate) const HEADROOM_RISE: f64 = 1.3;
 /// With fewer bytes in flight, the rate changes that much whenever another sender backs off.
 pub(crate) const HEADROOM_FLIGHT_MIN: usize = 16 * SEGMENT;
-/// The queue may then be longer by this step, up to the following maximum.
+/// Each rise counts as this much, up to the following maximum. Beyond two, it lengthens the queue.
 pub(crate) const HEADROOM_STEP: Duration = Duration::from_millis(25);
-pub(crate) const HEADROOM_MAX: Duration = Duration::from_millis(125);
+pub(crate) const HEADROOM_MAX: Duration = Duration::from_millis(150);
 /// The additional queue fades with this time constant.
-pub(crate) const HEADROOM_MEMORY: Duration = Duration::from_secs(10);
+pub(crate) const HEADROOM_MEMORY: Duration = Duration::from_secs(12);
 /// A shorter queue counts as drained.
 pub(crate) const QUEUE_DRAINED: Duration = Duration::from_millis(5);
-/// A standing queue shows for this long that a drained one cannot overflow.
+/// A buffer in which the first of these queues has stood cannot overflow with the second.
+pub(crate) const QUEUE_DEEP: Duration = Duration::from_millis(18);
+pub(crate) const QUEUE_SHALLOW: Duration = Duration::from_millis(12);
+/// That is trusted for this long.
 pub(crate) const DEPTH_MEMORY: Duration = Duration::from_secs(30);
 /// A shorter queue counts as empty, so it cannot have overflowed.
 pub(crate) const QUEUE_EMPTY: Duration = Duration::from_millis(1);

@@ -2,13 +2,10 @@
 
 use std::net::IpAddr;
 use wire::datagram::ShapedContent;
+use wire::packet::protocol::{ICMP, ICMPV6, TCP};
 use wire::transport::{Transport, TransportKind, tcp_flag};
 
 use crate::limits::{DATAGRAM_OVERHEAD, PACKET_OVERHEAD};
-
-const ICMP: u8 = 1;
-const TCP: u8 = 6;
-const ICMPV6: u8 = 58;
 
 /// The packets that share a queue, and whose order is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,8 +22,8 @@ pub(crate) struct Flow {
 pub(crate) enum Class {
     /// A TCP segment. It waits for the window, is repaired, and is delivered in order.
     Segment,
-    /// A TCP packet that is not repaired, such as a bare acknowledgement: the next one replaces it.
-    Acknowledgement,
+    /// A TCP packet that is not repaired, such as a bare acknowledgement or a fragment.
+    OtherTcp,
     /// ICMP, such as a ping.
     Icmp,
     /// UDP or any other protocol. It may belong to a call or a game.
@@ -67,7 +64,7 @@ impl Packet {
         };
         let class = match parsed.protocol {
             TCP if transport.is_some_and(needs_repair) => Class::Segment,
-            TCP => Class::Acknowledgement,
+            TCP => Class::OtherTcp,
             ICMP | ICMPV6 => Class::Icmp,
             _ => Class::RealTime,
         };

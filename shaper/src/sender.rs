@@ -100,18 +100,25 @@ impl<P: Copy + PartialEq> Sender<P> {
         }
     }
 
-    /// Sets whether the packets of light flows may be sent twice.
+    /// Sets when the packets of light flows are sent twice.
     pub fn set_copying(&mut self, copying: Copying) {
         self.copies.copying = copying;
     }
 
     /// A new session is ready. New segments wait from now on, while those of the current session
-    /// are repaired. Returns whether that is over: call [`Sender::handle_new_session`] then, and
-    /// otherwise this function again after the next input.
-    pub fn finish_session(&mut self, now: Instant) -> bool {
-        let end = *self.session_end.get_or_insert(now + REPAIR_TIME);
+    /// are repaired.
+    pub fn begin_rekey(&mut self, now: Instant) {
+        self.session_end.get_or_insert(now + REPAIR_TIME);
         self.queues.holds_new_segments = true;
-        now >= end || !self.queues.has_outstanding() || self.paths.iter().all(Path::is_stalled)
+    }
+
+    /// Whether those repairs are over, or hopeless because the peer does not answer in this
+    /// session. Call [`Sender::handle_new_session`] then.
+    #[must_use]
+    pub fn may_leave_session(&self, now: Instant) -> bool {
+        self.session_end.is_some_and(|end| now >= end)
+            || !self.queues.has_outstanding()
+            || !self.paths.iter().any(Path::answers)
     }
 
     /// Counters start again, in a new session. The datagrams of the previous one are no longer
@@ -126,35 +133,30 @@ impl<P: Copy + PartialEq> Sender<P> {
         self.session_end = None;
     }
 
-    /// Takes a packet. If [`Sender::memory`] would exceed `memory_max`, the longest queue loses
-    /// packets.
+    /// Takes a packet. If the segments would need more than `memory_max` bytes, the longest queue
+    /// loses some.
     pub fn handle_packet(&mut self, packet: Packet, memory_max: usize, now: Instant) {
         if packet.class == Class::Segment && self.queues.admits(&packet.flow) {
             self.queues.push(packet, now);
-        } else {
-            self.express.push(packet, now);
-        }
-
-        while self.memory() > memory_max {
-            if !self.queues.drop_from_longest() {
-                let Some(_oldest) = self.express.pop() else {
-                    return;
-                };
-                self.meter.statistics.dropped += 1;
-            }
+            while self.queues.memory() > memory_max && self.queues.drop_from_longest() {}
+        } else if !self.express.push(packet, now) {
+            self.meter.statistics.dropped += 1;
         }
     }
 
     /// Handles a report on the current session. It may be false: that affects only these packets.
     pub fn handle_report(&mut self, report: &Report, now: Instant) {
         let (best, has_real_time) = (self.best(), self.express.has_real_time(now));
+        let before = self.meter.outcomes;
         for (position, path) in self.paths.iter_mut().enumerate() {
             path.congestion.has_real_time = has_real_time && position == best;
             path.handle_report(report, &mut self.queues, &mut self.meter.outcomes, now);
         }
         if let Some(path) = self.paths.get(best) {
+            let after = self.meter.outcomes;
+            let (arrived, lost) = (after.arrived - before.arrived, after.lost - before.lost);
             self.copies
-                .handle_queue(path.congestion.foreign_queue(), now);
+                .handle_report(path.congestion.foreign_queue(), arrived, lost, now);
         }
 
         // A path must be clearly better to move ahead, because that reorders the packets that are
@@ -200,6 +202,7 @@ impl<P: Copy + PartialEq> Sender<P> {
         let paced = self.paths.iter().filter_map(|path| path.pacer.deadline());
         paced
             .chain(self.paths.iter().filter_map(Path::next_request))
+            .chain(self.session_end)
             .chain(self.copies.deadline().filter(|_| !self.paths.is_empty()))
             .min()
     }
@@ -296,9 +299,9 @@ impl<P: Copy + PartialEq> Sender<P> {
     ) -> Transmit<'_, P> {
         let is_lossy = self.paths[best].congestion.is_lossy();
         let load = if self.copies.offer(&packet, counter, is_lossy, now) {
-            Load::Copied
+            Load::HasCopy
         } else {
-            Load::Express
+            Load::Unkept
         };
         let header = ShapedHeader::of(packet.content);
         self.transmit_unkept(best, header, packet, load, counter, now)
@@ -320,7 +323,7 @@ impl<P: Copy + PartialEq> Sender<P> {
             original_distance,
             ..ShapedHeader::of(packet.content)
         };
-        self.transmit_unkept(best, header, packet, Load::Express, counter, now)
+        self.transmit_unkept(best, header, packet, Load::Unkept, counter, now)
     }
 
     fn transmit_unkept(
@@ -336,7 +339,7 @@ impl<P: Copy + PartialEq> Sender<P> {
         let path = &mut self.paths[position];
         if path.can_track_express() {
             header.is_request =
-                !matches!(load, Load::Copied) && path.should_request(is_limited, now);
+                !matches!(load, Load::HasCopy) && path.should_request(is_limited, now);
             let length = packet.datagram_length();
             path.handle_sent(counter, length, header.is_request, is_limited, load, now);
         }
@@ -387,7 +390,7 @@ impl<P: Copy + PartialEq> Sender<P> {
     fn transmit_request(&mut self, position: usize, counter: u32, now: Instant) -> Transmit<'_, P> {
         let is_limited = self.queues.has_backlog();
         let path = &mut self.paths[position];
-        let load = Load::Express;
+        let load = Load::Unkept;
         path.handle_sent(counter, DATAGRAM_OVERHEAD, true, is_limited, load, now);
         Transmit {
             path: path.id,

@@ -343,7 +343,7 @@ impl Shaper {
             if row.session.is_some() {
                 turn.transmit(peer, has_backlog, deliveries, now);
             } else {
-                // The previous session may no longer carry packets.
+                // The previous session must not carry packets any more.
                 peer.session = None;
             }
             peer.update_memory(&self.memory);
@@ -517,9 +517,10 @@ impl<'a> Turn<'a> {
             return self.session;
         }
 
+        peer.sender.begin_rekey(now);
         let previous = peer.session.and_then(|index| self.tables.session(index));
         if let Some(previous) = previous.filter(|previous| previous.peer == self.session.peer)
-            && !peer.sender.finish_session(now)
+            && !peer.sender.may_leave_session(now)
         {
             return previous;
         }

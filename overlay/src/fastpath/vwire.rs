@@ -4,8 +4,8 @@
 //! An IP wire fits packets to the path like the mesh. An Ethernet wire also carries longer frames,
 //! in two halves, because the machines of a bridged LAN do not know its MTU.
 //!
-//! IP packets are shaped like those of the mesh if a [`VwirePrefix`] fits before them. The MSS of
-//! TCP always leaves room for it.
+//! TCP is shaped like that of the mesh, in segments that leave room for a [`VwirePrefix`]. Other
+//! packets may need that room, and shaping only the short ones would reorder them.
 
 use super::fit::{Form, MALFORMED, PacketLimits, fit};
 use super::inbound::{notice, open};
@@ -24,7 +24,7 @@ use wire::datagram::{
 use wire::frame::ip_packet;
 use wire::mss::{clamp_mss, is_syn};
 use wire::offload::Offload;
-use wire::packet::Packet;
+use wire::packet::{Packet, protocol};
 use wire::transport::Transport;
 
 /// The longest frame that two halves carry, in bytes.
@@ -87,7 +87,7 @@ impl Sealer<'_> {
         // The offsets of the offload count from the start of the frame, but `fit` gets only the IP
         // packet. Each piece then gets its own copy of the link header.
         let offload = offload.shifted(-(link as i16));
-        let room = room(self.way.mtu, link);
+        let mut room = room(self.way.mtu, link);
         let (link, packet) = frame.split_at_mut(link);
         if room.is_measured && is_syn(&parsed, packet) {
             clamp_mss(
@@ -96,6 +96,11 @@ impl Sealer<'_> {
                 segment_max(room),
                 offload.checksum.is_none(),
             );
+        }
+
+        self.is_shaped &= parsed.protocol == protocol::TCP;
+        if self.is_shaped {
+            room.whole = segment_max(room);
         }
 
         match fit(offload, parsed, packet, room)? {

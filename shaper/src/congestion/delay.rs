@@ -39,9 +39,15 @@ struct Base {
 }
 
 impl Base {
+    /// The lowest delay, unless it is so old that the clocks may have drifted apart.
+    fn lowest(&self, now: Instant) -> Option<i64> {
+        let is_fresh = now < self.period_end? + 2 * BASE_DELAY_PERIOD;
+        is_fresh.then(|| self.lowest_us.into_iter().fold(i64::MAX, i64::min))
+    }
+
     /// Adds a delay, and returns its distance from the lowest.
     fn add(&mut self, delay_us: i64, round_trip: Duration, now: Instant) -> Duration {
-        if self.period_end.is_none() {
+        if self.lowest(now).is_none() {
             self.lowest_us.fill(delay_us);
         }
         if self.period_end.is_none_or(|end| now >= end) {
@@ -101,6 +107,15 @@ impl Delay {
         self.latest_us = Some(delay_us);
         let base = &mut self.bases[usize::from(sent.length > SEGMENT / 2)];
         self.queue = base.add(delay_us, now.saturating_duration_since(departure), now);
+        // Short datagrams may never have met an empty queue, but they are not slower than long ones.
+        if let Some(long_us) = self.bases[1]
+            .lowest(now)
+            .filter(|long_us| *long_us < delay_us)
+        {
+            self.queue = self
+                .queue
+                .max(Duration::from_micros(delay_us.abs_diff(long_us)));
+        }
         Some(self.queue)
     }
 

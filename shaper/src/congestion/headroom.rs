@@ -35,8 +35,8 @@ impl Headroom {
         self.rises > HEADROOM_STEP / 2
     }
 
-    /// The additional queue. A single rise needs none: it may be the end of another download.
+    /// The additional queue. Two rises need none: other senders on a steady link cause as many.
     pub(super) fn queue(&self) -> Duration {
-        self.rises.saturating_sub(HEADROOM_STEP)
+        self.rises.saturating_sub(2 * HEADROOM_STEP)
     }
 }

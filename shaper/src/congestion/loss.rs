@@ -68,7 +68,7 @@ impl RandomLoss {
     pub(super) fn add(&mut self, tally: Tally) {
         self.known += tally;
         self.recent += tally;
-        if self.recent.datagrams > RECENT_DATAGRAMS_MAX {
+        while self.recent.datagrams > RECENT_DATAGRAMS_MAX {
             self.recent = self.recent.scaled(0.5);
         }
         if self.known.runs > REMEMBERED.runs || self.known.datagrams > REMEMBERED.datagrams {

@@ -2,18 +2,16 @@
 //! second, and 5 % of independent loss become 0.25 %.
 
 use crate::limits::{
-    COPY_DELAY, COPY_PAUSE, COPY_RATE_MAX, FLOWS_MAX, LIGHT_BURST_TIME, LIGHT_DEBT_MAX,
-    LIGHT_RATE_MAX, OVERLOAD_TIME, QUEUE_TARGET,
+    COPY_DELAY, COPY_PAUSE, COPY_RATE_MAX, FLOWS_MAX, HEAVY_LOSS, LIGHT_BURST_TIME, LIGHT_DEBT_MAX,
+    LIGHT_RATE_MAX, OVERLOAD_DATAGRAMS, OVERLOAD_TIME, QUEUE_TARGET,
 };
 use crate::packet::{Class, Flow, Packet};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// Whether a sender may send packets twice.
+/// When a sender sends the packets of light flows twice.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Copying {
-    /// Never: the path is paid by volume.
-    Forbidden,
     /// Once the sender has measured random loss.
     #[default]
     AfterLoss,
@@ -23,7 +21,7 @@ pub enum Copying {
 
 /// A packet that waits for its second transmission.
 #[derive(Debug)]
-struct Copy {
+struct Waiting {
     due: Instant,
     original: u32,
     packet: Packet,
@@ -34,13 +32,15 @@ struct Copy {
 pub(super) struct Copies {
     pub(super) copying: Copying,
     /// [`COPY_RATE_MAX`] bounds their number.
-    waiting: VecDeque<Copy>,
+    waiting: VecDeque<Waiting>,
     /// When the packets of each flow would have left at [`LIGHT_RATE_MAX`].
     flows: BTreeMap<Flow, Instant>,
     /// When all copies would have left at [`COPY_RATE_MAX`].
     total: Option<Instant>,
-    /// Since when the path has had a queue that copies may have caused.
-    queued_since: Option<Instant>,
+    /// Since when the path has had a queue that copies may have caused, and the latest report of it.
+    queued: Option<(Instant, Instant)>,
+    /// The latest datagrams beside copies that have arrived, and that were lost.
+    outcomes: (u64, u64),
     paused_until: Option<Instant>,
 }
 
@@ -55,12 +55,11 @@ impl Copies {
         now: Instant,
     ) -> bool {
         let is_wanted = match self.copying {
-            Copying::Forbidden => false,
             Copying::AfterLoss => is_lossy.unwrap_or(false),
             Copying::UnlessClean => is_lossy.unwrap_or(true),
         };
         let is_paused = self.paused_until.is_some_and(|until| now < until);
-        if !is_wanted || is_paused || packet.class == Class::Acknowledgement {
+        if !is_wanted || is_paused || packet.class == Class::OtherTcp {
             return false;
         }
         if !self.is_light(packet, now) {
@@ -73,7 +72,7 @@ impl Copies {
         }
         self.total = Some(total + time_of(packet, COPY_RATE_MAX));
 
-        self.waiting.push_back(Copy {
+        self.waiting.push_back(Waiting {
             due: now + COPY_DELAY,
             original: counter,
             packet: packet.clone(),
@@ -92,15 +91,36 @@ impl Copies {
         debt <= LIGHT_BURST_TIME
     }
 
-    /// Handles a measurement of the path's queue while no download fills it. If the queue stands,
-    /// the path is too slow for copies.
-    pub(super) fn handle_queue(&mut self, queue: Duration, now: Instant) {
-        let is_copying = self.total.is_some_and(|total| now < total + OVERLOAD_TIME);
-        if queue <= QUEUE_TARGET || !is_copying {
-            self.queued_since = None;
-        } else if now >= *self.queued_since.get_or_insert(now) + OVERLOAD_TIME {
+    /// Handles a report: the queue that no download explains, and the datagrams that have arrived
+    /// and were lost. Pauses the copies if they overload the path.
+    pub(super) fn handle_report(&mut self, queue: Duration, arrived: u64, lost: u64, now: Instant) {
+        if self.total.is_none_or(|total| now >= total + OVERLOAD_TIME) {
+            (self.queued, self.outcomes) = Default::default();
+            return;
+        }
+        if self.has_standing_queue(queue, now) | self.has_heavy_loss(arrived, lost) {
             self.paused_until = Some(now + COPY_PAUSE);
         }
+    }
+
+    fn has_standing_queue(&mut self, queue: Duration, now: Instant) -> bool {
+        // Rare reports show single peaks, and nothing in between.
+        let recent = self
+            .queued
+            .filter(|(_, latest)| now < *latest + OVERLOAD_TIME / 2);
+        let since = recent.map_or(now, |(since, _)| since);
+        self.queued = (queue > QUEUE_TARGET).then_some((since, now));
+        self.queued.is_some() && now >= since + OVERLOAD_TIME
+    }
+
+    /// A policer has no queue, and drops the copies instead.
+    fn has_heavy_loss(&mut self, arrived: u64, lost: u64) -> bool {
+        // One outage is no overload.
+        let lost = lost.min(OVERLOAD_DATAGRAMS / 8);
+        let (arrived, lost) = (self.outcomes.0 + arrived, self.outcomes.1 + lost);
+        let is_complete = arrived + lost >= OVERLOAD_DATAGRAMS;
+        self.outcomes = if is_complete { (0, 0) } else { (arrived, lost) };
+        is_complete && lost as f64 > HEAVY_LOSS * (arrived + lost) as f64
     }
 
     /// The next copy that is due, and the counter of its first transmission.

@@ -1,7 +1,7 @@
 //! The packets that are not repaired. Their senders see every loss and react to it or not, so
 //! these packets never wait for the window or the pacer.
 
-use crate::limits::{REAL_TIME_HOLD, REAL_TIME_INTERVAL_MAX};
+use crate::limits::{EXPRESS_BYTES_MAX, REAL_TIME_HOLD, REAL_TIME_INTERVAL_MAX};
 use crate::packet::{Class, Packet};
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -17,7 +17,12 @@ pub(super) struct Express {
 }
 
 impl Express {
-    pub(super) fn push(&mut self, packet: Packet, now: Instant) {
+    /// Returns whether there was room for the packet.
+    pub(super) fn push(&mut self, packet: Packet, now: Instant) -> bool {
+        if self.memory + packet.memory() > EXPRESS_BYTES_MAX {
+            return false;
+        }
+
         if packet.class == Class::RealTime {
             let until = self.real_time_until.map_or(now, |until| until.max(now));
             let until = until + REAL_TIME_INTERVAL_MAX;
@@ -25,6 +30,7 @@ impl Express {
         }
         self.memory += packet.memory();
         self.packets.push_back(packet);
+        true
     }
 
     pub(super) fn pop(&mut self) -> Option<Packet> {

@@ -22,11 +22,11 @@ use wire::datagram::Report;
 pub(super) enum Load {
     /// A TCP segment that may still need a repair. Only these count against the window.
     Segment(Entry),
-    /// Anything that needs none.
-    Express,
+    /// Anything that needs none, including a segment that has arrived.
+    Unkept,
     /// A packet that is sent again in any case. Reports do not show whether this transmission or
     /// the next one has arrived, so it measures nothing.
-    Copied,
+    HasCopy,
 }
 
 #[derive(Debug)]
@@ -104,6 +104,11 @@ impl<P> Path<P> {
         self.timeouts >= STALL_TIMEOUTS
     }
 
+    /// Whether a report has arrived on this path, and it has not stalled since.
+    pub(super) fn answers(&self) -> bool {
+        self.round_trip.is_some() && !self.is_stalled()
+    }
+
     /// Whether the window allows another datagram.
     pub(super) fn has_room(&self) -> bool {
         self.flight_bytes < self.congestion.window() && !self.is_full()
@@ -172,7 +177,7 @@ impl<P> Path<P> {
         });
         match self.flight.back().map(|sent| &sent.load) {
             Some(Load::Segment(entry)) => &entry.packet.bytes,
-            Some(Load::Express | Load::Copied) | None => &[],
+            Some(Load::Unkept | Load::HasCopy) | None => &[],
         }
     }
 
@@ -223,12 +228,12 @@ impl<P> Path<P> {
                 continue;
             }
             sent.has_arrived = true;
-            if let Load::Copied = sent.load {
+            if let Load::HasCopy = sent.load {
                 continue;
             }
             oldest_news.get_or_insert(sent.departure.at);
             self.newest_arrived = self.newest_arrived.max(Some(sent.departure.at));
-            if let Load::Segment(entry) = std::mem::replace(&mut sent.load, Load::Express) {
+            if let Load::Segment(entry) = std::mem::replace(&mut sent.load, Load::Unkept) {
                 self.flight_bytes -= sent.departure.length;
                 queues.discard(&entry);
             }
@@ -298,7 +303,7 @@ impl<P> Path<P> {
                 return;
             };
 
-            if let Load::Copied = sent.load {
+            if let Load::HasCopy = sent.load {
                 continue;
             }
 
@@ -325,7 +330,7 @@ impl<P> Path<P> {
 
     /// When to send an empty request: no packet has carried one, or no report has answered it.
     pub(super) fn next_request(&self) -> Option<Instant> {
-        let needs_report = self.flight_bytes > 0 || self.is_full();
+        let needs_report = self.flight_bytes > 0 || !self.can_track_express();
         let is_due = match self.awaited_since {
             // The report that is under way does not cover the latest datagrams.
             Some(_) => needs_report && self.unrequested > 0,
@@ -380,7 +385,7 @@ impl<P> Path<P> {
             .into_iter()
             .filter_map(|sent| match sent.load {
                 Load::Segment(entry) => Some(entry),
-                Load::Express | Load::Copied => None,
+                Load::Unkept | Load::HasCopy => None,
             })
     }
 }

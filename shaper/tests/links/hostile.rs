@@ -95,7 +95,7 @@ fn a_segment_that_is_lost_before_a_rekey_is_repaired_in_its_session() {
 
     let (mut counter, mut delivered) = (0, vec![]);
     // The new session is ready after the first window, whose tenth datagram is lost.
-    while counter == 0 || !sender.finish_session(now) {
+    while counter == 0 || !sender.may_leave_session(now) {
         while let Some(transmit) = sender.poll_transmit(|| counter + 1, now) {
             counter += 1;
             let payload = (!transmit.payload.is_empty()).then(|| transmit.payload.to_vec());
@@ -103,6 +103,7 @@ fn a_segment_that_is_lost_before_a_rekey_is_repaired_in_its_session() {
                 receiver.handle_datagram((), counter, transmit.header, payload, now);
             }
         }
+        sender.begin_rekey(now);
         now += ms(10.0);
         let packets = std::iter::from_fn(|| receiver.poll_packet(MEMORY_MAX, now));
         delivered.extend(packets.map(|packet| number_of(&packet)));

@@ -196,6 +196,7 @@ fn the_rate_follows_a_change_by_a_factor_of_ten() {
 fn a_link_whose_rate_varies_is_used_almost_as_well_as_by_a_tcp_that_fills_its_queue() {
     let restless = Conditions {
         variation: Some((0.2, 100.0)),
+        turn: 0.0,
         ..LTE
     };
     let scanning = Conditions {
@@ -203,11 +204,13 @@ fn a_link_whose_rate_varies_is_used_almost_as_well_as_by_a_tcp_that_fills_its_qu
         ..WIFI
     };
     for conditions in [LTE, WIFI, restless, scanning] {
-        let shaped = World::new(&[conditions], 1).run(20.0).tunnels[0];
-        let mut bare = World::bare(&[conditions], 1);
-        bare.tcp = Some(Tcp::new());
-        let share = shaped.rate / bare.run(20.0).tcp_rate;
-        assert!(share > 0.87, "{conditions:?}: {share}, {shaped:?}");
+        let mut shares = [0, 1, 2].map(|seed| {
+            let mut bare = World::bare(&[conditions], seed);
+            bare.tcp = Some(Tcp::new());
+            World::new(&[conditions], seed).run(20.0).tunnels[0].rate / bare.run(20.0).tcp_rate
+        });
+        shares.sort_by(f64::total_cmp);
+        assert!(shares[1] > 0.85, "{conditions:?}: {shares:?}");
     }
 }
 

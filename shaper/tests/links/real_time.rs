@@ -103,11 +103,9 @@ fn copies_hide_most_losses_from_a_call_and_from_pings() {
 }
 
 #[test]
-fn nothing_is_copied_on_a_clean_or_metered_path() {
-    let mut metered = idle(BAD);
-    metered.set_copying(Copying::Forbidden);
+fn nothing_is_copied_on_a_clean_path() {
     let overflowing = World::new(&[Conditions::new(20.0, 15.0, 15.0)], 1);
-    for world in [idle(CABLE), overflowing, metered] {
+    for world in [idle(CABLE), overflowing] {
         assert_eq!(call(world).tunnels[0].copies, 0);
     }
 }
@@ -139,4 +137,15 @@ fn copies_do_not_overload_a_link_that_barely_carries_the_call() {
     };
     let results = call(idle(conditions));
     assert!(results.video.p95 < 40.0, "{results:?}");
+}
+
+#[test]
+fn copies_pause_at_a_policer_that_has_no_room_for_them() {
+    let mut world = idle(Conditions {
+        policer: Some((0.22, 10e3)),
+        ..CABLE
+    });
+    world.set_copying(Copying::UnlessClean);
+    let copies = call(world).tunnels[0].copies;
+    assert!((1..500).contains(&copies), "{copies}");
 }
