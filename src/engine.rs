@@ -59,7 +59,10 @@ pub use crate::driver::{
 };
 pub use crate::error::{CallError, CallErrorKind, Pending};
 pub use crate::flow_table::FlowTable;
-pub use crate::host::{DnsEntryView, HostManager, NameServiceView, Offers, RequestError};
+pub use crate::host::{
+    Choice as ExitSelection, DnsEntryView, HostManager, NameServiceView, Offers, RequestError,
+    Split,
+};
 pub use crate::net::{Connection, Datagrams, Diversion, Network};
 pub use crate::proxy::{
     Callers, Counters as ProxyCounters, ProxiedServiceView, ServiceProxy, relay,

@@ -122,7 +122,10 @@ impl From<RequestError> for CallError {
         let kind = match &error {
             RequestError::Command(error) => return of_command(error),
             RequestError::NotAdvertised(_) => CallErrorKind::NotFound,
+            RequestError::InvalidSplit(_) => CallErrorKind::InvalidArgument,
             RequestError::TooManySubnets
+            | RequestError::DomainsNeedDns
+            | RequestError::NoExits
             | RequestError::AlreadyAdvertised { .. }
             | RequestError::UsesExit
             | RequestError::IsExit
@@ -190,6 +193,8 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::TooManyRoutes(_)
         | CommandError::PrefixOfNetwork(..)
         | CommandError::NoExit(_)
+        | CommandError::ExitNotApproved(_)
+        | CommandError::NoRouter(..)
         | CommandError::Oneself(_)
         | CommandError::LastRoot
         | CommandError::EphemeralAdmin

@@ -274,6 +274,9 @@ fn why_lines(reply: &WhyReply, screen: Screen) -> Vec<Line> {
         row(if at == 0 { "to do" } else { "or" }, advice.clone());
     }
 
+    for role in &reply.roles {
+        row("role", role.clone());
+    }
     if let Some(shaping) = &reply.shaping {
         row("shaping", describe_shaping(shaping, &reply.node));
     }

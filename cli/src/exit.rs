@@ -1,6 +1,6 @@
 //! `exit`: routes internet traffic through another node.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand, ValueEnum};
 use cmdline::{Context, Failure};
 use serde_json::json;
 
@@ -10,6 +10,10 @@ use super::{hopmeshd, value};
 
 /// Stands for no exit. A node with this name can be selected by its address or ID.
 const NONE: &str = "none";
+/// The same for the fastest exit.
+const AUTO: &str = "auto";
+/// Destinations of a split tunnel that a sentence names.
+const DESTINATIONS_MAX: usize = 4;
 
 /// Route all internet traffic through another machine, with a kill switch
 #[derive(Debug, Subcommand)]
@@ -28,25 +32,62 @@ pub(super) enum Exit {
     /// Stop being an exit
     #[command(after_help = "Example:\n  hopmesh exit withdraw")]
     Withdraw,
-    /// Route all traffic of this machine through an exit, or through none
-    #[command(
-        after_help = "Example:\n  hopmesh exit use home-server --allow-lan\n  hopmesh exit use none"
-    )]
-    Use {
-        /// Name, mesh address or ID prefix of a node, or `none`
-        #[arg(value_name = "NODE|none", value_parser = value::node)]
-        node: String,
-        /// Keep local networks reachable, such as printers and the router, but not their name
-        /// servers
-        #[arg(long)]
-        allow_lan: bool,
-        /// Continue even if that cuts connections from outside the mesh, such as a login over SSH
-        #[arg(long)]
-        force: bool,
-    },
+    /// Route this machine's internet traffic through an exit, or through none
+    #[command(after_help = "Example:\n  \
+        hopmesh exit use home-server --allow-lan\n  \
+        hopmesh exit use home-server office\n  \
+        hopmesh exit use auto --except example.org,203.0.113.0/24\n  \
+        hopmesh exit use none")]
+    Use(Use),
     /// List all exits, and the one that this machine uses
     #[command(after_help = "Example:\n  hopmesh exit list")]
     List,
+    /// Set whether exits need an admin's approval (admins only)
+    #[command(after_help = "Example:\n  hopmesh exit approval required")]
+    Approval {
+        /// Whether members can use only approved exits
+        setting: Approval,
+    },
+    /// Approve a machine as an exit (admins only)
+    #[command(after_help = "Example:\n  hopmesh exit approve home-server")]
+    Approve(Target),
+    /// Revoke that approval (admins only)
+    #[command(after_help = "Example:\n  hopmesh exit reject home-server")]
+    Reject(Target),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Use {
+    /// Names, mesh addresses or ID prefixes of exits, of which the first that works is used; `auto`
+    /// for the fastest; or `none`
+    #[arg(value_name = "NODE|auto|none", value_parser = value::node, required = true)]
+    nodes: Vec<String>,
+    /// Keep local networks reachable, such as printers and the router, but not their name
+    /// servers
+    #[arg(long)]
+    allow_lan: bool,
+    /// Send only these prefixes and domains through the exit
+    #[arg(long, value_name = "LIST", value_delimiter = ',', conflicts_with_all = ["except", "allow_lan"])]
+    only: Vec<String>,
+    /// Let these prefixes and domains bypass the exit
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    except: Vec<String>,
+    /// Continue even if that cuts connections from outside the mesh, such as a login over SSH
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Target {
+    /// Name, mesh address or ID prefix of a node
+    #[arg(value_name = "NODE", value_parser = value::node)]
+    node: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Approval {
+    Required,
+    Off,
 }
 
 impl Exit {
@@ -54,33 +95,59 @@ impl Exit {
         match self {
             Self::Offer => offer(context, false),
             Self::Withdraw => offer(context, true),
-            Self::Use {
-                node,
-                allow_lan: true,
-                ..
-            } if node == NONE => Err(Failure::Usage(
-                "--allow-lan has no effect without an exit: leave it out".to_owned(),
-            )),
-            Self::Use { node, .. } if node == NONE => use_none(context),
-            Self::Use {
-                node,
-                allow_lan,
-                force,
-            } => use_node(
-                context,
-                api::SelectExitRequest {
-                    node: Some(node),
-                    allow_lan,
-                    force,
-                },
-            ),
+            Self::Use(arguments) => arguments.run(context),
             Self::List => list(context),
+            Self::Approval { setting } => set_approval(context, setting == Approval::Required),
+            Self::Approve(Target { node }) => approve(context, node, false),
+            Self::Reject(Target { node }) => approve(context, node, true),
         }
     }
 }
 
+impl Use {
+    fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        let word = self
+            .nodes
+            .iter()
+            .find(|node| *node == NONE || *node == AUTO);
+        let word = word.map(String::as_str);
+        if let (Some(word), 2..) = (word, self.nodes.len()) {
+            return Err(Failure::Usage(format!(
+                "`{word}` stands alone: leave out the other exits"
+            )));
+        }
+
+        if word == Some(NONE) {
+            let options = [
+                ("--allow-lan", self.allow_lan),
+                ("--only", !self.only.is_empty()),
+                ("--except", !self.except.is_empty()),
+            ];
+            return match options.iter().find(|(_, is_given)| *is_given) {
+                Some((option, _)) => Err(Failure::Usage(format!(
+                    "{option} has no effect without an exit: leave it out"
+                ))),
+                None => use_none(context),
+            };
+        }
+
+        let fastest = word == Some(AUTO);
+        let mut nodes = if fastest { vec![] } else { self.nodes }.into_iter();
+        let request = api::SelectExitRequest {
+            node: nodes.next(),
+            fallbacks: nodes.collect(),
+            fastest,
+            allow_lan: self.allow_lan,
+            force: self.force,
+            only: self.only,
+            except: self.except,
+        };
+        use_node(context, request)
+    }
+}
+
 fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
-    client::call(context, async |client| {
+    let reply = client::call(context, async |client| {
         client
             .exits()
             .offer(api::OfferExitRequest { withdraw })
@@ -88,6 +155,9 @@ fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
     })?;
     let line = if withdraw {
         "this machine is no longer an exit".to_owned()
+    } else if reply.needs_approval {
+        let command = context.command_line(&format!("exit approve {}", reply.node));
+        format!("this machine offers itself as an exit; an admin must approve it with `{command}`")
     } else {
         let command = context.command_line("exit use NODE");
         format!(
@@ -100,24 +170,65 @@ fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
 
 fn use_node(context: &mut Context<'_>, request: api::SelectExitRequest) -> Result<(), Failure> {
     let reply = client::call(context, async |client| client.exits().select(request).await)?;
-    let besides = if reply.allow_lan {
-        "; local networks remain reachable"
+    let destinations = describe_split(&reply.only, &reply.except);
+    let mut result = if reply.is_userspace {
+        format!("only the connections of the proxy, forward and nc{destinations} now go through")
+    } else if reply.only.is_empty() {
+        format!("all traffic of this machine{destinations} now goes through")
     } else {
-        ""
+        format!("traffic{destinations} now goes through")
     };
-    let result = Line::from(if reply.is_userspace {
-        format!(
-            "only the connections of the proxy, forward and nc now go through {}{besides}",
-            reply.node
-        )
-    } else {
-        format!(
-            "all traffic of this machine now goes through {}{besides}",
-            reply.node
-        )
-    });
+
+    result += &format!(" {}", reply.node);
+    if !reply.standbys.is_empty() {
+        result += &format!("; on standby: {}", reply.standbys.join(", "));
+    }
+    if reply.allow_lan {
+        result += "; local networks remain reachable";
+    }
     let problems = text::problems([&reply.problem], context);
-    context.print(&reply, [result].into_iter().chain(problems))
+    context.print(&reply, [Line::from(result)].into_iter().chain(problems))
+}
+
+/// The words after "traffic" that limit it, such as ` to example.org`; also used by `status`.
+pub(super) fn describe_split(only: &[String], except: &[String]) -> String {
+    let list = |entries: &[String]| text::abridged(entries.iter().cloned(), DESTINATIONS_MAX);
+    match (only, except) {
+        ([], []) => String::new(),
+        ([], _) => format!(", except to {},", list(except)),
+        (_, _) => format!(" to {}", list(only)),
+    }
+}
+
+fn set_approval(context: &mut Context<'_>, is_required: bool) -> Result<(), Failure> {
+    let request = api::RequireExitApprovalRequest { is_required };
+    let reply = client::call(context, async |client| {
+        client.exits().require_approval(request).await
+    })?;
+    let line = match (is_required, &reply.unapproved[..]) {
+        (false, _) => "exits need no approval".to_owned(),
+        (true, []) => "exits now need an admin's approval".to_owned(),
+        (true, unapproved) => format!(
+            "exits now need an admin's approval; nobody can use {} until you run `{}`",
+            unapproved.join(", "),
+            context.command_line("exit approve NODE")
+        ),
+    };
+    context.print(&reply, text::with_warnings(line, &reply.warnings))
+}
+
+fn approve(context: &mut Context<'_>, node: String, reject: bool) -> Result<(), Failure> {
+    let request = api::ApproveExitRequest { node, reject };
+    let reply = client::call(context, async |client| {
+        client.exits().approve(request).await
+    })?;
+    let state = if reject { "is no longer" } else { "is" };
+    let mut line = format!("{} {state} approved as an exit", reply.node);
+    if !reply.requires_approval {
+        let command = context.command_line("exit approval required");
+        line += &format!("; that has no effect until you run `{command}`");
+    }
+    context.print(&reply, text::with_warnings(line, &reply.warnings))
 }
 
 /// Works without a running daemon, so that users can always turn off the kill switch.
@@ -141,6 +252,13 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     let mut lines = Vec::from_iter(reply.is_exit.then(|| Line::from("this machine is an exit")));
     if !reply.exits.is_empty() {
         lines.extend(table(&reply).render(context.screen));
+        for exit in &reply.exits {
+            let lists = [("only", &exit.only), ("except", &exit.except)];
+            let lists = lists.into_iter().filter(|(_, entries)| !entries.is_empty());
+            lines.extend(
+                lists.map(|(word, entries)| format!("{word}: {}", entries.join(", ")).into()),
+            );
+        }
         lines.extend(text::problems(
             reply.exits.iter().map(|exit| &exit.problem),
             context,
@@ -166,6 +284,7 @@ fn table(reply: &api::ListExitsReply) -> Table<4> {
             (false, false) => "-",
         };
         let here = match (exit.is_selected, reply.allow_lan) {
+            (false, _) if exit.is_standby => "standby",
             (false, _) => "-",
             (true, false) => "used",
             (true, true) => "used, LAN allowed",
@@ -192,6 +311,7 @@ pub(super) fn describe_state(exit: &api::Exit) -> &'static str {
         api::ExitState::Idle => "idle",
         api::ExitState::Unreachable => "does not answer",
         api::ExitState::NotAnExit => "no longer an exit",
+        api::ExitState::NotApproved => "not approved",
         api::ExitState::Removed => "no longer a member",
         api::ExitState::Unspecified => "-",
     }

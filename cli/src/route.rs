@@ -48,6 +48,16 @@ pub(super) enum Route {
     /// Revoke an approval (admins only)
     #[command(after_help = "Example:\n  hopmesh route reject office 192.168.9.0/24")]
     Reject(Target),
+    /// Make all members prefer some routers of a subnet, instead of the nearest (admins only)
+    #[command(after_help = "Example:\n  hopmesh route prefer 192.168.9.0/24 office spare")]
+    Prefer {
+        /// The prefix of the subnet that others see
+        #[arg(value_name = "PREFIX", value_parser = value::prefix)]
+        prefix: IpNet,
+        /// Approved routers, the best first; without any, each member uses the nearest again
+        #[arg(value_name = "NODE", value_parser = value::node)]
+        nodes: Vec<String>,
+    },
     /// List all subnets, their routers, and whether this machine uses them
     #[command(after_help = "Example:\n  hopmesh route list")]
     List,
@@ -126,9 +136,29 @@ impl Route {
                 });
                 context.print(&json, text::with_warnings(line, &reply.warnings))
             }
+            Self::Prefer { prefix, nodes } => prefer(prefix, nodes, context),
             Self::List => list(context),
         }
     }
+}
+
+fn prefer(prefix: IpNet, nodes: Vec<String>, context: &mut Context<'_>) -> Result<(), Failure> {
+    let request = api::PreferRoutersRequest {
+        prefix: prefix.to_string(),
+        nodes,
+    };
+    let reply = client::call(context, async |client| {
+        client.routes().prefer(request).await
+    })?;
+    let line = if reply.nodes.is_empty() {
+        format!("each member uses the nearest router for {prefix}")
+    } else {
+        format!(
+            "members prefer {} for {prefix}",
+            reply.nodes.join(", then ")
+        )
+    };
+    context.print(&reply, text::with_warnings(line, &reply.warnings))
 }
 
 fn advertise(
@@ -186,12 +216,13 @@ fn table(routes: &[api::Route]) -> Table<6> {
             let snat = if router.no_snat { "no snat" } else { "snat" };
             let mode = format!("{snat}{}", text::optional(", maps to ", &router.behind));
             let yes = |is: bool| if is { "yes" } else { "no" }.to_owned();
+            let rank = router.rank.map(|rank| rank.to_string());
 
             table.row([
                 route.prefix.clone(),
                 router.node.clone(),
                 yes(router.is_advertised),
-                yes(router.is_approved),
+                yes(router.is_approved) + &text::optional(", rank ", &rank),
                 text::cell(router.is_advertised.then_some(mode)),
                 here(route, router),
             ]);
@@ -210,7 +241,11 @@ fn table(routes: &[api::Route]) -> Table<6> {
 
 /// The use of this router on this machine.
 fn here(route: &api::Route, router: &api::SubnetRouter) -> String {
+    let is_covered = route.routers.iter().all(|router| router.node != route.via);
     match route.state() {
+        api::RouteState::Active if is_covered && router.is_approved && router.is_advertised => {
+            format!("does not answer; {} stands in", route.via)
+        }
         api::RouteState::Active if !router.problem.is_empty() => {
             let role = if route.via == router.node {
                 "used, but "

@@ -161,12 +161,18 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
         let state = super::exit::describe_state(exit);
         let traffic = if reply.is_userspace {
             "the proxy's traffic"
-        } else {
+        } else if exit.only.is_empty() {
             "all traffic"
+        } else {
+            "traffic"
         };
+        let split = super::exit::describe_split(&exit.only, &exit.except);
         row(
             "exit",
-            format!("{traffic} goes through {} ({state}){besides}", exit.node),
+            format!(
+                "{traffic}{split} goes through {} ({state}){besides}",
+                exit.node
+            ),
         );
     } else if reply.is_exit {
         row("exit", "this machine is an exit".to_owned());

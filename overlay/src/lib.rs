@@ -59,12 +59,13 @@ pub use node::{
 };
 pub use node::{
     AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent, DhtEvent,
-    DhtRequest, DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, Exposure,
-    HeldView, HopParams, HostAddresses, HostNetworks, HostRoutes, InviteRequest, InviteState,
-    InviteView, Ipv6View, MachinePolicy, MeshNode, MeshView, NameReservation, NameStatus, Netcheck,
-    Node, Observed, Output, Params, PathView, PeerView, PolicyView, PortMappingView, PublishError,
-    Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView, Selected, ShapingParams,
-    ShapingState, ShapingView, View, WaitReason, WhoIs, Why, WhyAttempt, add_service, describe_nat,
+    DhtRequest, DhtState, DhtView, DialStreams, Event, ExitChoice, ExitParams, ExitState, ExitView,
+    Exposure, HeldView, HopParams, HostAddresses, HostNetworks, HostRoutes, InviteRequest,
+    InviteState, InviteView, Ipv6View, MachinePolicy, MeshNode, MeshView, NameReservation,
+    NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView,
+    PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView,
+    RouterView, Selected, ShapingParams, ShapingState, ShapingView, View, WaitReason, WhoIs, Why,
+    WhyAttempt, add_service, describe_nat,
 };
 pub use node::{Certificate, CertificateError, SavedCertificates};
 pub use node::{Dismissal, GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};

@@ -433,6 +433,14 @@ pub const ZONE_PAUSE_PER_NAME: Duration = Duration::from_micros(30);
 /// Interval at which round-trip times are read, while there are instances or routes to order by
 /// them.
 pub const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(5);
+/// A router that has had no session counts as silent after this many unanswered initiations. The
+/// first ones may wait for a circuit.
+pub(crate) const ROUTER_TRIES: u32 = 3;
+/// A preferred router or exit that was silent takes over again after it has answered for this many
+/// times [`ROUND_TRIP_INTERVAL`].
+pub(crate) const ROUTER_RECOVERY_REVIEWS: u8 = 6;
+/// Maximum number of exits among which a machine chooses. It keeps a session with each.
+pub const EXITS_MAX: usize = 16;
 /// Interval at which we ask a member to send us a datagram from its second port.
 pub const DIAL_BACK_INTERVAL: Duration = Duration::from_secs(600);
 /// That datagram must arrive within this time plus two round trips.

@@ -18,8 +18,8 @@ pub use journal::{Journal, JournalError, OpenJournal};
 #[cfg(test)]
 pub(crate) use plain_journal::PlainJournal;
 pub use state::{
-    HostState, Interface, KillSwitch, Routing, ServerPort, ServiceRedirect, Table, everything,
-    table_number,
+    ExitScope, HostState, Interface, KillSwitch, Routing, ServerPort, ServiceRedirect, Table,
+    everything, table_number,
 };
 
 use anyhow::Result;
@@ -113,6 +113,8 @@ pub struct HostStatus {
     /// Whether the machine's resolver sends us all queries, because it cannot choose a server by
     /// zone.
     pub sends_all_queries: bool,
+    /// Whether the resolver follows [`HostState::dns`].
+    pub follows_resolver_plan: bool,
     /// How the machine resolves names of the mesh. `None` if its resolver is left alone.
     pub resolver: Option<String>,
     /// The parts of the desired state that are not in effect.

@@ -1,5 +1,5 @@
 //! The files in a version of the policy: the document with the rules, Rego documents, the tags of
-//! guests, and DNS entries ([`crate::dns`]).
+//! guests, DNS entries ([`crate::dns`]), and decisions about routers ([`crate::routes`]).
 //!
 //! A guest has no credential that could carry its tags, so they are signed as part of the policy.
 

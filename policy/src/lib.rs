@@ -29,6 +29,7 @@ mod nodes;
 mod ports;
 mod replicas;
 mod resource;
+pub mod routes;
 mod row_set;
 mod selector;
 mod table;

@@ -44,3 +44,6 @@ pub const DNS_TEXT_LENGTH_MAX: usize = 1024;
 /// [`wire::policy::CompressedFiles::cost`] counts it. That suffices for the largest policy, with the
 /// 32 differences that admins write between two whole versions.
 pub const VOID_BYTES_READ_MAX: usize = 10 << 20;
+
+/// Maximum number of ranked routers of a subnet. Sites rarely have more than three.
+pub const RANKED_ROUTERS_MAX: usize = 8;

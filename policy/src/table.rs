@@ -329,6 +329,16 @@ impl Table {
             .ok()
     }
 
+    /// Whether a rule lets a node send anything to the internet behind an exit.
+    #[must_use]
+    pub fn allows_exit(&self, node: NodeId, exit: NodeId) -> bool {
+        let from = self
+            .position_of(node)
+            .and_then(|at| self.parties.binary_search(&Party::Machine(at)).ok());
+        let pair = from.zip(self.internet_behind(exit));
+        pair.is_some_and(|(from, to)| self.rows(from, to).next().is_some())
+    }
+
     /// The number of the party with an address. Addresses outside the mesh and its subnets belong
     /// to `internet`.
     #[must_use]

@@ -32,6 +32,8 @@ pub enum ExitAbsence {
     NotOffered,
     /// It is no longer a member.
     Removed,
+    /// The network requires approval for exits, and it has none.
+    NotApproved,
 }
 
 /// Why a router or an exit cannot forward.

@@ -199,6 +199,12 @@ pub enum Problem {
     },
     /// The file with the chosen exit is damaged, so the kill switch is closed.
     ExitChoiceLost,
+    /// This machine uses the fastest exit, but there is none, so the kill switch is closed.
+    NoExit,
+    /// The domains of a split tunnel have no effect, because programs do not use the node's DNS server.
+    SplitDomainsUnseen,
+    /// This machine offers itself as an exit, but lacks an admin's approval.
+    ExitNotApproved { name: String },
     /// This machine is an exit, but has no route to the internet.
     ExitWithoutRoute,
     /// The router of a subnet cannot forward to it.

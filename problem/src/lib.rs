@@ -13,6 +13,7 @@ mod ledger;
 mod limit;
 mod path;
 mod phrases;
+mod role;
 mod warning;
 mod words;
 
@@ -30,6 +31,7 @@ pub use kind::Problem;
 pub use limit::Limit;
 pub use path::{PathAdvice, PathReason};
 pub use phrases::{accept_setting, firewall_reason, firewall_remedy};
+pub use role::RoleReason;
 pub use warning::{PolicyObstacle, Warning};
 
 /// How serious a problem is.
@@ -66,7 +68,7 @@ impl Problem {
     }
 }
 
-/// A [`Warning`], a [`PathReason`] or a [`PathAdvice`], in the form in which programs get it.
+/// A [`Warning`] or a finding of `why`, in the form in which programs get it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
     /// The stable name of its kind, such as `server-absent`.
@@ -95,6 +97,12 @@ impl From<&Warning> for Notice {
 
 impl From<&PathReason> for Notice {
     fn from(reason: &PathReason) -> Self {
+        Self::new(reason)
+    }
+}
+
+impl From<&RoleReason> for Notice {
+    fn from(reason: &RoleReason) -> Self {
         Self::new(reason)
     }
 }

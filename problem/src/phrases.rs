@@ -105,6 +105,7 @@ pub(crate) fn exit_absence(absence: ExitAbsence) -> &'static str {
         ExitAbsence::Silent => "does not answer",
         ExitAbsence::NotOffered => "is no longer an exit",
         ExitAbsence::Removed => "is no longer a member of the network",
+        ExitAbsence::NotApproved => "lacks an admin's approval",
     }
 }
 

@@ -375,6 +375,20 @@ impl Problem {
                  damaged or cannot be read.",
             )
             .remedy("Run `hopmesh exit use NODE`, or `hopmesh exit use none`."),
+            Self::NoExit => error(
+                "The kill switch blocks this machine's internet traffic, because the network has \
+                 no exit.",
+            )
+            .remedy("Run `hopmesh exit offer` on another machine, or `hopmesh exit use none`."),
+            Self::SplitDomainsUnseen => error(
+                "The domains in `exit use` have no effect, because this machine's programs do not \
+                 use the node's DNS server.",
+            )
+            .remedy("Run `hopmesh doctor` to see why, or list prefixes instead."),
+            Self::ExitNotApproved { name } => {
+                warning("This machine offers itself as an exit, but nobody can use it without an admin's approval.")
+                    .remedy(format!("Run `hopmesh exit approve {name}` on an admin's machine."))
+            }
             Self::ExitWithoutRoute => {
                 error("This machine is an exit, but has no IPv4 route to the internet.")
                     .remedy("Connect it, or run `hopmesh exit withdraw`.")

@@ -56,6 +56,7 @@ use super::counters::Counters;
 use super::limits::UPSTREAM_TIMEOUT;
 use super::message::{HEADER_LENGTH, Request};
 use super::rules::{self, Rules};
+use super::split::SplitDomains;
 use super::view::DnsView;
 use crate::net::Network;
 use exchange::exchange;
@@ -80,6 +81,8 @@ struct Inner {
     own: ArcSwap<BTreeSet<IpAddr>>,
     /// The DNS servers of the exit, while one is in use.
     exit: ArcSwapOption<Vec<SocketAddr>>,
+    /// The domains of a split tunnel.
+    split: ArcSwapOption<SplitDomains>,
     /// The admins' entries that apply.
     rules: ArcSwap<Rules>,
     /// The addresses of this machine's replicas.
@@ -110,6 +113,7 @@ impl Forwarding {
             containers: ArcSwap::default(),
             own: ArcSwap::default(),
             exit: ArcSwapOption::empty(),
+            split: ArcSwapOption::empty(),
             rules: ArcSwap::default(),
             replicas: ArcSwap::default(),
             dns_view: ArcSwap::default(),
@@ -145,6 +149,22 @@ impl Forwarding {
     /// own. `None` ends this.
     pub(crate) fn set_exit_servers(&self, exit: Option<Vec<SocketAddr>>) {
         self.0.exit.store(exit.map(Arc::new));
+    }
+
+    /// Replaces the domains of a split tunnel.
+    pub(crate) fn set_split(&self, domains: Option<SplitDomains>) {
+        self.0.split.store(domains.map(Arc::new));
+    }
+
+    /// Sets the servers for those domains, if only they use the exit.
+    pub(crate) fn set_split_servers(&self, servers: Vec<SocketAddr>) {
+        if let Some(split) = self.split() {
+            split.set_exit_servers(servers);
+        }
+    }
+
+    pub(super) fn split(&self) -> Option<Arc<SplitDomains>> {
+        self.0.split.load_full()
     }
 
     /// Sets whether to forward this machine's own queries, for any name, to the servers that it
@@ -195,7 +215,8 @@ impl Forwarding {
         self.is_replica(source).then(|| self.0.dns_view.load_full())
     }
 
-    pub(super) fn uses_exit(&self) -> bool {
+    /// Whether all forwarded queries go to the exit.
+    pub(crate) fn uses_exit(&self) -> bool {
         self.0.exit.load().is_some()
     }
 

@@ -93,3 +93,9 @@ pub(super) const SOA_EXPIRE_S: i32 = 3_600_000;
 /// Maximum length of the suffix, in bytes: a service, a node and a network of 63 bytes each still
 /// fit in front of it without exceeding 255.
 pub(super) const SUFFIX_LENGTH_MAX: usize = 62;
+
+/// A response waits at most this long for the routes of a split tunnel. Programs retry after 5 s.
+pub(super) const ROUTE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Number of targets of aliases that count as a part of a split tunnel's domains. A resolver asks
+/// for a target right after its alias.
+pub(super) const ALIAS_TARGETS_MAX: usize = 256;

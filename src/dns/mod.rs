@@ -55,6 +55,7 @@ mod resolver;
 mod reverse;
 mod rules;
 mod server;
+mod split;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -89,6 +90,7 @@ pub(crate) use forward::Forwarding;
 pub(crate) use limits::LOOKUPS_MAX;
 pub(crate) use resolver::{Resolver, ShortNames};
 pub(crate) use rules::{Rules, Servers};
+pub(crate) use split::{RouteRequest, SplitDomains};
 pub use view::{DnsView, ViewData};
 
 /// A query for a service that the zone does not know.

@@ -23,6 +23,7 @@ pub(super) fn log(event: &Event) {
         Event::Routed(prefix, _, router) => {
             tracing::info!(%prefix, %router, "packets for the subnet now use this router")
         }
+        Event::ExitChanged(_, exit) => tracing::info!(%exit, "internet traffic now uses this exit"),
         Event::NameWon(name) => tracing::info!(%name, "this machine now owns the service name"),
         Event::Certified(name) => tracing::info!(%name, "received a certificate"),
         Event::RefusedBy(peer, why) => {

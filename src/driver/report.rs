@@ -38,8 +38,8 @@ pub struct Report {
     pub is_exit: bool,
     /// Whether it can route a guest's internet traffic: through an exit, or because it is one.
     pub routes_to_internet: bool,
-    /// Whether an exit is in use, and local networks bypass it.
-    pub allow_lan: bool,
+    /// The owner's choice of exits.
+    pub exit_choice: Option<crate::host::Choice>,
 }
 
 /// The state of port mapping, the DHT and TCP streams. By default, everything is unknown.
@@ -79,7 +79,7 @@ impl Report {
             guest_key: shared.guests.public_key(),
             is_exit: host.is_exit(),
             routes_to_internet: host.routes_to_internet(),
-            allow_lan: host.allows_lan(),
+            exit_choice: host.exit_choice().cloned(),
         }
     }
 }

@@ -89,6 +89,7 @@ impl Driver {
         self.report_guest_sessions();
 
         self.host.refresh_exit_servers(&self.node);
+        self.host.expire_addresses(self.files.directory());
         self.shared.udp.retry_segmentation();
         self.shared
             .set_public_addresses(self.node.peering().public_addresses(clock::now()));

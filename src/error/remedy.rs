@@ -75,6 +75,8 @@ fn for_command(error: &CommandError) -> Option<String> {
             "create a new key on the device, or leave out --public-key"
         }
         CommandError::NoSuchRoute(..) => "`hopmesh route list` shows the approved routers",
+        CommandError::ExitNotApproved(..) => "an admin can give it with `hopmesh exit approve`",
+        CommandError::NoRouter(..) => "`hopmesh route list` shows the routers of each subnet",
         CommandError::NoExit(..) => {
             "run `hopmesh exit offer` on it, or choose one from `hopmesh exit list`"
         }

@@ -28,6 +28,18 @@ pub enum RequestError {
     /// The prefix to withdraw is not advertised.
     #[error("this machine does not advertise {0}: `hopmesh route list` shows its routes")]
     NotAdvertised(IpNet),
+    /// The destinations of a split tunnel are invalid, for this reason.
+    #[error("{0}")]
+    InvalidSplit(String),
+    /// Domains need the node's DNS server.
+    #[error(
+        "this machine's programs do not use the node's DNS server, so it cannot see the addresses \
+         of a domain: `hopmesh doctor` says why; or list prefixes instead"
+    )]
+    DomainsNeedDns,
+    /// The owner wants the fastest exit, but there is none.
+    #[error("no other machine is a usable exit: `hopmesh exit list` shows their states")]
+    NoExits,
     /// A machine that uses an exit cannot be one.
     #[error("this machine uses an exit itself: run `hopmesh exit use none` first")]
     UsesExit,

@@ -15,13 +15,15 @@ use std::path::Path;
 
 use ipnet::IpNet;
 use minicbor::{Decode, Encode};
-use platform::host::{Host, HostState, KillSwitch};
+use overlay::ExitChoice;
+use platform::host::{ExitScope, Host, HostState, KillSwitch};
 use platform::underlay::{Bridge, Reached};
 use problem::Problem;
 use wire::NodeId;
 
 use super::RequestError;
 use super::routes::Bypass;
+use super::split::{Learned, Split};
 use crate::store::{StateDirectory, StateFile, StoreError};
 
 /// The file is precious: the choice cannot be recovered from elsewhere, and without it, a reboot
@@ -30,14 +32,47 @@ use crate::store::{StateDirectory, StateFile, StoreError};
 const EXIT: StateFile = StateFile::precious("exit");
 
 /// The user's choice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Choice {
-    /// The exit node.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Choice {
+    /// The first exit; `None` for the fastest.
     #[n(0)]
-    pub(super) node: NodeId,
+    first: Option<NodeId>,
     /// Whether local networks may be reached directly.
     #[n(1)]
-    pub(super) allow_lan: bool,
+    pub allow_lan: bool,
+    /// The exits that take over, in order.
+    #[cbor(n(2), default)]
+    fallbacks: Vec<NodeId>,
+    /// The destinations that use the exit.
+    #[cbor(n(3), default)]
+    pub split: Split,
+}
+
+impl Choice {
+    /// Uses the first of `exits` that works. Without any, uses the fastest exit.
+    #[must_use]
+    pub fn new(exits: &[NodeId], allow_lan: bool, split: Split) -> Self {
+        Self {
+            first: exits.first().copied(),
+            allow_lan,
+            fallbacks: exits.iter().skip(1).copied().collect(),
+            split,
+        }
+    }
+
+    /// The exits.
+    #[must_use]
+    pub fn exits(&self) -> ExitChoice {
+        match self.first {
+            Some(first) => ExitChoice::Ordered([&[first], &self.fallbacks[..]].concat()),
+            None => ExitChoice::Fastest,
+        }
+    }
+
+    /// Whether local networks bypass the exit. They always do if it has only some destinations.
+    fn spares_lan(&self) -> bool {
+        self.allow_lan || self.split.is_only()
+    }
 }
 
 /// The choice, and the change that was made for it.
@@ -62,6 +97,8 @@ enum Saved {
 /// The user's choice of an exit, and the local networks that may bypass it.
 pub(super) struct Exit {
     saved: Saved,
+    /// The addresses of the domains in the choice.
+    learned: Learned,
     /// Name of the kill switch.
     name: String,
     /// Prefixes of local networks.
@@ -81,6 +118,9 @@ impl Exit {
         };
         if let Saved::Chosen(record) = &exit.saved {
             exit.name.clone_from(&record.table);
+            if !record.choice.split.domains().is_empty() {
+                exit.learned = Learned::load(directory);
+            }
         }
         exit
     }
@@ -89,6 +129,7 @@ impl Exit {
     pub(super) fn unreadable(network: &str) -> Self {
         Self {
             saved: Saved::Unreadable,
+            learned: Learned::default(),
             name: format!("hopmesh-{network}-exit"),
             lan: vec![],
             gateways: vec![],
@@ -102,29 +143,59 @@ impl Exit {
         self.saved != Saved::Open
     }
 
-    pub(super) fn choice(&self) -> Option<Choice> {
+    pub(super) fn choice(&self) -> Option<&Choice> {
         match &self.saved {
-            Saved::Chosen(record) => Some(record.choice),
+            Saved::Chosen(record) => Some(&record.choice),
             Saved::Open | Saved::Unreadable => None,
         }
     }
 
+    /// Whether the kill switch blocks every DNS query outside the mesh.
+    pub(super) fn confines_dns(&self) -> bool {
+        self.is_closed() && !self.choice().is_some_and(|it| it.split.is_only())
+    }
+
+    /// Whether local networks bypass the exit.
     pub(super) fn allows_lan(&self) -> bool {
-        self.choice().is_some_and(|choice| choice.allow_lan)
+        self.choice().is_some_and(Choice::spares_lan)
+    }
+
+    fn scope(&self) -> ExitScope {
+        let scope = |choice: &Choice| choice.split.scope(&self.learned);
+        self.choice().map_or(ExitScope::ALL, scope)
     }
 
     /// Whether a new choice would cut off an address outside the mesh that can be reached now.
-    pub(super) fn would_cut(&self, address: IpAddr, allow_lan: bool) -> bool {
-        if Bridge::all_containers(&self.bridges)
-            .iter()
-            .any(|prefix| prefix.contains(&address))
-        {
-            false
-        } else if self.lan.iter().any(|prefix| prefix.contains(&address)) {
-            !allow_lan && (!self.is_closed() || self.allows_lan())
-        } else {
-            !self.is_closed()
-        }
+    pub(super) fn would_cut(&self, address: IpAddr, new: &Choice) -> bool {
+        let is_within = |prefixes: &[IpNet]| prefixes.iter().any(|it| it.contains(&address));
+        let cuts = |scope: ExitScope, spares_lan: bool| {
+            scope.includes(address) && !(spares_lan && is_within(&self.lan))
+        };
+        let is_cut_now = self.is_closed() && cuts(self.scope(), self.allows_lan());
+        !is_within(&Bridge::all_containers(&self.bridges))
+            && !is_cut_now
+            && cuts(new.split.scope(&Learned::default()), new.spares_lan())
+    }
+
+    /// Whether an address is in a local network.
+    pub(super) fn is_on_lan(&self, address: IpAddr) -> bool {
+        self.lan.iter().any(|prefix| prefix.contains(&address))
+    }
+
+    /// Notes addresses of the listed domains, and forgets old ones. Returns whether the scope has
+    /// changed.
+    pub(super) fn handle_addresses(
+        &mut self,
+        addresses: &[IpAddr],
+        directory: &StateDirectory,
+        unix_s: u64,
+    ) -> bool {
+        let mut learned = self.learned.clone();
+        learned.add(addresses, unix_s);
+        learned.expire(unix_s);
+        let has_changed = !learned.addresses().eq(self.learned.addresses());
+        self.replace_addresses(learned, directory);
+        has_changed
     }
 
     /// Updates the local networks. Returns whether they have changed.
@@ -141,7 +212,10 @@ impl Exit {
     /// The desired kill switch. Local networks may pass only once there is an `interface`.
     pub(super) fn kill_switch(&self, interface: Option<&str>) -> Option<KillSwitch> {
         let lan = (self.allows_lan() && interface.is_some()).then(|| self.lan.clone());
-        let is_allowed = |gateway: &IpNet| lan.iter().flatten().any(|it| it.contains(gateway));
+        let scope = self.scope();
+        let is_allowed = |gateway: &IpNet| {
+            !scope.includes(gateway.addr()) || lan.iter().flatten().any(|it| it.contains(gateway))
+        };
         let gateways = self.gateways.iter().filter(|gateway| !is_allowed(gateway));
         let gateways = gateways.map(IpNet::addr).collect();
         self.is_closed().then(|| KillSwitch {
@@ -150,6 +224,7 @@ impl Exit {
             lan,
             gateways,
             bridges: self.bridges.clone(),
+            scope,
         })
     }
 
@@ -163,6 +238,7 @@ impl Exit {
         self.is_closed().then(|| Bypass {
             prefixes: [lan, &self.gateways].concat(),
             allows_lan: self.allows_lan(),
+            scope: self.scope(),
         })
     }
 
@@ -175,11 +251,23 @@ impl Exit {
         host: &mut dyn Host,
         directory: &StateDirectory,
     ) -> Result<(), RequestError> {
+        let keeps_addresses = self
+            .choice()
+            .is_some_and(|it| choice.split.may_keep_addresses_of(&it.split));
         let chosen = Saved::Chosen(Record {
             choice,
             table: self.name.clone(),
         });
-        write(directory, &chosen)?;
+        // The addresses go first: under another list, they could mean the opposite.
+        let learned = self.learned.clone();
+        if !keeps_addresses {
+            self.replace_addresses(Learned::default(), directory);
+        }
+        if let Err(error) = write(directory, &chosen) {
+            self.replace_addresses(learned, directory);
+            return Err(error.into());
+        }
+
         let before = std::mem::replace(&mut self.saved, chosen);
         state.kill_switch =
             self.kill_switch(state.interface.as_ref().map(|interface| &*interface.name));
@@ -191,7 +279,9 @@ impl Exit {
             // If this fails too, there were no rules.
             let _never_there = host.open_kill_switch(&self.name).await;
         }
-        write(directory, &self.saved)?;
+        let restored = write(directory, &self.saved);
+        self.replace_addresses(learned, directory);
+        restored?;
         Err(RequestError::Host(error.into()))
     }
 
@@ -209,7 +299,15 @@ impl Exit {
             write(directory, &Saved::Open)?;
         }
         self.saved = Saved::Open;
+        self.replace_addresses(Learned::default(), directory);
         Ok(())
+    }
+
+    fn replace_addresses(&mut self, learned: Learned, directory: &StateDirectory) {
+        if learned != self.learned {
+            learned.save(directory);
+            self.learned = learned;
+        }
     }
 
     pub(super) fn problem(&self) -> Option<Problem> {
@@ -293,15 +391,20 @@ mod tests {
     }
 
     #[test]
+    fn the_choice_of_version_0_2_is_readable() {
+        let node = NodeId([7; 32]);
+        let old = minicbor::to_vec((node, true)).unwrap();
+        let choice: Choice = minicbor::decode(&old).unwrap();
+        assert_eq!(choice, Choice::new(&[node], true, Split::default()));
+    }
+
+    #[test]
     fn no_damage_turns_a_choice_into_an_open_kill_switch() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("state");
         let state = StateDirectory::open(&path).unwrap();
         assert_eq!(read(&state), Saved::Open);
-        let choice = Choice {
-            node: NodeId([7; 32]),
-            allow_lan: true,
-        };
+        let choice = Choice::new(&[NodeId([7; 32])], true, Split::default());
         let chosen = Saved::Chosen(Record {
             choice,
             table: "hopmesh-home-exit".to_owned(),

@@ -11,7 +11,7 @@ use overlay::{HostAddresses, HostRoutes, Node};
 use platform::clock;
 use platform::host::{Host, HostError, ServerPort, ServiceRedirect};
 use platform::underlay::{Bridge, Underlay};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use wire::record::AdvertisedRoute;
 use wire::{Claims, NodeId};
 
@@ -23,8 +23,12 @@ use super::exit::Choice;
 use super::name_service::{self, NameService, NameSources};
 use super::offline::GuardedHost;
 use super::routes::{Offers, Routes};
+use crate::dns::RouteRequest;
 use crate::driver::state;
 use crate::store::StateDirectory;
+
+/// DNS responses that may wait for the control loop. Further ones wait for a place.
+const ROUTE_REQUESTS_MAX: usize = 64;
 
 /// The parameters of a [`HostManager`].
 pub(crate) struct HostParams<'a> {
@@ -77,6 +81,12 @@ pub struct HostManager {
     /// any.
     accept: Option<Vec<IpNet>>,
     exit_change: Option<ExitChange>,
+    /// The exit whose servers get our DNS queries.
+    dns_exit: Option<NodeId>,
+    /// DNS responses that wait for the routes of a split tunnel, and those that were taken from
+    /// that channel.
+    route_requests: (mpsc::Sender<RouteRequest>, mpsc::Receiver<RouteRequest>),
+    waiting_responses: Vec<RouteRequest>,
 }
 
 /// Start, inputs and shutdown.
@@ -122,6 +132,9 @@ impl HostManager {
             offers: Offers(offers),
             accept: settings.routes.accept.clone(),
             exit_change: None,
+            dns_exit: None,
+            route_requests: mpsc::channel(ROUTE_REQUESTS_MAX),
+            waiting_responses: vec![],
         }
     }
 
@@ -265,13 +278,13 @@ impl HostManager {
         if self.desired.names.is_userspace() {
             return false;
         }
-        if self.desired.exit.is_closed() {
-            return node
-                .naming()
-                .exit()
-                .is_none_or(|exit| exit.state != overlay::ExitState::Reached);
+        // Even with a split tunnel, the machine's name servers may be behind the exit.
+        let is_lost = |exit: overlay::ExitView| exit.state != overlay::ExitState::Reached;
+        let exit = &self.desired.exit;
+        if exit.is_closed() && node.naming().exit().is_none_or(is_lost) {
+            return true;
         }
-        self.desired.names.forwarding.has_entry_for(name)
+        !exit.confines_dns() && self.desired.names.forwarding.has_entry_for(name)
     }
 
     /// Whether the local network may see the lookup of a name. Only the names that the owner has
@@ -283,10 +296,12 @@ impl HostManager {
             .underlay_hosts
             .iter()
             .any(|it| it == name);
-        let is_of_exit = |exit: Choice| node.peering().advertises_host(exit.node, name);
-        !self.desired.exit.is_closed()
+        let is_of_exit = |exit: &overlay::ExitView| {
+            (exit.is_chosen || exit.is_standby) && node.peering().advertises_host(exit.node, name)
+        };
+        !self.desired.exit.confines_dns()
             || is_configured
-            || self.desired.exit.choice().is_some_and(is_of_exit)
+            || node.naming().exits().iter().any(is_of_exit)
     }
 
     /// Takes effect with the next [`Self::refresh_networks`].
@@ -360,13 +375,33 @@ impl HostManager {
         self.desired.interface.index
     }
 
-    /// Sends DNS queries for all names to the exit, at its current addresses.
-    pub(crate) fn refresh_exit_servers(&self, node: &Node) {
-        if let Some(choice) = self.desired.exit.choice() {
-            self.desired
-                .names
-                .forwarding
-                .set_exit_servers(Some(dns_servers_of(&choice.node, node)));
+    /// Sends DNS queries to the exit in use, at its current addresses.
+    pub(crate) fn refresh_exit_servers(&mut self, node: &Node) {
+        let Some(choice) = self.desired.exit.choice() else {
+            return;
+        };
+        self.dns_exit = node.naming().exit_id();
+        let servers = self.dns_exit.map(|exit| dns_servers_of(&exit, node));
+
+        let forwarding = &self.desired.names.forwarding;
+        if choice.split.is_only() {
+            forwarding.set_split_servers(servers.unwrap_or_default());
+            forwarding.set_exit_servers(None);
+        } else {
+            forwarding.set_exit_servers(Some(servers.unwrap_or_default()));
+        }
+    }
+
+    /// Forgets the old addresses of a split tunnel's domains.
+    pub(crate) fn expire_addresses(&mut self, directory: &StateDirectory) {
+        self.learn_addresses(&[], directory);
+    }
+
+    fn learn_addresses(&mut self, addresses: &[IpAddr], directory: &StateDirectory) {
+        let exit = &mut self.desired.exit;
+        if exit.handle_addresses(addresses, directory, clock::unix_s()) {
+            self.desired.routes.exit_bypass = exit.bypass();
+            self.is_outdated = true;
         }
     }
 

@@ -17,9 +17,11 @@ mod manager;
 mod name_service;
 mod offline;
 mod routes;
+mod split;
 
 pub use dns_entries::DnsEntryView;
 pub use error::RequestError;
+pub use exit::Choice;
 pub use manager::HostManager;
 pub(crate) use manager::{HostOutput, HostParams};
 pub use name_service::NameServiceView;
@@ -27,3 +29,4 @@ pub(crate) use name_service::NameSources;
 pub(crate) use offline::{GuardedHost, give_up_system, recover, release};
 pub(crate) use offline::{close_exit, open_exit, restore_host};
 pub use routes::Offers;
+pub use split::Split;

@@ -39,6 +39,8 @@ pub(super) struct NameService {
     problem: Option<Problem>,
     /// Whether the host should send us queries for all names, not only for mesh names.
     pub(super) resolves_all_names: bool,
+    /// The domains of a split tunnel. A resolver that is told of new ones empties its cache.
+    pub(super) split_domains: Vec<Zone>,
     /// Where queries for names outside the mesh go, and for which clients. It outlives a restart of
     /// the server.
     pub(super) forwarding: Forwarding,
@@ -89,6 +91,7 @@ impl NameService {
             resolver: Resolver::default(),
             problem: None,
             resolves_all_names: false,
+            split_domains: vec![],
             forwarding: Forwarding::through(sources.network.clone()),
             sources,
             underlay_hosts: vec![],
@@ -210,7 +213,7 @@ impl NameService {
             node,
             zone,
             accept: self.settings.accept,
-            uses_exit: self.resolves_all_names,
+            uses_exit: self.forwarding.uses_exit(),
         };
         let before = std::mem::replace(&mut self.entries, machine.apply(&mut rules));
         self.forwarding.set_rules(rules);
@@ -282,7 +285,12 @@ impl NameService {
             interface: interface.to_owned(),
             index,
             servers,
-            zones: [&server.zones[..], &self.entries.domains].concat(),
+            zones: [
+                &server.zones[..],
+                &self.entries.domains,
+                &self.split_domains,
+            ]
+            .concat(),
             is_everything: self.resolves_all_names || self.entries.is_everything,
             search: server.search.clone(),
         })

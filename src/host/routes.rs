@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use overlay::{HostRoutes, Node};
 use platform::clock;
 use platform::host::{
-    ContainerDns, PortRedirect, Routing, ServerPort, ServiceRedirect, Table, everything,
+    ContainerDns, ExitScope, PortRedirect, Routing, ServerPort, ServiceRedirect, Table,
     table_number,
 };
 use platform::underlay::Bridge;
@@ -32,8 +32,10 @@ pub(super) struct Bypass {
     /// blocks them: with `rp_filter`, Linux answers ARP requests only from addresses that it can
     /// route to.
     pub(super) prefixes: Vec<IpNet>,
-    /// Whether the user has chosen `--allow-lan`.
+    /// Whether local networks are among them.
     pub(super) allows_lan: bool,
+    /// The destinations that use the exit.
+    pub(super) scope: ExitScope,
 }
 
 /// The routes that this machine advertises, as chosen by the user.
@@ -126,7 +128,7 @@ pub(super) struct Routes {
     port: u16,
     /// The Node's routes.
     pub(super) wanted: HostRoutes,
-    /// With `Some`, all traffic is routed into the mesh, with these exceptions.
+    /// With `Some`, internet traffic is routed into the mesh, with these exceptions.
     pub(super) exit_bypass: Option<Bypass>,
     /// Whether the machine routes [`GROUPS`] into the mesh while that carries them.
     pub(super) takes_groups: bool,
@@ -152,7 +154,7 @@ impl Routes {
         let wanted = &self.wanted;
         let routes_outside_mesh = !wanted.taken.is_empty() || self.exit_bypass.is_some();
         let bypass = self.exit_bypass.as_ref();
-        let mut table = content(wanted, bypass.map(|it| &it.prefixes[..]), &self.bridges);
+        let mut table = content(wanted, bypass, &self.bridges);
         if self.takes_groups && wanted.carries_broadcast {
             table.through.extend(GROUPS);
         }
@@ -176,9 +178,9 @@ impl Routes {
     }
 }
 
-/// The content of our routing table. With `bypass`, all traffic uses the exit, except to these
-/// prefixes and to containers.
-fn content(wanted: &HostRoutes, bypass: Option<&[IpNet]>, bridges: &[Bridge]) -> Table {
+/// The content of our routing table. With `bypass`, its scope uses the exit, except for its
+/// prefixes and for containers.
+fn content(wanted: &HostRoutes, bypass: Option<&Bypass>, bridges: &[Bridge]) -> Table {
     let through = || wanted.members.iter().chain(&wanted.taken);
     // Mesh prefixes never bypass the exit: a route from a DHCP server must not divert their
     // packets, which would leave unencrypted.
@@ -190,7 +192,7 @@ fn content(wanted: &HostRoutes, bypass: Option<&[IpNet]>, bridges: &[Bridge]) ->
     };
     let beside = bypass
         .into_iter()
-        .flatten()
+        .flat_map(|bypass| bypass.prefixes.iter().chain(bypass.scope.exceptions()))
         .filter(|prefix| !is_ours(prefix));
 
     let containers = bridges
@@ -206,7 +208,7 @@ fn content(wanted: &HostRoutes, bypass: Option<&[IpNet]>, bridges: &[Bridge]) ->
         mesh: wanted.mesh.clone(),
         through: through()
             .copied()
-            .chain(bypass.into_iter().flat_map(|_| everything()))
+            .chain(bypass.into_iter().flat_map(|it| it.scope.routed()))
             .collect(),
     }
 }
@@ -235,7 +237,12 @@ mod tests {
             index: 3,
             containers: lan[2..].to_vec(),
         }];
-        let table = content(&wanted, Some(&lan), &bridges);
+        let bypass = Bypass {
+            prefixes: lan.into(),
+            allows_lan: true,
+            scope: ExitScope::ALL,
+        };
+        let table = content(&wanted, Some(&bypass), &bridges);
         assert_eq!(table.containers, [(3, net("192.168.1.0/24"))]);
         assert_eq!(table.beside, ["10.0.0.0/8", "192.168.1.0/24"].map(net));
         assert_eq!((table.mesh.len(), table.through.len()), (1, 3));

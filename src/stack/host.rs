@@ -73,7 +73,7 @@ impl Settings {
         let is_cut_off = self
             .kill_switch
             .as_ref()
-            .is_some_and(|it| !it.lan.as_deref().is_some_and(is_within));
+            .is_some_and(|it| it.blocks(destination));
         let fallback = if is_confined {
             Route::Blocked
         } else {

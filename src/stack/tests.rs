@@ -474,6 +474,7 @@ async fn the_longest_prefix_decides_and_a_kill_switch_blocks_the_rest() {
         lan: None,
         gateways: vec![],
         bridges: vec![],
+        scope: platform::host::ExitScope::ALL,
     };
     stack.host().close_kill_switch(&closed).await.unwrap();
     apply(&stack, HostState::default()).await;

@@ -102,6 +102,7 @@ fn the_reference_lists_every_warning_and_finding() {
         codes("detail.rs", "CertificateError"),
         codes("path.rs", "PathReason"),
         codes("path.rs", "PathAdvice"),
+        codes("role.rs", "RoleReason"),
     ];
 
     assert_eq!(listed(&page), all.concat());

@@ -68,6 +68,15 @@ pub struct Exit {
     /// The same problem as data; absent if there is none.
     #[prost(message, optional, tag = "8")]
     pub problem_detail: ::core::option::Option<Problem>,
+    /// Whether this machine would use the exit if the selected one failed.
+    #[prost(bool, tag = "9")]
+    pub is_standby: bool,
+    /// For the selected exit: the only prefixes and domains that use it; empty if there is no such limit.
+    #[prost(string, repeated, tag = "10")]
+    pub only: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For the selected exit: the prefixes and domains that bypass it.
+    #[prost(string, repeated, tag = "11")]
+    pub except: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The admission of public members to an open network.
 #[derive(serde::Serialize)]
@@ -182,6 +191,8 @@ pub enum ExitState {
     Removed = 4,
     /// This machine neither uses the exit nor needs a session with it, so it does not know whether the exit answers.
     Idle = 5,
+    /// The network requires approval for exits, and this one has none.
+    NotApproved = 6,
 }
 impl ExitState {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -196,6 +207,7 @@ impl ExitState {
             Self::NotAnExit => "EXIT_STATE_NOT_AN_EXIT",
             Self::Removed => "EXIT_STATE_REMOVED",
             Self::Idle => "EXIT_STATE_IDLE",
+            Self::NotApproved => "EXIT_STATE_NOT_APPROVED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -207,6 +219,7 @@ impl ExitState {
             "EXIT_STATE_NOT_AN_EXIT" => Some(Self::NotAnExit),
             "EXIT_STATE_REMOVED" => Some(Self::Removed),
             "EXIT_STATE_IDLE" => Some(Self::Idle),
+            "EXIT_STATE_NOT_APPROVED" => Some(Self::NotApproved),
             _ => None,
         }
     }
@@ -2161,6 +2174,12 @@ pub struct WhyReply {
     /// The advice as data.
     #[prost(message, repeated, tag = "12")]
     pub advice_details: ::prost::alloc::vec::Vec<Notice>,
+    /// Why this machine uses the node as its exit or as a router, or why not; one phrase for each role.
+    #[prost(string, repeated, tag = "13")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The roles as data.
+    #[prost(message, repeated, tag = "14")]
+    pub role_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// One attempt to find a direct path.
 #[derive(serde::Serialize)]
@@ -3984,15 +4003,23 @@ pub struct OfferExitRequest {
 }
 /// The change is complete.
 #[derive(serde::Serialize)]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct OfferExitReply {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OfferExitReply {
+    /// Whether nobody can use this node until an admin approves it.
+    #[prost(bool, tag = "1")]
+    pub needs_approval: bool,
+    /// Name of this node.
+    #[prost(string, tag = "2")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub node: ::prost::alloc::string::String,
+}
 /// Request to use an exit.
 #[derive(serde::Serialize)]
 #[derive(serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SelectExitRequest {
-    /// Name, mesh address or ID prefix of the exit; absent: use no exit.
+    /// Name, mesh address or ID prefix of the exit; absent: use no exit, unless `fastest` is set.
     #[prost(string, optional, tag = "1")]
     pub node: ::core::option::Option<::prost::alloc::string::String>,
     /// Whether local networks remain reachable.
@@ -4002,6 +4029,18 @@ pub struct SelectExitRequest {
     /// with FAILED_PRECONDITION.
     #[prost(bool, tag = "3")]
     pub force: bool,
+    /// Further exits, at most 15. The first that works is used.
+    #[prost(string, repeated, tag = "4")]
+    pub fallbacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Use the exit with the shortest round trip, instead of `node`.
+    #[prost(bool, tag = "5")]
+    pub fastest: bool,
+    /// The only prefixes, addresses and domains that use the exit. A domain includes the names below it.
+    #[prost(string, repeated, tag = "6")]
+    pub only: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those that bypass the exit; not together with `only`.
+    #[prost(string, repeated, tag = "7")]
+    pub except: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The exit in use.
 #[derive(serde::Serialize)]
@@ -4028,6 +4067,15 @@ pub struct SelectExitReply {
     /// The same problem as data; absent if there is none.
     #[prost(message, optional, tag = "6")]
     pub problem_detail: ::core::option::Option<Problem>,
+    /// Names of the exits that take over if it fails.
+    #[prost(string, repeated, tag = "7")]
+    pub standbys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The only prefixes and domains that use the exit; empty if there is no such limit.
+    #[prost(string, repeated, tag = "8")]
+    pub only: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The prefixes and domains that bypass the exit.
+    #[prost(string, repeated, tag = "9")]
+    pub except: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Request for all exits.
 #[derive(serde::Serialize)]
@@ -4048,6 +4096,69 @@ pub struct ListExitsReply {
     /// Whether this node is an exit.
     #[prost(bool, tag = "3")]
     pub is_exit: bool,
+    /// Whether only approved exits may be used.
+    #[prost(bool, tag = "4")]
+    pub requires_approval: bool,
+}
+/// Request to require approval for exits, or not.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequireExitApprovalRequest {
+    /// Whether only approved exits may be used.
+    #[prost(bool, tag = "1")]
+    pub is_required: bool,
+}
+/// The setting is changed.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RequireExitApprovalReply {
+    /// Names of the exits that can no longer be used, because they lack approval.
+    #[prost(string, repeated, tag = "1")]
+    pub unapproved: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "3")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+}
+/// Request to approve an exit.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ApproveExitRequest {
+    /// Name, mesh address or ID prefix of the node.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub node: ::prost::alloc::string::String,
+    /// Whether to revoke the approval instead.
+    #[prost(bool, tag = "2")]
+    pub reject: bool,
+}
+/// The exit whose approval was changed.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ApproveExitReply {
+    /// Name of the node.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub node: ::prost::alloc::string::String,
+    /// Node ID in base32.
+    #[prost(string, tag = "2")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub id: ::prost::alloc::string::String,
+    /// Whether the network requires approval. Otherwise it has no effect yet.
+    #[prost(bool, tag = "3")]
+    pub requires_approval: bool,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "5")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
 /// Generated client implementations.
 pub mod exits_client {
@@ -4160,8 +4271,8 @@ pub mod exits_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Exits", "Offer"));
             self.inner.unary(req, path, codec).await
         }
-        /// Routes all internet traffic of this machine through an exit, or restores direct traffic. Replies when the change is
-        /// complete. While an exit is selected, no traffic bypasses it, even if the exit is unreachable or this daemon is
+        /// Routes internet traffic of this machine through an exit, or restores direct traffic. Replies when the change is
+        /// complete. While an exit is selected, none of that traffic bypasses it, even if the exit is unreachable or this daemon is
         /// stopped.
         pub async fn select(
             &mut self,
@@ -4203,6 +4314,53 @@ pub mod exits_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Exits", "List"));
             self.inner.unary(req, path, codec).await
         }
+        /// Sets whether only approved exits may be used. Requires an admin.
+        pub async fn require_approval(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RequireExitApprovalRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RequireExitApprovalReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Exits/RequireApproval",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Exits", "RequireApproval"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Approves a machine as an exit, or revokes that. Requires an admin.
+        pub async fn approve(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ApproveExitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApproveExitReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Exits/Approve");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Exits", "Approve"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4223,8 +4381,8 @@ pub mod exits_server {
             &self,
             request: tonic::Request<super::OfferExitRequest>,
         ) -> std::result::Result<tonic::Response<super::OfferExitReply>, tonic::Status>;
-        /// Routes all internet traffic of this machine through an exit, or restores direct traffic. Replies when the change is
-        /// complete. While an exit is selected, no traffic bypasses it, even if the exit is unreachable or this daemon is
+        /// Routes internet traffic of this machine through an exit, or restores direct traffic. Replies when the change is
+        /// complete. While an exit is selected, none of that traffic bypasses it, even if the exit is unreachable or this daemon is
         /// stopped.
         async fn select(
             &self,
@@ -4235,6 +4393,22 @@ pub mod exits_server {
             &self,
             request: tonic::Request<super::ListExitsRequest>,
         ) -> std::result::Result<tonic::Response<super::ListExitsReply>, tonic::Status>;
+        /// Sets whether only approved exits may be used. Requires an admin.
+        async fn require_approval(
+            &self,
+            request: tonic::Request<super::RequireExitApprovalRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RequireExitApprovalReply>,
+            tonic::Status,
+        >;
+        /// Approves a machine as an exit, or revokes that. Requires an admin.
+        async fn approve(
+            &self,
+            request: tonic::Request<super::ApproveExitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApproveExitReply>,
+            tonic::Status,
+        >;
     }
     /// Routes internet traffic through other nodes.
     #[derive(Debug)]
@@ -4427,6 +4601,94 @@ pub mod exits_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Exits/RequireApproval" => {
+                    #[allow(non_camel_case_types)]
+                    struct RequireApprovalSvc<T: Exits>(pub Arc<T>);
+                    impl<
+                        T: Exits,
+                    > tonic::server::UnaryService<super::RequireExitApprovalRequest>
+                    for RequireApprovalSvc<T> {
+                        type Response = super::RequireExitApprovalReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RequireExitApprovalRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Exits>::require_approval(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RequireApprovalSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Exits/Approve" => {
+                    #[allow(non_camel_case_types)]
+                    struct ApproveSvc<T: Exits>(pub Arc<T>);
+                    impl<T: Exits> tonic::server::UnaryService<super::ApproveExitRequest>
+                    for ApproveSvc<T> {
+                        type Response = super::ApproveExitReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ApproveExitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Exits>::approve(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ApproveSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -11054,6 +11316,34 @@ pub struct RejectRouteReply {
     #[prost(message, repeated, tag = "4")]
     pub warning_details: ::prost::alloc::vec::Vec<Notice>,
 }
+/// Request to rank the routers of a subnet.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PreferRoutersRequest {
+    /// Prefix at which members reach the subnet.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub prefix: ::prost::alloc::string::String,
+    /// Names, mesh addresses or ID prefixes of at most 8 approved routers, the best first; empty: use the nearest router.
+    #[prost(string, repeated, tag = "2")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The preferred routers.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PreferRoutersReply {
+    /// Their names, in order.
+    #[prost(string, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "3")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+}
 /// Request for all subnet routes.
 #[derive(serde::Serialize)]
 #[derive(serde::Deserialize)]
@@ -11081,7 +11371,8 @@ pub struct Route {
     #[serde(serialize_with = "crate::json::name::<RouteState, _>")]
     #[serde(deserialize_with = "crate::json::number::<RouteState, _>")]
     pub state: i32,
-    /// Name of the router in use, with ROUTE_STATE_ACTIVE; otherwise empty.
+    /// Name of the router in use, with ROUTE_STATE_ACTIVE; otherwise empty. While none of `routers` answers, it may be
+    /// the router of a wider prefix.
     #[prost(string, tag = "3")]
     #[serde(serialize_with = "crate::json::text")]
     pub via: ::prost::alloc::string::String,
@@ -11124,6 +11415,9 @@ pub struct SubnetRouter {
     /// The same problem as data; absent if there is none.
     #[prost(message, optional, tag = "8")]
     pub problem_detail: ::core::option::Option<Problem>,
+    /// Its place among the routers that admins prefer, starting with 1; absent if it has none.
+    #[prost(uint32, optional, tag = "9")]
+    pub rank: ::core::option::Option<u32>,
 }
 /// State of a route on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -11354,6 +11648,28 @@ pub mod routes_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Routes", "Reject"));
             self.inner.unary(req, path, codec).await
         }
+        /// Makes all members prefer some routers of a subnet, in order. Requires an admin.
+        pub async fn prefer(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PreferRoutersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PreferRoutersReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Routes/Prefer");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Routes", "Prefer"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Lists all subnets that nodes advertise or are approved for, with the state of each route on this node.
         pub async fn list(
             &mut self,
@@ -11421,6 +11737,14 @@ pub mod routes_server {
             request: tonic::Request<super::RejectRouteRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RejectRouteReply>,
+            tonic::Status,
+        >;
+        /// Makes all members prefer some routers of a subnet, in order. Requires an admin.
+        async fn prefer(
+            &self,
+            request: tonic::Request<super::PreferRoutersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PreferRoutersReply>,
             tonic::Status,
         >;
         /// Lists all subnets that nodes advertise or are approved for, with the state of each route on this node.
@@ -11671,6 +11995,51 @@ pub mod routes_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RejectSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Routes/Prefer" => {
+                    #[allow(non_camel_case_types)]
+                    struct PreferSvc<T: Routes>(pub Arc<T>);
+                    impl<
+                        T: Routes,
+                    > tonic::server::UnaryService<super::PreferRoutersRequest>
+                    for PreferSvc<T> {
+                        type Response = super::PreferRoutersReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PreferRoutersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Routes>::prefer(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PreferSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -14378,6 +14747,7 @@ impl crate::Named for ExitState {
             Self::NotAnExit => "not-an-exit",
             Self::Removed => "removed",
             Self::Idle => "idle",
+            Self::NotApproved => "not-approved",
         }
     }
 }

@@ -85,6 +85,8 @@ fn netcheck() -> api::NetcheckReply {
 fn why() -> api::WhyReply {
     let hops = vec![text("c")];
     api::WhyReply {
+        roles: vec![],
+        role_details: vec![],
         shaping: None,
         node: text("b"),
         id: text("b0"),

@@ -6,6 +6,9 @@ use super::{FakeDaemon, assert_sends, hopmesh};
 
 fn exits() -> api::ListExitsReply {
     let exit = |node: &str, state: api::ExitState, ipv6, is_selected| api::Exit {
+        is_standby: false,
+        only: vec![],
+        except: vec![],
         node: node.to_owned(),
         id: format!("{node}0{node}1"),
         state: state.into(),
@@ -16,6 +19,7 @@ fn exits() -> api::ListExitsReply {
         problem_detail: None,
     };
     api::ListExitsReply {
+        requires_approval: false,
         exits: vec![
             exit("home-server", api::ExitState::Unreachable, true, true),
             exit("office", api::ExitState::Reachable, false, false),
@@ -58,7 +62,7 @@ office       reachable        -                  IPv4
         listed["exits"][0],
         json!({
             "node": "home-server", "id": "home-server0home-server1", "state": "unreachable", "ipv4": true, "ipv6": true,
-            "is_selected": true, "problem": null, "problem_detail": null,
+            "is_selected": true, "problem": null, "problem_detail": null, "is_standby": false, "only": [], "except": [],
         })
     );
     let none = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(api::ListExitsReply::default()));
@@ -98,7 +102,8 @@ fn exit_use_selects_an_exit_or_none() {
     let json = daemon.run(&["exit", "use", "b", "--json"]).json();
     assert_eq!(
         json,
-        json!({ "node": "b", "id": "b0b1", "allow_lan": false, "problem": null, "problem_detail": null, "is_userspace": false })
+        json!({ "node": "b", "id": "b0b1", "allow_lan": false, "problem": null, "problem_detail": null, "is_userspace": false,
+            "standbys": [], "only": [], "except": [] })
     );
     assert_eq!(
         daemon.run(&["exit", "use", "none"]).out,
@@ -170,4 +175,28 @@ fn exit_arguments_reach_the_daemon() {
         assert_sends::<_, api::SelectExitReply>(&["exit", "use", word], request);
     }
     assert_sends::<_, api::ListExitsReply>(&["exit", "list"], api::ListExitsRequest {});
+
+    let owned = |words: &[&str]| words.iter().map(ToString::to_string).collect();
+    let ordered = api::SelectExitRequest {
+        node: Some("b".to_owned()),
+        fallbacks: owned(&["c", "d"]),
+        only: owned(&["a.org", "8.0.0.0/8"]),
+        ..<_>::default()
+    };
+    let words = ["exit", "use", "b", "c", "d", "--only", "a.org,8.0.0.0/8"];
+    assert_sends::<_, api::SelectExitReply>(&words, ordered);
+    let fastest = api::SelectExitRequest {
+        fastest: true,
+        except: owned(&["a.org"]),
+        ..<_>::default()
+    };
+    assert_sends::<_, api::SelectExitReply>(&["exit", "use", "auto", "--except", "a.org"], fastest);
+}
+
+#[test]
+fn auto_and_none_stand_alone() {
+    for words in [["auto", "b"], ["b", "none"], ["none", "--only=a.org"]] {
+        let done = FakeDaemon::new().run(&[&["exit", "use"], &words[..]].concat());
+        assert_eq!(done.code, 2, "{words:?}");
+    }
 }

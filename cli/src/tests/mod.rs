@@ -81,6 +81,9 @@ fn proxied() -> api::ProxiedService {
 fn exit() -> api::Exit {
     let state = api::ExitState::Reachable.into();
     api::Exit {
+        is_standby: false,
+        only: vec![],
+        except: vec![],
         node: "b".to_owned(),
         id: "b0b1b2".to_owned(),
         state,

@@ -21,6 +21,23 @@ pub(super) fn parse_node(text: String) -> Result<String, Status> {
     Ok(text)
 }
 
+/// Checks a list of at most `count_max` different selectors.
+pub(super) fn parse_nodes(nodes: Vec<String>, count_max: usize) -> Result<Vec<String>, Status> {
+    if nodes.len() > count_max {
+        return Err(invalid(format!("name at most {count_max} machines")));
+    }
+    if let Some((_, twice)) = nodes
+        .iter()
+        .enumerate()
+        .find(|(at, it)| nodes[..*at].contains(it))
+    {
+        return Err(invalid(format!(
+            "{twice:?} is listed twice: name each machine once"
+        )));
+    }
+    nodes.into_iter().map(parse_node).collect()
+}
+
 pub(super) fn parse_names(texts: &[String]) -> Result<Vec<Name>, Status> {
     texts
         .iter()

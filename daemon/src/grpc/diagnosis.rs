@@ -143,7 +143,8 @@ fn why(driver: &Driver, selector: &str) -> Result<api::WhyReply, CommandError> {
         .status()
         .why(&node, clock::now())
         .ok_or(CommandError::Oneself(name))?;
-    Ok(netcheck::why(&why, &driver.report().reachability))
+    let roles = driver.node.naming().roles_of(&node);
+    Ok(netcheck::why(&why, &roles, &driver.report().reachability))
 }
 
 #[cfg(test)]

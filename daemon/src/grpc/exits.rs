@@ -1,74 +1,55 @@
 //! The `Exits` service of the API.
 
-use hopmesh::engine::Report;
-use overlay::{ExitState, ExitView, Node};
+use hopmesh::engine::{Driver, ExitSelection, Report, Split};
+use overlay::limits::EXITS_MAX;
+use overlay::{ExitState, ExitView, Node, Selected};
 use tokio::sync::oneshot;
-use tonic::{Request, Response};
+use tonic::{Request, Response, Status};
 
 use super::Reply;
-use super::convert::{parse_node, shutting_down, status};
+use super::convert::{invalid, notices, parse_node, parse_nodes, shutting_down, status, texts};
 use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
 impl api::exits_server::Exits for ControlThread {
     async fn offer(&self, call: Request<api::OfferExitRequest>) -> Reply<api::OfferExitReply> {
         let api::OfferExitRequest { withdraw } = call.into_inner();
-        self.run(move |driver| {
+        let offered = self.run(move |driver| {
             driver
                 .with_host(|host, node, directory| host.offer_exit(!withdraw, node, directory))
-                .map_err(status)
-        })
-        .await?;
-        Ok(Response::new(api::OfferExitReply {}))
+                .map_err(status)?;
+            let own = driver.node.claims();
+            Ok(api::OfferExitReply {
+                needs_approval: !withdraw && !driver.node.naming().is_approved_exit(&own.node),
+                node: own.name.to_string(),
+            })
+        });
+        offered.await.map(Response::new)
     }
 
     async fn select(&self, call: Request<api::SelectExitRequest>) -> Reply<api::SelectExitReply> {
-        let api::SelectExitRequest {
-            node,
-            allow_lan,
-            force,
-        } = call.into_inner();
-        let node = node.map(parse_node).transpose()?;
-
+        let request = call.into_inner();
         let (done, outcome) = oneshot::channel();
-        let selected = self
-            .run(move |driver| {
-                driver
-                    .with_host(|host, own, _| {
-                        if !force && let Some(node) = node.as_deref() {
-                            // Report a wrong name before any connection that the exit would cut.
-                            own.naming().select_exit(node)?;
-                            host.check_incoming(allow_lan)?;
-                        }
-                        host.use_exit(node.as_deref(), allow_lan, done, own)
-                    })
-                    .map_err(status)
-            })
-            .await?;
+        self.run(move |driver| {
+            let is_forced = request.force;
+            let choice = parse_choice(request, &driver.node)?;
+            let requested = driver.with_host(|host, node, _| {
+                if !is_forced && let Some(choice) = &choice {
+                    host.check_incoming(choice)?;
+                }
+                host.use_exit(choice, done, node)
+            });
+            requested.map_err(status)
+        })
+        .await?;
+
         // `use_exit` only requests the change. The control loop applies it afterwards.
         outcome
             .await
             .map_err(|_| shutting_down())?
             .map_err(status)?;
-
-        let problem = self
-            .run(|driver| Ok(driver.node.naming().exit().and_then(|exit| exit.problem)))
-            .await?;
-        let is_userspace = self.run(|driver| Ok(driver.is_userspace())).await?;
-
-        let reply = selected.map(|exit| api::SelectExitReply {
-            node: exit.name.to_string(),
-            id: exit.node.to_string(),
-            allow_lan,
-            problem: problem
-                .as_ref()
-                .map(ToString::to_string)
-                .unwrap_or_default(),
-            problem_detail: problem.as_ref().map(Into::into),
-            is_userspace,
-        });
-        // The reply is empty if the caller has asked for no exit.
-        Ok(Response::new(reply.unwrap_or_default()))
+        let reply = self.run(|driver| Ok(selection(driver)));
+        reply.await.map(Response::new)
     }
 
     async fn list(&self, _: Request<api::ListExitsRequest>) -> Reply<api::ListExitsReply> {
@@ -76,24 +57,131 @@ impl api::exits_server::Exits for ControlThread {
             .await
             .map(Response::new)
     }
+
+    async fn require_approval(
+        &self,
+        call: Request<api::RequireExitApprovalRequest>,
+    ) -> Reply<api::RequireExitApprovalReply> {
+        let api::RequireExitApprovalRequest { is_required } = call.into_inner();
+        let ((), warnings) = self
+            .decide(move |node, now| node.naming_mut().require_exit_approval(is_required, now))
+            .await?;
+        let unapproved = self.run(|driver| Ok(unapproved(driver))).await?;
+        Ok(Response::new(api::RequireExitApprovalReply {
+            unapproved,
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
+        }))
+    }
+
+    async fn approve(
+        &self,
+        call: Request<api::ApproveExitRequest>,
+    ) -> Reply<api::ApproveExitReply> {
+        let api::ApproveExitRequest { node, reject } = call.into_inner();
+        let exit = parse_node(node)?;
+        let ((Selected { name, node }, requires_approval), warnings) = self
+            .decide(move |node, now| {
+                let exit = node.naming_mut().approve_exit(&exit, !reject, now)?;
+                Ok((exit, node.naming().requires_exit_approval()))
+            })
+            .await?;
+        Ok(Response::new(api::ApproveExitReply {
+            node: name.to_string(),
+            id: node.to_string(),
+            requires_approval,
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
+        }))
+    }
+}
+
+/// The choice in a request; `None` for no exit.
+fn parse_choice(
+    request: api::SelectExitRequest,
+    node: &Node,
+) -> Result<Option<ExitSelection>, Status> {
+    let split = Split::parse(&request.only, &request.except).map_err(status)?;
+    let named = request.node.into_iter().chain(request.fallbacks).collect();
+    let selectors = parse_nodes(named, EXITS_MAX)?;
+    match (request.fastest, selectors.is_empty()) {
+        (true, false) => return Err(invalid("name exits or ask for the fastest, but not both")),
+        (false, true) => return Ok(None),
+        (true, true) | (false, false) => {}
+    }
+
+    let select = |selector: &String| Ok(node.naming().select_exit(selector).map_err(status)?.node);
+    let exits = selectors
+        .iter()
+        .map(select)
+        .collect::<Result<Vec<_>, Status>>()?;
+    Ok(Some(ExitSelection::new(&exits, request.allow_lan, split)))
+}
+
+/// The exit in use. The reply is empty if there is none.
+fn selection(driver: &Driver) -> api::SelectExitReply {
+    let api::ListExitsReply {
+        exits, allow_lan, ..
+    } = exits(&driver.node, &driver.report());
+    let standbys = exits
+        .iter()
+        .filter(|it| it.is_standby)
+        .map(|it| it.node.clone())
+        .collect();
+    let Some(exit) = exits.into_iter().find(|it| it.is_selected) else {
+        return api::SelectExitReply::default();
+    };
+    api::SelectExitReply {
+        node: exit.node,
+        id: exit.id,
+        allow_lan,
+        problem: exit.problem,
+        problem_detail: exit.problem_detail,
+        is_userspace: driver.is_userspace(),
+        standbys,
+        only: exit.only,
+        except: exit.except,
+    }
+}
+
+/// The names of the exits that lack approval, including this machine.
+fn unapproved(driver: &Driver) -> Vec<String> {
+    let (naming, own) = (driver.node.naming(), driver.node.claims());
+    let others = naming.exits().into_iter();
+    let others = others.filter(|exit| exit.state == ExitState::NotApproved);
+    let is_unapproved = driver.report().is_exit && !naming.is_approved_exit(&own.node);
+    let names = others
+        .map(|exit| exit.name)
+        .chain(is_unapproved.then(|| own.name.clone()));
+    names.map(|name| name.to_string()).collect()
 }
 
 /// The exits of the network, and this machine's use of them.
 pub(super) fn exits(node: &Node, report: &Report) -> api::ListExitsReply {
+    let choice = report.exit_choice.as_ref();
+    let split = choice.map(|choice| &choice.split);
     api::ListExitsReply {
-        exits: node.naming().exits().iter().map(exit).collect(),
-        allow_lan: report.allow_lan,
+        exits: node
+            .naming()
+            .exits()
+            .iter()
+            .map(|view| exit(view, split))
+            .collect(),
+        allow_lan: choice.is_some_and(|choice| choice.allow_lan),
         is_exit: report.is_exit,
+        requires_approval: node.naming().requires_exit_approval(),
     }
 }
 
 /// An exit node, as a message of the API.
-fn exit(view: &ExitView) -> api::Exit {
+fn exit(view: &ExitView, split: Option<&Split>) -> api::Exit {
+    let split = if view.is_chosen { split } else { None };
     let state = match view.state {
         ExitState::Reached => api::ExitState::Reachable,
         ExitState::Idle => api::ExitState::Idle,
         ExitState::Silent => api::ExitState::Unreachable,
         ExitState::NotOffered => api::ExitState::NotAnExit,
+        ExitState::NotApproved => api::ExitState::NotApproved,
         ExitState::Gone => api::ExitState::Removed,
     };
     api::Exit {
@@ -103,6 +191,9 @@ fn exit(view: &ExitView) -> api::Exit {
         ipv4: view.families.v4,
         ipv6: view.families.v6,
         is_selected: view.is_chosen,
+        is_standby: view.is_standby,
+        only: split.map(Split::only).unwrap_or_default().to_vec(),
+        except: split.map(Split::except).unwrap_or_default().to_vec(),
         problem: view
             .problem
             .as_ref()

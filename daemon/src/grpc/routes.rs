@@ -8,7 +8,7 @@ use wire::credential::is_routable;
 use wire::record::AdvertisedRoute;
 
 use super::Reply;
-use super::convert::{invalid, notices, parse_node, status, texts};
+use super::convert::{invalid, notices, parse_node, parse_nodes, status, texts};
 use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
@@ -86,6 +86,23 @@ impl api::routes_server::Routes for ControlThread {
         }))
     }
 
+    async fn prefer(
+        &self,
+        call: Request<api::PreferRoutersRequest>,
+    ) -> Reply<api::PreferRoutersReply> {
+        let api::PreferRoutersRequest { prefix, nodes } = call.into_inner();
+        let prefix = parse_prefix(&prefix)?;
+        let nodes = parse_nodes(nodes, policy::limits::RANKED_ROUTERS_MAX)?;
+        let (routers, warnings) = self
+            .decide(move |node, now| node.naming_mut().rank_routers(prefix, &nodes, now))
+            .await?;
+        Ok(Response::new(api::PreferRoutersReply {
+            nodes: routers.iter().map(|it| it.name.to_string()).collect(),
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
+        }))
+    }
+
     async fn list(&self, _: Request<api::ListRoutesRequest>) -> Reply<api::ListRoutesReply> {
         let routes = self
             .run(|driver| Ok(driver.node.naming().routes().iter().map(route).collect()))
@@ -127,11 +144,8 @@ fn route(view: &RouteView) -> api::Route {
     let (state, via, reason) = match &view.state {
         RouteState::Active(node) => {
             let router = view.routers.iter().find(|router| router.node == *node);
-            (
-                api::RouteState::Active,
-                router.map(|router| router.name.to_string()),
-                None,
-            )
+            let via = view.cover.as_ref().or(router.map(|router| &router.name));
+            (api::RouteState::Active, via.map(ToString::to_string), None)
         }
         RouteState::Serving => (api::RouteState::Serving, None, None),
         RouteState::PendingApproval => {
@@ -173,6 +187,7 @@ fn router(view: &RouterView) -> api::SubnetRouter {
             .map(ToString::to_string)
             .unwrap_or_default(),
         problem_detail: view.problem.as_ref().map(Into::into),
+        rank: view.rank.map(|rank| rank as u32 + 1),
     }
 }
 

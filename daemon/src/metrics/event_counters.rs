@@ -66,6 +66,7 @@ impl EventCounters {
             | Event::Reissued(..)
             | Event::NameLost(..)
             | Event::Routed(..)
+            | Event::ExitChanged(..)
             | Event::Certified(_)
             | Event::NameWon(_) => {}
         }

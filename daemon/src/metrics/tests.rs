@@ -87,6 +87,7 @@ fn peer(view: &View, number: u64) -> PeerView {
                 queue_us: 8000,
                 is_saturated: true,
                 repairs: 7,
+                copies: 0,
             },
         },
         mtu: Some(1420),

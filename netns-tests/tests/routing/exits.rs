@@ -1,6 +1,8 @@
 //! Exit nodes: all traffic leaves through another machine and none bypasses it, regardless of
 //! faults of the exit or the node.
 
+mod split;
+
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};

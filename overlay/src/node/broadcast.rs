@@ -106,21 +106,10 @@ impl BroadcastCommands<'_> {
     /// # Errors
     /// [`CommandError`]; the setting is unchanged.
     pub fn switch_broadcast(&mut self, is_on: bool, now: Instant) -> Result<(), CommandError> {
-        self.node.membership.must_be_admin()?;
-        let policy = self.node.access().policy().clone();
-        if policy.is_outdated {
-            // A new version would replace rules that we have never seen.
-            return Err(CommandError::PolicyMissing);
-        }
-        let current = policy.files.ok_or(CommandError::PolicyMissing)?;
-
-        if self.node.broadcast().is_broadcast_on() != is_on {
-            let changed = files::with(&current, BROADCAST_FILE, if is_on { "on\n" } else { "" });
-            self.node
-                .access_mut()
-                .set_policy(&changed, policy.history.heads(), now)?;
-        }
-        Ok(())
+        let text = if is_on { "on\n" } else { "" };
+        self.node
+            .access_mut()
+            .change_files(|current| files::with(current, BROADCAST_FILE, text), now)
     }
 
     /// Sets whether the machine's owner lets it take part in broadcast.

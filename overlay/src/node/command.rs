@@ -109,6 +109,12 @@ pub enum CommandError {
     /// The node is not an exit.
     #[error("{0} is not an exit")]
     NoExit(Name),
+    /// The network requires approval for exits, and the node has none.
+    #[error("{0} lacks an admin's approval as an exit")]
+    ExitNotApproved(Name),
+    /// The node is not approved for the subnet.
+    #[error("{0} is not approved as a router for {1}")]
+    NoRouter(Name, IpNet),
     /// Too many open invites.
     #[error(
         "this machine has made {INVITES_MAX} invites recently: use one of them, or invite on \

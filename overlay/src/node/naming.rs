@@ -40,8 +40,8 @@ pub use guest_removal::GuestRevocation;
 pub use reservations::NameReservation;
 pub(super) use routes::RouteChanges;
 pub use routes::{
-    Consent, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes, RouteRefusal,
-    RouteState, RouteView, RouterView,
+    Consent, ExitChoice, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes,
+    RouteRefusal, RouteState, RouteView, RouterView,
 };
 pub use services::{NameStatus, PublishError};
 pub use whois::WhoIs;

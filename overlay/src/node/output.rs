@@ -227,6 +227,8 @@ pub enum Event {
     Reissued(NodeId, Name, IpAddr),
     /// Packets for a subnet now go to this router.
     Routed(IpNet, NodeId, Name),
+    /// Packets for the internet now go to this exit, although the owner's choice is the same.
+    ExitChanged(NodeId, Name),
     /// A service name that we publish under belongs to another node, so our instances are ignored.
     NameLost(Name, NodeId, Name),
     /// Such a name now belongs to us.

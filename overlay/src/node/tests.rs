@@ -40,6 +40,7 @@ mod revision;
 mod roles;
 mod rotation;
 mod route;
+mod routers;
 mod secrecy;
 mod service;
 mod session;

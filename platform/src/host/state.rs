@@ -24,7 +24,7 @@ pub struct HostState {
     pub dns: Option<ResolverPlan>,
 }
 
-/// Blocks all traffic except that of the mesh, even after the node has ended.
+/// Blocks the traffic that must use an exit, unless it does, even after the node has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KillSwitch {
     /// Identifies it on the machine, across processes and versions.
@@ -38,6 +38,59 @@ pub struct KillSwitch {
     pub gateways: Vec<IpAddr>,
     /// The machine's bridges. Packets may cross them, and reach their containers.
     pub bridges: Vec<Bridge>,
+    /// The destinations that it concerns.
+    pub scope: ExitScope,
+}
+
+impl KillSwitch {
+    /// Whether it blocks packets to an address outside the mesh, other than DNS queries.
+    #[must_use]
+    pub fn blocks(&self, address: IpAddr) -> bool {
+        let is_local = self.lan.iter().flatten().any(|it| it.contains(&address));
+        self.scope.includes(address) && !is_local
+    }
+}
+
+/// The destinations that use an exit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ExitScope {
+    /// All but these. DNS queries use the exit even if their server is among them.
+    Except(Vec<IpNet>),
+    /// Only these.
+    Only(Vec<IpNet>),
+}
+
+impl ExitScope {
+    /// Every destination.
+    pub const ALL: Self = Self::Except(Vec::new());
+
+    /// Whether packets to an address use the exit.
+    #[must_use]
+    pub fn includes(&self, address: IpAddr) -> bool {
+        let is_within = |prefixes: &[IpNet]| prefixes.iter().any(|it| it.contains(&address));
+        match self {
+            Self::Except(prefixes) => !is_within(prefixes),
+            Self::Only(prefixes) => is_within(prefixes),
+        }
+    }
+
+    /// The prefixes that bypass the exit although [`Self::routed`] contains them.
+    #[must_use]
+    pub fn exceptions(&self) -> &[IpNet] {
+        match self {
+            Self::Except(prefixes) => prefixes,
+            Self::Only(_) => &[],
+        }
+    }
+
+    /// The prefixes that are routed to the exit, before exceptions.
+    #[must_use]
+    pub fn routed(&self) -> Vec<IpNet> {
+        match self {
+            Self::Except(_) => everything().into(),
+            Self::Only(prefixes) => prefixes.clone(),
+        }
+    }
 }
 
 /// The mesh interface, which exists already.
@@ -75,7 +128,7 @@ pub struct Routing {
     /// The node's UDP port, if peers may have addresses in prefixes that are routed into the mesh.
     /// Their datagrams must pass a reverse-path filter.
     pub underlay_port: Option<u16>,
-    /// Whether all traffic is routed into the mesh, behind a kill switch.
+    /// Whether internet traffic is routed into the mesh, behind a kill switch.
     pub has_exit: bool,
     /// Whether the replies to `nearby` hosts pass that kill switch.
     pub allows_lan: bool,

@@ -1,4 +1,4 @@
-//! The kill switch, in two layers: an nftables table, and a routing table that rejects everything.
+//! The kill switch, in two layers: an nftables table, and a routing table that rejects packets.
 //!
 //! The kill switch still holds if a firewall flushes the first layer, or a network manager the
 //! second, while no node is running to restore it. Both layers stay when the node ends for any
@@ -7,16 +7,19 @@
 use std::io;
 
 use anyhow::{Error, Result, anyhow};
-use ipnet::IpNet;
 
 use super::mark::MARK;
 use super::netlink::Netlink;
 use super::nftables::{self, Baseline};
-use crate::host::{KillSwitch, Table};
+use crate::host::{ExitScope, KillSwitch, Table};
 
 /// Multicast and broadcast addresses of a local network, which routers do not forward.
-const LAN_V4: [&str; 2] = ["224.0.0.0/24", "255.255.255.255"];
-const LAN_V6: [&str; 2] = ["fe80::/10", "ff02::/16"];
+const LAN_GROUPS: [&str; 4] = [
+    "224.0.0.0/24",
+    "255.255.255.255/32",
+    "fe80::/10",
+    "ff02::/16",
+];
 /// Rules for DHCP and neighbour discovery.
 const ADDRESS_CONFIGURATION: [&str; 3] = [
     "udp sport 68 udp dport 67 accept",
@@ -38,7 +41,7 @@ pub(super) async fn hold_rules(plan: &KillSwitch, baseline: &mut Baseline) -> Re
         .map_err(rules_error)
 }
 
-/// Sets the routes, which reject everything except what bypasses the table of the `mesh`. Returns
+/// Sets the routes, which reject the whole scope except what bypasses the table of the `mesh`. Returns
 /// whether any was missing.
 pub(super) async fn hold_routes(
     plan: &KillSwitch,
@@ -46,7 +49,7 @@ pub(super) async fn hold_routes(
     netlink: &Netlink,
 ) -> io::Result<bool> {
     netlink
-        .block(routing_table(&plan.name), MARK, mesh, &plan.gateways)
+        .block(routing_table(&plan.name), MARK, mesh, plan)
         .await
 }
 
@@ -100,7 +103,7 @@ fn routing_table(name: &str) -> u32 {
 /// Two chains that accept packets to this machine and its containers, into the mesh and, if
 /// allowed, to local networks. This machine may also send the datagrams that carry the mesh, and
 /// configure its addresses. It may also forward packets from the mesh, and across a bridge. All
-/// other packets are dropped.
+/// other packets within the scope are dropped.
 fn ruleset(plan: &KillSwitch) -> String {
     let mesh = plan
         .interface
@@ -128,30 +131,39 @@ fn ruleset(plan: &KillSwitch) -> String {
                 .iter()
                 .map(|containers| format!("oifname {containers} accept")),
         );
-        rules.extend(plan.lan.as_deref().into_iter().flat_map(lan_rules));
-        rules.push("counter drop".to_owned());
+        rules.extend(verdicts(plan));
         nftables::chain(hook, &format!("filter hook {hook} priority filter"), rules)
     });
     nftables::table(&plan.name, &chains)
 }
 
-/// Accepts local networks, but not DNS: their name servers would send our queries to the internet.
-fn lan_rules(lan: &[IpNet]) -> [String; 3] {
-    let of = |is_ipv4: bool, more: &[&str]| {
-        let prefixes = lan
-            .iter()
-            .filter(|prefix| prefix.addr().is_ipv4() == is_ipv4)
-            .map(IpNet::to_string);
-        prefixes
-            .chain(more.iter().map(ToString::to_string))
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
-    [
-        "meta l4proto { tcp, udp } th dport { 53, 853 } drop".to_owned(),
-        format!("ip daddr {{ {} }} accept", of(true, &LAN_V4)),
-        format!("ip6 daddr {{ {} }} accept", of(false, &LAN_V6)),
-    ]
+/// The last rules of a chain, which decide by the destination.
+fn verdicts(plan: &KillSwitch) -> Vec<String> {
+    let mut rules = vec![];
+    let lan = plan.lan.iter().flat_map(|lan| {
+        let groups = LAN_GROUPS.iter().filter_map(|group| group.parse().ok());
+        nftables::by_destination(
+            &lan.iter().copied().chain(groups).collect::<Vec<_>>(),
+            "accept",
+        )
+    });
+
+    match &plan.scope {
+        ExitScope::Only(prefixes) => {
+            rules.extend(lan);
+            rules.extend(nftables::by_destination(prefixes, "counter drop"));
+        }
+        ExitScope::Except(prefixes) => {
+            // A name server among the exceptions would send all our queries to the internet.
+            if plan.lan.is_some() || !prefixes.is_empty() {
+                rules.push("meta l4proto { tcp, udp } th dport { 53, 853 } drop".to_owned());
+            }
+            rules.extend(lan);
+            rules.extend(nftables::by_destination(prefixes, "accept"));
+            rules.push("counter drop".to_owned());
+        }
+    }
+    rules
 }
 
 fn rules_error(reason: String) -> Error {
@@ -178,6 +190,7 @@ mod tests {
             lan: lan.map(|lan| lan.iter().map(|prefix| prefix.parse().unwrap()).collect()),
             gateways: vec![],
             bridges: vec![],
+            scope: ExitScope::ALL,
         }
     }
 
@@ -225,11 +238,39 @@ table inet hopmesh-home-exit {
     }
 
     #[test]
+    fn a_split_tunnel_drops_only_its_destinations_or_all_others() {
+        let prefixes = ["203.0.113.0/24", "203.0.113.7/32", "2001:db8::/32"];
+        let prefixes: Vec<_> = prefixes.iter().map(|it| it.parse().unwrap()).collect();
+        let of = |scope| {
+            verdicts(&KillSwitch {
+                scope,
+                ..plan(None)
+            })
+        };
+        assert_eq!(
+            of(ExitScope::Only(prefixes.clone())),
+            [
+                "ip daddr { 203.0.113.0/24 } counter drop",
+                "ip6 daddr { 2001:db8::/32 } counter drop"
+            ]
+        );
+        assert_eq!(
+            of(ExitScope::Except(prefixes)),
+            [
+                "meta l4proto { tcp, udp } th dport { 53, 853 } drop",
+                "ip daddr { 203.0.113.0/24 } accept",
+                "ip6 daddr { 2001:db8::/32 } accept",
+                "counter drop"
+            ]
+        );
+    }
+
+    #[test]
     fn allowed_local_networks_pass_except_their_name_servers() {
         let rules = ruleset(&plan(Some(&["192.168.1.0/24", "fd09::/64"])));
         let names = rules.find("th dport { 53, 853 } drop").unwrap();
         let v4 = rules
-            .find("ip daddr { 192.168.1.0/24, 224.0.0.0/24, 255.255.255.255 } accept")
+            .find("ip daddr { 192.168.1.0/24, 224.0.0.0/24, 255.255.255.255/32 } accept")
             .unwrap();
         let v6 = rules
             .find("ip6 daddr { fd09::/64, fe80::/10, ff02::/16 } accept")
@@ -238,6 +279,8 @@ table inet hopmesh-home-exit {
             names < v4 && v4 < v6 && v6 < rules.find("counter drop").unwrap(),
             "{rules}"
         );
-        assert!(ruleset(&plan(Some(&[]))).contains("ip daddr { 224.0.0.0/24, 255.255.255.255 }"));
+        assert!(
+            ruleset(&plan(Some(&[]))).contains("ip daddr { 224.0.0.0/24, 255.255.255.255/32 }")
+        );
     }
 }

@@ -1,6 +1,8 @@
 //! Writes nftables rules, and applies them with the program `nft`. Errors are sentences for the
 //! user.
 
+use ipnet::IpNet;
+
 use crate::subprocess;
 use crate::underlay::Bridge;
 
@@ -103,6 +105,19 @@ pub(super) fn accept_bridged(bridges: &[Bridge]) -> impl Iterator<Item = String>
     bridges
         .iter()
         .map(|Bridge { name, .. }| format!("iifname \"{name}\" oifname \"{name}\" accept"))
+}
+
+/// Rules with this verdict for packets to the prefixes: one for each address family among them.
+pub(super) fn by_destination(prefixes: &[IpNet], verdict: &str) -> Vec<String> {
+    // The elements of a set must not overlap.
+    let prefixes = IpNet::aggregate(&prefixes.to_vec());
+    let rule = |set: &[IpNet]| {
+        let family = if set[0].addr().is_ipv4() { "ip" } else { "ip6" };
+        let elements: Vec<String> = set.iter().map(ToString::to_string).collect();
+        format!("{family} daddr {{ {} }} {verdict}", elements.join(", "))
+    };
+    let families = prefixes.chunk_by(|a, b| a.addr().is_ipv4() == b.addr().is_ipv4());
+    families.map(rule).collect()
 }
 
 #[cfg(test)]

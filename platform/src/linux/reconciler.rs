@@ -144,6 +144,7 @@ impl Host for Reconciler {
             redirects_ports: link.is_some_and(|link| link.forwarding.redirects_ports()),
             confines_names: link.is_some_and(|link| link.forwarding.confines_names()),
             sends_all_queries: self.dns.sends_all_queries(),
+            follows_resolver_plan: self.dns.is_applied(),
             resolver: self.dns.description.clone(),
             problems: self.problems(),
         }

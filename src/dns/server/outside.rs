@@ -5,6 +5,7 @@
 //! | `wpad`, `isatap`, a seed of this node, a name of another mesh on this machine | the usual upstreams |
 //! | one with an admin's record | that record |
 //! | below a domain with name servers | these servers, and no others |
+//! | in the only domains that use the exit | the exit |
 //! | of the local network, or any name while an exit is in use | the usual upstreams |
 //! | any other | the name servers for everything; the usual upstreams if there are none or they are silent |
 //!
@@ -54,7 +55,9 @@ impl Server {
         let question = &request.question;
         let forwarding = &self.forwarder.forwarding;
         let rules = forwarding.rules();
-        let is_attracted = rules.attracts(&question.name);
+        let split = forwarding.split().filter(|split| split.is_only());
+        // Any name may be an alias for a domain of the split tunnel.
+        let is_attracted = rules.attracts(&question.name) || split.is_some();
 
         // The host's own queries always go to the servers that it used before: its site may have
         // names of one label, or below `internal`.
@@ -72,12 +75,15 @@ impl Server {
             return found.into();
         }
 
-        let usual = match is_attracted {
-            true => self.forwarder.upstreams_past_stub(source),
-            false => self.forwarder.upstreams(source),
+        let exit_servers = split.and_then(|split| split.servers_of(&question.name));
+        let uses_exit = exit_servers.is_some() || forwarding.uses_exit();
+        let usual = match exit_servers {
+            Some(servers) => self.forwarder.with_timeout(servers),
+            None if is_attracted => self.forwarder.upstreams_past_stub(source),
+            None => self.forwarder.upstreams(source),
         };
         let name_servers = if applies {
-            self.name_servers(source, question, &rules)
+            self.name_servers(source, question, &rules, uses_exit)
         } else {
             None
         };
@@ -107,11 +113,12 @@ impl Server {
         source: IpAddr,
         question: &Query,
         rules: &Rules,
+        uses_exit: bool,
     ) -> Option<(Vec<SocketAddr>, bool)> {
         let forwarding = &self.forwarder.forwarding;
         let (domain, servers) = rules.servers_of(&question.name)?;
         let is_everything = domain.iter().len() == 0;
-        let is_confined = forwarding.uses_exit() || forwarding.is_offline(source);
+        let is_confined = uses_exit || forwarding.is_offline(source);
         if is_everything && (is_confined || self.is_of_local_network(question)) {
             return None;
         }

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use super::Server;
 use super::outside::Forward;
 use crate::dns::LookupRequest;
+use crate::dns::SplitDomains;
 use crate::dns::authority::{Answer, Authority, Search, is_supported};
 use crate::dns::forward::is_upstream_failure;
 use crate::dns::limits::{ALIAS_TTL_S, LOOKUP_TIMEOUT, STEPS_MAX};
@@ -284,9 +285,32 @@ impl Server {
                 .forward(request, fallback, &self.counters)
                 .await;
         }
+        if let Some(split) = self.forwarder.forwarding.split()
+            && let Some(unrouted) = response.take()
+        {
+            response = self.route(&split, request, unrouted).await;
+        }
+
         let mut counters = lock(&self.counters);
         counters.forward_answered += u64::from(response.is_some());
         counters.forward_failed += u64::from(response.is_none());
         response
+    }
+
+    /// Returns the response once a split tunnel has routes for its addresses.
+    async fn route(
+        &self,
+        split: &SplitDomains,
+        request: &Request,
+        mut response: Vec<u8>,
+    ) -> Option<Vec<u8>> {
+        if let Some(servers) = split.servers_to_confirm(&request.question.name, &response) {
+            let exit = self.forwarder.with_timeout(servers);
+            response = self
+                .forwarder
+                .forward(request, &exit, &self.counters)
+                .await?;
+        }
+        split.route(&response).await.then_some(response)
     }
 }

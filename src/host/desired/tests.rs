@@ -8,13 +8,13 @@ use wire::{NetworkId, NodeId};
 
 use super::*;
 use crate::host::exit::{Choice, may_be_chosen};
+use crate::host::split::Split;
 use crate::host::{GuardedHost, HostManager, HostParams, NameSources};
 use crate::store::StateDirectory;
 
-const CHOICE: Choice = Choice {
-    node: NodeId([7; 32]),
-    allow_lan: true,
-};
+fn choice() -> Choice {
+    Choice::new(&[NodeId([7; 32])], true, Split::default())
+}
 
 /// A host that accepts and records every state, and cannot open its kill switch.
 #[derive(Default)]
@@ -129,7 +129,7 @@ async fn an_exit_gets_all_traffic_except_that_for_local_networks() {
     });
     desired
         .exit
-        .close(CHOICE, desired.state(), &mut Stuck::default(), &directory)
+        .close(choice(), desired.state(), &mut Stuck::default(), &directory)
         .await
         .unwrap();
     desired.routes.exit_bypass = desired.exit.bypass();
@@ -154,7 +154,7 @@ async fn a_choice_is_dropped_if_the_kill_switch_cannot_close() {
     };
     desired
         .exit
-        .close(CHOICE, desired.state(), &mut host, &directory)
+        .close(choice(), desired.state(), &mut host, &directory)
         .await
         .unwrap_err();
     assert_eq!(desired.state().kill_switch, None);
@@ -166,7 +166,7 @@ async fn a_choice_is_kept_if_the_kill_switch_cannot_open() {
     let (mut desired, directory, _parent) = running();
     desired
         .exit
-        .close(CHOICE, desired.state(), &mut Stuck::default(), &directory)
+        .close(choice(), desired.state(), &mut Stuck::default(), &directory)
         .await
         .unwrap();
     desired
@@ -175,7 +175,7 @@ async fn a_choice_is_kept_if_the_kill_switch_cannot_open() {
         .await
         .unwrap_err();
     assert!(desired.state().kill_switch.is_some());
-    assert_eq!(Exit::load(&directory, "home").choice(), Some(CHOICE));
+    assert_eq!(Exit::load(&directory, "home").choice(), Some(&choice()));
 }
 
 #[tokio::test]
@@ -183,7 +183,7 @@ async fn the_routes_to_the_exit_return_if_the_kill_switch_cannot_open() {
     let (mut desired, directory, _parent) = running();
     desired
         .exit
-        .close(CHOICE, desired.state(), &mut Stuck::default(), &directory)
+        .close(choice(), desired.state(), &mut Stuck::default(), &directory)
         .await
         .unwrap();
     let applied = Arc::<Mutex<HostState>>::default();
@@ -212,7 +212,7 @@ async fn the_routes_to_the_exit_return_if_the_kill_switch_cannot_open() {
     let mut node = crate::driver::enrol::tests::node(1);
     let mut manager = HostManager::new(guarded, node.claims(), params);
     let (done, outcome) = tokio::sync::oneshot::channel();
-    manager.use_exit(None, false, done, &node).unwrap();
+    manager.use_exit(None, done, &node).unwrap();
     while manager.apply(&mut node, &directory).await.is_some() {}
     outcome.await.unwrap().unwrap_err();
     let applied = applied.lock().unwrap();
@@ -230,6 +230,7 @@ fn an_unreadable_choice_blocks_everything() {
     desired.exit = Exit::unreadable("home");
     let expected = KillSwitch {
         name: "hopmesh-home-exit".to_owned(),
+        scope: platform::host::ExitScope::ALL,
         interface: Some("hm-home".to_owned()),
         lan: None,
         gateways: vec![],

@@ -1,14 +1,17 @@
 //! Brings the machine to the desired state, in the right order.
 
 use super::HostManager;
-use super::{ExitChange, HostOutput};
+use super::{ExitChange, HostOutput, ROUTE_REQUESTS_MAX};
+use crate::dns::{RouteRequest, SplitDomains};
 use crate::host::RequestError;
 use crate::host::desired::{Desired, Stage};
 use crate::host::exit::Choice;
 use crate::store::StateDirectory;
 use overlay::{HostAddresses, Node};
 use platform::clock;
-use platform::host::HostState;
+use platform::host::{HostState, Zone};
+use problem::Problem;
+use tokio::sync::mpsc;
 
 impl HostManager {
     /// Carries out the changes that the inputs have caused. Call it after every event, until it
@@ -24,9 +27,12 @@ impl HostManager {
         // routes. The caller carries out the Node's outputs in between.
         if let Some(change) = self.exit_change.take() {
             let outcome = match change.is_announced {
-                false => self.begin_exit_change(change.choice, node, directory).await,
+                false => {
+                    self.begin_exit_change(change.choice.as_ref(), node, directory)
+                        .await
+                }
                 true => {
-                    self.finish_exit_change(change.choice, node, directory)
+                    self.finish_exit_change(change.choice.as_ref(), node, directory)
                         .await
                 }
             };
@@ -49,6 +55,10 @@ impl HostManager {
             }
         }
 
+        if self.dns_exit != node.naming().exit_id() {
+            self.refresh_exit_servers(node);
+        }
+        let responses = self.take_responses(directory);
         if std::mem::take(&mut self.has_new_dns_entries) {
             self.is_outdated |= self.desired.names.refresh_entries(node);
         }
@@ -58,6 +68,7 @@ impl HostManager {
                 self.save_footprint(node, directory);
             }
         }
+        self.release_responses(responses);
 
         let addresses =
             std::mem::take(&mut self.has_new_addresses).then(|| node.naming().host_addresses());
@@ -67,9 +78,38 @@ impl HostManager {
         Some(HostOutput::Readdressed)
     }
 
-    /// Waits until [`Self::repair`] may have work. Cancel-safe.
+    /// Learns the addresses in the DNS responses that wait for routes, and returns the responses.
+    fn take_responses(&mut self, directory: &StateDirectory) -> Vec<RouteRequest> {
+        let mut responses = std::mem::take(&mut self.waiting_responses);
+        responses.extend(std::iter::from_fn(|| self.route_requests.1.try_recv().ok()));
+        let addresses: Vec<_> = responses
+            .iter()
+            .flat_map(|it| &it.addresses)
+            .copied()
+            .collect();
+        if !addresses.is_empty() {
+            self.learn_addresses(&addresses, directory);
+        }
+        responses
+    }
+
+    /// Lets the programs have their responses, unless the host has refused a route or a rule.
+    fn release_responses(&self, responses: Vec<RouteRequest>) {
+        let is_refusal = |problem: &Problem| matches!(problem, Problem::HostNotConfigured { .. });
+        if responses.is_empty() || self.host.status().problems.iter().any(is_refusal) {
+            return;
+        }
+        for response in responses {
+            let _query_may_have_timed_out = response.done.send(());
+        }
+    }
+
+    /// Waits until [`Self::repair`] or [`Self::apply`] may have work. Cancel-safe.
     pub(crate) async fn changed(&mut self) {
-        self.host.changed().await;
+        tokio::select! {
+            () = self.host.changed() => {}
+            Some(request) = self.route_requests.1.recv() => self.waiting_responses.push(request),
+        }
     }
 
     /// See [`platform::host::Host::poll`].
@@ -123,7 +163,7 @@ impl HostManager {
     /// restores DNS first.
     async fn begin_exit_change(
         &mut self,
-        choice: Option<Choice>,
+        choice: Option<&Choice>,
         node: &mut Node,
         directory: &StateDirectory,
     ) -> Result<(), RequestError> {
@@ -131,15 +171,15 @@ impl HostManager {
             let state = self.desired.state();
             self.desired
                 .exit
-                .close(choice, state, &mut *self.host, directory)
+                .close(choice.clone(), state, &mut *self.host, directory)
                 .await?;
         } else {
             self.desired.names.forwarding.set_exit_servers(None);
-            self.desired.names.resolves_all_names = false;
+            self.direct_names(None);
             self.reconcile(node, directory).await;
         }
         node.naming_mut()
-            .handle_exit(choice.map(|choice| choice.node), clock::now());
+            .handle_exit(choice.map(Choice::exits), clock::now());
         Ok(())
     }
 
@@ -147,30 +187,49 @@ impl HostManager {
     /// switch.
     async fn finish_exit_change(
         &mut self,
-        choice: Option<Choice>,
+        choice: Option<&Choice>,
         node: &Node,
         directory: &StateDirectory,
     ) -> Result<(), RequestError> {
         self.desired.routes.exit_bypass = choice.and(self.desired.exit.bypass());
+        // Even with the same domains, the resolver must see them come again and empty its cache.
+        self.desired.names.split_domains.clear();
         self.reconcile(node, directory).await;
         if choice.is_none() {
             // If this fails, the desired state still has the kill switch, so it closes again.
             return self.desired.exit.open(&mut *self.host, directory).await;
         }
+        self.direct_names(choice);
         self.refresh_exit_servers(node);
-        self.desired.names.resolves_all_names = true;
         self.reconcile(node, directory).await;
         Ok(())
     }
 
     /// Makes the Node, the routes and DNS follow the saved choice of an exit.
     pub(super) fn resume_exit(&mut self, node: &mut Node) {
-        let choice = self.desired.exit.choice();
+        let choice = self.desired.exit.choice().cloned();
+        let choice = choice.as_ref();
         node.naming_mut()
-            .handle_exit(choice.map(|choice| choice.node), clock::now());
+            .handle_exit(choice.map(Choice::exits), clock::now());
         self.desired.routes.exit_bypass = self.desired.exit.bypass();
-        self.desired.names.resolves_all_names = choice.is_some();
+        self.direct_names(choice);
         self.refresh_exit_servers(node);
+    }
+
+    /// Makes the host send us the DNS queries that a choice needs, and watches for its domains.
+    fn direct_names(&mut self, choice: Option<&Choice>) {
+        let domains = choice.map(|it| it.split.domains()).unwrap_or_default();
+        let is_only = choice.is_some_and(|it| it.split.is_only());
+        // A response that waits under the previous list could mean the opposite under this one.
+        self.route_requests = mpsc::channel(ROUTE_REQUESTS_MAX);
+        self.waiting_responses.clear();
+        let requests = self.route_requests.0.clone();
+        let split = (!domains.is_empty()).then(|| SplitDomains::new(&domains, is_only, requests));
+
+        let names = &mut self.desired.names;
+        names.resolves_all_names = choice.is_some() && (!is_only || split.is_some());
+        names.split_domains = domains.iter().filter_map(|it| Zone::new(it)).collect();
+        names.forwarding.set_split(split);
     }
 
     /// Follows a change of the mesh addresses, by an admin or because this machine's other networks

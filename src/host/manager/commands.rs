@@ -6,7 +6,7 @@ use crate::host::RequestError;
 use crate::host::exit::Choice;
 use crate::host::name_service::{self};
 use crate::store::StateDirectory;
-use overlay::{Node, Selected};
+use overlay::{ExitChoice, ExitState, ExitView, Node};
 use platform::host::{Feature, everything};
 use platform::listeners::{self, IncomingConnection};
 use std::net::SocketAddr;
@@ -55,34 +55,43 @@ impl HostManager {
         Ok(())
     }
 
-    /// Requests a change to the exit that `selector` names, or to none. Returns that exit. `done`
-    /// receives the outcome after the change.
+    /// Requests a change to other exits, or to none. `done` receives the outcome after the change.
     pub fn use_exit(
         &mut self,
-        selector: Option<&str>,
-        allow_lan: bool,
+        choice: Option<Choice>,
         done: oneshot::Sender<Result<(), RequestError>>,
         node: &Node,
-    ) -> Result<Option<Selected>, RequestError> {
-        if selector.is_some() {
-            self.require(Feature::KillSwitch)?;
+    ) -> Result<(), RequestError> {
+        if let Some(choice) = &choice {
+            self.check_choice(choice, node)?;
         }
-        if selector.is_some() && self.is_exit() {
-            return Err(RequestError::IsExit);
-        }
-        let selected = selector
-            .map(|selector| node.naming().select_exit(selector))
-            .transpose()?;
-        let choice = selected.as_ref().map(|selected| Choice {
-            node: selected.node,
-            allow_lan,
-        });
         self.exit_change = Some(ExitChange {
             choice,
             is_announced: false,
             done,
         });
-        Ok(selected)
+        Ok(())
+    }
+
+    fn check_choice(&self, choice: &Choice, node: &Node) -> Result<(), RequestError> {
+        self.require(Feature::KillSwitch)?;
+        if self.is_exit() {
+            return Err(RequestError::IsExit);
+        }
+        if !choice.split.domains().is_empty() && !self.sees_queries() {
+            return Err(RequestError::DomainsNeedDns);
+        }
+
+        let is_usable = |exit: &ExitView| {
+            matches!(
+                exit.state,
+                ExitState::Reached | ExitState::Idle | ExitState::Silent
+            )
+        };
+        if choice.exits() == ExitChoice::Fastest && !node.naming().exits().iter().any(is_usable) {
+            return Err(RequestError::NoExits);
+        }
+        Ok(())
     }
 
     fn require(&self, feature: Feature) -> Result<(), RequestError> {
@@ -96,7 +105,7 @@ impl HostManager {
     ///
     /// # Errors
     /// [`RequestError::CutsConnection`], which names one of them.
-    pub fn check_incoming(&self, allow_lan: bool) -> Result<(), RequestError> {
+    pub fn check_incoming(&self, choice: &Choice) -> Result<(), RequestError> {
         if self.desired.names.is_userspace() {
             return Ok(());
         }
@@ -108,7 +117,7 @@ impl HostManager {
                 .iter()
                 .any(|own| own.addr() == local.ip() || own.contains(&remote.ip()));
             let is_internal = local.ip().is_loopback() || remote.ip() == local.ip();
-            !uses_mesh && !is_internal && exit.would_cut(remote.ip(), allow_lan)
+            !uses_mesh && !is_internal && exit.would_cut(remote.ip(), choice)
         };
 
         // A system that cannot list its sockets can still use an exit.
@@ -121,7 +130,7 @@ impl HostManager {
             return Ok(());
         };
 
-        let is_on_lan = !exit.would_cut(cut.remote.ip(), true);
+        let is_on_lan = exit.is_on_lan(cut.remote.ip());
         Err(RequestError::CutsConnection {
             from: cut.remote.ip(),
             port: cut.local.port(),

@@ -4,6 +4,7 @@ use super::HostManager;
 use crate::dial::Dialer;
 use crate::dns::Counters;
 use crate::host::dns_entries::DnsEntryView;
+use crate::host::exit::Choice;
 use crate::host::name_service::NameServiceView;
 use ipnet::IpNet;
 use overlay::Node;
@@ -23,9 +24,9 @@ impl HostManager {
         self.offers.has_exit()
     }
 
-    /// Whether an exit is in use, and local networks bypass it.
-    pub(crate) fn allows_lan(&self) -> bool {
-        self.desired.exit.allows_lan()
+    /// The owner's choice of exits.
+    pub(crate) fn exit_choice(&self) -> Option<&Choice> {
+        self.desired.exit.choice()
     }
 
     /// Whether this machine can route a guest's internet traffic: through an exit, or because it is
@@ -104,11 +105,18 @@ impl HostManager {
         }
     }
 
+    /// Whether the programs that use an exit can get their names from our DNS server.
+    pub(super) fn sees_queries(&self) -> bool {
+        self.desired.names.is_userspace() || self.host.status().follows_resolver_plan
+    }
+
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
+        let is_blind = !self.desired.names.split_domains.is_empty() && !self.sees_queries();
         self.desired
             .names
             .problems()
             .chain(self.host.status().problems)
             .chain(self.desired.exit.problem())
+            .chain(is_blind.then_some(Problem::SplitDomainsUnseen))
     }
 }

@@ -104,7 +104,11 @@ fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<Problem> {
 }
 
 /// Explains the current path to a peer.
-pub(super) fn why(view: &Why, reachability: &Reachability) -> api::WhyReply {
+pub(super) fn why(
+    view: &Why,
+    roles: &[problem::RoleReason],
+    reachability: &Reachability,
+) -> api::WhyReply {
     api::WhyReply {
         node: view.name.to_string(),
         id: view.node.to_string(),
@@ -123,6 +127,8 @@ pub(super) fn why(view: &Why, reachability: &Reachability) -> api::WhyReply {
         reason_detail: Some(notice(&view.reason)),
         advice: texts(&view.advice),
         advice_details: notices(&view.advice),
+        roles: texts(roles),
+        role_details: notices(roles),
         shaping: super::status::shaping(&view.shaping, &view.path),
     }
 }

@@ -41,6 +41,7 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
         exits,
         allow_lan,
         is_exit,
+        ..
     } = exits(&driver.node, &report);
     let firewall = driver.firewall().map(firewall);
     let problems = daemon.problems(driver, &view);

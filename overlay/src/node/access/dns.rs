@@ -1,13 +1,35 @@
-//! Admins' changes of DNS records and name servers, which are a part of the policy.
+//! Admins' changes of DNS entries and of other settings, which are files of the policy.
 
 use crate::node::AccessCommands;
 use crate::node::AccessQueries;
 use crate::node::CommandError;
 use policy::dns::{Change, DnsError, Server, Value};
 use std::time::Instant;
+use wire::policy::PolicyFiles;
 use wire::{Name, Revision};
 
 impl AccessCommands<'_> {
+    /// Signs and publishes a version of the policy with other files, unless they are the same.
+    pub(crate) fn change_files(
+        &mut self,
+        change: impl FnOnce(&PolicyFiles) -> PolicyFiles,
+        now: Instant,
+    ) -> Result<(), CommandError> {
+        self.node.membership.must_be_admin()?;
+        let policy = self.node.access().policy().clone();
+        if policy.is_outdated {
+            // A new version would replace rules that we have never seen.
+            return Err(CommandError::PolicyMissing);
+        }
+
+        let current = policy.files.ok_or(CommandError::PolicyMissing)?;
+        let changed = change(&current);
+        if changed != *current {
+            self.set_policy(&changed, policy.history.heads(), now)?;
+        }
+        Ok(())
+    }
+
     /// Signs and publishes a version of the policy with this change, unless it changes nothing.
     ///
     /// # Errors

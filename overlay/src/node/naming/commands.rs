@@ -4,11 +4,13 @@ use crate::guest::{GuestRequest, HostedGuests};
 use crate::node::NamingCommands;
 use crate::node::NamingQueries;
 use crate::node::naming::{
-    Consent, ExitView, HostAddresses, HostNetworks, NameStatus, PublishError, RouteView,
+    Consent, ExitChoice, ExitView, HostAddresses, HostNetworks, NameStatus, PublishError, RouteView,
 };
 use crate::node::{CommandError, Selected};
 use crate::service::PublishedService;
 use ipnet::IpNet;
+use policy::routes::Change;
+use problem::RoleReason;
 use registry::{Zone, ZoneGuest};
 use std::sync::Arc;
 use std::time::Instant;
@@ -228,12 +230,80 @@ impl NamingCommands<'_> {
             .inherit_subnets(saved, self.node.membership.members())
     }
 
-    /// Sets the exit for this machine's internet traffic; `None` uses no exit.
-    pub fn handle_exit(&mut self, exit: Option<NodeId>, now: Instant) {
-        self.node.naming.handle_exit(exit);
-        if let Some(exit) = exit {
+    /// Sets the exits for this machine's internet traffic; `None` uses no exit.
+    pub fn handle_exit(&mut self, choice: Option<ExitChoice>, now: Instant) {
+        self.node
+            .with_naming(|naming, context| naming.handle_exit(choice, context), now);
+        for exit in self.node.naming.exit_candidates(self.node.members()) {
             self.node.add_peer(exit, now);
         }
+        self.node.peering.connections.handle_change(now);
+    }
+
+    /// Makes all members prefer these routers of a subnet, in this order. Without any, each member
+    /// uses the nearest again. Returns the routers.
+    ///
+    /// # Errors
+    /// [`CommandError`]; [`CommandError::NoRouter`] if one is not approved for the subnet.
+    pub fn rank_routers(
+        &mut self,
+        prefix: IpNet,
+        selectors: &[String],
+        now: Instant,
+    ) -> Result<Vec<Selected>, CommandError> {
+        let members = self.node.members();
+        let mut routers = vec![];
+        for selector in selectors {
+            let router = self.node.select(selector)?;
+            let claims = members.credentials(&router.node);
+            if !claims.is_some_and(|it| it.prefixes.contains(&prefix)) {
+                return Err(CommandError::NoRouter(router.name, prefix));
+            }
+            routers.push(router);
+        }
+
+        let machines = routers.iter().map(|it| members.ledger.machine_id(&it.node));
+        self.change_rules(&Change::Rank(prefix, machines.collect()), now)?;
+        Ok(routers)
+    }
+
+    /// Sets whether only approved exits may be used.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the setting is unchanged.
+    pub fn require_exit_approval(
+        &mut self,
+        is_required: bool,
+        now: Instant,
+    ) -> Result<(), CommandError> {
+        self.change_rules(&Change::RequireApproval(is_required), now)
+    }
+
+    /// Approves a machine as an exit, or revokes that.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the approval is unchanged.
+    pub fn approve_exit(
+        &mut self,
+        selector: &str,
+        is_approved: bool,
+        now: Instant,
+    ) -> Result<Selected, CommandError> {
+        let exit = self.node.select(selector)?;
+        let machine = self.node.members().ledger.machine_id(&exit.node);
+        let change = if is_approved {
+            Change::Approve(machine, exit.name.clone())
+        } else {
+            Change::Reject(machine)
+        };
+        self.change_rules(&change, now)?;
+        Ok(exit)
+    }
+
+    fn change_rules(&mut self, change: &Change, now: Instant) -> Result<(), CommandError> {
+        self.node
+            .access_mut()
+            .change_files(|files| change.apply(files), now)
     }
 }
 
@@ -261,20 +331,46 @@ impl NamingQueries<'_> {
         if selected.node == self.node.identity.node() {
             return Err(CommandError::Oneself(selected.name));
         }
-        if self.node.naming.is_exit(&selected.node) {
-            Ok(selected)
-        } else {
-            Err(CommandError::NoExit(selected.name))
+        if !self.node.naming.is_exit(&selected.node) {
+            return Err(CommandError::NoExit(selected.name));
         }
+        if !self.is_approved_exit(&selected.node) {
+            return Err(CommandError::ExitNotApproved(selected.name));
+        }
+        Ok(selected)
     }
 
-    /// The exit that this machine has chosen.
+    /// Whether only approved exits may be used.
+    #[must_use]
+    pub fn requires_exit_approval(self) -> bool {
+        self.node.naming.route_rules().requires_approval
+    }
+
+    /// Whether a node has that approval, or needs none.
+    #[must_use]
+    pub fn is_approved_exit(self, node: &NodeId) -> bool {
+        self.node.naming.is_approved_exit(node, self.node.members())
+    }
+
+    /// Why this machine uses a node as its exit or as a router, or why not.
+    #[must_use]
+    pub fn roles_of(self, node: &NodeId) -> Vec<RoleReason> {
+        self.node.naming.roles_of(node, self.node.naming_context())
+    }
+
+    /// The id of [`Self::exit`], unless it lacks approval.
+    #[must_use]
+    pub fn exit_id(self) -> Option<NodeId> {
+        self.node.naming.exit_id(self.node.members())
+    }
+
+    /// The exit that this machine uses.
     #[must_use]
     pub fn exit(self) -> Option<ExitView> {
         self.node.naming.exit(self.node.naming_context())
     }
 
-    /// All exits of other nodes, and the chosen one even if it is unavailable, ordered by name.
+    /// All exits of other nodes, and the chosen ones even if they are unavailable, ordered by name.
     #[must_use]
     pub fn exits(self) -> Vec<ExitView> {
         self.node.naming.exits(self.node.naming_context())

@@ -3,11 +3,11 @@
 //!
 //! ```text
 //! advertised, not approved ──an admin adds the prefix to the credential──▶ approved
-//! approved and advertised  ──no conflict on this machine──▶ active, through the nearest router that answers
+//! approved and advertised  ──no conflict on this machine──▶ active, through the best router ([`routers`])
 //! ```
 //!
-//! An exit is a router for everything else. It needs no approval, because only nodes that have
-//! chosen it send packets to it ([`exit`]).
+//! An exit is a router for everything else. Only nodes that have chosen it send packets to it, so
+//! it needs no approval unless admins require one ([`exit`]).
 //!
 //! Between a subnet and a local network of this machine, the longer prefix wins.
 //!
@@ -19,21 +19,22 @@ mod consent;
 mod exit;
 mod faults;
 mod host;
+mod routers;
 
 pub use consent::{Consent, HostNetworks};
-pub use exit::{ExitState, ExitView};
+pub use exit::{ExitChoice, ExitState, ExitView};
 pub use host::{HostAddresses, HostRoutes};
 
-use super::{Context, Naming, NamingOutput};
-use crate::limits::ROUND_TRIP_INTERVAL;
+use super::{Context, Naming};
 use crate::members::{Members, Property};
 use crate::node::Event;
-use crate::peer::{ConnectState, Peer};
+use crate::peer::ConnectState;
 use crate::tables::Routes;
 use ipnet::IpNet;
-use problem::Problem;
+use policy::routes::Rules;
+use problem::{Problem, RoleReason};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use wire::record::{AdvertisedRoute, Content, ForwardingFault, Key};
 use wire::{Kind, Name, NodeId, Record};
 
@@ -79,6 +80,8 @@ pub struct RouteView {
     pub state: RouteState,
     /// Whether packets to it are dropped because it has no usable router.
     pub is_blocked: bool,
+    /// The router of a wider prefix that carries its packets, because none of its own answers.
+    pub cover: Option<Name>,
     /// Its routers, ordered by id.
     pub routers: Vec<RouterView>,
 }
@@ -94,6 +97,8 @@ pub struct RouterView {
     pub offer: Option<AdvertisedRoute>,
     /// Whether an admin has approved it.
     pub is_approved: bool,
+    /// Its place among the routers that admins prefer, starting with 0.
+    pub rank: Option<usize>,
     /// Why it cannot forward the prefix.
     pub problem: Option<Problem>,
 }
@@ -109,13 +114,22 @@ pub(super) struct Subnets {
     faults: BTreeMap<NodeId, Vec<ForwardingFault>>,
     /// Routes that this node cannot forward.
     own_faults: Vec<ForwardingFault>,
-    /// The exit that was chosen for this machine, whether it is available or not.
+    /// The admins' ranking of routers, and their approval of exits.
+    rules: Rules,
+    /// The exits that the owner has chosen, and the one in use, whether it is available or not.
+    exit_choice: Option<ExitChoice>,
     exit: Option<NodeId>,
+    /// The chosen exits through which the access policy allows this machine nothing.
+    forbidden_exits: BTreeSet<NodeId>,
     consent: Consent,
     /// The state of all approved prefixes.
     states: BTreeMap<IpNet, RouteState>,
+    /// The routers that have stopped answering, or never did.
+    silent: BTreeSet<NodeId>,
+    /// Those that answer again, and the reviews until they may take traffic from another.
+    recovering: BTreeMap<NodeId, u8>,
     emitted: HostRoutes,
-    /// Whether any prefix has several routers.
+    /// Whether any address has several routers or exits.
     has_choice: bool,
     next_review: Option<Instant>,
 }
@@ -308,8 +322,10 @@ impl Naming {
             .offers
             .get(&node)
             .map_or(&[][..], Vec::as_slice);
-        let is_chosen = self.subnets.exit == Some(node);
-        self.routes_are_old |= is_chosen || approved(before) != approved(&offers);
+        let choice = self.subnets.exit_choice.as_ref();
+        let concerns_exit = choice.is_some_and(|it| it.includes(&node))
+            && exit::families(before) != exit::families(&offers);
+        self.routes_are_old |= concerns_exit || approved(before) != approved(&offers);
         self.subnets.offers.insert(node, offers);
     }
 
@@ -317,69 +333,25 @@ impl Naming {
     pub(super) fn forget_offers(&mut self, node: &NodeId) {
         self.routes_are_old |= self.subnets.offers.remove(node).is_some();
         self.subnets.faults.remove(node);
+        self.subnets.silent.remove(node);
+        self.subnets.recovering.remove(node);
     }
 
-    /// A node has become reachable or unreachable. If it is one of several routers, another one may
-    /// now be the best.
-    pub(crate) fn handle_reachability(&mut self, node: &NodeId) {
-        self.routes_are_old |= self
-            .subnets
-            .offers
-            .get(node)
-            .is_some_and(|offers| !offers.is_empty());
+    pub(crate) fn handle_route_rules(&mut self, rules: Rules) {
+        self.routes_are_old |= rules != self.subnets.rules;
+        self.subnets.rules = rules;
     }
 
-    /// Whether to look for nearer routers.
-    pub(super) fn are_routers_due(&self, now: Instant) -> bool {
-        self.subnets.has_choice && self.subnets.next_review.is_none_or(|at| now >= at)
+    pub(crate) fn route_rules(&self) -> &Rules {
+        &self.subnets.rules
     }
 
-    /// Checks which router is nearest, for prefixes with several.
-    pub(super) fn refresh_routers(&mut self, context: Context<'_>, now: Instant) {
-        if self.are_routers_due(now) {
-            self.subnets.next_review = Some(now + ROUND_TRIP_INTERVAL);
-            let choice = |(prefix, state): (&IpNet, &RouteState)| match state {
-                RouteState::Active(current) => {
-                    self.nearest(prefix, Some(*current), context) != Some(*current)
-                }
-                RouteState::Serving | RouteState::PendingApproval | RouteState::Rejected(_) => {
-                    false
-                }
-            };
-            self.routes_are_old |= self.subnets.states.iter().any(choice);
-            self.wake_standbys(context);
-        }
-    }
-
-    /// Connects to the idle routers that could replace one with a fault. They take over only if
-    /// they answer.
-    fn wake_standbys(&mut self, context: Context<'_>) {
-        let mut standbys = BTreeSet::new();
-        for (prefix, state) in &self.subnets.states {
-            if !matches!(state, RouteState::Active(current) if self.fault(current, prefix).is_some())
-            {
-                continue;
-            }
-            let routers = self
-                .subnets
-                .offers
-                .keys()
-                .filter_map(|node| self.router(node, prefix, context));
-            let idle = routers.filter(|peer| peer.connect_state == ConnectState::Idle);
-            standbys.extend(
-                idle.map(|peer| peer.node)
-                    .filter(|node| self.fault(node, prefix).is_none()),
-            );
-        }
-        self.outputs
-            .extend(standbys.into_iter().map(NamingOutput::NeedSession));
-    }
-
-    /// The peer, if it is approved for the prefix and advertises it.
-    fn router<'a>(&self, node: &NodeId, prefix: &IpNet, context: Context<'a>) -> Option<&'a Peer> {
-        let is_approved = context.members.credentials(node)?.prefixes.contains(prefix);
-        (is_approved && self.subnets.offer(node, prefix).is_some())
-            .then(|| context.peers.get(node))?
+    /// Why this machine uses a node as its exit or as a router, or why not.
+    pub(crate) fn roles_of(&self, node: &NodeId, context: Context<'_>) -> Vec<RoleReason> {
+        let exit = self.exit_role(node, context);
+        exit.into_iter()
+            .chain(self.router_roles(node, context))
+            .collect()
     }
 
     /// Sends all routes to the host again, whatever it has received before.
@@ -400,6 +372,7 @@ impl Naming {
             events: self.judge_routes(context),
             host: None,
         };
+        changes.events.extend(self.choose_exit(context));
         let host = self.host_routes(!routes.broadcast_peers.is_empty(), context);
         if host != self.subnets.emitted {
             self.subnets.emitted = host.clone();
@@ -408,7 +381,13 @@ impl Naming {
         if !context.is_revoked && !context.members.lacks_ledger() {
             self.add_subnets(routes, context);
         }
-        self.subnets.has_choice = routes.routers.iter().any(|routers| routers.len() > 1);
+        self.subnets.has_choice = routes.routers.iter().any(|routers| routers.len() > 1)
+            || self.has_nested_routes()
+            || self
+                .subnets
+                .exit_choice
+                .as_ref()
+                .is_some_and(ExitChoice::has_alternatives);
         self.exit_budgets.share(routes, context.peers);
         changes
     }
@@ -447,37 +426,12 @@ impl Naming {
         if is_served {
             return RouteState::Serving;
         }
-        let Some(nearest) = self.nearest(prefix, current, context) else {
+        let Some(best) = self.best_router(prefix, current, context) else {
             return RouteState::PendingApproval;
         };
         self.subnets
             .refusal_of(prefix)
-            .map_or(RouteState::Active(nearest), RouteState::Rejected)
-    }
-
-    /// The best router among those that are approved and advertise the prefix: first by how certain
-    /// it is that a router answers and forwards, then by round trip.
-    /// The current one stays unless another is clearly nearer.
-    fn nearest(
-        &self,
-        prefix: &IpNet,
-        current: Option<NodeId>,
-        context: Context<'_>,
-    ) -> Option<NodeId> {
-        let usable = |node: &NodeId| self.router(node, prefix, context);
-        let nearness = |peer: &Peer| nearness(peer, self.fault(&peer.node, prefix).is_some());
-        let best = self
-            .subnets
-            .offers
-            .keys()
-            .filter_map(usable)
-            .min_by_key(|peer| (nearness(peer), peer.node))?;
-        match current.as_ref().and_then(usable) {
-            Some(current) if !is_clearly_nearer(nearness(best), nearness(current)) => {
-                Some(current.node)
-            }
-            Some(_) | None => Some(best.node),
-        }
+            .map_or(RouteState::Active(best), RouteState::Rejected)
     }
 
     fn add_subnets(&self, routes: &mut Routes, context: Context<'_>) {
@@ -494,13 +448,15 @@ impl Naming {
             let RouteState::Active(node) = state else {
                 continue;
             };
-            let Some(nearest) = position(node) else {
+            let cover = self.cover_of(prefix);
+            let Some(router) = position(cover.as_ref().map_or(node, |(_, router)| router)) else {
                 continue;
             };
 
-            routes.table.insert(*prefix, nearest);
+            routes.table.insert(*prefix, router);
             routes.subnets.insert(*prefix, routes.routers.len());
-            let approved = routers.get(prefix).into_iter().flatten();
+            let prefixes = cover.iter().map(|(wider, _)| wider).chain([prefix]);
+            let approved = prefixes.filter_map(|it| routers.get(it)).flatten();
             routes.routers.push(approved.filter_map(position).collect());
         }
     }
@@ -524,6 +480,7 @@ impl Naming {
                     name: claims.name.clone(),
                     offer: self.subnets.offer(&claims.node, &prefix),
                     is_approved: claims.prefixes.contains(&prefix),
+                    rank: self.rank(&prefix, &claims.node, members),
                     problem: self.router_problem(&claims.node, &claims.name, &prefix),
                 });
             }
@@ -541,6 +498,9 @@ impl Naming {
                 prefix,
                 state,
                 is_blocked: self.subnets.emitted.blocked.contains(&prefix),
+                cover: self
+                    .cover_of(&prefix)
+                    .map(|(_, router)| members.name_of(&router)),
                 routers,
             }
         };
@@ -556,7 +516,7 @@ impl Naming {
             })
         };
         let is_lost = |(prefix, state): &(&IpNet, &RouteState)| match state {
-            RouteState::Active(router) => is_silent(router),
+            RouteState::Active(router) => is_silent(router) && self.cover_of(prefix).is_none(),
             RouteState::PendingApproval => self.subnets.emitted.blocked.contains(prefix),
             RouteState::Serving | RouteState::Rejected(_) => false,
         };
@@ -601,23 +561,4 @@ impl Naming {
                 }),
             })
     }
-}
-
-/// Sort key of a router: how uncertain it is that the peer answers and forwards, and its round
-/// trip. A fault may affect only some packets, so it is better than a router that may be switched
-/// off.
-fn nearness(peer: &Peer, has_fault: bool) -> (u8, Duration) {
-    let certainty = match peer.connect_state {
-        _ if peer.is_connected() && !peer.paths.is_overdue() => u8::from(has_fault),
-        ConnectState::Idle => 2,
-        _ if peer.is_connected() => 3,
-        ConnectState::Established | ConnectState::Handshaking { .. } => 4,
-    };
-    (certainty, peer.paths.round_trip().unwrap_or(Duration::MAX))
-}
-
-/// Whether a router is nearer by more than the usual variation of round trips.
-fn is_clearly_nearer(other: (u8, Duration), current: (u8, Duration)) -> bool {
-    let nearer = || other.1.saturating_add(Duration::from_millis(2)) < current.1 - current.1 / 4;
-    other.0 < current.0 || (other.0 == current.0 && nearer())
 }

@@ -478,7 +478,9 @@ fn an_exit_is_idle_until_we_try_to_reach_it() {
 fn the_chosen_exit_stays_chosen_whatever_its_state() {
     let mut bench = Bench::new();
     let b = bench.add_member(2, "b", |_| ());
-    bench.naming.handle_exit(Some(b.node()));
+    bench
+        .naming
+        .handle_exit(Some(b.node().into()), bench.others.context());
     let state = |bench: &Bench| {
         bench
             .naming

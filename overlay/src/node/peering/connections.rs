@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! kept     small network: all peers; larger one: neighbours, some anchors or lighthouses, hops of circuits, some members of our shard,
-//!          the other ends of wires
+//!          the other ends of wires, the exits among which we choose
 //! wanted   kept peers, and peers with recent traffic
 //! idle     all others: no session and no probes, until there is a packet, a ping or an initiation from the peer
 //! ```
@@ -158,6 +158,7 @@ impl ConnectionManager {
                 .collect();
         }
         let mut kept: BTreeSet<NodeId> = vwires.nodes().collect();
+        kept.extend(context.naming.exit_candidates(context.members));
         if context.members.is_listed(&context.own) {
             self.choose_anchors(reachability, topology, context, now);
             kept.extend(&self.anchors);

@@ -235,7 +235,7 @@ pub(crate) fn is_always_peer(
     members.is_small()
         || members.is_admin(node)
         || is_router()
-        || naming.is_chosen_exit(node)
+        || naming.needs_exit(node)
         || endpoints.next().is_some()
 }
 

@@ -18,6 +18,10 @@ impl Node {
             self.tables.outdate();
             self.access_mut().report_policy(now);
             self.reserve_policy_names();
+            if let Some(files) = &self.access.policy().files {
+                self.naming
+                    .handle_route_rules(policy::routes::Rules::read(files));
+            }
             if let Some(files) = &self.access().policy().files
                 && self.members().is_open()
             {
@@ -86,7 +90,7 @@ impl Node {
             let document = &self.access().policy().document;
             add_named_services(&mut inventory, document, self.naming.zone());
 
-            let exit = self.naming().exit().map_or(own, |exit| exit.node);
+            let exit = self.naming().exit_id().unwrap_or(own);
             let local = self.naming.consent().receiving_addresses();
             let exit_addresses = local
                 .filter(|it| tables.routes.is_exit_traffic(*it))
@@ -107,6 +111,15 @@ impl Node {
             // Reservations depend on the grants in the new table.
             self.naming_mut().reserve_names();
         }
+
+        let mut exits = self.naming.exit_candidates(self.membership.members());
+        exits.retain(|exit| {
+            self.access
+                .table()
+                .is_some_and(|it| !it.allows_exit(own, *exit))
+        });
+        self.naming
+            .handle_forbidden_exits(exits.into_iter().collect());
 
         let peers = &self.transport.peers;
         // Rego documents are evaluated for the peers that have a session.

@@ -83,11 +83,14 @@ impl Node {
                 self.save_contacts_soon(now);
                 self.report(Event::Moved(node, self.name_of(&node), remote));
             }
-            PeeringOutput::Suspect(node) => self.naming.handle_reachability(&node),
+            PeeringOutput::Suspect(node) => self
+                .naming
+                .handle_reachability(&node, &self.transport.peers),
             PeeringOutput::Lost(node) => {
                 self.presence_mut().handle_peer_gone(node, now);
                 self.with_directory(|directory, _| directory.handle_unreachable(&node, now), now);
-                self.naming.handle_reachability(&node);
+                self.naming
+                    .handle_reachability(&node, &self.transport.peers);
                 self.report(Event::Lost(node, self.name_of(&node)));
             }
             PeeringOutput::Disconnected(node) => {
@@ -96,7 +99,8 @@ impl Node {
                     |directory, _| directory.handle_disconnected(&node, now),
                     now,
                 );
-                self.naming.handle_reachability(&node);
+                self.naming
+                    .handle_reachability(&node, &self.transport.peers);
             }
             PeeringOutput::RefusedBy(node, refusal) => {
                 // A refusal contains the peer's clock too, and our own clock may be its cause.
@@ -174,7 +178,8 @@ impl Node {
                 |membership, context| membership.handle_connected(node, context),
                 now,
             );
-            self.naming.handle_reachability(&node);
+            self.naming
+                .handle_reachability(&node, &self.transport.peers);
             self.with_directory(|directory, _| directory.handle_connected(node, now), now);
             if self.members().is_admin(&node) {
                 self.review_certificates(now);

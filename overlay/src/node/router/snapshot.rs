@@ -2,7 +2,7 @@
 
 use crate::limits::MEMBER_CHANGES_DELAY;
 use crate::node::naming::{self, RouteChanges};
-use crate::node::{Node, Output};
+use crate::node::{Event, Node, Output};
 use crate::tables::{NO_PEER, Routes, Tables};
 use ipnet::IpNet;
 use std::collections::BTreeMap;
@@ -103,6 +103,13 @@ impl Node {
             &self.transport.peers,
         );
         let RouteChanges { events, host } = self.naming.refresh_routes(&mut routes, context);
+        // The filters depend on the exit.
+        if events
+            .iter()
+            .any(|event| matches!(event, Event::ExitChanged(..)))
+        {
+            self.access.outdate_inventory();
+        }
         self.outputs.extend(events.into_iter().map(Output::Event));
         self.outputs.extend(host.map(Output::Routes));
         routes

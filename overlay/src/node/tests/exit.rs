@@ -4,8 +4,9 @@
 use super::lab::{Lab, packet};
 use super::policy;
 use crate::fastpath::Outbound;
-use crate::{ByFamily, CommandError, DropReason, ExitState, HostNetworks};
+use crate::{ByFamily, CommandError, DropReason, ExitChoice, ExitState, HostNetworks};
 use ipnet::IpNet;
+use problem::RoleReason;
 use std::net::IpAddr;
 use std::time::Duration;
 use wire::record::{AdvertisedRoute, FaultCause, ForwardingFault};
@@ -27,12 +28,12 @@ fn offer(lab: &mut Lab, at: usize, defaults: &[&str]) {
 }
 
 fn choose(lab: &mut Lab, at: usize, exit: Option<usize>) {
-    let exit = exit.map(|exit| lab.id(exit));
+    let exit = exit.map(|exit| lab.id(exit).into());
     lab.command(at, |node, now| node.naming_mut().handle_exit(exit, now));
 }
 
 /// Sends a packet to a site, and returns the machine whose interface it left through.
-fn came_by(lab: &mut Lab, from: usize, site: &str) -> Option<usize> {
+pub(super) fn came_by(lab: &mut Lab, from: usize, site: &str) -> Option<usize> {
     let own = lab
         .mesh(from)
         .into_iter()
@@ -57,7 +58,7 @@ fn stays(lab: &mut Lab, from: usize, site: &str) -> bool {
 }
 
 /// Sends a reply from the site through a machine, and returns whether it arrives.
-fn is_answered(lab: &mut Lab, by: usize, to: usize, site: &str) -> bool {
+pub(super) fn is_answered(lab: &mut Lab, by: usize, to: usize, site: &str) -> bool {
     let own = lab
         .mesh(to)
         .into_iter()
@@ -228,6 +229,106 @@ fn a_lost_exit_is_reported_and_not_replaced() {
         (came_by(&mut lab, 2, SITES[0]), problem(&lab)),
         (Some(3), None)
     );
+}
+
+/// Sends a packet every 100 ms, and returns the time until one leaves through this exit.
+fn time_until_it_leaves_by(lab: &mut Lab, from: usize, exit: usize) -> Duration {
+    let tries = (0..600).position(|_| came_by(lab, from, SITES[0]) == Some(exit));
+    SECOND / 10 * tries.expect("the exit must take over") as u32
+}
+
+/// The exits b and d, and their user c.
+fn with_two_exits(choice: impl FnOnce(&Lab) -> ExitChoice) -> Lab {
+    let mut lab = Lab::with(&["b", "c", "d"]);
+    for exit in [1, 3] {
+        offer(&mut lab, exit, &["0.0.0.0/0"]);
+    }
+    let choice = Some(choice(&lab));
+    lab.command(2, |node, now| node.naming_mut().handle_exit(choice, now));
+    lab
+}
+
+#[test]
+fn the_next_exit_takes_over_within_five_seconds_until_the_first_returns() {
+    let mut lab = with_two_exits(|lab| ExitChoice::Ordered(vec![lab.id(3), lab.id(1)]));
+    let roles_of_b = |lab: &Lab| lab.machines[2].node.naming().roles_of(&lab.id(1));
+    assert_eq!(came_by(&mut lab, 2, SITES[0]), Some(3));
+    let d = || "d".to_owned();
+    assert_eq!(roles_of_b(&lab), [RoleReason::StandbyExit { current: d() }]);
+
+    lab.run(60 * SECOND);
+    lab.machines[3].is_up = false;
+    assert!(time_until_it_leaves_by(&mut lab, 2, 1) < 5 * SECOND);
+    assert!(is_answered(&mut lab, 1, 2, SITES[0]));
+    assert_eq!(
+        roles_of_b(&lab),
+        [RoleReason::SubstituteExit { first: d() }]
+    );
+
+    lab.restart(3);
+    offer(&mut lab, 3, &["0.0.0.0/0"]);
+    let hold = time_until_it_leaves_by(&mut lab, 2, 3);
+    assert!((20 * SECOND..40 * SECOND).contains(&hold), "{hold:?}");
+    assert!(!is_answered(&mut lab, 1, 2, SITES[0]));
+}
+
+#[test]
+fn the_fastest_exit_is_replaced_when_it_fails_and_its_successor_stays() {
+    let mut lab = with_two_exits(|_| ExitChoice::Fastest);
+    let first = came_by(&mut lab, 2, SITES[0]).unwrap();
+    let second = if first == 1 { 3 } else { 1 };
+    lab.machines[first].is_up = false;
+    assert!(time_until_it_leaves_by(&mut lab, 2, second) < 5 * SECOND);
+
+    lab.restart(first);
+    offer(&mut lab, first, &["0.0.0.0/0"]);
+    assert!((0..200).all(|_| came_by(&mut lab, 2, SITES[0]) == Some(second)));
+}
+
+#[test]
+fn an_exit_that_the_policy_forbids_is_skipped() {
+    let mut lab = with_two_exits(|lab| ExitChoice::Ordered(vec![lab.id(1), lab.id(3)]));
+    let rules = "default = 'deny'\n[[allow]]\nfrom = 'node:c'\nto = ['exit:d']\n";
+    policy::publish(&mut lab, 0, rules).unwrap();
+    assert_eq!(came_by(&mut lab, 2, SITES[0]), Some(3));
+    assert!(is_answered(&mut lab, 3, 2, SITES[0]));
+}
+
+#[test]
+fn only_approved_exits_carry_traffic_once_an_admin_requires_that() {
+    let mut lab = with_two_exits(|_| ExitChoice::Fastest);
+    let require = |lab: &mut Lab, at| {
+        lab.command(at, |node, now| {
+            node.naming_mut().require_exit_approval(true, now)
+        })
+    };
+    let approve = |lab: &mut Lab, is_approved| {
+        lab.command(0, |node, now| {
+            node.naming_mut().approve_exit("d", is_approved, now)
+        })
+        .unwrap();
+        lab.run(SECOND);
+    };
+    assert!(require(&mut lab, 1).is_err(), "b is no admin");
+
+    require(&mut lab, 0).unwrap();
+    lab.run(SECOND);
+    assert!(stays(&mut lab, 2, SITES[0]));
+    assert!(lab.problems(1).join("").contains("exit approve b"));
+    let routes = lab.machines[1].node.snapshot().routes();
+    assert!(
+        !routes.is_behind_host(ip(SITES[0])),
+        "b must refuse old versions too"
+    );
+    assert_eq!(
+        lab.machines[2].node.naming().select_exit("b"),
+        Err(CommandError::ExitNotApproved("b".parse().unwrap()))
+    );
+
+    approve(&mut lab, true);
+    assert_eq!(came_by(&mut lab, 2, SITES[0]), Some(3));
+    approve(&mut lab, false);
+    assert!(stays(&mut lab, 2, SITES[0]));
 }
 
 #[test]

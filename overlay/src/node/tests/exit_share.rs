@@ -37,7 +37,7 @@ fn lab(users: &[&str], rate_max: Option<u64>) -> Lab {
     let exit = lab.id(EXIT);
     for user in 2..lab.machines.len() {
         lab.command(user, |node, now| {
-            node.naming_mut().handle_exit(Some(exit), now)
+            node.naming_mut().handle_exit(Some(exit.into()), now)
         });
     }
     lab

@@ -74,18 +74,8 @@ fn confine(plan: &ForwardingPlan) -> String {
         format!("oifname {{ \"lo\", \"{mesh}\" }} accept"),
         format!("meta mark {{ {MARK:#x}, {REPLY_MARK:#x} }} accept"),
     ];
-    for (prefixes, verdict) in [(&plan.beside, "accept"), (&plan.confined, "drop")] {
-        // The elements of a set must not overlap.
-        for set in IpNet::aggregate(prefixes).chunk_by(|a, b| family(a.addr()) == family(b.addr()))
-        {
-            let elements: Vec<String> = set.iter().map(IpNet::to_string).collect();
-            rules.push(format!(
-                "{} daddr {{ {} }} {verdict}",
-                family(set[0].addr()),
-                elements.join(", ")
-            ));
-        }
-    }
+    rules.extend(nftables::by_destination(&plan.beside, "accept"));
+    rules.extend(nftables::by_destination(&plan.confined, "drop"));
     chain("astray", "filter hook postrouting priority filter", rules) + &hide_mark()
 }
 

@@ -23,9 +23,9 @@ use rtnetlink::packet_route::route::{
 };
 use rustix::io::Errno;
 
-use super::rules::{blocking_rules, gateway_rules};
+use super::rules::{blocking_rules, gateway_rules, scoped_rule};
 use super::{Netlink, any_change, destination, errno, failure, is_ipv6_off, output_of, table_of};
-use crate::host::{Table, everything};
+use crate::host::{ExitScope, KillSwitch, Table, everything};
 
 /// The metric of `unreachable` routes. It gives them the lowest priority.
 const LAST: u32 = u32::MAX;
@@ -87,30 +87,33 @@ impl Table {
 }
 
 impl Netlink {
-    /// Rejects packets without `mark` that the mesh does not take, except to the `beside` and
-    /// `containers` of `mesh`. Rejects those to `gateways` in any case. Uses `table`, and needs no
-    /// interface. Returns whether a route or a rule was missing.
+    /// Rejects packets without `mark` in the scope of a kill switch that the mesh does not take,
+    /// except to the `beside` and `containers` of `mesh`. Rejects those to its gateways in any case.
+    /// Uses `table`, and needs no interface. Returns whether a route or a rule was missing.
     pub async fn block(
         &self,
         table: u32,
         mark: u32,
         mesh: &Table,
-        gateways: &[IpAddr],
+        plan: &KillSwitch,
     ) -> io::Result<bool> {
         // Use a route instead of a rejecting rule, because the kernel skips a route when it checks
         // the gateway of a new one.
-        let content = Table {
-            blocked: everything().into(),
+        let mut content = Table {
+            blocked: plan.scope.routed(),
             mesh: vec![],
             through: vec![],
             ..mesh.clone()
         };
-        let rules = |family, all: &[_]| {
-            [
+        content.beside.extend(plan.scope.exceptions());
+
+        let rules = |family, all: &[_]| match plan.scope {
+            ExitScope::Only(_) => vec![scoped_rule(mark)],
+            ExitScope::Except(_) => [
                 blocking_rules(all, mark),
-                gateway_rules(family, gateways, mark),
+                gateway_rules(family, &plan.gateways, mark),
             ]
-            .concat()
+            .concat(),
         };
         let selected = self.set_rules(table, rules).await;
         // A kernel without rules would put the routes into the main table.

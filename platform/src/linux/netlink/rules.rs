@@ -192,6 +192,11 @@ pub(super) fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage>
     rules
 }
 
+/// The only rule of a kill switch whose table rejects just some prefixes.
+pub(super) fn scoped_rule(mark: u32) -> RuleMessage {
+    unmarked(KILL_SWITCH, mark)
+}
+
 /// Rules that reject packets to the gateways of one address family. Their routes must stay: with
 /// `rp_filter`, Linux answers ARP requests only from addresses that it can route to. That lookup
 /// has no protocol, so it passes these rules.

@@ -93,6 +93,12 @@ impl HostDns {
         }
     }
 
+    /// Whether the machine's resolver has the plan.
+    pub(super) fn is_applied(&self) -> bool {
+        let kind = self.managed.as_ref().map(|(resolver, _)| resolver.kind());
+        self.problem.is_none() && !matches!(kind, None | Some(ResolverKind::Nothing(_)))
+    }
+
     pub(super) fn sends_all_queries(&self) -> bool {
         self.managed
             .as_ref()

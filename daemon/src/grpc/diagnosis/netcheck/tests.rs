@@ -250,7 +250,7 @@ fn the_why_reply_includes_the_attempts() {
         reason: PathReason::Direct,
         advice: vec![PathAdvice::EnableIpv6OnBoth],
     };
-    let reply = why(&view, &Reachability::default());
+    let reply = why(&view, &[], &Reachability::default());
     assert_eq!(
         (reply.node.as_str(), reply.id),
         ("b", NodeId([2; 32]).to_string())

@@ -1,14 +1,49 @@
-//! Exits: members that route other members' internet traffic, and the one that this machine has
-//! chosen.
+//! Exits: members that route other members' internet traffic, and the one that this machine uses.
 //!
-//! The choice remains valid while the exit is unavailable; packets to the internet are dropped
-//! then. The host decides which of this machine's packets enter the mesh at all (`src/host`).
+//! The owner names exits in order, or wants the fastest. This machine keeps a session with each, and
+//! uses the best that is connected. If none is, the latest stays in use, and packets to the internet
+//! are dropped. The host decides which of this machine's packets enter the mesh at all (`src/host`).
 
+use super::routers::is_clearly_nearer;
 use super::{Context, Naming};
+use crate::limits::EXITS_MAX;
+use crate::members::Members;
+use crate::node::Event;
+use crate::peer::Peer;
 use crate::tables::{ByFamily, Routes};
-use problem::{ExitAbsence, Problem};
+use problem::{ExitAbsence, Problem, RoleReason};
+use std::collections::BTreeSet;
+use std::time::Duration;
 use wire::record::AdvertisedRoute;
 use wire::{Name, NodeId};
+
+/// The exits that a machine's owner has chosen.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ExitChoice {
+    /// The first of these that works. There are 1 to [`EXITS_MAX`].
+    Ordered(Vec<NodeId>),
+    /// The one with the shortest round trip.
+    Fastest,
+}
+
+impl ExitChoice {
+    pub(super) fn has_alternatives(&self) -> bool {
+        !matches!(self, Self::Ordered(nodes) if nodes.len() < 2)
+    }
+
+    pub(super) fn includes(&self, node: &NodeId) -> bool {
+        match self {
+            Self::Ordered(nodes) => nodes.contains(node),
+            Self::Fastest => true,
+        }
+    }
+}
+
+impl From<NodeId> for ExitChoice {
+    fn from(node: NodeId) -> Self {
+        Self::Ordered(vec![node])
+    }
+}
 
 /// The state of an exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +56,8 @@ pub enum ExitState {
     Silent,
     /// It is a member, but does not advertise itself as an exit.
     NotOffered,
+    /// It lacks the approval that admins require.
+    NotApproved,
     /// It is no longer a member.
     Gone,
 }
@@ -36,20 +73,129 @@ pub struct ExitView {
     pub state: ExitState,
     /// The address families that it supports.
     pub families: ByFamily<bool>,
-    /// Whether this machine has chosen it.
+    /// Whether this machine uses it.
     pub is_chosen: bool,
+    /// Whether this machine would use it if the one in use failed.
+    pub is_standby: bool,
     /// Why it cannot forward.
     pub problem: Option<Problem>,
 }
 
 impl Naming {
-    pub(crate) fn handle_exit(&mut self, exit: Option<NodeId>) {
-        self.subnets.exit = exit;
+    pub(crate) fn handle_exit(&mut self, choice: Option<ExitChoice>, context: Context<'_>) {
+        self.subnets.exit_choice = choice;
+        self.subnets.exit = None;
+        self.subnets.exit = self.best_exit(context);
         self.outdate_routes();
     }
 
-    pub(crate) fn is_chosen_exit(&self, node: &NodeId) -> bool {
+    /// The exits among which this machine chooses, in the owner's order.
+    pub(crate) fn exit_candidates(&self, members: &Members) -> Vec<NodeId> {
+        match &self.subnets.exit_choice {
+            None => vec![],
+            Some(ExitChoice::Ordered(nodes)) => nodes.clone(),
+            Some(ExitChoice::Fastest) => {
+                let is_other = |node: &NodeId| *node != members.own().node;
+                let nodes = self.subnets.offers.keys().copied().filter(is_other);
+                let usable = nodes.filter(|node| self.is_usable_exit(node, members));
+                // Exits that are off must not take the places of the others.
+                let mut usable: Vec<NodeId> = usable.collect();
+                usable.sort_by_key(|node| {
+                    (
+                        self.subnets.silent.contains(node),
+                        self.subnets.exit != Some(*node),
+                    )
+                });
+                usable.truncate(EXITS_MAX);
+                usable
+            }
+        }
+    }
+
+    /// Whether the owner has named a node as an exit, or this machine uses it.
+    pub(crate) fn needs_exit(&self, node: &NodeId) -> bool {
         self.subnets.exit == Some(*node)
+            || matches!(&self.subnets.exit_choice, Some(ExitChoice::Ordered(nodes)) if nodes.contains(node))
+    }
+
+    pub(crate) fn handle_forbidden_exits(&mut self, exits: BTreeSet<NodeId>) {
+        self.routes_are_old |= exits != self.subnets.forbidden_exits;
+        self.subnets.forbidden_exits = exits;
+    }
+
+    /// Changes to the best exit. Returns the event if that is another one.
+    pub(super) fn choose_exit(&mut self, context: Context<'_>) -> Option<Event> {
+        let best = self.best_exit(context);
+        let before = std::mem::replace(&mut self.subnets.exit, best);
+        let node = best.filter(|_| best != before)?;
+        Some(Event::ExitChanged(node, context.members.name_of(&node)))
+    }
+
+    /// The exit to use. One that cannot forward or is forbidden is the last resort.
+    pub(super) fn best_exit(&self, context: Context<'_>) -> Option<NodeId> {
+        let candidates = self.exit_candidates(context.members);
+        let is_usable = |node: &&NodeId| self.is_usable_exit(node, context.members);
+        let peers = candidates
+            .iter()
+            .filter(is_usable)
+            .filter_map(|node| context.peers.get(node));
+        let connected: Vec<&Peer> = peers.filter(|peer| peer.is_connected()).collect();
+
+        let is_fastest = self.subnets.exit_choice == Some(ExitChoice::Fastest);
+        let merit = |peer: &Peer| {
+            let name = context.members.name_of(&peer.node);
+            let is_faulty = self.exit_fault(&peer.node, &name).is_some()
+                || self.subnets.forbidden_exits.contains(&peer.node);
+            let round_trip = peer.paths.expected_round_trip().filter(|_| is_fastest);
+            let is_recovering = self.is_recovering(&peer.node, self.subnets.exit);
+            let doubt = 2 * u8::from(is_faulty) + u8::from(is_recovering);
+            (doubt, round_trip.unwrap_or(Duration::ZERO))
+        };
+        let Some(best) = connected.iter().min_by_key(|peer| merit(peer)) else {
+            return self.subnets.exit.or(candidates.first().copied());
+        };
+
+        // Another exit has another public address, which ends all connections.
+        let should_stay = |current: &&&Peer| {
+            let is_busy = merit(current).0 == merit(best).0 && !current.paths.is_unused();
+            is_fastest && (is_busy || !is_clearly_nearer(merit(best), merit(current)))
+        };
+        let current = connected
+            .iter()
+            .find(|it| Some(it.node) == self.subnets.exit);
+        Some(current.filter(should_stay).unwrap_or(best).node)
+    }
+
+    fn is_usable_exit(&self, node: &NodeId, members: &Members) -> bool {
+        self.is_exit(node) && self.is_approved_exit(node, members)
+    }
+
+    /// Whether a node has the approval for exits, or needs none.
+    pub(crate) fn is_approved_exit(&self, node: &NodeId, members: &Members) -> bool {
+        let machine = members.ledger.machine_id(node);
+        self.subnets.rules.allows_exit(&machine)
+    }
+
+    /// Why this machine uses a node as its exit, or why not.
+    pub(super) fn exit_role(&self, node: &NodeId, context: Context<'_>) -> Option<RoleReason> {
+        let name_of = |node| context.members.name_of(node).to_string();
+        let current = self.subnets.exit.as_ref()?;
+        if current != node {
+            let is_standby = self.exit_candidates(context.members).contains(node);
+            return is_standby.then(|| RoleReason::StandbyExit {
+                current: name_of(current),
+            });
+        }
+
+        Some(match self.subnets.exit_choice.as_ref()? {
+            ExitChoice::Fastest => RoleReason::FastestExit,
+            ExitChoice::Ordered(nodes) => match nodes.first() {
+                Some(first) if first != node => RoleReason::SubstituteExit {
+                    first: name_of(first),
+                },
+                Some(_) | None => RoleReason::FirstExit,
+            },
+        })
     }
 
     /// Whether a node advertises itself as an exit.
@@ -57,8 +203,17 @@ impl Naming {
         self.families_of(node) != ByFamily::default()
     }
 
+    /// The exit in use, unless it lacks approval.
+    pub(crate) fn exit_id(&self, members: &Members) -> Option<NodeId> {
+        self.subnets
+            .exit
+            .filter(|exit| self.is_approved_exit(exit, members))
+    }
+
     pub(crate) fn exit(&self, context: Context<'_>) -> Option<ExitView> {
-        self.subnets.exit.map(|node| self.exit_view(node, context))
+        self.subnets
+            .exit
+            .map(|node| self.exit_view(node, true, context))
     }
 
     pub(crate) fn exits(&self, context: Context<'_>) -> Vec<ExitView> {
@@ -68,28 +223,43 @@ impl Naming {
             .offers
             .keys()
             .filter(|node| **node != own && self.is_exit(node));
-        let mut nodes: Vec<NodeId> = others.copied().collect();
-        nodes.extend(self.subnets.exit.filter(|chosen| !nodes.contains(chosen)));
+        let mut nodes: BTreeSet<NodeId> = others.copied().collect();
+        let candidates = self.exit_candidates(context.members);
+        nodes.extend(&candidates);
+        nodes.extend(self.subnets.exit);
         let mut views: Vec<ExitView> = nodes
             .into_iter()
-            .map(|node| self.exit_view(node, context))
+            .map(|node| self.exit_view(node, candidates.contains(&node), context))
             .collect();
         views.sort_by(|one, other| (&one.name, one.node).cmp(&(&other.name, other.node)));
         views
     }
 
-    /// The reason why packets to the internet are being dropped.
+    /// The reason why packets to the internet are being dropped: ours, or those of our users.
     pub(crate) fn exit_problem(&self, context: Context<'_>) -> Option<Problem> {
-        let ExitView {
+        let own = context.own();
+        if self.subnets.own.iter().any(AdvertisedRoute::is_exit)
+            && !self.is_approved_exit(&own.node, context.members)
+        {
+            let name = own.name.to_string();
+            return Some(Problem::ExitNotApproved { name });
+        }
+
+        self.subnets.exit_choice.as_ref()?;
+        let Some(ExitView {
             name,
             state,
             problem,
             ..
-        } = self.exit(context)?;
+        }) = self.exit(context)
+        else {
+            return Some(Problem::NoExit);
+        };
         let cause = match state {
             ExitState::Reached => return problem,
             ExitState::Idle | ExitState::Silent => ExitAbsence::Silent,
             ExitState::NotOffered => ExitAbsence::NotOffered,
+            ExitState::NotApproved => ExitAbsence::NotApproved,
             ExitState::Gone => ExitAbsence::Removed,
         };
         Some(Problem::ExitUnavailable {
@@ -98,7 +268,7 @@ impl Naming {
         })
     }
 
-    fn exit_view(&self, node: NodeId, context: Context<'_>) -> ExitView {
+    fn exit_view(&self, node: NodeId, is_candidate: bool, context: Context<'_>) -> ExitView {
         let peer = context.peers.get(&node);
         let is_chosen = self.subnets.exit == Some(node);
         let is_reached = peer.is_some_and(|peer| peer.is_connected() && !peer.paths.is_overdue());
@@ -107,6 +277,8 @@ impl Naming {
             ExitState::Gone
         } else if !self.is_exit(&node) {
             ExitState::NotOffered
+        } else if !self.is_approved_exit(&node, context.members) {
+            ExitState::NotApproved
         } else if is_reached {
             ExitState::Reached
         } else if !is_chosen && peer.is_none_or(|peer| !peer.is_connected() && !peer.is_missing()) {
@@ -123,6 +295,7 @@ impl Naming {
             state,
             families: self.families_of(&node),
             is_chosen,
+            is_standby: !is_chosen && is_candidate,
         }
     }
 
@@ -139,9 +312,13 @@ impl Naming {
     /// one.
     pub(super) fn add_exits(&self, routes: &mut Routes, context: Context<'_>) {
         routes.network = context.own().network_prefixes().to_vec();
-        routes.is_exit = families(&self.subnets.emitted.served);
+        // Both sides check the approval, because either may run a version that ignores it.
+        if self.is_approved_exit(&context.own().node, context.members) {
+            routes.is_exit = families(&self.subnets.emitted.served);
+        }
+
         // If the node is no longer a member, it has no advertised routes.
-        let Some(exit) = self.subnets.exit else {
+        let Some(exit) = self.exit_id(context.members) else {
             return;
         };
         let Some(position) = context.peers.get(&exit).map(|peer| peer.position) else {
@@ -155,7 +332,7 @@ impl Naming {
     }
 }
 
-fn families(offers: &[AdvertisedRoute]) -> ByFamily<bool> {
+pub(super) fn families(offers: &[AdvertisedRoute]) -> ByFamily<bool> {
     let exits = || {
         offers
             .iter()
