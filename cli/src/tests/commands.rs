@@ -223,7 +223,7 @@ fn completions_depend_on_the_position() {
         ("ping b ", ""),
         ("ip ", "a b c d db phone web"),
         ("ip -4 p", "phone"),
-        ("exit use ", "a b c d none"),
+        ("exit use ", "a auto b c d none"),
         ("guest remove ", "phone"),
         ("services resolve w", "web"),
         ("resolve w", "web"),

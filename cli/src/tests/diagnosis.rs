@@ -203,6 +203,8 @@ fn why_as_json() {
             "advice": ["Forward a port.", "Give both IPv6."],
             "reason_detail": null,
             "advice_details": [],
+            "roles": [],
+            "role_details": [],
             "shaping": null,
             "access": [],
         })

@@ -51,6 +51,7 @@ fn status_and_peers() {
             "proxied_services": vec![json!({ "name": "printer", "version": "2", "protocol": "tcp", "port": 631,
                 "to": "192.168.1.9:80", "connections": 3, "proxied": 40, "refused": 7, "unreachable": 0 }); 4],
             "exit": { "node": "b", "id": "b0b1b2", "state": "reachable", "ipv4": true, "ipv6": false, "is_selected": true,
+                      "is_standby": false, "only": [], "except": [],
                 "problem": null, "problem_detail": null },
             "nat64_prefix": null,
             "allow_lan": true,

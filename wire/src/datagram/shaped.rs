@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(header.encode(), [2, 1, 2, 1, 3, 0]);
         assert_eq!(ShapedHeader::parse(&header.encode()), Some(header));
         for bytes in [
-            &[4, 0, 0, 0, 0, 0][..],
+            &[5, 0, 0, 0, 0, 0][..],
             &[1, 2, 0, 0, 0, 0],
             &[1, 0, 0, 0, 0],
         ] {

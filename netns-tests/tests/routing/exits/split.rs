@@ -201,8 +201,8 @@ fn the_next_exit_takes_over_with_its_dns_and_the_kill_switch_stays_closed() {
         "{why}"
     );
 
-    let required = exits[0].hopmesh(&["exit", "approval", "required"]).ok();
-    assert!(required.contains("nobody can use f, e until"), "{required}");
+    let required = exits[0].json(&["exit", "approval", "required"]);
+    assert_eq!(required["unapproved"], serde_json::json!(["f", "e"]));
     split.ground.await_way(&site, &[None; 2]);
     exits[0].json(&["exit", "approve", "e"]);
     split.ground.await_way(&site, &Fixture::by(&exits[0]));

@@ -4,7 +4,7 @@ use super::mtu::{partial, size_of, syn};
 use super::*;
 use crate::VwireEnd;
 use nat::Mtu;
-use wire::datagram::{OVERHEAD, VwireAddress};
+use wire::datagram::{OVERHEAD, VwireAddress, VwirePrefix};
 
 const NO_VWIRE: Inbound = Inbound::Drop(DropReason::NoVwire);
 
@@ -255,6 +255,68 @@ fn superpackets_are_split_for_the_path_and_joined_again() {
     }
 }
 
+/// Runs a shaper, and returns its datagrams and its deliveries.
+fn run(shaper: &mut Shaper, tables: &Tables, lab: &Lab) -> (Vec<Vec<u8>>, Deliveries) {
+    let (mut sent, mut deliveries) = (vec![], Deliveries::default());
+    let mut batches = SegmentBatches::new();
+    let mut send = |batch: &SegmentBatch| sent.extend(batch.datagrams().map(<[u8]>::to_vec));
+    shaper.run(
+        tables,
+        &mut deliveries,
+        &mut batches,
+        &mut send,
+        &|_| false,
+        lab.now,
+    );
+    batches.flush(&mut send);
+    (sent, deliveries)
+}
+
+#[test]
+fn shaped_segments_fit_the_path_and_reach_only_their_wire_in_order() {
+    let mut wired = Wired::new();
+    let end = wired.wire(0, 7, true);
+    let (mut ours, theirs) = (wired.tables(0), wired.tables(1));
+    for row in ours.peers.iter_mut().flatten() {
+        row.shaped_paths.extend(row.remote);
+    }
+    let now = wired.lab.now;
+    let shaper = || Shaper::several(1, &Arc::default(), now).next().unwrap();
+    let (mut sender, mut receiver) = (shaper(), shaper());
+
+    let stray = VwireEnd {
+        address: VwireAddress::new(8, false).unwrap(),
+        ..end
+    };
+    let mut batches = SegmentBatches::new();
+    for (end, length) in [(end, 5000), (stray, 100)] {
+        let (offload, mut frame) = superpacket(&ethernet(2, 0), length, 1440);
+        outbound_vwire(&ours, &end, offload, &mut frame, &mut batches, &mut |_| ());
+    }
+    batches
+        .take_queued()
+        .for_each(|queued| sender.handle_packet(&ours, queued, now));
+    let (sent, _) = run(&mut sender, &ours, &wired.lab);
+    let longest = sent.iter().map(Vec::len).max();
+    assert_eq!(longest, Some(usize::from(wired.mtu.whole()) + OVERHEAD));
+
+    for mut datagram in sent.into_iter().rev() {
+        let Inbound::Shaped(arrival, _) = wired.receive(&mut datagram) else {
+            panic!("each segment must be shaped");
+        };
+        receiver.handle_arrival(&theirs, *arrival, now);
+    }
+    let (_, mut deliveries) = run(&mut receiver, &theirs, &wired.lab);
+    let mut coalescer = Coalescer::with_room_for(8, Joins::Tcp);
+    deliveries
+        .packets
+        .iter()
+        .for_each(|opened| coalescer.push(opened, &deliveries.bytes));
+    coalescer.finish(&mut deliveries.bytes);
+    let ports: Vec<Port> = coalescer.written().map(|it| it.port()).collect();
+    assert_eq!((deliveries.packets.len(), ports), (5, vec![Port::Vwire(7)]));
+}
+
 #[test]
 fn equal_flows_of_other_wires_or_stations_are_not_joined() {
     let mut wired = Wired::new();
@@ -310,7 +372,7 @@ fn a_narrow_path_halves_frames_lowers_the_mss_and_reports_its_limit() {
         let clamped = wired.cross(&end, Offload::NONE, &frame(&syn(from, to, 1440)));
         assert_eq!(
             size_of(&clamped[0].2),
-            wired.mtu.whole() - 60 - link.len() as u16
+            wired.mtu.whole() - (60 + VwirePrefix::LENGTH + link.len()) as u16
         );
     }
 }
