@@ -87,7 +87,7 @@ fn route_commands_print_their_results() {
                 { "node": "b", "id": "b0b1", "is_approved": true, "is_advertised": true,
                   "behind": "192.168.1.0/24", "no_snat": true, "problem": null, "problem_detail": null, "rank": null },
                 { "node": "c", "id": "c0c1", "is_approved": true, "is_advertised": true, "behind": null, "no_snat": false,
-                  "problem": null, "problem_detail": null },
+                  "problem": null, "problem_detail": null, "rank": null },
                 { "node": "d", "id": "d0d1", "is_approved": false, "is_advertised": true, "behind": null, "no_snat": false,
                   "problem": null, "problem_detail": null, "rank": null },
             ],
