@@ -18,10 +18,11 @@ pub enum Effect {
 
 /// Tables that a running node can reload. The others affect sockets, threads and devices that are
 /// created at the start.
-const AT_ONCE: [&str; 15] = [
+const AT_ONCE: [&str; 16] = [
     "hop",
     "exit",
     "shaping",
+    "uplinks",
     "speedtest",
     "addresses",
     "session",

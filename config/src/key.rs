@@ -40,6 +40,8 @@ const LIST: &str = "service";
 /// The keys that each service needs, because they have no default.
 const REQUIRED: [&str; 2] = ["name", "port"];
 
+const INTERFACES: &str = "the names of at most 32 network interfaces, such as [\"wwan0\"]";
+
 const fn key(table: &'static str, name: &'static str, allowed: &'static str) -> Key {
     Key {
         table,
@@ -61,6 +63,7 @@ pub const KEYS: &[Key] = &[
         "a UDP port from 1 to 65535, or 0 to pick a free one and keep it",
     ),
     key("stream", "enabled", "true or false"),
+    key("stream", "force", "true or false"),
     key(
         "stream",
         "listen",
@@ -85,6 +88,8 @@ pub const KEYS: &[Key] = &[
         "combine",
         "[], or the names of 2 to 4 different network interfaces, such as [\"eth0\", \"wlan0\"]",
     ),
+    key("uplinks", "exclude", INTERFACES),
+    key("uplinks", "metered", INTERFACES),
     key("speedtest", "enabled", "true or false"),
     key("interface", "mode", "\"tun\", \"userspace\" or \"auto\""),
     key(

@@ -23,7 +23,7 @@ pub use service::{Protocol, Service};
 pub use settings::{
     Addresses, Broadcast, Dht, Dns, DnsAccept, DnsHost, Hop, Inbound, Interface, Listen, Log,
     LogLevel, Metrics, Mode, NetworkSettings, Node, Proxy, Rate, Registry, Routes, Session,
-    Settings, Shaping, Stream, Stun, Switch,
+    Settings, Shaping, Stream, Stun, Switch, Uplinks,
 };
 pub use value::MTU_MIN;
 pub use variables::{VariableError, parse_with_variables};

@@ -29,6 +29,8 @@ pub struct Settings {
     pub exit: Exit,
     /// `[shaping]`
     pub shaping: Shaping,
+    /// `[uplinks]`
+    pub uplinks: Uplinks,
     /// `[speedtest]`: whether other members may measure the link to this machine
     pub speedtest: Switch,
     /// `[interface]`
@@ -141,6 +143,19 @@ impl Default for Shaping {
     }
 }
 
+/// `[uplinks]`: network interfaces that the mesh avoids.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Uplinks {
+    /// The interfaces that the mesh never uses.
+    #[serde(deserialize_with = "value::interfaces")]
+    pub exclude: Vec<String>,
+    /// The interfaces that are paid by volume. `None`: those that NetworkManager reports as
+    /// metered.
+    #[serde(deserialize_with = "value::some_interfaces")]
+    pub metered: Option<Vec<String>>,
+}
+
 /// `[node]`: this machine.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
@@ -165,6 +180,8 @@ pub struct Listen {
 pub struct Stream {
     /// Whether streams are used.
     pub enabled: bool,
+    /// Whether this node reaches its peers only through streams, even if UDP works.
+    pub force: bool,
     /// TCP port on which this node accepts streams. `None`: the port of `url`, or else the same
     /// number as the UDP port. 0: accept none.
     pub listen: Option<u16>,
@@ -178,6 +195,12 @@ pub struct Stream {
 }
 
 impl Stream {
+    /// Whether this node uses streams, and no UDP.
+    #[must_use]
+    pub fn is_forced(&self) -> bool {
+        self.enabled && self.force
+    }
+
     /// The URL, unless this node accepts no streams.
     #[must_use]
     pub fn served_url(&self) -> Option<&StreamUrl> {
@@ -192,6 +215,7 @@ impl Default for Stream {
     fn default() -> Self {
         Self {
             enabled: true,
+            force: false,
             listen: None,
             url: None,
             proxy: None,

@@ -25,6 +25,8 @@ const INTERFACE_NAME_LENGTH_MAX: usize = 15;
 pub const MTU_MIN: u16 = 1280;
 /// Maximum number of combined uplinks: a cable, Wi-Fi and two modems.
 const COMBINE_LENGTH_MAX: usize = 4;
+/// Maximum number of excluded or metered interfaces.
+const INTERFACES_LENGTH_MAX: usize = 32;
 /// Maximum MTU, in bytes: the payload of a UDP datagram over IPv4 (65507) less our header and tag
 /// (32).
 const MTU_MAX: u16 = 65475;
@@ -202,6 +204,18 @@ pub(crate) fn combine<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>
         .enumerate()
         .all(|(position, name)| !names[..position].contains(name));
     allowed(is_distinct && names.len() != 1, names)
+}
+
+pub(crate) fn interfaces<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
+    list(input, ..=INTERFACES_LENGTH_MAX, |name: &String| {
+        !name.is_empty()
+    })
+}
+
+pub(crate) fn some_interfaces<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<Option<Vec<String>>, D::Error> {
+    interfaces(input).map(Some)
 }
 
 pub(crate) fn bootstrap<'de, D: Deserializer<'de>>(

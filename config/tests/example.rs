@@ -61,6 +61,7 @@ fn only_keys_without_a_fixed_default_are_commented_out() {
         "listen",
         "url",
         "proxy",
+        "metered",
         "mode",
         "name",
         "mtu",

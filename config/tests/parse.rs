@@ -161,8 +161,8 @@ fn an_unknown_table_is_named_with_its_line_and_the_nearest_known_one() {
     assert!(
         sentence.starts_with(
             "line 2: unknown table [lisen]: did you mean [listen]? The tables are [node], \
-             [listen], [stream], [hop], [exit], [shaping], [speedtest], [interface], [network], \
-             [addresses]"
+             [listen], [stream], [hop], [exit], [shaping], [uplinks], [speedtest], [interface], \
+             [network], [addresses]"
         ),
         "{sentence}"
     );

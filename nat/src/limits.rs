@@ -4,6 +4,9 @@ use std::time::Duration;
 
 /// Probe interval for a path that carries traffic: it may have failed in one direction.
 pub const PROBE_ACTIVE_INTERVAL: Duration = Duration::from_millis(700);
+/// The same while its losses may decide between it and a detour. The 64 probes that are compared
+/// then take 20 s instead of 50.
+pub(crate) const PROBE_CONTESTED_INTERVAL: Duration = Duration::from_millis(250);
 /// How often the traffic counters of an active path are checked. If we still send but no longer
 /// receive, the path is probed at once. Together with [`SILENCE_TIMEOUT_MIN`], this detects a
 /// silent failure of a path in use within half a second.
@@ -69,6 +72,8 @@ pub(crate) const CHALLENGERS_MAX: usize = 4;
 /// primary path is unanswered. Regular probes check the primary path often enough while packets
 /// arrive from elsewhere.
 pub(crate) const FAILED_CHALLENGER_PAUSE: Duration = Duration::from_secs(60);
+/// A probe counts as lost if one that was sent at least this much later is answered before it.
+pub(crate) const REORDERING_MAX: Duration = Duration::from_millis(30);
 /// Maximum number of outstanding probes per peer, enough for two rounds to all targets. The oldest
 /// is dropped first.
 pub(crate) const PROBES_MAX: usize = 24;
@@ -162,6 +167,34 @@ pub(crate) const UPLINK_SEARCH_EVERY: u32 = 4;
 /// An uplink of the peer is used for this long after its latest offer, some of which may be lost.
 pub(crate) const OFFER_LIFE: Duration = Duration::from_secs(5);
 
+// Throttled UDP (`paths::throttling`). The rate is measured once a second.
+
+/// A stream is tried after UDP has limited the packets for this many seconds. Short transfers would
+/// gain nothing.
+pub(crate) const THROTTLED_SECONDS: u32 = 10;
+/// The first of them do not count for UDP's rate, because a policer lets a burst through.
+pub(crate) const THROTTLED_BURST_SECONDS: u32 = 3;
+/// From this many bytes per second on, 50 Mbit/s, UDP counts as not throttled.
+pub(crate) const THROTTLED_RATE_MAX: u64 = 6_250_000;
+/// Time for either end to open the stream.
+pub(crate) const TRIAL_DIAL_TIME: Duration = Duration::from_secs(10);
+/// Minimum interval between changes of a peer's request for a stream.
+pub(crate) const STREAM_REQUEST_PAUSE: Duration = Duration::from_secs(1);
+/// Minimum interval between dials that a peer requests. Its URL could name a victim.
+pub(crate) const TRIAL_DIAL_PAUSE: Duration = Duration::from_secs(60);
+/// Time for the stream to show its rate.
+pub(crate) const TRIAL_TIME: Duration = Duration::from_secs(8);
+/// It wins if both paths together deliver this many times UDP's rate. On a link that is merely
+/// shared with others, a second flow gains less.
+pub(crate) const TRIAL_GAIN: u64 = 2;
+/// The seconds in a row for which that must hold. A stream that has won loses again if it limits
+/// the packets to less than this gain for [`THROTTLED_SECONDS`].
+pub(crate) const TRIAL_WINNING_SECONDS: u32 = 3;
+/// How long the result of a trial holds. The time doubles each time that it is repeated.
+pub(crate) const TRIAL_HOLD: Duration = Duration::from_secs(600);
+/// The maximum of that time.
+pub(crate) const TRIAL_HOLD_MAX: Duration = Duration::from_secs(3 * 3600);
+
 // Path MTU discovery (`path_mtu`), after RFC 8899 section 5.1.
 
 /// MAX_PROBES: a length does not fit after this many unanswered probes, since a single one may be
@@ -180,6 +213,9 @@ pub(crate) const MTU_RAISE_INTERVAL: Duration = Duration::from_secs(600);
 /// CONFIRMATION_TIMER: while packets are sent, full-length packets are confirmed to arrive at this
 /// interval.
 pub(crate) const MTU_CONFIRM_INTERVAL: Duration = Duration::from_secs(10);
+/// The same interval while enough bytes are sent for long packets. A steady flow of short ones hides
+/// that those no longer arrive.
+pub(crate) const MTU_CONFIRM_BUSY: Duration = Duration::from_secs(4);
 /// The same interval if long packets pause or get no replies: a connection stalls like that when
 /// they no longer fit.
 pub(crate) const MTU_CONFIRM_SILENT: Duration = Duration::from_secs(2);

@@ -65,6 +65,8 @@ pub struct Observations {
     /// Whether a datagram from another port of an observer arrived, and when we learnt that.
     dial_back: Option<(bool, Instant)>,
     samples_asked: Option<Instant>,
+    /// Whether that round had the large number of sockets.
+    has_asked_many: bool,
 }
 
 impl Observations {
@@ -201,6 +203,12 @@ impl Observations {
         Some(ports.fold(latest.address().port(), farther))
     }
 
+    /// How our NAT maps destinations, by the observations that have not expired.
+    #[must_use]
+    pub fn mapping(&self, now: Instant) -> Dependence {
+        mapping(self.profiled(now), now)
+    }
+
     /// The behaviour of our NAT. `local` lists our own addresses with the port of the main socket.
     #[must_use]
     pub fn profile(&self, local: &[SocketAddr], now: Instant) -> NatProfile {
@@ -208,7 +216,17 @@ impl Observations {
         let is_ours = |ip| local.iter().any(|local| local.ip().to_canonical() == ip);
         let translates = likely_public_ip(family, now).is_some_and(|ip| !is_ours(ip));
 
-        let mapping = mapping(family, now);
+        // A Linux router keeps our port, except towards a port that has dialled back before we sent
+        // to it. A single observer cannot tell that from a NAT that keeps it only once.
+        let has_our_port =
+            |seen: &Observation| local.iter().any(|it| it.port() == seen.address().port());
+        let keeps_port =
+            only_observer(family, now).is_some() && live(&family.main, now).any(has_our_port);
+        let mut mapping = mapping(family, now);
+        if keeps_port && mapping == Dependence::AddressAndPortDependent {
+            mapping = Dependence::Unknown;
+        }
+
         let ports = match mapping {
             Dependence::Unknown => Ports::Unknown,
             Dependence::EndpointIndependent => {
@@ -273,13 +291,12 @@ impl Observations {
         let has_few = sockets.len() >= usize::from(SAMPLES_FEW);
 
         // After the answers to the few sockets, the many follow at once.
-        if !varies
-            || is_known
-            || (was_asked && !(has_few && sockets.len() < usize::from(SAMPLES_MANY) / 2))
-        {
+        let needs_many =
+            has_few && !self.has_asked_many && sockets.len() < usize::from(SAMPLES_MANY) / 2;
+        if !varies || is_known || (was_asked && !needs_many) {
             return None;
         }
-        self.samples_asked = Some(now);
+        (self.samples_asked, self.has_asked_many) = (Some(now), has_few);
         Some(if has_few { SAMPLES_MANY } else { SAMPLES_FEW })
     }
 
@@ -434,19 +451,26 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
         return Dependence::Unknown;
     }
 
-    // A single deviating observation changes nothing, since its observer may lie.
-    let count = |reported: &SocketAddr| asked.values().filter(|seen| *seen == reported).count();
-    if asked
-        .values()
-        .any(|reported| 2 * count(reported) > asked.len() && is_shared(reported, family, now))
-    {
-        return Dependence::EndpointIndependent;
-    }
-
     let mut by_ip: BTreeMap<IpAddr, Vec<SocketAddr>> = BTreeMap::new();
     for (asked, seen) in &asked {
         by_ip.entry(asked.ip()).or_default().push(*seen);
     }
+
+    // A single deviating address changes nothing, since its observer may lie. Neither do the other
+    // ports of observers, to which a Linux router assigns another port after a dial-back.
+    let count = |reported: &SocketAddr| {
+        by_ip
+            .values()
+            .filter(|seen| seen.contains(reported))
+            .count()
+    };
+    if asked
+        .values()
+        .any(|reported| 2 * count(reported) > by_ip.len() && is_shared(reported, family, now))
+    {
+        return Dependence::EndpointIndependent;
+    }
+
     let twice: Vec<_> = by_ip.values().filter(|seen| seen.len() > 1).collect();
     let same = twice
         .iter()

@@ -13,8 +13,8 @@
 //! split into two datagrams.
 
 use crate::limits::{
-    MTU_CONFIRM_INTERVAL, MTU_CONFIRM_SILENT, MTU_PROBE_MARGIN, MTU_PROBE_TIMEOUT_MAX,
-    MTU_PROBES_MAX, MTU_RAISE_INTERVAL, MTU_SILENCE, MTU_STEP,
+    MTU_CONFIRM_BUSY, MTU_CONFIRM_INTERVAL, MTU_CONFIRM_SILENT, MTU_PROBE_MARGIN,
+    MTU_PROBE_TIMEOUT_MAX, MTU_PROBES_MAX, MTU_RAISE_INTERVAL, MTU_SILENCE, MTU_STEP,
 };
 use crate::paths::Traffic;
 use crate::remote::Remote;
@@ -208,6 +208,9 @@ impl PathMtu {
             }
             MtuState::Settled { .. } if self.black_hole_check().is_some_and(|at| now >= at) => {
                 self.confirm(MTU_CONFIRM_SILENT, now);
+            }
+            MtuState::Settled { .. } if self.last_long_packet == Some(now) => {
+                self.confirm(MTU_CONFIRM_BUSY, now);
             }
             MtuState::Settled { .. } if sends => self.confirm(MTU_CONFIRM_INTERVAL, now),
             MtuState::Unknown | MtuState::Searching(_) | MtuState::Settled { .. } => {}

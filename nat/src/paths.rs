@@ -6,8 +6,8 @@
 //!                          └──── any answer, from any candidate: that path is primary ◀────┘
 //! ```
 //!
-//! A path of a higher rank becomes primary as soon as it answers: direct UDP ranks above TCP, and
-//! TCP above a circuit.
+//! A path of a higher rank becomes primary as soon as it answers. The order is direct UDP, TCP, UDP
+//! through a backup uplink, and a circuit. Where UDP is throttled, TCP comes first (`throttling`).
 //!
 //! Only a handshake or an answered probe promotes a path. An authenticated datagram from another
 //! address starts a challenge: that address and the primary path are probed at the same time, and
@@ -20,12 +20,13 @@ mod challenge;
 mod choice;
 mod primary;
 mod quality;
+mod throttling;
 mod uplinks;
 
 use crate::candidates::Candidates;
 use crate::limits::{
     CHALLENGE_TIME, LOSSES_BY_CHANCE, PATIENT_RETRIES, PROBE_ACTIVE_INTERVAL, PROBES_MAX,
-    TRAFFIC_CHECK_ACTIVE,
+    REORDERING_MAX, TRAFFIC_CHECK_ACTIVE,
 };
 use crate::unverified::UnverifiedAddressBudget;
 use crate::{Remote, SocketId};
@@ -37,6 +38,8 @@ use primary::{Liveness, Primary, RetryUrgency};
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
+pub use throttling::StreamChoice;
+use throttling::Throttling;
 use wire::Candidate;
 use wire::address::{BlockSize, is_private};
 
@@ -49,6 +52,8 @@ pub enum Output {
     Announce(Announcement, Remote),
     /// This is the new primary path.
     Promoted(Remote),
+    /// Open a stream to the peer for a trial, unless the peer is the better one to dial.
+    NeedStream,
     /// The primary path has not answered a probe: prepare an alternative.
     Suspect,
     /// Neither the primary path nor any other answers.
@@ -112,6 +117,7 @@ pub struct Paths {
     queue: VecDeque<Remote>,
     announcements: VecDeque<(Announcement, Remote)>,
     choice: Choice,
+    throttling: Throttling,
     /// Bytes per second, if the path for packets has limited them since the last round of the
     /// choice.
     saturated_rate: Option<u64>,
@@ -281,8 +287,8 @@ impl Paths {
         self.unverified.renew(now);
     }
 
-    /// The peer answered a hole punching probe on this path. The path is probed, and used if it
-    /// answers again.
+    /// This path may work: the peer has answered a hole punching probe on it, or it is a new
+    /// stream. It is probed, and used if it answers and is better.
     pub fn handle_reached(&mut self, remote: Remote) {
         if self.primary() != Some(remote) && !self.queue.contains(&remote) {
             self.queue.push_back(remote);
@@ -344,7 +350,7 @@ impl Paths {
         self.queue.extend(targets);
     }
 
-    /// A circuit or a stream is closed. Returns whether it was the primary path.
+    /// A circuit or a stream is closed, or a path must no longer be used. Returns whether it was the primary path.
     pub fn handle_gone(&mut self, remote: Remote) -> bool {
         self.has_circuit_answered &= self.circuit != Some(remote);
         self.circuit.take_if(|circuit| *circuit == remote);
@@ -354,23 +360,32 @@ impl Paths {
         self.challenge
             .take_if(|challenge| challenge.remote == remote);
         self.choice.forget(remote);
+        if self.stream.is_none() && matches!(remote, Remote::Stream(_)) {
+            self.throttling.handle_stream_gone();
+        }
         self.primary
             .take_if(|primary| primary.remote == remote)
             .is_some()
     }
 
     /// A handshake succeeded on this path. It is probed at once, and becomes primary unless a path
-    /// of higher rank works.
+    /// of higher rank works, or a lossy one of the same rank.
     pub fn handle_handshake(&mut self, remote: Remote, now: Instant) {
         self.record_incoming_path(remote);
-        if self
-            .primary
-            .is_some_and(|primary| primary.remote.rank() > remote.rank())
-            && !self.is_overdue()
-        {
+        if self.outranks(remote) && !self.is_overdue() {
             self.queue.push_back(remote);
             return;
         }
+
+        // On a lossy path, chance decides at which address a repeated initiation arrives.
+        let is_rival = |primary: Primary| {
+            let is_same_kind = primary.remote.rank() == remote.rank();
+            primary.remote != remote && is_same_kind && primary.quality.is_lossy()
+        };
+        if self.choice.is_enabled && self.primary.is_some_and(is_rival) {
+            return self.handle_datagram(remote, now);
+        }
+
         let round_trip = self
             .primary
             .filter(|p| p.remote == remote)
@@ -379,23 +394,29 @@ impl Paths {
         self.queue.push_back(remote);
     }
 
+    /// Whether a pong with this token on this path would answer a probe of ours.
+    #[must_use]
+    pub fn is_probing(&self, token: u64, remote: Remote) -> bool {
+        self.probe_position(token, remote).is_some()
+    }
+
+    fn probe_position(&self, token: u64, remote: Remote) -> Option<usize> {
+        let is_answered = |probe: &Probe| probe.token == token && probe.remote == remote;
+        self.probes.iter().position(is_answered)
+    }
+
     /// Handles an authenticated answer to a probe. Returns whether it changed the primary path;
     /// `None` if it does not match a probe of ours.
     pub fn handle_pong(&mut self, token: u64, remote: Remote, now: Instant) -> Option<bool> {
-        let position = self
-            .probes
-            .iter()
-            .position(|probe| probe.token == token && probe.remote == remote)?;
+        let position = self.probe_position(token, remote)?;
         let probe = self.probes.remove(position)?;
         let round_trip = now.saturating_duration_since(probe.sent);
 
         let is_primary = self.primary() == Some(remote);
-        let is_better = self
-            .primary
-            .is_none_or(|primary| remote.rank() > primary.remote.rank());
-        let is_needed =
-            is_better || self.overdue_answers() >= self.retries_before_switch_to(remote);
+        let is_needed = self.is_outranked_by(remote)
+            || self.overdue_answers() >= self.retries_before_switch_to(remote);
         let was_awaited = self.awaits_answer();
+        let hides_loss = is_primary && self.is_regular_probe_overtaken(probe.sent);
         self.has_circuit_answered |= self.circuit == Some(remote);
         if is_primary || is_needed {
             self.promote(remote, Some(round_trip), now);
@@ -407,6 +428,9 @@ impl Paths {
             .filter(|primary| primary.remote == remote)
         {
             primary.quality.note_round_trip(round_trip);
+            if hides_loss {
+                primary.quality.note(false);
+            }
             // An answer counts if one was awaited, or if it ends an outage. Other probes, as for
             // upgrades, are lost unnoticed, so their answers would hide losses.
             if is_primary && (was_awaited || !primary.quality.has_answered()) {
@@ -416,7 +440,22 @@ impl Paths {
 
         self.note_choice_answer(remote, probe.sent, now);
         self.note_answer(remote, is_primary, round_trip, now);
+        self.note_stream_answer(remote, now);
         Some(is_needed && !is_primary)
+    }
+
+    /// Whether the regular probe of the primary path is lost, because one that was sent later, at
+    /// `sent`, is answered first. A peer on a detour causes such probes all the time, by challenges.
+    fn is_regular_probe_overtaken(&self, sent: Instant) -> bool {
+        let Some(primary) = self.primary else {
+            return false;
+        };
+        let is_regular =
+            |probe: &Probe| probe.remote == primary.remote && probe.sent == primary.last_probe;
+        self.awaits_answer()
+            && !self.is_overdue()
+            && sent >= primary.last_probe + REORDERING_MAX
+            && self.probes.iter().any(is_regular)
     }
 
     /// How many answers of the primary path must be overdue before `remote` replaces it. With only
@@ -432,12 +471,46 @@ impl Paths {
         if is_patient { PATIENT_RETRIES } else { 1 }
     }
 
-    /// Whether the primary path is of a better kind than this one, and has lost probes before.
+    /// Whether the primary path is of a better kind than this one, and has lost probes before or
+    /// has won a trial.
     fn outranks_despite_loss(&self, remote: Remote) -> bool {
-        let outranks = |primary: Primary| {
-            primary.remote.rank() > remote.rank() && primary.quality.losses() >= LOSSES_BY_CHANCE
+        let is_trusted = |primary: Primary| {
+            primary.quality.losses() >= LOSSES_BY_CHANCE || self.throttling.prefers_stream()
         };
-        self.choice.is_enabled && self.primary.is_some_and(outranks)
+        self.choice.is_enabled && self.outranks(remote) && self.primary.is_some_and(is_trusted)
+    }
+
+    /// Whether there is a primary path, and it is of a better kind than this one.
+    fn outranks(&self, remote: Remote) -> bool {
+        self.primary()
+            .is_some_and(|primary| self.current_rank(primary) > self.current_rank(remote))
+    }
+
+    /// Whether there is no primary path, or this one is of a better kind.
+    fn is_outranked_by(&self, remote: Remote) -> bool {
+        self.primary()
+            .is_none_or(|primary| self.current_rank(remote) > self.current_rank(primary))
+    }
+
+    /// The rank of a path after the trials of streams.
+    fn current_rank(&self, remote: Remote) -> u8 {
+        match remote {
+            Remote::Stream(_) if self.throttling.prefers_stream() => u8::MAX,
+            Remote::Udp { .. } | Remote::Stream(_) | Remote::Circuit(_) => remote.rank(),
+        }
+    }
+
+    /// Whether to answer a probe on this path. One through a backup uplink stays silent while a
+    /// better path works, so that the peer leaves it too.
+    #[must_use]
+    pub fn answers_on(&self, remote: Remote) -> bool {
+        !remote.is_backup() || !self.outranks(remote) || self.is_overdue()
+    }
+
+    /// Whether the primary path leaves through a backup uplink.
+    #[must_use]
+    pub fn is_on_backup(&self) -> bool {
+        self.primary().is_some_and(|primary| primary.is_backup())
     }
 
     /// Our own addresses or routes have changed. The primary path is probed at once, so that the
@@ -467,6 +540,7 @@ impl Paths {
         self.queue.clear();
         self.announcements.clear();
         self.choice.clear();
+        self.throttling = Throttling::default();
         self.challenge = None;
         self.suspicion = false;
     }
@@ -476,6 +550,10 @@ impl Paths {
         let same = self.primary.filter(|primary| primary.remote == remote);
         if same.is_none() {
             self.failed_challengers.clear();
+            if remote.is_backup() {
+                // The same address may answer over the preferred route. If not, a punch follows.
+                self.queue.extend(remote.address().map(Remote::udp));
+            }
         }
 
         let former = if same.is_none() && self.choice.is_enabled {

@@ -58,10 +58,17 @@ impl Remote {
     /// Preference: of two working paths, the one with the higher rank is used.
     pub(crate) fn rank(&self) -> u8 {
         match self {
-            Self::Udp { .. } => 2,
-            Self::Stream(_) => 1,
             Self::Circuit(_) => 0,
+            Self::Udp { .. } if self.is_backup() => 1,
+            Self::Stream(_) => 2,
+            Self::Udp { .. } => 3,
         }
+    }
+
+    /// Whether the path leaves through an uplink that the system does not prefer.
+    #[must_use]
+    pub fn is_backup(&self) -> bool {
+        matches!(self, Self::Udp { socket, .. } if socket.is_backup())
     }
 
     /// Whether the path uses no hops.

@@ -389,6 +389,11 @@ pub const ATTESTATION_GRACE: Duration = Duration::from_secs(60);
 /// An admin that was offline knows only the claims that it receives. For this long after its start,
 /// it treats no claim as ended unless it was withdrawn.
 pub const ATTESTATION_GRACE_PERIOD: Duration = Duration::from_secs(600);
+/// A dozing node compares all records after this long, in case gossip has lost a change. That costs
+/// about a kilobyte for each service.
+pub(crate) const DOZE_TIME: Duration = Duration::from_secs(3600);
+/// If no comparison succeeds within this time, the names of expired services end anyway.
+pub(crate) const WAKING_TIME: Duration = Duration::from_secs(60);
 /// Leases that expire within this time of each other are processed together, to save wake-ups.
 pub const LEASE_SLACK: Duration = Duration::from_millis(500);
 /// An admin checks a host again after this long if its guests still lack addresses.
@@ -489,6 +494,9 @@ pub const SAMPLE_TIME: Duration = Duration::from_millis(800);
 pub const SAMPLES_MAX: u16 = 48;
 /// Time from the reply to a punch request to the first probe. Openers are sent before it.
 pub const PUNCH_START_DELAY: Duration = Duration::from_millis(200);
+/// The same for the node that has requested a punch between two ordinary NATs. Each side sends at
+/// most eight openers, a millisecond apart.
+pub(crate) const PLAIN_PUNCH_START_DELAY: Duration = Duration::from_millis(10);
 /// Sockets of a punch stay open for this long after it ends. The peer may have selected a different
 /// one, and learns which to use within [`nat::CHALLENGE_TIME`].
 pub const PUNCH_CLOSE_DELAY: Duration = Duration::from_secs(2);

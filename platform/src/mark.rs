@@ -2,7 +2,7 @@
 //! and use the machine's own. Only Linux has marks; `portable/diversion.rs` explains what other
 //! systems do instead.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 pub use crate::network::mark::mark;
 
@@ -23,16 +23,21 @@ pub fn addresses_to_internet() -> Vec<IpAddr> {
         IpAddr::from([198, 41, 0, 4]),
         IpAddr::from([0x2001, 0x503, 0xba3e, 0, 0, 0, 2, 0x30]),
     ];
-    let towards = |there: IpAddr| {
-        let any: IpAddr = if there.is_ipv4() {
-            Ipv4Addr::UNSPECIFIED.into()
-        } else {
-            Ipv6Addr::UNSPECIFIED.into()
-        };
-        let socket = UdpSocket::bind((any, 0)).ok()?;
-        mark(&socket).ok()?;
-        socket.connect((there, 53)).ok()?;
-        socket.local_addr().ok().map(|own| own.ip())
+    somewhere.into_iter().filter_map(source_towards).collect()
+}
+
+/// The local address from which this machine sends marked datagrams to `remote`; `None` if it has
+/// no route there. Sends nothing.
+#[must_use]
+pub fn source_towards(remote: IpAddr) -> Option<IpAddr> {
+    let any: IpAddr = if remote.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
     };
-    somewhere.into_iter().filter_map(towards).collect()
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    let remote = SocketAddr::new(remote, 53);
+    crate::network::mark::bypass_mesh(&socket, remote).ok()?;
+    socket.connect(remote).ok()?;
+    socket.local_addr().ok().map(|own| own.ip())
 }

@@ -79,7 +79,8 @@ pub fn prefix() -> Option<Ipv6Net> {
 }
 
 /// The address to which a socket must send to reach `remote`. Takes no lock.
-pub(crate) fn outbound(remote: SocketAddr) -> SocketAddr {
+#[must_use]
+pub fn outbound(remote: SocketAddr) -> SocketAddr {
     let IpAddr::V4(ip) = remote.ip() else {
         return remote;
     };

@@ -333,14 +333,19 @@ impl Udp {
     /// Opens a socket on the main port for each of these local addresses, and closes those for all
     /// others. Replies then leave from the address that received the request, even if the kernel
     /// would choose another source. Failures are logged, and such addresses use the main socket as
-    /// before.
-    pub fn answer_from(&self, addresses: &[IpAddr]) {
-        if !addresses.is_empty()
+    /// before. The sockets of `backups` get the ids of [`SocketId::BACKUPS`].
+    pub fn answer_from(&self, addresses: &[IpAddr], backups: &[IpAddr]) {
+        if !(addresses.is_empty() && backups.is_empty())
             && let Err(error) = self.main.share()
         {
             return tracing::warn!(%error, "replies may have another source address than the one that was contacted");
         }
-        self.spares.keep_at(addresses, self.port(), &self.set);
+        for (ids, addresses) in [
+            (SocketId::ADDRESSES, addresses),
+            (SocketId::BACKUPS, backups),
+        ] {
+            self.spares.keep_at(ids, addresses, self.port(), &self.set);
+        }
     }
 
     /// Opens a socket for each family on each of these interfaces, at most 128, and closes those on

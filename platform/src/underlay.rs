@@ -36,6 +36,13 @@ pub trait Underlay: Send + Sync {
     /// networks.
     async fn local_addresses(&self, interface: &str) -> io::Result<Vec<LocalAddress>>;
 
+    /// All interfaces that have an address.
+    async fn uplinks(&self) -> io::Result<Vec<Uplink>>;
+
+    /// The names of the interfaces that the system reports as metered: on Linux, those of
+    /// NetworkManager, including its guesses for modems and phones. It may take seconds.
+    async fn metered_interfaces(&self) -> io::Result<Vec<String>>;
+
     /// The interfaces that are up and have neighbours that can receive multicast, ordered by index.
     /// Excludes loopback, and tunnels, because the operator of the remote end would see the
     /// beacons.
@@ -95,6 +102,17 @@ impl LocalAddress {
             has_carrier: true,
         }
     }
+}
+
+/// A network interface, as a way to other machines.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Uplink {
+    /// The kernel's name of the interface.
+    pub name: String,
+    /// All of its addresses, including temporary ones.
+    pub addresses: Vec<IpAddr>,
+    /// Whether it has a default route, preferred or not.
+    pub has_default_route: bool,
 }
 
 /// A network interface of the machine.

@@ -151,6 +151,8 @@ pub enum Problem {
     },
     /// An interface in `shaping.combine` does not exist.
     UplinkMissing { interface: String },
+    /// The only route to the internet leads through an interface in `uplinks.exclude`.
+    UplinkExcluded { interface: String },
 
     // Findings of netcheck.
     /// Neither UDP nor TCP reaches another node.

@@ -8,6 +8,9 @@ use serde::Serialize;
 
 use crate::Problem;
 
+/// What a metered link changes for a path.
+const SAVING: &str = "so no packet is sent twice, and an unused session may end";
+
 /// Why the path to a peer is as it is. Its `Display` is one sentence without a full stop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "code", content = "fields", rename_all = "kebab-case")]
@@ -49,6 +52,20 @@ pub enum PathReason {
     DetourForStall,
     /// Packets are spread over this many uplinks.
     CombinedUplinks { count: usize },
+    /// The path is a TCP connection, because UDP has delivered less than half as much.
+    UdpThrottled { udp_kbit_per_s: u64 },
+    /// The same, as the peer has measured it.
+    UdpThrottledFromPeer { peer: String },
+    /// This machine has set `stream.force`.
+    StreamForcedHere,
+    /// The peer has set `stream.force`.
+    StreamForcedThere { peer: String },
+    /// The path leaves through an uplink that the system does not prefer.
+    BackupUplink,
+    /// This machine is on a metered link.
+    MeteredHere,
+    /// The peer is on a metered link.
+    MeteredThere { peer: String },
 }
 
 /// A way to get a direct path, or any path at all. Its `Display` is one sentence.
@@ -134,6 +151,28 @@ impl fmt::Display for PathReason {
             Self::CombinedUplinks { count } => {
                 write!(f, "packets are spread over {count} combined uplinks")
             }
+            Self::UdpThrottled { udp_kbit_per_s } => write!(
+                f,
+                "UDP delivered only {udp_kbit_per_s} kbit/s, so datagrams use a TCP connection \
+                 that is at least twice as fast"
+            ),
+            Self::UdpThrottledFromPeer { peer } => write!(
+                f,
+                "UDP from {peer} is throttled, so datagrams use a TCP connection that is at least \
+                 twice as fast"
+            ),
+            Self::StreamForcedHere => {
+                f.write_str("`stream.force` is set on this machine, so it uses only TCP")
+            }
+            Self::StreamForcedThere { peer } => {
+                write!(f, "`stream.force` is set on {peer}, so it uses only TCP")
+            }
+            Self::BackupUplink => f.write_str(
+                "this machine's preferred route does not reach the peer, so packets use another \
+                 uplink",
+            ),
+            Self::MeteredHere => write!(f, "this machine is on a metered link, {SAVING}"),
+            Self::MeteredThere { peer } => write!(f, "{peer} is on a metered link, {SAVING}"),
         }
     }
 }

@@ -278,6 +278,11 @@ impl Problem {
                 "The interface {interface} is missing, so it is not combined."
             ))
             .remedy("Connect it, or correct `shaping.combine`."),
+            Self::UplinkExcluded { interface } => warning(format!(
+                "The route to the internet leads through {interface}, which is excluded, so only \
+                 machines on local networks can be reached."
+            ))
+            .remedy("Connect another interface, or remove it from `uplinks.exclude`."),
 
             // Findings of netcheck.
             Self::UdpAndTcpBlocked => error("Neither UDP nor TCP reaches another node.")

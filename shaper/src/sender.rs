@@ -160,11 +160,12 @@ impl<P: Copy + PartialEq> Sender<P> {
         }
 
         // A path must be clearly better to move ahead, because that reorders the packets that are
-        // not repaired.
+        // not repaired. In a stream, each loss would also delay them.
         let cost = |path: &Path<P>| path.round_trip().saturating_sub(path.congestion.queue());
         for position in 1..self.paths.len() {
             let (ahead, path) = (&self.paths[position - 1], &self.paths[position]);
-            if !path.is_stalled() && (ahead.is_stalled() || cost(path) * 3 / 2 < cost(ahead)) {
+            let is_shorter = !path.congestion.is_stream && cost(path) * 3 / 2 < cost(ahead);
+            if !path.is_stalled() && (ahead.is_stalled() || is_shorter) {
                 self.paths.swap(position - 1, position);
             }
         }

@@ -39,8 +39,10 @@ pub(crate) enum Need {
     Urgent,
     /// It only publishes its own addresses.
     Routine,
-    /// The machine has no network.
+    /// The machine has no network, or saves traffic. Requests are still carried out.
     Offline,
+    /// The route to the internet must not be used, so the client sends nothing.
+    Forbidden,
 }
 
 impl Need {
@@ -49,14 +51,18 @@ impl Need {
         match self {
             Self::Urgent => Some(Duration::from_secs(60)),
             Self::Routine => Some(Duration::from_secs(900)),
-            Self::Offline => None,
+            Self::Offline | Self::Forbidden => None,
         }
     }
 
     /// Interval at which the known DHT nodes are checked. A searching Node asks them for its public
     /// address, so they must be alive. Otherwise the interval of BEP 5 is enough.
     fn refresh_interval(self) -> Duration {
-        Duration::from_secs(if self == Self::Urgent { 300 } else { 900 })
+        Duration::from_secs(match self {
+            Self::Urgent => 300,
+            Self::Routine => 900,
+            Self::Offline | Self::Forbidden => 24 * 3600,
+        })
     }
 }
 
@@ -184,6 +190,9 @@ impl Actor {
     }
 
     async fn run_session(&mut self, unfinished: Vec<DhtRequest>) -> End {
+        if *self.need.borrow() == Need::Forbidden {
+            return End::CutOff(unfinished);
+        }
         let mut session = match Session::open(&self.settings, self.events.clone()).await {
             Ok(session) => session,
             Err(error) => {
@@ -196,8 +205,11 @@ impl Actor {
             .for_each(|request| session.start(request));
 
         loop {
-            let refresh_interval = self.need.borrow().refresh_interval();
-            let deadline = session.flush(refresh_interval).await;
+            let need = *self.need.borrow();
+            if need == Need::Forbidden {
+                return End::CutOff(session.into_unfinished());
+            }
+            let deadline = session.flush(need.refresh_interval()).await;
             match session.state() {
                 Some(state) if state.is_entered => self.report(state),
                 Some(_) => return End::CutOff(session.into_unfinished()),

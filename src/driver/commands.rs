@@ -158,7 +158,13 @@ impl Driver {
                 .peering_mut()
                 .handle_carriers(self.discovery.carriers(), clock::now());
         }
-        if has("addresses") || has("shaping") {
+        if has("uplinks") {
+            self.reach.apply_settings(&settings);
+            self.reach.refresh_uplinks(&mut self.node).await;
+            self.discovery.refresh_links(self.reach.uplinks()).await;
+            self.reach.refresh_gateway().await;
+        }
+        if has("addresses") || has("shaping") || has("uplinks") {
             self.reach.apply_settings(&settings);
             self.reach
                 .refresh_addresses(&self.shared.udp, &mut self.node)

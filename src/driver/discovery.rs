@@ -15,6 +15,7 @@ use super::state;
 use crate::discovery::dht::{self, Dht};
 use crate::discovery::seeds::{Seed, Seeds, Urgency};
 use crate::host::HostManager;
+use crate::reach::uplinks::Uplinks;
 use crate::store::StateDirectory;
 use crate::sync::or_pending;
 use platform::clock;
@@ -64,6 +65,13 @@ impl Discovery {
     ) -> Self {
         let contacts = state::load_dht(directory);
         let dht = dht_settings(settings, contacts.clone()).map(Dht::start);
+        if let Some(dht) = dht
+            .as_ref()
+            .filter(|_| !settings.uplinks.exclude.is_empty())
+        {
+            // The first upkeep finds out whether the route to the internet may be used.
+            dht.set_need(dht::Need::Forbidden);
+        }
         Self {
             underlay,
             lan: settings.lan.enabled.then(Multicast::default),
@@ -83,9 +91,9 @@ impl Discovery {
         }
     }
 
-    /// Joins the multicast group on the machine's current interfaces.
-    pub(super) async fn refresh_links(&mut self) {
-        let interfaces = match self.underlay.lan_interfaces().await {
+    /// Joins the multicast group on the machine's current interfaces, except excluded ones.
+    pub(super) async fn refresh_links(&mut self, uplinks: &Uplinks) {
+        let mut interfaces = match self.underlay.lan_interfaces().await {
             Ok(interfaces) => interfaces,
             Err(error) => {
                 return tracing::warn!(
@@ -93,6 +101,7 @@ impl Discovery {
                 );
             }
         };
+        interfaces.retain(|interface| !uplinks.is_excluded(&interface.name));
         for (interface, error) in self.lan.iter_mut().flat_map(|lan| lan.join(&interfaces)) {
             tracing::debug!(interface = interface.name, %error, "no beacons on this interface");
         }

@@ -27,7 +27,7 @@ pub(super) enum InputKind {
     DnsLookup(LookupRequest),
     Discovery(DiscoveryEvent),
     Reachability(ReachabilityEvent),
-    /// Addresses, links or routes have changed.
+    /// Addresses, links or routes have changed, or which interfaces are metered.
     Network,
     /// Another program may have changed our settings.
     Host,
@@ -38,6 +38,16 @@ pub(super) enum InputKind {
     /// The lease of this machine's guests must be checked.
     Heartbeat,
     Deadline,
+}
+
+impl From<ReachabilityEvent> for InputKind {
+    fn from(event: ReachabilityEvent) -> Self {
+        if matches!(event, ReachabilityEvent::Metered) {
+            Self::Network
+        } else {
+            Self::Reachability(event)
+        }
+    }
 }
 
 impl InputKind {

@@ -256,7 +256,8 @@ impl Driver {
             .start(&*self.underlay, &mut self.node, self.files.directory())
             .await?;
         self.set_guests(&self.node.naming().hosted_guests());
-        self.discovery.refresh_links().await;
+        self.reach.refresh_uplinks(&mut self.node).await;
+        self.discovery.refresh_links(self.reach.uplinks()).await;
         self.reach
             .refresh_addresses(&self.shared.udp, &mut self.node)
             .await;
@@ -286,7 +287,7 @@ impl Driver {
         Input(tokio::select! {
             input = self.inputs.next(deadline) => input,
             event = self.discovery.next() => InputKind::Discovery(event),
-            event = self.reach.next() => InputKind::Reachability(event),
+            event = self.reach.next() => event.into(),
             () = self.nat64.changed() => InputKind::Network,
             () = self.host.changed() => InputKind::Host,
             () = self.firewall.changed() => InputKind::Firewall,
@@ -313,10 +314,15 @@ impl Driver {
             }
             InputKind::Reachability(event) => self.reach.handle_event(event, &self.shared, node),
             InputKind::Network => {
+                // Packets may be leaving through an excluded interface, so this comes first.
+                self.reach.refresh_uplinks(node).await;
+                self.drain_outputs();
+
+                let node = &mut self.node;
                 self.nat64.handle_network_change();
                 self.discovery
                     .resolve_names(node, &self.host, &self.settings, true);
-                self.discovery.refresh_links().await;
+                self.discovery.refresh_links(self.reach.uplinks()).await;
 
                 self.host
                     .refresh_networks(&*self.underlay, node, self.files.directory())
@@ -420,6 +426,7 @@ impl Driver {
                 None => break,
             }
         }
+        self.snapshots.serve_new_zone();
         self.services.set_can_redirect(self.host.redirects_ports());
     }
 

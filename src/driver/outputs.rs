@@ -16,6 +16,8 @@ impl Driver {
         let mut has_packets = false;
         loop {
             match self.node.poll_output(clock::now()) {
+                Output::Transmit { remote, .. } | Output::TransmitWhole { remote, .. }
+                    if !self.reach.allows(remote) => {}
                 Output::Transmit { remote, bytes, ttl } => {
                     self.shared.send_with_ttl(remote, &bytes, ttl)
                 }
@@ -33,6 +35,7 @@ impl Driver {
                 }
                 Output::InterfaceMtu(mtu) => self.host.handle_path_mtu(mtu),
                 Output::Beacon(bytes) => self.discovery.beacon(&bytes),
+                Output::Dht(_) if !self.reach.uplinks().allows_ipv4_internet() => {}
                 Output::Dht(request) => self.discovery.ask_dht(request),
                 Output::Dial(to) => self.dial(to),
                 Output::CloseStream(number) => self.reach.close_stream(number),
@@ -99,6 +102,10 @@ impl Driver {
                 Output::Event(event) => self.handle_node_event(event),
                 Output::Wait(deadline, _) => break self.lifecycle.set_deadline(deadline),
             }
+        }
+
+        if !self.host.is_outdated() {
+            self.snapshots.serve_new_zone();
         }
 
         // One wake-up covers all packets that were queued above.

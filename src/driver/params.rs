@@ -36,7 +36,10 @@ pub(super) fn make_node(
         full_replication_max: settings.registry.full_replication_max,
         hop: hop_params(settings),
         exit: exit_params(settings),
-        streams: match (settings.stream.enabled, loaded.by_tcp) {
+        streams: match (
+            settings.stream.enabled,
+            loaded.by_tcp || settings.stream.force,
+        ) {
             (false, _) => DialStreams::Never,
             (true, false) => DialStreams::WhenAlone,
             (true, true) => DialStreams::AtOnce,
@@ -55,6 +58,8 @@ pub(super) fn make_node(
 
     node.peering_mut()
         .require_post_quantum(settings.session.require_post_quantum);
+    node.peering_mut()
+        .force_streams(settings.stream.is_forced(), clock::now());
     node.peering_mut().handle_invite_urls(loaded.invite_urls);
     node.naming_mut().handle_offers(loaded.offers, clock::now());
 
@@ -83,6 +88,8 @@ pub(super) fn apply(node: &mut Node, settings: &config::Settings) {
     );
     node.peering_mut()
         .require_post_quantum(settings.session.require_post_quantum);
+    node.peering_mut()
+        .force_streams(settings.stream.is_forced(), clock::now());
     node.peering_mut()
         .handle_endpoints(own_endpoints(settings), clock::now());
 }

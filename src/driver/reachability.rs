@@ -20,9 +20,11 @@ use tokio::task::JoinSet;
 use wire::Candidate;
 
 use super::report;
+use crate::reach::metered::MeteredInterfaces;
 use crate::reach::port_mapping::{Event, GatewayLink, MappingOutcome, Params, PortMapping, Report};
 use crate::reach::resolve::resolve;
 use crate::reach::stun_client::{self, StunClient};
+use crate::reach::uplinks::{Uplinks, Use};
 use crate::stream::{Proxy, StreamEvent, StreamSender, StreamServer, Streams};
 use crate::sync::or_pending;
 use crate::worker::Shared;
@@ -50,6 +52,9 @@ pub(super) struct Reachability {
     /// Why this machine's URL cannot work.
     url_problem: Option<Problem>,
     shaping: config::Shaping,
+    uplink_settings: config::Uplinks,
+    metered: MeteredInterfaces,
+    uplinks: Arc<Uplinks>,
     /// The interfaces to combine that have no socket.
     missing_uplinks: Vec<String>,
 }
@@ -65,6 +70,8 @@ pub(super) enum ReachabilityEvent {
     Stream(StreamEvent),
     /// The name of a STUN server was resolved.
     Resolved(Resolved),
+    /// The system reports other interfaces as metered.
+    Metered,
 }
 
 impl Reachability {
@@ -97,6 +104,9 @@ impl Reachability {
             streams: settings.stream.enabled.then(|| Streams::new(None)),
             url_problem: None,
             shaping: settings.shaping.clone(),
+            uplink_settings: settings.uplinks.clone(),
+            metered: MeteredInterfaces::default(),
+            uplinks: Arc::default(),
             missing_uplinks: vec![],
             stream_remotes: BTreeMap::new(),
         }
@@ -107,6 +117,7 @@ impl Reachability {
     pub(super) fn apply_settings(&mut self, settings: &config::Settings) {
         self.advertised = advertised(settings);
         self.shaping = settings.shaping.clone();
+        self.uplink_settings = settings.uplinks.clone();
     }
 
     /// Accepts and dials streams as the configuration says, for the node's UDP `port`. Open streams
@@ -189,18 +200,79 @@ impl Reachability {
         self.streams.as_ref()?.port()
     }
 
-    /// Opens sockets on the uplinks that the owner combines, and tells the Node how to shape.
-    fn refresh_uplinks(&mut self, udp: &Udp, node: &mut Node) {
-        let names = if self.shaping.enabled {
-            &self.shaping.combine[..]
-        } else {
-            &[]
+    /// The interfaces that may be used.
+    pub(super) fn uplinks(&self) -> &Uplinks {
+        &self.uplinks
+    }
+
+    /// Whether the Node may send to `remote`. The owner has chosen the interface of a combined
+    /// uplink's socket, and a stream was checked when it was dialled.
+    pub(super) fn allows(&self, remote: Remote) -> bool {
+        match remote {
+            Remote::Udp { socket, address } => socket.is_uplink() || self.uplinks.allows(address),
+            Remote::Stream(_) | Remote::Circuit(_) => true,
+        }
+    }
+
+    /// Asks the system now and then which interfaces are metered, unless the owner has listed them.
+    pub(super) fn poll_metered(&mut self) {
+        if self.uplink_settings.metered.is_none() {
+            self.metered.ask_if_due(&self.underlay, clock::now());
+        }
+    }
+
+    /// Decides again which interfaces may be used. Call it before [`Self::refresh_addresses`].
+    pub(super) async fn refresh_uplinks(&mut self, node: &mut Node) {
+        let all = match self.underlay.uplinks().await {
+            Ok(all) => all,
+            Err(error) => return tracing::warn!("{error}; using the previous list of interfaces"),
         };
-        let uplinks = udp.keep_uplinks(names);
+
+        let settings = &self.uplink_settings;
+        if settings.metered.is_none() {
+            self.metered.ask(&self.underlay);
+        }
+        let metered = settings.metered.as_deref().unwrap_or(self.metered.names());
+        let outward = platform::mark::addresses_to_internet();
+        let uplinks = Arc::new(Uplinks::new(&all, &outward, &settings.exclude, metered));
+        let before = std::mem::replace(&mut self.uplinks, uplinks.clone());
+
+        match (before.is_metered(), uplinks.is_metered()) {
+            (false, true) => tracing::info!("this machine is on a metered link"),
+            (true, false) => tracing::info!("this machine is no longer on a metered link"),
+            _ => {}
+        }
+        node.peering_mut()
+            .handle_metered(uplinks.is_metered(), clock::now());
+
+        if uplinks.has_moved_since(&before) {
+            self.leave_former_uplink(node);
+        }
+        if let Some(streams) = &self.streams {
+            streams.set_uplinks(uplinks);
+        }
+    }
+
+    fn leave_former_uplink(&mut self, node: &mut Node) {
+        // A TCP connection keeps its source address, so it cannot follow the routes.
+        for number in std::mem::take(&mut self.stream_remotes).into_keys() {
+            self.close_stream(number);
+            node.peering_mut()
+                .handle_stream_closed(number, clock::now());
+        }
+        node.peering_mut()
+            .handle_uplink_change(|remote| self.allows(remote), clock::now());
+    }
+
+    /// Opens sockets on the uplinks that the owner combines, and tells the Node how to shape.
+    fn refresh_combined(&mut self, udp: &Udp, node: &mut Node) {
+        let mut names = self.shaping.combine.clone();
+        names.retain(|name| self.shaping.enabled && !self.uplinks.is_excluded(name));
+        let uplinks = udp.keep_uplinks(&names);
         let is_missing =
             |(number, _): &(u8, &String)| !uplinks.contains(&SocketId::uplink(*number, false));
         self.missing_uplinks = (0..)
-            .zip(names)
+            .zip(&names)
             .filter(is_missing)
             .map(|(_, name)| name.clone())
             .collect();
@@ -210,19 +282,27 @@ impl Reachability {
         });
     }
 
-    /// One problem for each uplink that cannot be combined.
+    /// One problem for each uplink that cannot be combined, and one if the only route is excluded.
     pub(super) fn uplink_problems(&self) -> impl Iterator<Item = Problem> {
-        self.missing_uplinks
+        let missing = self
+            .missing_uplinks
             .iter()
             .map(|name| Problem::UplinkMissing {
                 interface: name.clone(),
-            })
+            });
+        let excluded = self
+            .uplinks
+            .excluded_route()
+            .map(|name| Problem::UplinkExcluded {
+                interface: name.to_owned(),
+            });
+        missing.chain(excluded)
     }
 
     /// Updates the Node's list of addresses at which this machine can be dialled, and its uplinks.
     pub(super) async fn refresh_addresses(&mut self, udp: &Udp, node: &mut Node) {
-        self.refresh_uplinks(udp, node);
-        let local = match self.underlay.local_addresses(&self.interface).await {
+        self.refresh_combined(udp, node);
+        let mut local = match self.underlay.local_addresses(&self.interface).await {
             Ok(local) => local,
             Err(error) => return tracing::warn!("{error}; using the previous list of addresses"),
         };
@@ -234,11 +314,22 @@ impl Reachability {
                 .iter()
                 .any(is_omitted);
 
-        let from_others = local
+        local.retain(|address| self.uplinks.may_advertise(address.ip));
+        // An address that the owner advertises is meant to be used.
+        let is_backup = |ip: &IpAddr| {
+            let is_advertised = self
+                .advertised
+                .iter()
+                .any(|it| it.socket_address().ip() == *ip);
+            self.uplinks.use_of(*ip) == Use::Backup && !is_advertised
+        };
+        let (backups, others): (Vec<IpAddr>, Vec<IpAddr>) = local
             .iter()
             .filter(|address| !address.is_answered_from)
-            .map(|address| address.ip);
-        udp.answer_from(&from_others.collect::<Vec<_>>());
+            .map(|address| address.ip)
+            .filter(|ip| self.uplinks.use_of(*ip) != Use::Local)
+            .partition(is_backup);
+        udp.answer_from(&others, &backups);
 
         let mut candidates = self.advertised.clone();
         // Alternate between IPv4 and IPv6, so that a machine with many addresses of one family
@@ -261,6 +352,12 @@ impl Reachability {
         self.stun.handle_network_change(clock::now());
         let Some(mapping) = &self.mapping else { return };
         let gateway = self.underlay.default_gateway().await.ok().flatten();
+        let gateway = gateway.filter(|it| {
+            matches!(
+                self.uplinks.use_of(it.local.into()),
+                Use::Full | Use::Backup
+            )
+        });
         mapping.set_network(gateway.map(|g| GatewayLink {
             gateway: g.gateway,
             local: g.local,
@@ -282,7 +379,7 @@ impl Reachability {
 
     /// Closes a stream that the Node no longer needs.
     pub(super) fn close_stream(&mut self, number: u32) {
-        tracing::debug!(number, "closing an unused stream");
+        tracing::debug!(number, "closing a stream");
         self.stream_remotes.remove(&number);
         self.streams
             .iter()
@@ -297,6 +394,7 @@ impl Reachability {
             event = mapping => ReachabilityEvent::Mapping(event),
             event = stream => ReachabilityEvent::Stream(event),
             Some(Ok(resolved)) = self.resolving.join_next() => ReachabilityEvent::Resolved(resolved),
+            () = self.metered.changed() => ReachabilityEvent::Metered,
         }
     }
 
@@ -346,6 +444,8 @@ impl Reachability {
             ReachabilityEvent::Resolved((name, addresses)) => {
                 self.stun.handle_resolved(&name, &addresses, now)
             }
+            // The driver handles it as a change of the network.
+            ReachabilityEvent::Metered => {}
         }
     }
 
@@ -367,6 +467,7 @@ impl Reachability {
                         (name, addresses)
                     });
                 }
+                stun_client::Output::Send { to, .. } if !self.uplinks.allows(to) => {}
                 stun_client::Output::Send { to, bytes } => workers.send(to.into(), &bytes),
                 stun_client::Output::Observed { server, observed } => {
                     node.peering_mut().handle_observation(server, observed, now)

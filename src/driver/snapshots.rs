@@ -16,6 +16,8 @@ pub const ZONES_MAX: usize = 32;
 pub struct Snapshots {
     /// The service names of the network. The DNS server and the service proxy read them too.
     zone: Arc<ArcSwap<overlay::Zone>>,
+    /// A later zone that waits for the host's routes.
+    new_zone: Option<Arc<overlay::Zone>>,
     /// Sends each new zone to all subscribers, without waiting for slow ones.
     zones: broadcast::Sender<Arc<overlay::Zone>>,
     /// Where subscribers look up the names of other shards.
@@ -33,6 +35,7 @@ impl Snapshots {
     pub(super) fn new(node: &overlay::Node, lookups: mpsc::Sender<LookupRequest>) -> Self {
         Self {
             zone: Arc::new(ArcSwap::new(node.naming().zone())),
+            new_zone: None,
             zones: broadcast::Sender::new(ZONES_MAX),
             lookups,
             app_records: watch::Sender::new(node.directory().app_records()),
@@ -46,9 +49,18 @@ impl Snapshots {
         self.zone.clone()
     }
 
-    pub(super) fn publish_zone(&self, zone: Arc<overlay::Zone>) {
-        self.zone.store(zone.clone());
+    /// Sends a zone to the subscribers. Its names resolve after [`Self::serve_new_zone`].
+    pub(super) fn publish_zone(&mut self, zone: Arc<overlay::Zone>) {
+        self.new_zone = Some(zone.clone());
         let _nobody = self.zones.send(zone);
+    }
+
+    /// Lets the DNS server use the latest zone. Call it once the host has the routes to its
+    /// addresses, or a program's first packet would take the default route.
+    pub(super) fn serve_new_zone(&mut self) {
+        if let Some(zone) = self.new_zone.take() {
+            self.zone.store(zone);
+        }
     }
 
     /// The current zone, and all later ones.

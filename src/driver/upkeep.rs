@@ -34,13 +34,16 @@ impl Driver {
     pub(super) async fn keep_up(&mut self) {
         let now = clock::now();
         self.services.poll(&mut self.node, now);
-        self.discovery.set_need(if self.is_offline() {
-            Need::Offline
-        } else if self.node.peering().is_searching(now) {
-            Need::Urgent
-        } else {
-            Need::Routine
-        });
+        self.discovery
+            .set_need(if !self.reach.uplinks().allows_ipv4_internet() {
+                Need::Forbidden
+            } else if self.is_offline() || self.node.peering().saves_dht_traffic() {
+                Need::Offline
+            } else if self.node.peering().is_searching(now) {
+                Need::Urgent
+            } else {
+                Need::Routine
+            });
 
         let Some(upkeep) = self.pace.take_upkeep(self.node.next_review(), now) else {
             return;
@@ -81,6 +84,7 @@ impl Driver {
                 .resolve_names(&self.node, &self.host, &self.settings, false);
         }
         self.services.retry(&mut self.node);
+        self.reach.poll_metered();
 
         self.files.save_guest_places(
             self.shared.guests.places(),

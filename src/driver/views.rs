@@ -89,7 +89,7 @@ impl Driver {
         (installed != current).then_some(Problem::CaReplaced)
     }
 
-    /// The first uplink that cannot be combined, if there is one.
+    /// The first problem with the settings for uplinks, if there is one.
     #[must_use]
     pub fn uplink_problem(&self) -> Option<Problem> {
         self.reach.uplink_problems().next()

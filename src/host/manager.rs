@@ -237,6 +237,11 @@ impl HostManager {
         self.is_outdated = true;
     }
 
+    /// Whether changes wait to be applied to the host.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_outdated
+    }
+
     pub(crate) fn handle_service_redirects(&mut self, redirects: Vec<ServiceRedirect>) {
         self.is_outdated |= redirects != self.desired.routes.service_redirects;
         self.desired.routes.service_redirects = redirects;

@@ -80,3 +80,7 @@ pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const NAT64_INTERVAL: Duration = Duration::from_secs(30);
 /// First pause after a lookup without a prefix. It doubles, up to [`NAT64_INTERVAL`].
 pub(crate) const NAT64_RETRY_MIN: Duration = Duration::from_secs(1);
+
+/// Interval at which the system is asked which interfaces are metered. It is also asked after each
+/// change of the network.
+pub(super) const METERED_INTERVAL: Duration = Duration::from_secs(30);

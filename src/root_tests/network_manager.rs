@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::Command;
 use std::time::Instant;
 
 use crate::store::StateDirectory;
@@ -70,6 +71,27 @@ pub(crate) fn await_answer(name: &str, answer: &str) {
         }
         assert!(Instant::now() < deadline, "{name}: {found:?}");
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_metered_flag_of_a_connection_is_read() {
+    alone(&PACKAGES, |netlink| async move {
+        let _tun = join_mesh(&netlink).await;
+        let underlay = platform::open_underlay().unwrap();
+        assert_eq!(underlay.metered_interfaces().await.unwrap(), [""; 0]);
+
+        let _daemons = start_network_manager("none").await;
+        assert_eq!(underlay.metered_interfaces().await.unwrap(), [""; 0]);
+
+        // The device gets the flag only once the connection is active.
+        let change = ["connection", "modify", "eth0", "connection.metered", "yes"];
+        let deadline = Instant::now() + PATIENCE;
+        while underlay.metered_interfaces().await.unwrap() != ["eth0"] {
+            let outcome = Command::new("nmcli").args(change).output().unwrap();
+            assert!(Instant::now() < deadline, "{outcome:?}");
+        }
+    });
 }
 
 #[test]

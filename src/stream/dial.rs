@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use futures_util::future::select_ok;
 use overlay::StreamAddress;
@@ -14,6 +15,7 @@ use super::limits::{CONNECT_DELAY, CONNECTS_MAX, PROXY_TIMEOUT, RESOLVE_PATIENCE
 use super::upgrade::{self, UpgradeError};
 use super::{CloseReason, Proxy, tls};
 use crate::discovery::seeds::{lookup, lookup_locally};
+use crate::reach::uplinks::Uplinks;
 
 /// An upgraded connection, and the bytes that followed the response.
 type Opened = (Connection, Vec<u8>);
@@ -30,6 +32,7 @@ pub(super) struct Dial {
     /// loopback interface.
     pub(super) is_from_member: bool,
     pub(super) proxy: Option<Proxy>,
+    pub(super) uplinks: Arc<Uplinks>,
     pub(super) timing: Timing,
 }
 
@@ -80,9 +83,10 @@ impl Dial {
 
     async fn connect(&self, proxy: Option<&Proxy>) -> Result<TcpStream, CloseReason> {
         let Some(proxy) = proxy else {
-            return connect_any(self.addresses().await).await;
+            return connect_any(self.addresses().await, &self.uplinks).await;
         };
-        let to_proxy = async { connect_any(self.resolve(&proxy.url.server).await).await };
+        let to_proxy =
+            async { connect_any(self.resolve(&proxy.url.server).await, &self.uplinks).await };
         let Ok(Ok(mut stream)) = timeout(PROXY_TIMEOUT, to_proxy).await else {
             return Err(CloseReason::NoProxy);
         };
@@ -131,7 +135,15 @@ fn is_remote(address: SocketAddr) -> bool {
 
 /// Connects to the first address that answers. The attempts overlap and alternate between IPv6 and
 /// IPv4, as in RFC 8305.
-async fn connect_any(addresses: Vec<SocketAddr>) -> Result<TcpStream, CloseReason> {
+async fn connect_any(
+    mut addresses: Vec<SocketAddr>,
+    uplinks: &Uplinks,
+) -> Result<TcpStream, CloseReason> {
+    if addresses.is_empty() {
+        return Err(CloseReason::NoAddress);
+    }
+    addresses.retain(|address| uplinks.allows(*address));
+
     let (v6, v4): (Vec<SocketAddr>, Vec<SocketAddr>) =
         addresses.into_iter().partition(SocketAddr::is_ipv6);
     let alternating = (0..CONNECTS_MAX).flat_map(|i| v6.get(i).into_iter().chain(v4.get(i)));
@@ -140,7 +152,7 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> Result<TcpStream, CloseReaso
         attempts.push(Box::pin(connect_in_turn(position, *address)));
     }
     if attempts.is_empty() {
-        return Err(CloseReason::NoAddress);
+        return Err(CloseReason::Excluded);
     }
     let (stream, _slower) = select_ok(attempts)
         .await

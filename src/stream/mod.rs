@@ -22,9 +22,11 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
+use arc_swap::ArcSwap;
 use overlay::StreamAddress;
 use tokio::sync::mpsc;
 
+use crate::reach::uplinks::Uplinks;
 use crate::sync::{Task, lock};
 use admission::Ledger;
 use dial::Dial;
@@ -90,6 +92,9 @@ pub(crate) enum CloseReason {
     /// Dialled, but the name in the URL has no address.
     #[error("the name cannot be resolved; if this network needs a proxy, set `stream.proxy`")]
     NoAddress,
+    /// Not dialled, because the route leads through an interface that must not be used.
+    #[error("the route leads through an interface that is excluded or metered; see `[uplinks]`")]
+    Excluded,
     /// Dialled, but the TLS handshake has failed.
     #[error(
         "the TLS handshake failed; a firewall may block this name, or the web server does not \
@@ -124,6 +129,8 @@ struct Shared {
     ledger: Mutex<Ledger>,
     /// Why dialling has failed since the last success.
     dial_error: Mutex<Option<DialError>>,
+    /// The interfaces that new streams may use.
+    uplinks: ArcSwap<Uplinks>,
     events: mpsc::Sender<StreamEvent>,
     timing: Timing,
 }
@@ -159,6 +166,7 @@ impl Streams {
             outbound: Arc::default(),
             ledger: Mutex::default(),
             dial_error: Mutex::default(),
+            uplinks: ArcSwap::default(),
             events: sender,
             timing,
         });
@@ -197,6 +205,11 @@ impl Streams {
     /// Sets the proxy for the streams that are dialled from now on.
     pub(crate) fn set_proxy(&mut self, proxy: Option<Proxy>) {
         self.proxy = proxy;
+    }
+
+    /// Sets the interfaces that new streams may use, in either direction.
+    pub(crate) fn set_uplinks(&self, uplinks: Arc<Uplinks>) {
+        self.shared.uplinks.store(uplinks);
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -245,6 +258,7 @@ impl Streams {
             resolved_locally: vec![],
             is_from_member: false,
             proxy: self.proxy.clone(),
+            uplinks: self.shared.uplinks.load_full(),
             timing: self.shared.timing,
         }
     }

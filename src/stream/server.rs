@@ -124,7 +124,16 @@ impl StreamServer {
             match self.listener.accept().await {
                 Ok((stream, remote)) => {
                     let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
-                    let is_proxy = is_forwarded && is_nearby(remote, stream.local_addr().ok());
+                    let local = stream.local_addr().ok();
+                    let is_allowed = |local: SocketAddr| {
+                        let uplinks = shared.uplinks.load();
+                        uplinks.allows_between(local.ip().to_canonical(), remote.ip())
+                    };
+                    if !local.is_none_or(is_allowed) {
+                        continue;
+                    }
+
+                    let is_proxy = is_forwarded && is_nearby(remote, local);
                     let admitted = match is_proxy {
                         true => lock(&shared.ledger).accept_proxy(clock::now()),
                         false => lock(&shared.ledger).accept(remote.ip(), clock::now()),

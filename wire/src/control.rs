@@ -118,6 +118,14 @@ pub enum Message {
         /// [`crate::Revision::EIGHTH`].
         #[n(4)]
         accepts_shaping: Option<bool>,
+        /// Whether the sender is on a metered link; absent if not. Since
+        /// [`crate::Revision::NINTH`].
+        #[n(5)]
+        is_metered: Option<bool>,
+        /// Why the sender wants a stream although UDP may work. Since
+        /// [`crate::Revision::NINTH`].
+        #[n(6)]
+        stream: Option<StreamRequest>,
     },
     /// A summary of all records with key hashes in a range.
     #[n(2)]
@@ -424,6 +432,21 @@ pub enum Message {
     },
 }
 
+/// Why a node wants a stream to a peer although UDP may work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum StreamRequest {
+    /// UDP limits its packets, and it wants to try whether a stream delivers more.
+    #[n(0)]
+    Trial,
+    /// The stream has delivered much more. Both directions should use it.
+    #[n(1)]
+    Faster,
+    /// Its owner allows no UDP.
+    #[n(2)]
+    Forced,
+}
+
 /// Maximum number of addresses in a [`Message::Observed`].
 pub const OBSERVED_MAX: usize = 2;
 
@@ -523,6 +546,8 @@ mod tests {
                 observed: Candidate::new("[2001:db8::1]:5".parse().unwrap()),
                 share: Some(ShardReport::ALL),
                 accepts_shaping: Some(true),
+                is_metered: Some(true),
+                stream: Some(StreamRequest::Faster),
             },
             Message::Have {
                 from: 0,

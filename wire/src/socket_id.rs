@@ -9,6 +9,11 @@ impl SocketId {
     /// The ids of the sockets on combined uplinks: for each of them one for IPv4, then one for
     /// IPv6.
     pub const UPLINKS: std::ops::Range<u16> = 0xfe00..0xff00;
+    /// The ids of the sockets on the main port of single addresses.
+    pub const ADDRESSES: std::ops::Range<u16> = 0xff00..0xff40;
+    /// The same for addresses on a backup uplink: one whose route to the internet the system does
+    /// not prefer.
+    pub const BACKUPS: std::ops::Range<u16> = 0xff40..0xff80;
 
     /// The sockets on the node's own port. They carry all traffic, unless a hole punch succeeded
     /// from another socket.
@@ -28,7 +33,13 @@ impl SocketId {
         Self::UPLINKS.contains(&self.0)
     }
 
-    /// Whether it is such a socket, of the family of this address.
+    /// Whether this socket is on a backup uplink.
+    #[must_use]
+    pub fn is_backup(self) -> bool {
+        Self::BACKUPS.contains(&self.0)
+    }
+
+    /// Whether it is on a combined uplink, and of the family of this address.
     #[must_use]
     pub fn is_uplink_to(self, address: std::net::IpAddr) -> bool {
         self.is_uplink() && self.0 % 2 == u16::from(address.is_ipv6())

@@ -725,6 +725,8 @@ fn example_messages() -> Vec<(&'static str, Vec<u8>)> {
         observed,
         share: None,
         accepts_shaping: None,
+        is_metered: None,
+        stream: None,
     };
     let entries = vec![
         HaveEntry {

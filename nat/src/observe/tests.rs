@@ -203,13 +203,32 @@ fn two_ports_of_a_single_member_reveal_the_mapping_behaviour() {
         "an address with a single observer must not be advertised"
     );
     let mut f = Fixture::new();
-    f.observe((observer, main), OURS);
+    f.observe((observer, main), "203.0.113.1:6000");
     f.observe((observer, other), "203.0.113.1:5000");
     assert_eq!(f.profile().mapping, Dependence::AddressAndPortDependent);
     assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW));
     // Further observers count as soon as they report.
     (2..=4).for_each(|number| f.observe(member(number), OURS));
     assert_eq!(f.profile().mapping, Dependence::EndpointIndependent);
+}
+
+#[test]
+fn a_linux_router_does_not_seem_symmetric_after_a_dial_back() {
+    use Dependence::{EndpointIndependent, Unknown};
+    for (observers, mapping) in [
+        (1, Unknown),
+        (2, EndpointIndependent),
+        (3, EndpointIndependent),
+    ] {
+        let mut f = Fixture::new();
+        for number in 1..=observers {
+            let (observer, mut asked) = member(number);
+            f.observe((observer, asked), OURS);
+            asked.set_port(8);
+            f.observe((observer, asked), &format!("203.0.113.1:5{number}000"));
+        }
+        assert_eq!(f.profile().mapping, mapping, "{observers} observers");
+    }
 }
 
 #[test]

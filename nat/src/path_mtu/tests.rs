@@ -153,11 +153,8 @@ fn finds_any_mtu_with_few_probes() {
             length <= carries && carries - length < MTU_STEP,
             "{carries} {length}"
         );
-        assert!(
-            lab.probes.len() < 50,
-            "{carries}: {} probes",
-            lab.probes.len()
-        );
+        let searching = lab.probes.iter().filter(|it| **it != length).count();
+        assert!(searching < 45, "{carries}: {searching} probes");
     }
 }
 
@@ -236,6 +233,17 @@ fn a_path_below_the_ipv6_minimum_uses_fragments() {
 }
 
 #[test]
+fn a_steady_flow_hides_a_black_hole_for_only_a_few_seconds() {
+    let mut lab = Lab::new(8940);
+    assert_eq!(lab.found(), measured(8940));
+    for _ in 0..5 {
+        lab.probes.clear();
+        lab.run(MTU_CONFIRM_BUSY + LOOK);
+        assert!(lab.probes.contains(&8940));
+    }
+}
+
+#[test]
 fn detects_a_larger_mtu_with_infrequent_probes() {
     let mut lab = Lab::new(1440);
     assert_eq!(lab.found(), measured(1440));
@@ -244,8 +252,8 @@ fn detects_a_larger_mtu_with_infrequent_probes() {
     let raising = lab.probes.iter().filter(|length| **length > 1440).count();
     assert!(raising <= 6 * MTU_PROBES_MAX as usize, "{raising}");
     assert!(
-        lab.probes.len() - raising <= 360,
-        "there must be at most one confirmation per 10 s"
+        lab.probes.len() - raising <= 900,
+        "there must be at most one confirmation per 4 s"
     );
     lab.carries = 8940;
     lab.run(MTU_RAISE_INTERVAL + 20 * SECOND);
@@ -376,9 +384,9 @@ fn a_path_change_restarts_the_search() {
 fn local_fragmentation_starts_an_mtu_search_at_once() {
     let mut lab = Lab::new(8940);
     assert_eq!(lab.found(), measured(8940));
-    lab.run(MTU_CONFIRM_SILENT);
+    lab.sends = false;
+    lab.run(MTU_CONFIRM_INTERVAL);
     (lab.interface, lab.carries) = (1440, 1440);
-    lab.run(MTU_CONFIRM_INTERVAL - 2 * SECOND);
     let before = lab.mtu.mtu();
     lab.mtu.handle_too_long(lab.now);
     lab.look();

@@ -35,9 +35,7 @@ impl Paths {
         self.record_incoming_path(remote);
 
         // The peer's choice of another path says nothing against the primary one.
-        let is_better = self
-            .primary()
-            .is_none_or(|primary| remote.rank() > primary.rank());
+        let is_better = self.is_outranked_by(remote);
         let is_expected =
             (self.is_expected(remote) || self.is_stall_fallback(remote)) && !self.is_overdue();
         let needs_no_challenge = !is_better && (is_expected || self.outranks_despite_loss(remote));
@@ -148,8 +146,8 @@ impl Paths {
         // path for ever. An overdue answer is counted already, and one on a very long path may
         // still arrive.
         if !self.is_overdue()
+            && self.outranks(challenge.remote)
             && let Some(primary) = &mut self.primary
-            && challenge.remote.rank() < primary.remote.rank()
             && primary
                 .round_trip
                 .is_some_and(|usual| usual < CHALLENGE_TIME)
@@ -158,6 +156,9 @@ impl Paths {
         }
 
         self.promote(challenge.remote, Some(round_trip), now);
+        if let Some(primary) = &mut self.primary {
+            primary.quality.note_round_trip(round_trip);
+        }
         Some(challenge.remote)
     }
 

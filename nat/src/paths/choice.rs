@@ -372,10 +372,20 @@ impl Paths {
             .or_else(|| self.choice.quality(remote))
     }
 
-    /// Whether the peer may have chosen this path although the primary one works: a detour, or a
-    /// combined uplink.
+    /// Whether the primary path has lost probes, and a circuit could carry the packets instead.
+    pub(super) fn is_contested(&self) -> bool {
+        self.primary.is_some_and(|primary| {
+            primary.quality.losses() > 0 && self.detours(primary.remote).next().is_some()
+        })
+    }
+
+    /// Whether the peer may have chosen this path although the primary one works: a detour, a
+    /// combined uplink, or a stream on trial.
     #[must_use]
     pub fn is_expected(&self, remote: Remote) -> bool {
+        if self.stream_on_trial() == Some(remote) {
+            return true;
+        }
         let Some(other) = self
             .choice
             .others

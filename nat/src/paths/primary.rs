@@ -5,9 +5,9 @@ use super::quality::Quality;
 use super::{Output, Paths, WaitReason};
 use crate::limits::{
     CHALLENGE_MARGIN, CHALLENGE_TIME, OWN_PROBE_EVERY, PATIENCE_ROUND_TRIPS, PROBE_ACTIVE_INTERVAL,
-    PROBE_ALL_EVERY, PROBE_IDLE_INTERVAL, PROBE_IDLE_PAUSE, PROBE_IDLE_PAUSE_MAX, PROBE_MARGIN,
-    PROBE_SLACK, PROBE_SLACK_PARTS, PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, PROBE_TRIES, SILENCE_MARGIN,
-    SILENCE_TIMEOUT_MIN, TRAFFIC_CHECK_ACTIVE,
+    PROBE_ALL_EVERY, PROBE_CONTESTED_INTERVAL, PROBE_IDLE_INTERVAL, PROBE_IDLE_PAUSE,
+    PROBE_IDLE_PAUSE_MAX, PROBE_MARGIN, PROBE_SLACK, PROBE_SLACK_PARTS, PROBE_TIMEOUT,
+    PROBE_TIMEOUT_MIN, PROBE_TRIES, SILENCE_MARGIN, SILENCE_TIMEOUT_MIN, TRAFFIC_CHECK_ACTIVE,
 };
 use crate::remote::Remote;
 use std::time::{Duration, Instant};
@@ -108,7 +108,8 @@ impl Paths {
     /// path.
     #[must_use]
     pub fn deadline(&self, now: Instant) -> Option<(Instant, WaitReason)> {
-        if self.suspicion || !self.queue.is_empty() || !self.announcements.is_empty() {
+        let has_messages = !self.queue.is_empty() || !self.announcements.is_empty();
+        if self.suspicion || self.throttling.needs_stream || has_messages {
             return Some((now, WaitReason::NextProbe));
         }
         let (next, reason) = match self.primary?.liveness {
@@ -223,6 +224,11 @@ impl Paths {
             return Output::Suspect;
         }
 
+        self.review_trial(now);
+        if std::mem::take(&mut self.throttling.needs_stream) {
+            return Output::NeedStream;
+        }
+
         self.review_choice(traffic, now);
         if let Some((announcement, remote)) = self.announcements.pop_front() {
             return Output::Announce(announcement, remote);
@@ -307,7 +313,12 @@ impl Paths {
         let is_silent = flowed && sends && !receives;
 
         // Traffic may have stopped because the path failed.
-        let active_due = primary.last_probe + PROBE_ACTIVE_INTERVAL;
+        let interval = if self.is_flowing && self.is_contested() {
+            PROBE_CONTESTED_INTERVAL
+        } else {
+            PROBE_ACTIVE_INTERVAL
+        };
+        let active_due = primary.last_probe + interval;
         if is_silent || now >= idle_due || (self.has_flowed && now >= active_due) {
             let (urgency, timeout) = match (is_silent, self.has_flowed) {
                 (true, _) => (RetryUrgency::Silent, primary.silence_timeout()),

@@ -1,4 +1,5 @@
 mod choice;
+mod preference;
 
 use super::*;
 use crate::Source;
@@ -75,6 +76,7 @@ impl Fixture {
                     }
                     Output::Probe(..) => {}
                     output @ (Output::Announce(..)
+                    | Output::NeedStream
                     | Output::Promoted(_)
                     | Output::Suspect
                     | Output::Lost) => {
@@ -152,7 +154,10 @@ fn a_silent_path_is_lost_after_twelve_more_probes() {
                 )
             }
             Output::Lost => break,
-            output @ (Output::Wait | Output::Announce(..) | Output::Promoted(_)) => {
+            output @ (Output::Wait
+            | Output::Announce(..)
+            | Output::NeedStream
+            | Output::Promoted(_)) => {
                 panic!("{output:?}")
             }
         }
@@ -175,7 +180,11 @@ fn another_candidate_that_answers_takes_over() {
         match f.advance().1 {
             Output::Probe(token, remote) if remote == address(2) => break token,
             Output::Probe(..) | Output::Suspect => {}
-            output @ (Output::Wait | Output::Announce(..) | Output::Promoted(_) | Output::Lost) => {
+            output @ (Output::Wait
+            | Output::Announce(..)
+            | Output::NeedStream
+            | Output::Promoted(_)
+            | Output::Lost) => {
                 panic!("{output:?}")
             }
         }
@@ -250,6 +259,7 @@ fn a_failed_challenger_causes_no_further_probes_while_the_path_is_alive() {
     let probed: Vec<_> = std::iter::from_fn(|| match f.poll() {
         Output::Probe(_, remote) => Some(remote),
         Output::Announce(..)
+        | Output::NeedStream
         | Output::Promoted(_)
         | Output::Suspect
         | Output::Lost
@@ -382,6 +392,7 @@ fn prefers_a_direct_path_and_falls_back_to_the_circuit() {
                 Output::Probe(..) | Output::Suspect => {}
                 output @ (Output::Wait
                 | Output::Announce(..)
+                | Output::NeedStream
                 | Output::Promoted(_)
                 | Output::Lost) => {
                     panic!("{output:?}")
@@ -530,6 +541,7 @@ fn outbound_traffic_shortens_the_timeout_of_an_idle_path() {
                 Output::Lost => return f.now - start - PROBE_IDLE_INTERVAL - PROBE_TIMEOUT,
                 Output::Suspect if sends => f.traffic.sent += 1,
                 Output::Announce(..)
+                | Output::NeedStream
                 | Output::Suspect
                 | Output::Probe(..)
                 | Output::Wait
@@ -573,6 +585,7 @@ fn lost_probes_are_counted() {
             }
             Output::Probe(..) => seen += 1,
             Output::Announce(..)
+            | Output::NeedStream
             | Output::Suspect
             | Output::Wait
             | Output::Promoted(_)

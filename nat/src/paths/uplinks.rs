@@ -12,9 +12,13 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 impl Paths {
-    /// The paths to spread packets over: ours, or else the peer's. Empty unless at least two work.
+    /// The paths to spread packets over: those of a trial of a stream, or our uplinks, or else the
+    /// peer's. Empty unless at least two work.
     #[must_use]
     pub fn combined(&self, now: Instant) -> Vec<Remote> {
+        if let Some(paths) = self.paths_of_trial() {
+            return paths.into();
+        }
         let Some(primary) = self.combinable() else {
             return vec![];
         };

@@ -13,4 +13,5 @@ mod names;
 mod roaming;
 mod shaping;
 mod unauthenticated;
+mod uplinks;
 mod web_only;

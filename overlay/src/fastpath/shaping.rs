@@ -473,11 +473,10 @@ impl<'a> Turn<'a> {
         };
         peer.sender
             .set_paths(self.row.shaped_paths.iter().copied().chain(usual), now);
-        if let Some(way) = self.row.way
-            && let Remote::Stream(number) = way.to.remote
-        {
-            peer.sender
-                .handle_stream(way.remote, has_backlog(number), now);
+        for path in self.row.shaped_paths.iter().copied().chain(usual) {
+            if let Some(Remote::Stream(number)) = self.row.destination(path).map(|to| to.remote) {
+                peer.sender.handle_stream(path, has_backlog(number), now);
+            }
         }
 
         loop {

@@ -14,6 +14,7 @@
 //!   shards.
 //! * `soft_state` decides whose addresses, links and reports this node holds in a large network, and
 //!   `lighthouses` elects the members that hold all of them.
+//! * `dozing` spares an idle node on a metered link the renewals of services.
 //! * `app_records` publishes records of other programs.
 //! * `commands` contains the public functions.
 //! * `peers` stores the state of each peer, and keeps unlisted members of an open network at the
@@ -25,6 +26,7 @@
 
 mod app_records;
 mod commands;
+mod dozing;
 mod ephemeral;
 mod gossip;
 mod leases;
@@ -51,6 +53,7 @@ use crate::members::Members;
 use crate::random::Random;
 use crate::state::StateFile;
 use app_records::Applications;
+use dozing::{Dozing, Renewals};
 use ed25519_dalek::SigningKey;
 use gossip::Gossip;
 use lighthouses::Lighthouses;
@@ -159,6 +162,8 @@ pub(super) struct Directory {
     registry: Registry,
     sync: Sync,
     sharding: Sharding,
+    dozing: Dozing,
+    renewals: Renewals,
     soft_state: SoftState,
     lighthouses: Lighthouses,
     lookups: Lookups,
@@ -193,6 +198,8 @@ impl Directory {
             registry: Registry::of_node(own, full_replication_max),
             sync: Sync::new(now),
             sharding: Sharding::new(now),
+            dozing: Dozing::default(),
+            renewals: Renewals::default(),
             soft_state: SoftState::new(now),
             lighthouses: Lighthouses::default(),
             lookups: Lookups::new(random.u64()),

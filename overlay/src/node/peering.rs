@@ -62,7 +62,7 @@ pub(super) use discovery::{AddressRecordSource, Received};
 pub use discovery::{Carriers, DhtEvent, DhtRequest, DhtState};
 pub(super) use handshake::initiator::handle_cookie_reply;
 pub(crate) use punching::Punching;
-pub(crate) use shaping::PeerShaping;
+pub(crate) use shaping::{PathTerms, PeerShaping};
 pub use shaping::{ShapingParams, ShapingState, ShapingView};
 
 pub(super) use steps::wake_connected;

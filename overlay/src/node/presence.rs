@@ -136,7 +136,12 @@ impl PresenceQueries<'_> {
     fn online_nodes(self, reported: &[(NodeId, Sighting)], now: Instant) -> BTreeSet<NodeId> {
         let peers = &self.node.transport.peers;
         let mut online: BTreeSet<NodeId> = peers.connected().map(|peer| peer.node).collect();
-        let needs_links = !online.is_empty() && !self.node.peering.connections.is_full_mesh(peers);
+        let needs_links = !online.is_empty()
+            && !self
+                .node
+                .peering
+                .connections
+                .keeps_all(peers, &self.node.directory);
         if needs_links && self.node.directory.has_all_soft_state(now) {
             let absent = reported
                 .iter()

@@ -1,6 +1,6 @@
 //! The [`Underlay`] of Windows and macOS.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::snapshot::{Address, Changes, Snapshot};
 use crate::udp::{BindError, Udp};
 use crate::underlay::{
     DefaultGateway, Interface, InterfaceRole, LocalAddress, NAME_START, NetworkChanges, Reached,
-    Underlay, is_choosable,
+    Underlay, Uplink, is_choosable,
 };
 
 /// Opens the [`Underlay`] of this system. Never fails.
@@ -54,6 +54,30 @@ impl Underlay for Portable {
 
         found.sort_by_key(|address| !outward.contains(&address.ip));
         Ok(found)
+    }
+
+    async fn uplinks(&self) -> io::Result<Vec<Uplink>> {
+        let Snapshot {
+            addresses, routes, ..
+        } = Snapshot::read().await?;
+        let defaults = routes.iter().filter(|it| it.prefix.prefix_len() == 0);
+        let with_default: BTreeSet<u32> = defaults.map(|route| route.index).collect();
+
+        let mut uplinks = BTreeMap::new();
+        for address in addresses {
+            let uplink = uplinks.entry(address.index).or_insert(Uplink {
+                name: address.interface,
+                addresses: vec![],
+                has_default_route: with_default.contains(&address.index),
+            });
+            uplink.addresses.push(address.own.addr());
+        }
+        Ok(uplinks.into_values().collect())
+    }
+
+    /// Only the configuration marks interfaces as metered on these systems.
+    async fn metered_interfaces(&self) -> io::Result<Vec<String>> {
+        Ok(vec![])
     }
 
     async fn lan_interfaces(&self) -> io::Result<Vec<Interface>> {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -22,9 +23,8 @@ pub const SPARES_MAX: usize = 300;
 /// The lowest id of a spare socket. Lower ones belong to the main and the test pair.
 pub const SPARE_FIRST: SocketId = SocketId(2);
 
-/// The lowest id of a socket on the main port of a single address.
-const ADDRESS_FIRST: SocketId = SocketId(0xff00);
-/// Maximum number of these sockets. Servers are reached at only a few addresses.
+/// Maximum number of sockets on the main port of single addresses, of each kind. Servers
+/// are reached at only a few addresses.
 const ADDRESSES_MAX: usize = 16;
 
 /// Buffer size of a spare socket in bytes, for some dozens of probes. With the main socket's size,
@@ -75,8 +75,15 @@ impl Spares {
         Ok(())
     }
 
-    /// Opens a socket on `port` for each of these addresses, and closes those for all others.
-    pub(super) fn keep_at(&self, addresses: &[IpAddr], port: u16, set: &SocketSet) {
+    /// Opens a socket on `port` for each of these addresses, and closes the others with these
+    /// ids.
+    pub(super) fn keep_at(
+        &self,
+        ids: Range<u16>,
+        addresses: &[IpAddr],
+        port: u16,
+        set: &SocketSet,
+    ) {
         let _replacing = self
             .replacing
             .lock()
@@ -85,8 +92,7 @@ impl Spares {
         let mut table = Table::clone(&self.table.load());
         let mut is_changed = false;
         table.retain(|id, half| {
-            // The sockets for hole punching share the table, and have the lower IDs.
-            let stays = *id < ADDRESS_FIRST || addresses.contains(&half.local.ip());
+            let stays = !ids.contains(&id.0) || addresses.contains(&half.local.ip());
             if !stays {
                 set.remove(&half.socket);
                 is_changed = true;
@@ -96,13 +102,13 @@ impl Spares {
 
         for ip in addresses.iter().take(ADDRESSES_MAX) {
             let is_there = table
-                .range(ADDRESS_FIRST..)
+                .range(SocketId(ids.start)..SocketId(ids.end))
                 .any(|(_, half)| half.local.ip() == *ip);
             if is_there {
                 continue;
             }
             let is_free = |id: &SocketId| !table.contains_key(id);
-            let Some(id) = (ADDRESS_FIRST.0..=u16::MAX).map(SocketId).find(is_free) else {
+            let Some(id) = ids.clone().map(SocketId).find(is_free) else {
                 continue;
             };
 

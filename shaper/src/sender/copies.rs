@@ -17,6 +17,8 @@ pub enum Copying {
     AfterLoss,
     /// Until the sender has measured a clean path, because probes were lost on it.
     UnlessClean,
+    /// Never, because one end pays for each byte.
+    Never,
 }
 
 /// A packet that waits for its second transmission.
@@ -57,6 +59,7 @@ impl Copies {
         let is_wanted = match self.copying {
             Copying::AfterLoss => is_lossy.unwrap_or(false),
             Copying::UnlessClean => is_lossy.unwrap_or(true),
+            Copying::Never => false,
         };
         let is_paused = self.paused_until.is_some_and(|until| now < until);
         if !is_wanted || is_paused || packet.class == Class::OtherTcp {

@@ -161,6 +161,10 @@ pub struct Activity {
     pub bytes: u64,
     /// Number of datagrams that it has relayed for others. They are included in `datagrams`.
     pub carried: u64,
+    /// Number of datagrams received.
+    pub received_datagrams: u64,
+    /// Bytes of UDP payload received.
+    pub received_bytes: u64,
 }
 
 impl Machine {

@@ -53,8 +53,11 @@ impl Network {
                                 (f.now + Duration::from_millis(*ms), token, remote)
                             }));
                     }
-                    Output::Announce(..) | Output::Promoted(_) | Output::Suspect | Output::Lost => {
-                    }
+                    Output::Announce(..)
+                    | Output::Promoted(_)
+                    | Output::NeedStream
+                    | Output::Suspect
+                    | Output::Lost => {}
                 }
             }
         }
@@ -314,7 +317,7 @@ fn a_handshake_on_an_address_that_was_once_good_keeps_the_detour() {
         .handle_handshake(address(1), network.fixture.now);
     let second = network.round_trips.remove(1);
     network.make_lossy();
-    network.round_trips.push(second);
+    network.round_trips[0] = second;
     network
         .fixture
         .paths

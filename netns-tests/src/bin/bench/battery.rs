@@ -21,20 +21,27 @@ const MEASUREMENT: Duration = Duration::from_secs(200);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 const DAY_S: f64 = 86_400.0;
 
-/// Each situation includes the previous ones.
+/// Each situation from `Peers` on includes the previous ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Situation {
+    Metered,
+    MeteredBesideService,
     Peers,
     Service,
     PeersOff,
     NoNetwork,
 }
 
-const SITUATIONS: [(Situation, &str); 4] = [
+const SITUATIONS: [(Situation, &str); 6] = [
     (Situation::Peers, "three peers"),
     (Situation::Service, "and a published service"),
     (Situation::PeersOff, "two of the peers are off"),
     (Situation::NoNetwork, "no network"),
+    (Situation::Metered, "metered, three peers"),
+    (
+        Situation::MeteredBesideService,
+        "metered, and a peer's service",
+    ),
 ];
 
 /// Measures all situations and prints the table.
@@ -64,6 +71,9 @@ fn row(situation: Situation, name: &str) -> String {
     let nas = routers[0].machine("nas");
     let pc = routers[1].machine("pc");
     let laptop = routers[2].machine("laptop");
+    if situation < Situation::Peers {
+        laptop.configure("[uplinks]\nmetered = ['eth0']\n");
+    }
     public.up();
     for machine in [&nas, &pc, &laptop] {
         machine.join(&public.invite(&[]));
@@ -73,9 +83,14 @@ fn row(situation: Situation, name: &str) -> String {
         wait_until("the peer answers", DEADLINE, answer);
     }
 
-    let _server = (situation >= Situation::Service).then(|| {
-        let _output = laptop.hopmesh(&["publish", "web", "--port", "3000"]).ok();
-        laptop.enter(|| TcpListener::bind("0.0.0.0:3000").expect("the port is free"))
+    let publisher = match situation {
+        Situation::Metered | Situation::Peers => None,
+        Situation::MeteredBesideService => Some(&nas),
+        Situation::Service | Situation::PeersOff | Situation::NoNetwork => Some(&laptop),
+    };
+    let _server = publisher.map(|machine| {
+        let _output = machine.hopmesh(&["publish", "web", "--port", "3000"]).ok();
+        machine.enter(|| TcpListener::bind("0.0.0.0:3000").expect("the port is free"))
     });
     if situation >= Situation::PeersOff {
         nas.kill();

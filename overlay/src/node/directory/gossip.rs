@@ -140,6 +140,7 @@ impl Directory {
         self.refresh_gossip_neighbours();
         loop {
             match self.gossip.broadcast.poll_output(now) {
+                PlumtreeOutput::SendRecord(node, have) if self.is_spared(&node, have.key) => {}
                 PlumtreeOutput::SendRecord(node, have) => {
                     // The record may have expired or been evicted.
                     if let Some((record, age_s)) = self.record_with_age(have.key, now)
@@ -174,6 +175,7 @@ impl Directory {
             return Some(message);
         };
         let audience = self.peers.audience(node);
+        have.retain(|have| !self.is_spared(node, have.key));
         have.retain(|have| {
             self.gossiped(have.key)
                 .is_some_and(|record| self.registry.is_exchanged(record, audience))
@@ -242,7 +244,7 @@ impl Directory {
                 .peers
                 .connected()
                 .map(|peer| peer.node)
-                .filter(|node| !self.peers.are_listed(node));
+                .filter(|node| !self.peers.may_be_neighbours(node));
             self.neighbours.views.active().chain(edge).collect()
         };
         for node in self.gossip.neighbours.difference(&neighbours) {

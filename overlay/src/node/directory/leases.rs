@@ -76,6 +76,8 @@ impl Directory {
 
     /// Handles leases that have expired, or that now belong to the shards of other nodes.
     pub(super) fn leases_gone(&mut self, keys: Vec<Key>, now: Instant) {
+        keys.iter().for_each(|key| self.renewals.set(key, false));
+        let keys = self.dozing.certain_ends(keys);
         if keys.iter().any(|key| key.kind.is_of_application()) {
             self.applications.handle_change(now);
         }

@@ -66,7 +66,7 @@ impl Directory {
     pub(crate) fn handle_connected(&mut self, node: NodeId, now: Instant) {
         self.introduce_to(&node, now);
         self.neighbours.tried.remove(&node);
-        if self.peers.are_listed(&node) {
+        if self.peers.may_be_neighbours(&node) {
             self.neighbours.views.handle_connected(node, now);
         }
         self.neighbours.next = now;
@@ -93,7 +93,7 @@ impl Directory {
 
     /// Handles a message about the active and passive views.
     pub(crate) fn handle_view(&mut self, node: NodeId, message: &ViewMessage, now: Instant) {
-        if !self.peers.are_listed(&node) {
+        if !self.peers.may_be_neighbours(&node) {
             return;
         }
         self.neighbours.views.handle_message(node, message, now);
@@ -104,7 +104,8 @@ impl Directory {
     /// The next deadline; `None` in a small network without messages to answer.
     pub(super) fn neighbours_deadline(&self) -> Option<Instant> {
         let is_needed = self.neighbours.is_asked || !self.peers.is_full_mesh();
-        (is_needed && !self.peers.are_we_unlisted).then_some(self.neighbours.next)
+        let takes_part = !self.peers.are_we_unlisted && !self.peers.are_we_metered();
+        (is_needed && takes_part).then_some(self.neighbours.next)
     }
 
     pub(super) fn run_neighbours(&mut self, random: &mut Random, now: Instant) {
@@ -134,7 +135,7 @@ impl Directory {
         let peer = self.peers.get(&node);
         let has_addresses = self.registry.of_owner(Kind::Member, node).next().is_some();
         let is_known = peer.is_some() || has_addresses || self.peers.are_we_leaf;
-        if !is_known || !self.peers.are_listed(&node) {
+        if !is_known || !self.peers.may_be_neighbours(&node) {
             self.neighbours.views.handle_unreachable(&node, now);
         } else if peer.is_some_and(DirectoryPeer::is_connected) {
             self.neighbours.views.handle_connected(node, now);
@@ -148,7 +149,9 @@ impl Directory {
     /// recently had links, and any that have announced addresses.
     fn find_more_peers(&mut self, random: &mut Random, now: Instant) {
         let peers = self.peers.values().map(|peer| peer.node);
-        let peers = peers.filter(|node| self.peers.are_listed(node)).collect();
+        let peers = peers
+            .filter(|node| self.peers.may_be_neighbours(node))
+            .collect();
         let mut known = BTreeSet::from_iter(random.some_of(peers, NEIGHBOUR_SUGGESTIONS_MAX));
         if !self.peers.is_full_mesh() {
             for kind in [Kind::LinkState, Kind::Member].repeat(NEIGHBOUR_SUGGESTIONS_MAX) {
@@ -156,7 +159,7 @@ impl Directory {
             }
         }
 
-        known.retain(|node| *node != self.own && self.peers.are_listed(node));
+        known.retain(|node| *node != self.own && self.peers.may_be_neighbours(node));
         for node in random.some_of(Vec::from_iter(known), NEIGHBOUR_SUGGESTIONS_MAX) {
             self.neighbours.views.handle_known(node, now);
         }

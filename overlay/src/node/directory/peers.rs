@@ -5,7 +5,7 @@
 //! receives records from the listed members that it is connected to, and forwards none, so its
 //! arrival and departure never change the broadcast tree.
 
-use super::{Context, Directory};
+use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
     FOLLOWED_MEMBERS_MAX, FULL_MESH_MAX, PUBLIC_RECORD_WEIGHT, REPLY_BURST, REPLY_BYTES_PER_SECOND,
 };
@@ -70,6 +70,8 @@ pub(super) struct DirectoryPeers {
     /// Peers that joined with the public link.
     pub(super) public: BTreeSet<NodeId>,
     are_we_public: bool,
+    /// The peers on a metered link, by their latest pong, and this node if it is on one.
+    metered: BTreeSet<NodeId>,
     /// Whether members become peers only when they are needed.
     is_partial: bool,
     /// Whether nodes are leaves unless they report that they hold all soft state.
@@ -92,6 +94,7 @@ impl DirectoryPeers {
             are_we_unlisted: false,
             public: BTreeSet::new(),
             are_we_public: false,
+            metered: BTreeSet::new(),
             is_partial: false,
             is_large: false,
             are_we_leaf: false,
@@ -173,7 +176,16 @@ impl DirectoryPeers {
         self.sharded.iter().any(is_trusted)
     }
 
-    /// Whether we and a peer are both listed, so that we can be neighbours.
+    /// Whether we and a peer are both listed, and neither is on a metered link.
+    pub(super) fn may_be_neighbours(&self, node: &NodeId) -> bool {
+        self.are_listed(node) && !self.are_we_metered() && !self.metered.contains(node)
+    }
+
+    pub(super) fn are_we_metered(&self) -> bool {
+        self.metered.contains(&self.own)
+    }
+
+    /// Whether we and a peer are both listed.
     pub(super) fn are_listed(&self, node: &NodeId) -> bool {
         !self.are_we_unlisted && !self.unlisted.contains(node)
     }
@@ -299,6 +311,7 @@ impl Directory {
         self.peers.by_node.remove(node);
         self.peers.unlisted.remove(node);
         self.peers.public.remove(node);
+        self.peers.metered.remove(node);
         self.peers.sharded.remove(node);
         self.peers.connected.remove(node);
         self.forget_neighbour(node, now);
@@ -331,6 +344,39 @@ impl Directory {
         } else {
             self.peers.public.insert(node);
         }
+    }
+
+    /// Notes whether a peer or this node is on a metered link. Returns whether that has changed.
+    pub(crate) fn handle_metered(&mut self, node: NodeId, is_metered: bool, now: Instant) -> bool {
+        let is_changed = if is_metered {
+            self.peers.metered.insert(node)
+        } else {
+            self.peers.metered.remove(&node)
+        };
+        if !is_changed {
+            return false;
+        }
+
+        let views = &self.neighbours.views;
+        let former = views
+            .active()
+            .filter(|it| !self.peers.may_be_neighbours(it));
+        for neighbour in former.collect::<Vec<_>>() {
+            self.forget_neighbour(&neighbour, now);
+        }
+        self.gossip_neighbours_changed(now);
+        self.push(DirectoryOutput::ConnectionsChanged);
+        true
+    }
+
+    /// Whether a peer or this node is on a metered link.
+    pub(crate) fn is_metered(&self, node: &NodeId) -> bool {
+        self.peers.metered.contains(node)
+    }
+
+    /// Whether any peer or this node is on a metered link.
+    pub(crate) fn is_any_metered(&self) -> bool {
+        !self.peers.metered.is_empty()
     }
 
     /// Notes whether a peer or this node is listed. Returns whether that has changed.

@@ -167,7 +167,12 @@ impl Directory {
         let was_there = held.is_some();
         let is_early_renewal =
             from.is_some() && held.is_some_and(|held| self.is_early_renewal(held, &record, now));
+        let is_same_content = held.is_some_and(|held| has_same_content(held, &record));
         match self.registry.insert(record.clone(), age, now) {
+            Merge::New | Merge::Replaced if key.kind == Kind::Service => {
+                self.dozing.confirm(&key);
+                self.renewals.set(&key, is_same_content);
+            }
             Merge::New | Merge::Replaced => {}
             Merge::Same => return,
             Merge::Old => return self.send_colliding_record(&key, have.key, from, now),
@@ -246,10 +251,8 @@ impl Directory {
     /// Whether a record only extends a lease that has a third of its time left. If it gets lost, the
     /// announcements of gossip or the owner's own comparison repair that in time.
     fn is_early_renewal(&self, held: &Record, record: &Record, now: Instant) -> bool {
-        let (old, new) = (held.body(), record.body());
         let lease = held.ttl().zip(self.registry.age(held, now));
-        lease.is_some_and(|(ttl, age)| age <= ttl * 2 / 3)
-            && (&old.payload, &old.labels) == (&new.payload, &new.labels)
+        lease.is_some_and(|(ttl, age)| age <= ttl * 2 / 3) && has_same_content(held, record)
     }
 
     /// Whether the network has so many such records that a comparison after each would cost more
@@ -371,6 +374,11 @@ fn write_at(kind: Kind, from: Option<NodeId>, now: Instant) -> Option<Instant> {
     let is_urgent = rules.propagation == Propagation::Flooding && (!is_frequent || from.is_none());
     let at = if is_urgent { now } else { now + PERSIST_DELAY };
     (rules.is_stored && !kind.can_be_withdrawn()).then_some(at)
+}
+
+fn has_same_content(old: &Record, new: &Record) -> bool {
+    let (old, new) = (old.body(), new.body());
+    (&old.payload, &old.labels) == (&new.payload, &new.labels)
 }
 
 pub(super) fn have_entry(record: &Record) -> HaveEntry {

@@ -18,6 +18,7 @@ use crate::limits::{
     ISOLATED_AFTER, MERGE_AFTER, SHARD_INTERVAL, SHARD_MERGE_TIMEOUT, SHARD_SYNC_TIMEOUT,
     is_near_limit,
 };
+use crate::node::peering::PathTerms;
 use registry::limits::{DEPTH_MAX, HOLDERS_MIN};
 use std::time::Instant;
 use wire::control::{Message, ShardReport};
@@ -61,9 +62,9 @@ impl Sharding {
 
 impl Directory {
     /// The shard that we compare with other nodes. Nothing if more records exist than nodes can
-    /// hold, because each node then holds different ones.
+    /// hold, because each node then holds different ones, and nothing while we doze.
     pub(super) fn compared_shard(&self) -> Shard {
-        if self.registry.overflows() {
+        if self.registry.overflows() || self.dozing.is_dozing() {
             Shard::NOTHING
         } else {
             self.registry.shard()
@@ -107,7 +108,7 @@ impl Directory {
         node: &NodeId,
         token: u64,
         observed: Option<Candidate>,
-        accepts_shaping: bool,
+        terms: PathTerms,
     ) -> Message {
         let (digest, share) = self.summary_for(node);
         Message::Pong {
@@ -115,7 +116,9 @@ impl Directory {
             digest,
             observed,
             share,
-            accepts_shaping: accepts_shaping.then_some(true),
+            accepts_shaping: terms.accepts_shaping.then_some(true),
+            is_metered: terms.is_metered.then_some(true),
+            stream: terms.stream,
         }
     }
 

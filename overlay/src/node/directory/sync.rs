@@ -177,6 +177,7 @@ impl Directory {
             self.reset_summary_pause(&node);
             self.note_known(share, now);
             self.note_equal_soft_state(&node);
+            self.dozing.is_compared |= common != Shard::NOTHING;
             self.push(DirectoryOutput::Agreed);
             return;
         }

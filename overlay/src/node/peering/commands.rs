@@ -31,6 +31,31 @@ impl PeeringCommands<'_> {
         );
     }
 
+    /// Call it when the machine reaches the internet through another interface or address, or an
+    /// interface may no longer be used. Paths for which `is_allowed` is false end at once.
+    pub fn handle_uplink_change(&mut self, is_allowed: impl Fn(Remote) -> bool, now: Instant) {
+        self.node.with_peering(
+            |peering, context| peering.handle_uplink_change(&is_allowed, context.transport, now),
+            now,
+        );
+    }
+
+    /// Sets whether this machine is on a metered link. It then relays for nobody, and keeps only
+    /// one session while it is idle. No packet to or from it is sent twice.
+    pub fn handle_metered(&mut self, is_metered: bool, now: Instant) {
+        let own = self.node.identity.node();
+        let is_changed = self.node.with_directory(
+            |directory, _| directory.handle_metered(own, is_metered, now),
+            now,
+        );
+        if is_changed {
+            self.node.with_peering(
+                |peering, context| peering.handle_metered(is_metered, context.transport, now),
+                now,
+            );
+        }
+    }
+
     /// Handles a report of our address from a STUN server or a DHT node.
     pub fn handle_observation(&mut self, server: SocketAddr, observed: SocketAddr, now: Instant) {
         self.node.with_prober(
@@ -368,6 +393,15 @@ impl PeeringQueries<'_> {
         self.node.transport.peers.is_alone()
     }
 
+    /// Whether this machine does without the DHT: it is on a metered link, peers find it
+    /// through the member that it is connected to, and it expects no joiner.
+    #[must_use]
+    pub fn saves_dht_traffic(self) -> bool {
+        self.node.directory.is_metered(&self.node.identity.node())
+            && !self.is_isolated()
+            && self.node.membership.invite_keys().next().is_none()
+    }
+
     /// Whether a connection depends on our own search: we are alone, or a peer is missing that we
     /// cannot leave to another member.
     #[must_use]
@@ -407,6 +441,17 @@ impl PeeringCommands<'_> {
     pub fn require_post_quantum(&mut self, is_required: bool) {
         self.node.transport.requires_post_quantum = is_required;
         self.node.tables.outdate();
+    }
+
+    /// Sets whether this node sends no UDP to its peers, and so reaches them only through streams.
+    pub fn force_streams(&mut self, is_forced: bool, now: Instant) {
+        let transport = &mut self.node.transport;
+        if std::mem::replace(&mut transport.is_stream_forced, is_forced) != is_forced {
+            for peer in transport.peers.values_mut() {
+                peer.paths.handle_local_change(now);
+                peer.paths.handle_upgrade(now);
+            }
+        }
     }
 
     /// Applies the settings of shaping, which is off until then. The caller must run a

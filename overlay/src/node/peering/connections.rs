@@ -11,6 +11,9 @@
 //! then waits for a new session, instead of being lost on a path whose NAT mapping has expired. The
 //! load on a node therefore depends on its connections and not on the size of the network.
 //!
+//! A node on a metered link keeps only one session, with a hop through which the others reach it.
+//! They keep none with it. Without such a hop, both sides keep the usual ones.
+//!
 //! In an open network:
 //!
 //! ```text
@@ -26,6 +29,7 @@ use crate::limits::{
     REST_INTERVAL, REST_INTERVAL_MAX, UNLISTED_USED_SESSION_LIFE, UPLINKS_TARGET,
     USED_SESSION_LIFE, WEB_LIGHTHOUSES,
 };
+use crate::node::directory::Directory;
 use crate::open::Uplinks;
 use crate::peer::{Peer, PeerState};
 use crate::peers::Peers;
@@ -47,6 +51,8 @@ pub(crate) struct ConnectionManager {
     silent_anchors: BTreeMap<NodeId, Instant>,
     /// When the farthest anchor must next compete with all lighthouses.
     next_rebalancing: Instant,
+    /// In a full mesh, the peer through which the others reach us on a metered link.
+    hop: Option<NodeId>,
 
     /// Present in an open network, from the first review on.
     open: Option<OpenConnections>,
@@ -59,6 +65,7 @@ impl ConnectionManager {
             anchors: BTreeSet::new(),
             silent_anchors: BTreeMap::new(),
             next_rebalancing: now + REBALANCING_INTERVAL,
+            hop: None,
             open: None,
         }
     }
@@ -70,6 +77,11 @@ impl ConnectionManager {
             .map_or(!peers.is_partial && peers.len() <= FULL_MESH_MAX, |open| {
                 open.is_full_mesh
             })
+    }
+
+    /// Whether we keep sessions with all peers, so that one without a session is offline.
+    pub(crate) fn keeps_all(&self, peers: &Peers, directory: &Directory) -> bool {
+        self.is_full_mesh(peers) && !directory.is_any_metered()
     }
 
     /// Whether the network is open. False until the first review.
@@ -116,8 +128,8 @@ impl ConnectionManager {
     ) {
         // A full mesh needs no regular review. In an open network, sessions with unlisted members
         // must still end when they are unused.
-        let has_idle_peers =
-            !self.is_full_mesh(&context.transport.peers) || context.members.is_open();
+        let has_idle_peers = !self.keeps_all(&context.transport.peers, context.directory)
+            || context.members.is_open();
         self.next = has_idle_peers.then_some(now + CONNECTIONS_INTERVAL);
 
         let has_changed = |peer: &Peer| peer.keep_reason.is_kept != kept.contains(&peer.node);
@@ -150,16 +162,18 @@ impl ConnectionManager {
         now: Instant,
     ) -> BTreeSet<NodeId> {
         let peers = &context.transport.peers;
-        if self.is_full_mesh(peers) {
-            return peers
-                .keys()
-                .copied()
-                .filter(|node| context.members.is_listed(node))
-                .collect();
+        let is_full_mesh = self.is_full_mesh(peers);
+        let mut kept = BTreeSet::new();
+        if is_full_mesh {
+            kept = self.wanted_in_full_mesh(reachability, topology, context);
         }
-        let mut kept: BTreeSet<NodeId> = vwires.nodes().collect();
+        if self.keeps_all(peers, context.directory) {
+            return kept;
+        }
+
+        kept.extend(vwires.nodes());
         kept.extend(context.naming.exit_candidates(context.members));
-        if context.members.is_listed(&context.own) {
+        if !is_full_mesh && context.members.is_listed(&context.own) {
             self.choose_anchors(reachability, topology, context, now);
             kept.extend(&self.anchors);
             kept.extend(wanted_replicas(context, now));
@@ -167,6 +181,33 @@ impl ConnectionManager {
         }
         kept.extend(context.transport.circuits.needed_neighbours(peers, now));
         kept
+    }
+
+    /// All listed peers, except where a hop can spare a metered link the session.
+    fn wanted_in_full_mesh(
+        &mut self,
+        reachability: &Reachability,
+        topology: &Topology,
+        context: &Context<'_>,
+    ) -> BTreeSet<NodeId> {
+        let (peers, directory) = (&context.transport.peers, context.directory);
+        let all = peers.keys().copied();
+        let all = all.filter(|node| context.members.is_listed(node));
+
+        // The hop that we have chosen stays, because each change costs a handshake and a record.
+        let is_hop = |node: &NodeId| topology.is_dialable_hop(node) && !directory.is_metered(node);
+        let hops = peers.links().into_iter().filter(|(node, _)| is_hop(node));
+        let hop = hops
+            .min_by_key(|(node, ms)| (self.hop != Some(*node), !topology.is_anchor(node), *ms))
+            .map(|(node, _)| node);
+
+        if directory.is_metered(&context.own) {
+            self.hop = hop;
+            return hop.map_or_else(|| all.collect(), |hop| BTreeSet::from([hop]));
+        }
+        let is_reachable = hop.is_some() || reachability.may_be_dialled();
+        all.filter(|node| !(is_reachable && directory.is_metered(node)))
+            .collect()
     }
 
     /// Whether our link state lists this link. Sessions that last only as long as their traffic are
@@ -232,6 +273,8 @@ impl ConnectionManager {
 
         let count = if context.directory.is_lighthouse(&own) {
             LIGHTHOUSES_MAX + WEB_LIGHTHOUSES
+        } else if context.directory.is_metered(&own) {
+            1
         } else if reachability.is_anchor && !has_lighthouses {
             ANCHOR_CONNECTIONS_MAX
         } else {
@@ -262,8 +305,9 @@ impl ConnectionManager {
     }
 
     /// Whether we have so few sessions that a new address of an idle peer justifies a handshake.
-    pub(super) fn below_min_connections(&self, peers: &Peers) -> bool {
-        if self.open.is_some() {
+    pub(super) fn below_min_connections(&self, context: &Context<'_>) -> bool {
+        let peers = &context.transport.peers;
+        if self.open.is_some() || context.directory.is_metered(&context.own) {
             return peers.is_alone();
         }
         !self.is_full_mesh(peers) && peers.connected().count() < ANCHORS_TARGET

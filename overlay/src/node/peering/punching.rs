@@ -1,4 +1,5 @@
-//! Hole punching: replaces a relayed path with a direct one.
+//! Hole punching: replaces a relayed path with a direct one. It also opens the preferred route
+//! while the path leaves through a backup uplink.
 //!
 //! ```text
 //! relayed ──escalation due──▶ PunchRequest ──▶ peer ──PunchRequest (answer)──▶ both probe at the same time ──▶ pong ──▶ direct
@@ -18,16 +19,18 @@ pub(super) use attempt::{PUNCH_FIRST, Puncher, handle_ping, handle_pong};
 use super::{Context, Prober, Reachability};
 use crate::drops::DropReason;
 use crate::limits::{
-    PUNCH_REQUEST_PAUSE, PUNCH_REQUEST_TIMEOUT, PUNCH_START_DELAY, RELAYED_BEFORE_HARD, SAMPLE_TIME,
+    PLAIN_PUNCH_START_DELAY, PUNCH_REQUEST_PAUSE, PUNCH_REQUEST_TIMEOUT, PUNCH_START_DELAY,
+    RELAYED_BEFORE_HARD, SAMPLE_TIME,
 };
 use crate::node::router::announced_candidates;
+use crate::peer::Peer;
 use crate::peers::Peers;
 use attempt::Plan;
-use nat::{Escalation, EscalationLevel, Punch, Side, SocketId, Strategy, Topology};
+use nat::{Escalation, EscalationLevel, Punch, Remote, Side, SocketId, Strategy, Topology};
 use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::record::CANDIDATES_MAX;
-use wire::{Dependence, NodeId};
+use wire::{Dependence, NodeId, Ports, Revision};
 
 /// State of the search for a direct path to one peer.
 #[derive(Default)]
@@ -71,12 +74,21 @@ enum PunchingState {
 struct Running {
     punch: Punch,
     first_socket: SocketId,
+    /// The primary path when the attempt began.
+    former_path: Option<Remote>,
     /// Token of all probes, to recognize the answers.
     token: u64,
     level: EscalationLevel,
     strategy: Strategy,
     begun: Instant,
     next: Instant,
+}
+
+impl Running {
+    /// Whether this path would be a success. The one that we want to replace is not.
+    fn seeks(&self, remote: Remote) -> bool {
+        self.former_path != Some(remote) && !remote.is_backup()
+    }
 }
 
 /// The content of a peer's punch request, or of its answer to ours.
@@ -154,17 +166,22 @@ impl Puncher {
         now: Instant,
     ) {
         self.run(node, context, now);
+        self.answer_if_due(node, prober.reachability(), context, now);
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return;
         };
 
         let primary = peer.paths.primary();
-        let is_relayed = peer.is_connected() && peer.primary_circuit().is_some();
+        // Earlier revisions ignore requests unless they are relayed themselves.
+        let may_leave_backup =
+            peer.paths.is_on_backup() && peer.revision() >= Some(Revision::NINTH);
+        let needs_path =
+            peer.is_connected() && (peer.primary_circuit().is_some() || may_leave_backup);
         let punching = &mut peer.punching;
-        if !is_relayed {
+        if !needs_path {
             punching.relayed_since = None;
             punching.next_evaluation = None;
-            if !matches!(punching.state, PunchingState::Running(_)) {
+            if matches!(punching.state, PunchingState::Requested { .. }) {
                 // There is a direct path now, or no session to send requests through.
                 punching.state = PunchingState::Idle;
             }
@@ -181,9 +198,6 @@ impl Puncher {
         match &punching.state {
             PunchingState::Requested { since, .. } if now >= *since + PUNCH_REQUEST_TIMEOUT => {
                 punching.pause(now)
-            }
-            PunchingState::Answering { until, .. } if now >= *until => {
-                self.answer(node, prober.reachability(), context, now)
             }
             PunchingState::Idle if punching.next_evaluation.is_none_or(|at| now >= at) => {
                 punching.next_evaluation = Some(now + PUNCH_REQUEST_PAUSE / 10);
@@ -228,11 +242,21 @@ impl Puncher {
             (PunchingState::Requested { nonce, level, .. }, true) if *nonce == request.nonce => {
                 let level = *level;
                 punching.escalation.handle_sides(&ours, &theirs, now);
+                // The peer has sent its openers before its answer, unless it has hundreds.
+                let is_plain = matches!(
+                    nat::strategy_on(level, &ours, &theirs),
+                    Strategy::Plain | Strategy::LowTtl
+                );
+                let delay = if is_plain {
+                    PLAIN_PUNCH_START_DELAY
+                } else {
+                    PUNCH_START_DELAY
+                };
                 let plan = Plan {
                     level,
                     ours,
                     theirs,
-                    start: now + PUNCH_START_DELAY,
+                    start: now + delay,
                 };
                 self.begin(node, plan, context, now);
             }
@@ -273,7 +297,7 @@ impl Puncher {
         }
     }
 
-    fn answer(
+    fn answer_if_due(
         &mut self,
         node: NodeId,
         reachability: &Reachability,
@@ -283,6 +307,9 @@ impl Puncher {
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return;
         };
+        if !matches!(peer.punching.state, PunchingState::Answering { until, .. } if now >= until) {
+            return;
+        }
         let PunchingState::Answering {
             nonce,
             level,
@@ -293,14 +320,10 @@ impl Puncher {
             return;
         };
 
-        // The answer arrives after half a round trip. Both sides start then.
+        // The answer arrives after half a round trip. The peer's openers need a moment longer.
         let half = peer.paths.round_trip().unwrap_or(Duration::ZERO) / 2;
         let ours = reachability.own_side(context, now);
-        context.transport.send(
-            &node,
-            &request_message(nonce, true, level, ours.clone()),
-            None,
-        );
+        let answer = request_message(nonce, true, level, ours.clone());
 
         let plan = Plan {
             level,
@@ -308,7 +331,9 @@ impl Puncher {
             theirs: *theirs,
             start: now + half + PUNCH_START_DELAY,
         };
+        // Our first opener leaves before the answer, which lets the peer send.
         self.begin(node, plan, context, now);
+        context.transport.send(&node, &answer, None);
     }
 }
 
@@ -345,6 +370,14 @@ fn request_if_due(
     };
     let punching = &mut peer.punching;
     punching.escalation.handle_records(&ours, &theirs, now);
+    // Unknown ports count as random, so two NATs with blocks seem hopeless until they are measured.
+    let is_in_use = |(_, bytes): (Instant, u64)| punching.traffic != bytes;
+    let lacks_survey = punching.escalation.step().is_none() && ours.profile.ports == Ports::Unknown;
+    if lacks_survey && punching.relayed_since.is_some_and(is_in_use) {
+        prober.sample(context, now);
+        return;
+    }
+
     let due = punching.escalation.next_try().is_some_and(|at| now >= at);
     if !due || punching.next_request.is_some_and(|at| now < at) {
         return;
@@ -422,6 +455,20 @@ fn is_punching_hard(except: &NodeId, peers: &Peers) -> bool {
     peers
         .values()
         .any(|peer| peer.node != *except && peer.punching.is_hard())
+}
+
+/// Our NAT is measured, so the requests and answers that have waited for it are due.
+pub(super) fn handle_sampled(peers: &mut Peers, now: Instant) {
+    let may_wait = |peer: &Peer| {
+        let is_answering = matches!(peer.punching.state, PunchingState::Answering { .. });
+        is_answering || peer.punching.relayed_since.is_some()
+    };
+    for peer in peers.matching_mut(may_wait) {
+        peer.punching.next_evaluation = None;
+        if let PunchingState::Answering { until, .. } = &mut peer.punching.state {
+            *until = now;
+        }
+    }
 }
 
 /// Starts the search again for all peers after a change of network or addresses.

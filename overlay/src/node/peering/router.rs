@@ -7,24 +7,25 @@ use super::punching::{self, PunchRequest};
 use super::reachability::is_for_tests;
 use super::{
     Circuits, ConnectionManager, Context, DiscoveredPeers, Discovery, Initiator, InterfaceMtu,
-    Keepalive, LinkStates, Peering, PeeringOutput, Pings, Prober, Puncher, Reachability, Relay,
-    Responder, Roster, SessionTable, ShapingParams, Staging, Streams, Transport, Vwires,
-    connections, path_mtu, secrecy, session,
+    Keepalive, LinkStates, PathTerms, Peering, PeeringOutput, Pings, Prober, Puncher, Reachability,
+    Relay, Responder, Roster, SessionTable, ShapingParams, Staging, Streams, Transport, Vwires,
+    connections, path_mtu, secrecy, session, steps,
 };
 use crate::drops::{DropReason, Drops};
 use crate::limits::STREAM_PORT;
 use crate::node::Params;
 use crate::node::directory::Candidacy;
 use crate::node::membership::Membership;
+use crate::peer::Peer;
 use crate::random::Random;
 use crate::tables::{Routes, Tables};
 use nat::{Remote, Side};
 use std::sync::Arc;
 use std::time::Instant;
-use wire::control::Message;
+use wire::control::{Message, StreamRequest};
 use wire::datagram::Response;
 use wire::record::LighthouseAccess;
-use wire::{Candidate, Dependence, NodeId};
+use wire::{Candidate, Dependence, NodeId, Revision};
 
 impl Peering {
     pub(crate) fn new(params: &Params, random: &mut Random, now: Instant) -> Self {
@@ -130,6 +131,18 @@ impl Peering {
         self.route_changes(context, now);
         context.transport.push(PeeringOutput::AddressesChanged);
         context.transport.peers.handle_local_change(now);
+    }
+
+    /// Sets whether this machine is on a metered link, where it relays for nobody.
+    pub(crate) fn handle_metered(
+        &mut self,
+        is_metered: bool,
+        transport: &mut Transport,
+        now: Instant,
+    ) {
+        self.relay.set_metered(is_metered, transport, now);
+        self.link_states.handle_change(&mut transport.peers, now);
+        steps::wake_connected(transport, |_| true);
     }
 
     /// Passes the prober's changes to the components that advertise them. Call it after each input
@@ -298,12 +311,38 @@ impl Peering {
         now: Instant,
     ) {
         for node in self.streams.handle_closed(number, &mut transport.peers) {
-            transport.push(PeeringOutput::TablesChanged);
-            if let Some(peer) = transport.peers.get_mut(&node) {
-                peer.reconnect(now);
-            }
-            self.link_changed(node, transport, now);
+            self.path_gone(node, transport, now);
         }
+    }
+
+    /// The machine reaches the internet in another way now. Gives up the paths that are no longer
+    /// allowed.
+    pub(crate) fn handle_uplink_change(
+        &mut self,
+        is_allowed: &dyn Fn(Remote) -> bool,
+        transport: &mut Transport,
+        now: Instant,
+    ) {
+        let mut cut_off = vec![];
+        for peer in transport.peers.matching_mut(Peer::is_connected) {
+            peer.paths.forget_trials(now);
+            let used = peer.paths.alternatives().chain(peer.paths.primary());
+            for remote in used.filter(|it| !is_allowed(*it)).collect::<Vec<_>>() {
+                cut_off.extend(peer.paths.handle_gone(remote).then_some(peer.node));
+            }
+        }
+        for node in cut_off {
+            self.path_gone(node, transport, now);
+        }
+    }
+
+    /// The primary path to a peer no longer exists.
+    fn path_gone(&mut self, node: NodeId, transport: &mut Transport, now: Instant) {
+        transport.push(PeeringOutput::TablesChanged);
+        if let Some(peer) = transport.peers.get_mut(&node) {
+            peer.reconnect(now);
+        }
+        self.link_changed(node, transport, now);
     }
 
     /// We may have gained or lost the direct path to a node.
@@ -329,7 +368,7 @@ impl Peering {
     }
 
     /// Handles a ping: answers it, unless its answer would come from a port that is only for
-    /// measurements.
+    /// measurements, or from a backup uplink that we do not need.
     pub(crate) fn handle_ping(
         &mut self,
         node: NodeId,
@@ -338,11 +377,12 @@ impl Peering {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        if !is_for_tests(remote) {
-            let accepts_shaping = self.shaping.accepts_from(&node, context.transport);
+        let peer = context.transport.peers.get(&node);
+        if !is_for_tests(remote) && peer.is_some_and(|peer| peer.paths.answers_on(remote)) {
+            let terms = self.terms_for(&node, context);
             let pong = context
                 .directory
-                .pong_to(&node, token, remote.candidate(), accepts_shaping);
+                .pong_to(&node, token, remote.candidate(), terms);
             context.transport.send(&node, &pong, Some(remote));
             // Behind a NAT, our own probes must go on: their answers show a new public address.
             if !self.reachability().profile.translates
@@ -357,6 +397,24 @@ impl Peering {
         self.keepalive.handle_ping(token, remote, now);
     }
 
+    fn terms_for(&self, node: &NodeId, context: &Context<'_>) -> PathTerms {
+        let transport = &*context.transport;
+        let is_understood = transport.revision_with(node) >= Revision::NINTH;
+        let stream = if transport.is_stream_forced {
+            Some(StreamRequest::Forced)
+        } else {
+            transport
+                .peers
+                .get(node)
+                .and_then(|peer| peer.paths.stream_request())
+        };
+        PathTerms {
+            accepts_shaping: self.shaping.accepts_from(node, transport),
+            is_metered: is_understood && context.directory.is_metered(&context.own),
+            stream: stream.filter(|_| is_understood),
+        }
+    }
+
     /// Handles a pong. Returns false if it belongs to a measurement of our NAT or to hole punching.
     /// Otherwise, carry out the outputs, and then call [`Peering::handle_answer_on_path`].
     pub(crate) fn handle_pong(
@@ -369,6 +427,7 @@ impl Peering {
         now: Instant,
     ) -> bool {
         self.streams.note_answer(remote);
+        let was_sampling = self.prober.sampler.deadline().is_some();
         let is_measured = self
             .prober
             .handle_pong(node, token, remote, observed, context, now)
@@ -377,6 +436,9 @@ impl Peering {
         if !is_measured {
             self.prober
                 .handle_member_report(node, remote, observed, context, now);
+        }
+        if was_sampling && self.prober.sampler.deadline().is_none() {
+            punching::handle_sampled(&mut context.transport.peers, now);
         }
         self.route_changes(context, now);
         !is_measured

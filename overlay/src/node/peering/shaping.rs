@@ -15,6 +15,7 @@ use crate::tables::ShapingFigures;
 use nat::{Diversion, Remote, SocketId};
 use shaper::Copying;
 use std::time::Instant;
+use wire::control::StreamRequest;
 use wire::{NodeId, Revision};
 
 /// The settings of shaping.
@@ -25,6 +26,14 @@ pub struct ShapingParams {
     pub is_enabled: bool,
     /// The open sockets of the uplinks that the owner combines ([`SocketId::uplink`]).
     pub uplinks: Vec<SocketId>,
+}
+
+/// The fields of a pong that concern the packets between it and a peer.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct PathTerms {
+    pub(crate) accepts_shaping: bool,
+    pub(crate) is_metered: bool,
+    pub(crate) stream: Option<StreamRequest>,
 }
 
 /// The choice of the path to a peer and the shaping of its packets, for people.
@@ -92,6 +101,7 @@ impl ShapingParams {
             _ if !peer.shaping.is_accepted => ShapingState::Refused,
             0 if peer.path_mtu.mtu().is_narrow => ShapingState::Narrow,
             0 => ShapingState::Asleep,
+            _ if peer.paths.stream_on_trial().is_some() => ShapingState::On(1),
             paths => ShapingState::On(paths),
         };
         ShapingView {
@@ -101,8 +111,15 @@ impl ShapingParams {
         }
     }
 
-    /// Renews the decisions for a peer, and publishes them if they have changed.
-    pub(super) fn review(&self, node: NodeId, transport: &mut Transport, now: Instant) {
+    /// Renews the decisions for a peer, and publishes them if they have changed. `is_metered`
+    /// tells whether either end is on a metered link.
+    pub(super) fn review(
+        &self,
+        node: NodeId,
+        is_metered: bool,
+        transport: &mut Transport,
+        now: Instant,
+    ) {
         let is_enabled = self.accepts_from(&node, transport);
         let Some(peer) = transport.peers.get_mut(&node) else {
             return;
@@ -131,9 +148,12 @@ impl ShapingParams {
             .paths
             .alternatives()
             .filter(|remote| peer.paths.is_expected(*remote))
+            .chain(peer.paths.stream_on_trial())
             .collect();
 
-        let copying = if peer.paths.is_lossy() {
+        let copying = if is_metered {
+            Copying::Never
+        } else if peer.paths.is_lossy() {
             Copying::UnlessClean
         } else {
             Copying::AfterLoss
@@ -164,7 +184,8 @@ impl ShapingParams {
     }
 }
 
-/// Notes whether the packets to a peer are so many that shaping would cost more than it gains.
+/// Notes whether the packets to a peer are so many that shaping would cost more than it gains, and
+/// passes their rate to the choice of paths.
 fn review_rate(peer: &mut Peer, now: Instant) {
     let measured = peer.shared.shaping.load();
     let ((_, packets), repairs) = (peer.shared.packets(), measured.repairs);
@@ -186,5 +207,9 @@ fn review_rate(peer: &mut Peer, now: Instant) {
     }
     if measured.is_saturated {
         peer.paths.handle_saturation(measured.rate);
+    }
+    if peer.revision() >= Some(Revision::NINTH) {
+        peer.paths
+            .handle_delivery(measured.rate, measured.is_saturated, now);
     }
 }

@@ -4,8 +4,10 @@
 //! only connected to machines that may be behind the same firewall, it dials all URLs and the
 //! addresses of all missing peers. A stream is one more path to the node at the other end. UDP is
 //! retried regularly and takes over as soon as it works.
+//!
+//! A connected peer is dialled only for a trial, if UDP may be throttled ([`nat::StreamChoice`]).
 
-use super::Context;
+use super::{Context, Reachability};
 use crate::StreamAddress;
 use crate::limits::{
     ABSENT_DIAL_EVERY, STREAM_AFTER, STREAM_CHECK_INTERVAL, STREAM_DIALS_MAX, STREAM_PORT,
@@ -17,7 +19,7 @@ use crate::peer::Peer;
 use crate::peers::Peers;
 use nat::{Remote, Topology, distinct};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use wire::address::is_private;
 use wire::{NodeId, StreamUrl};
@@ -31,6 +33,14 @@ pub enum DialStreams {
     WhenAlone,
     /// From the start, because no peer answered over UDP a moment ago.
     AtOnce,
+}
+
+/// How easily a node is reached by a stream. Of two nodes, the lesser one dials.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Dialability {
+    has_url: bool,
+    has_public_port: bool,
+    node: NodeId,
 }
 
 /// State of our streams.
@@ -112,6 +122,55 @@ impl Streams {
                 peer.mark_used(now);
             }
             peer.reset_backoff(now);
+        }
+
+        let is_tried = |peer: &Peer| {
+            let is_there = match remote {
+                StreamAddress::Ip(address) => primary_ip(peer) == Some(address.ip()),
+                StreamAddress::Url(_) => owners.contains(&peer.node),
+            };
+            is_there && peer.paths.lacks_stream()
+        };
+        for peer in context.transport.peers.matching_mut(is_tried) {
+            peer.paths.handle_stream(Remote::Stream(number));
+            peer.paths.handle_reached(Remote::Stream(number));
+        }
+    }
+
+    /// Dials a connected peer for a trial. Both ends are asked to, and only one does.
+    pub(super) fn dial_for_trial(
+        &self,
+        node: NodeId,
+        reachability: &Reachability,
+        topology: &Topology,
+        context: &mut Context<'_>,
+    ) {
+        let peer = context.transport.peers.get(&node);
+        let Some(peer) = peer.filter(|peer| self.is_enabled && peer.paths.lacks_stream()) else {
+            return;
+        };
+
+        let urls = endpoints::urls(context.directory, context.members);
+        let url_of = |node| urls.iter().find(|(owner, _)| *owner == node);
+        let state = topology.state(&node).filter(|state| state.may_be_dialled());
+        let port = state.and_then(|state| state.stream_port);
+        let accepts = reachability.may_be_dialled() && reachability.stream_port.is_some();
+
+        let theirs = Dialability {
+            has_url: url_of(node).is_some(),
+            has_public_port: port.is_some(),
+            node,
+        };
+        let ours = Dialability {
+            has_url: url_of(context.own).is_some(),
+            has_public_port: accepts,
+            node: context.own,
+        };
+
+        let url = url_of(node).map(|(_, url)| StreamAddress::from(url.clone()));
+        let address = || Some(SocketAddr::new(primary_ip(peer)?, port?).into());
+        if let Some(target) = url.or_else(address).filter(|_| theirs > ours) {
+            context.transport.emit(Output::Dial(target));
         }
     }
 
@@ -261,6 +320,10 @@ pub(crate) fn is_cut_off(peers: &Peers, topology: &Topology) -> bool {
     !peers
         .connected()
         .any(|peer| topology.is_anchor(&peer.node) || uses_stream(peer))
+}
+
+fn primary_ip(peer: &Peer) -> Option<IpAddr> {
+    Some(peer.paths.primary()?.address()?.ip())
 }
 
 fn uses_stream(peer: &Peer) -> bool {

@@ -111,7 +111,11 @@ impl Peering {
             Step::Paths(node) => self.run_paths(node, context, now),
             Step::Connect(node) => {
                 path_mtu::probe_if_due(node, context.transport, now);
-                self.shaping.review(node, context.transport, now);
+                let is_metered = [node, context.own]
+                    .iter()
+                    .any(|end| context.directory.is_metered(end));
+                self.shaping
+                    .review(node, is_metered, context.transport, now);
                 self.initiator.handle_timeout(
                     node,
                     &mut self.sessions,
@@ -199,6 +203,11 @@ impl Peering {
                 context.transport.send(&node, &Message::Combine, Some(to))
             }
             nat::Output::Promoted(remote) => self.path_moved(node, remote, context.transport, now),
+            nat::Output::NeedStream => {
+                let topology = self.link_states.topology();
+                self.streams
+                    .dial_for_trial(node, self.prober.reachability(), topology, context);
+            }
             nat::Output::Suspect => {
                 search::probe_first_hop(node, context.transport, now);
                 self.ensure_circuit(node, context, now);

@@ -32,6 +32,8 @@ pub(crate) struct Transport {
     pub(in crate::node) circuits: CircuitTable,
     /// Whether packets always need a session with an ML-KEM secret.
     pub(in crate::node) requires_post_quantum: bool,
+    /// Whether the owner allows no UDP. The node then behaves as in a network that blocks it.
+    pub(in crate::node) is_stream_forced: bool,
     /// Raised by the first packet on an idle path.
     pub(super) traffic_alarm: Arc<TrafficAlarm>,
     sent: TrafficStats,
@@ -121,13 +123,17 @@ impl Transport {
     }
 
     /// Returns the address and bytes to send, with the label in front on a circuit, and counts them
-    /// as sent. `None` if the circuit does not work.
+    /// as sent. `None` if the circuit does not work, or UDP is not allowed.
     pub(super) fn addressed(
         &mut self,
         kind: &'static str,
         remote: Remote,
         bytes: Vec<u8>,
     ) -> Option<(Remote, Vec<u8>)> {
+        if self.is_stream_forced && remote.address().is_some() {
+            return None;
+        }
+
         let label_length = if matches!(remote, Remote::Circuit(_)) {
             LABEL_LENGTH
         } else {

@@ -4,6 +4,7 @@
 use crate::limits::LEASES_DELAY;
 use crate::node::directory::{Context, Directory, DirectoryOutput};
 use crate::node::{Node, Output};
+use crate::peer::Peer;
 use crate::random::Random;
 use crate::state::StateFile;
 use ed25519_dalek::SigningKey;
@@ -20,6 +21,18 @@ impl Node {
         now: Instant,
     ) -> T {
         self.call_directory(|directory, context, _| input(directory, context), now)
+    }
+
+    /// Lets the directory doze while this machine is idle on a metered link.
+    pub(super) fn review_dozing(&mut self, now: Instant) {
+        // Packets for a machine that is off count too: its name may be outdated.
+        let is_used = |peer: &Peer| peer.keep_reason.is_used(now);
+        let is_metered = self.directory.is_metered(&self.identity.node());
+        let may_doze = is_metered && !self.transport.peers.values().any(is_used);
+        self.with_directory(
+            |directory, context| directory.review_dozing(may_doze, context, now),
+            now,
+        );
     }
 
     pub(in crate::node) fn call_directory<T>(

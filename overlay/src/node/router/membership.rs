@@ -126,6 +126,7 @@ impl Node {
         self.peering_mut().review_older_peers(now);
         self.presence_mut().review_sightings(now);
         self.review_soft_state(now);
+        self.review_dozing(now);
         self.review_upgrade(now);
         self.forget_refused(now);
         self.naming.find_exhausted_budgets(now);

@@ -5,6 +5,7 @@
 use crate::drops::DropReason;
 use crate::limits::ENTRY_REPLY_FACTOR;
 use crate::node::directory::LookupAnswer;
+use crate::node::peering::PathTerms;
 use crate::node::{Event, Node, Output};
 use nat::Remote;
 use std::time::Instant;
@@ -135,15 +136,15 @@ impl Node {
                 observed,
                 share,
                 accepts_shaping,
+                is_metered,
+                stream,
             } => {
-                self.consume_pong(
-                    node,
-                    token,
-                    observed,
-                    accepts_shaping == Some(true),
-                    remote,
-                    now,
-                );
+                let terms = PathTerms {
+                    accepts_shaping: accepts_shaping == Some(true),
+                    is_metered: is_metered == Some(true),
+                    stream,
+                };
+                self.consume_pong(node, token, observed, terms, remote, now);
                 self.handle_shard_report(node, digest, share, now);
             }
             Message::Have { from, to, entries }
@@ -269,7 +270,7 @@ impl Node {
         node: NodeId,
         token: u64,
         observed: Option<Candidate>,
-        accepts_shaping: bool,
+        terms: PathTerms,
         remote: Remote,
         now: Instant,
     ) {
@@ -279,7 +280,15 @@ impl Node {
         );
         if is_on_path {
             if let Some(peer) = self.transport.peers.get_mut(&node) {
-                peer.shaping.is_accepted = accepts_shaping;
+                peer.shaping.is_accepted = terms.accepts_shaping;
+                // These cause work, so a peer must not change them faster than we probe.
+                if peer.paths.is_probing(token, remote) {
+                    peer.paths.handle_stream_request(terms.stream, now);
+                    self.with_directory(
+                        |directory, _| directory.handle_metered(node, terms.is_metered, now),
+                        now,
+                    );
+                }
             }
             self.with_peering(
                 |peering, context| {

@@ -8,12 +8,14 @@ mod advice;
 
 pub use advice::describe_nat;
 
+use super::PeerView;
 use crate::limits::STREAM_PORT;
 use crate::node::StatusQueries;
 use crate::node::peering::endpoints;
 use crate::node::{ShapingState, ShapingView};
 use crate::peer::{ConnectState, Peer, PeerState};
 use advice::{Side, Situation, advise, reason};
+use nat::StreamChoice;
 use nat::{Diversion, PunchResult, Remote};
 use problem::{PathAdvice, PathReason};
 use std::collections::BTreeSet;
@@ -385,7 +387,7 @@ impl StatusQueries<'_> {
                 };
                 (PathReason::Incompatible { problem }, vec![upgrade])
             }
-            None => match choice_reason(&view.shaping) {
+            None => match choice_reason(&view.shaping).or_else(|| self.preference_reason(&view)) {
                 Some(reason) => (reason, vec![]),
                 None => (reason(&situation), advise(&situation)),
             },
@@ -406,6 +408,40 @@ impl StatusQueries<'_> {
             name: view.name,
             node: view.node,
         })
+    }
+
+    /// The setting or the trial that explains the primary path, if one does.
+    fn preference_reason(self, view: &PeerView) -> Option<PathReason> {
+        let paths = &self.node.transport.peers.get(&view.node)?.paths;
+        let peer = view.name.to_string();
+        if self.node.transport.is_stream_forced && paths.primary().is_some() {
+            return Some(PathReason::StreamForcedHere);
+        }
+        if let Some(choice) = paths.stream_choice() {
+            return Some(match choice {
+                StreamChoice::Faster(udp_rate) => PathReason::UdpThrottled {
+                    udp_kbit_per_s: udp_rate * 8 / 1000,
+                },
+                StreamChoice::FasterForPeer => PathReason::UdpThrottledFromPeer { peer },
+                StreamChoice::ForcedByPeer => PathReason::StreamForcedThere { peer },
+            });
+        }
+        if paths.is_on_backup() {
+            return Some(PathReason::BackupUplink);
+        }
+
+        // A metered link does not explain a relayed or a missing path.
+        let is_over_udp = paths.primary().is_some_and(|it| it.address().is_some());
+        if !is_over_udp && view.state != PeerState::Idle {
+            return None;
+        }
+        let directory = &self.node.directory;
+        if directory.is_metered(&self.node.identity.node()) {
+            return Some(PathReason::MeteredHere);
+        }
+        directory
+            .is_metered(&view.node)
+            .then_some(PathReason::MeteredThere { peer })
     }
 }
 

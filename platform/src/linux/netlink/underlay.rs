@@ -21,10 +21,12 @@ use super::{
     Netlink, address_of, destination, has_neighbours, ip_of, is_choosable, name_of, output_of,
 };
 use crate::linux::changes::Changes;
-use crate::linux::resolver::System;
+use crate::linux::resolver::{System, metered_interfaces};
 use crate::mark::addresses_to_internet;
 use crate::udp::{BindError, Udp};
-use crate::underlay::{DefaultGateway, Interface, LocalAddress, NetworkChanges, Reached, Underlay};
+use crate::underlay::{
+    DefaultGateway, Interface, LocalAddress, NetworkChanges, Reached, Underlay, Uplink,
+};
 
 /// Opens the [`Underlay`] of this system. Must be called in a tokio runtime.
 ///
@@ -78,6 +80,33 @@ impl Underlay for Netlink {
         // The addresses towards the internet come first: there may be dozens of container networks.
         addresses.sort_by_key(|address| !outward.contains(&address.ip));
         Ok(addresses)
+    }
+
+    /// Reads the main table.
+    async fn uplinks(&self) -> io::Result<Vec<Uplink>> {
+        let addresses = self.dump_addresses().await?;
+        let routes = self.dump_routes()?;
+        let defaults = routes.iter().filter(|route| is_default(route));
+        let with_default: BTreeSet<u32> = defaults.filter_map(output_of).collect();
+
+        let uplink = |link: &LinkMessage| {
+            let index = link.header.index;
+            let own = addresses.iter().filter(|it| it.header.index == index);
+            Some(Uplink {
+                name: name_of(link)?.to_owned(),
+                addresses: own.filter_map(address_of).map(|it| it.addr()).collect(),
+                has_default_route: with_default.contains(&index),
+            })
+        };
+        let links = self.dump_links().await?;
+        let uplinks = links.iter().filter_map(uplink);
+        Ok(uplinks.filter(|it| !it.addresses.is_empty()).collect())
+    }
+
+    async fn metered_interfaces(&self) -> io::Result<Vec<String>> {
+        metered_interfaces(&System::default())
+            .await
+            .map_err(io::Error::other)
     }
 
     async fn lan_interfaces(&self) -> io::Result<Vec<Interface>> {
@@ -186,11 +215,15 @@ fn lan_interface(link: &LinkMessage) -> Option<Interface> {
     })
 }
 
-fn is_usable_default(route: &RouteMessage) -> bool {
-    route.header.address_family == AddressFamily::Inet
-        && route.header.destination_prefix_length == 0
+fn is_default(route: &RouteMessage) -> bool {
+    route.header.destination_prefix_length == 0
         && route.header.kind == RouteType::Unicast
         && route.header.table == RouteHeader::RT_TABLE_MAIN
+}
+
+fn is_usable_default(route: &RouteMessage) -> bool {
+    route.header.address_family == AddressFamily::Inet
+        && is_default(route)
         && !route
             .header
             .flags

@@ -27,6 +27,7 @@ mod text;
 
 pub use detect::{Obstacle, ResolverKind};
 pub use helper::serve;
+pub(crate) use network_manager::metered_interfaces;
 pub use system::System;
 
 pub use crate::host::ResolverSettings as Settings;

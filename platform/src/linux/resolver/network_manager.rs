@@ -7,12 +7,14 @@
 //!
 //! If the file remains after our process has ended, mesh names fail to resolve and all others still
 //! work.
+//!
+//! NetworkManager also knows which interfaces are metered.
 
 use std::fs;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use zbus::wire::OwnedVariant;
+use zbus::wire::{OwnedObjectPath, OwnedVariant};
 
 use super::bus::{Bus, Object};
 use super::error::file_error;
@@ -36,6 +38,36 @@ const DNS_PROPERTIES: Object = Object {
 const DNS_MANAGER: &str = "org.freedesktop.NetworkManager.DnsManager";
 /// `NM_MANAGER_RELOAD_FLAG_DNS_FULL`: restarts dnsmasq, so that it reads its settings files again.
 const RELOAD_DNS_FULL: u32 = 4;
+
+const DEVICE: &str = "org.freedesktop.NetworkManager.Device";
+/// `NM_METERED_YES` and `NM_METERED_GUESS_YES`.
+const METERED: [u32; 2] = [1, 3];
+
+/// The names of the interfaces that NetworkManager reports as metered; none if it does not run.
+pub(crate) async fn metered_interfaces(host: &System) -> Result<Vec<String>> {
+    if !host.root.join("run/NetworkManager").exists() {
+        return Ok(vec![]);
+    }
+    let bus = Bus::connect(host).await?;
+    if !bus.has_owner(MANAGER.service).await {
+        return Ok(vec![]);
+    }
+
+    let answer = bus.call(&MANAGER, "GetDevices", &()).await?;
+    let mut names = vec![];
+    for device in answer.body().deserialize::<Vec<OwnedObjectPath>>()? {
+        let mut properties = bus
+            .properties(MANAGER.service, device.as_str(), DEVICE)
+            .await?;
+        let metered = properties.remove("Metered").map(u32::try_from);
+        if metered.transpose()?.is_some_and(|it| METERED.contains(&it)) {
+            // A modem's own name is that of its control port.
+            let name = properties.remove("IpInterface").map(String::try_from);
+            names.extend(name.transpose()?);
+        }
+    }
+    Ok(names)
+}
 
 /// Whether NetworkManager is running and resolves names with dnsmasq.
 pub(super) async fn has_dnsmasq(bus: &Bus) -> bool {

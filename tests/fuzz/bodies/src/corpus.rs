@@ -603,6 +603,8 @@ fn messages() -> Vec<Seed> {
                 observed,
                 share: Some(share),
                 accepts_shaping: None,
+                is_metered: None,
+                stream: None,
             },
         ),
         (
@@ -613,6 +615,8 @@ fn messages() -> Vec<Seed> {
                 observed: None,
                 share: None,
                 accepts_shaping: None,
+                is_metered: None,
+                stream: None,
             },
         ),
         (

@@ -26,6 +26,10 @@ impl World {
         bytes: Vec<u8>,
         is_damaged: bool,
     ) {
+        let activity = &mut self.machines[machine].activity;
+        activity.received_datagrams += 1;
+        activity.received_bytes += bytes.len() as u64;
+
         if is_damaged {
             self.arrive_damaged(machine, remote, bytes);
         } else {

@@ -5,8 +5,10 @@
 mod company;
 mod homes;
 mod membership;
+mod metered;
 mod parts;
 mod paths;
+mod punching;
 mod recovery;
 mod services;
 mod shaping;

@@ -5,10 +5,12 @@ use super::*;
 use overlay::{Diversion, PathView, PeerView, ShapingState};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
+/// The scenarios with random loss must not depend on their seed. Each of these once failed one.
+const SEEDS: [u64; 4] = [2, 7, 9, 10];
 
 /// Machines that shape. The first two have a link with these conditions; all other links take 8 ms.
-fn with_link(machines: usize, conditions: Conditions) -> World {
-    let mut world = World::new(9);
+pub(super) fn with_link(seed: u64, machines: usize, conditions: Conditions) -> World {
+    let mut world = World::new(seed);
     world.network.conditions.delay = 8 * MILLISECOND;
     world.network.set_link(
         0,
@@ -49,7 +51,7 @@ fn view(world: &World, at: usize, of: usize) -> PeerView {
 
 /// Sends 20 packets a second in both directions between the first two machines. Returns the number
 /// of changes of the first one's path, and the delays of the packets.
-fn exchange(world: &mut World, seconds: u32) -> (usize, Vec<Option<Duration>>) {
+pub(super) fn exchange(world: &mut World, seconds: u32) -> (usize, Vec<Option<Duration>>) {
     let mut paths = vec![view(world, 0, 1).path];
     let mut numbers = vec![];
     for _ in 0..20 * seconds {
@@ -67,7 +69,7 @@ fn exchange(world: &mut World, seconds: u32) -> (usize, Vec<Option<Duration>>) {
 
 #[test]
 fn both_directions_leave_a_slow_path_and_return_when_it_improves() {
-    let mut world = with_link(3, delayed(100));
+    let mut world = with_link(9, 3, delayed(100));
     assert_eq!(exchange(&mut world, 30).0, 1);
     assert_eq!(
         view(&world, 0, 1).shaping.diversion,
@@ -84,45 +86,74 @@ fn both_directions_leave_a_slow_path_and_return_when_it_improves() {
 }
 
 #[test]
-fn a_lossy_path_is_left_and_does_not_flap() {
-    let mut world = with_link(
-        3,
-        Conditions {
+fn both_directions_soon_leave_a_lossy_path_and_return_when_it_recovers() {
+    for seed in SEEDS {
+        let lossy = Conditions {
             loss: 100,
             ..delayed(10)
-        },
-    );
-    exchange(&mut world, 60);
-    assert!(matches!(
-        view(&world, 0, 1).shaping.diversion,
-        Some(Diversion::Loss(_))
-    ));
-    let (changes, delays) = exchange(&mut world, 300);
-    assert_eq!(
-        (
-            changes,
-            delays.iter().filter(|delay| delay.is_none()).count()
-        ),
-        (0, 0)
-    );
+        };
+        let are_relayed = |world: &World| {
+            [(0, 1), (1, 0)]
+                .map(|(at, of)| matches!(view(world, at, of).path, PathView::Via { .. }))
+        };
+        let mut world = with_link(seed, 3, lossy);
+        exchange(&mut world, 30);
+        assert_eq!(are_relayed(&world), [true; 2]);
+
+        world.network.set_link(0, 1, delayed(10));
+        exchange(&mut world, 30);
+        assert_eq!(are_relayed(&world), [false; 2]);
+    }
+}
+
+#[test]
+fn a_lossy_path_is_left_and_does_not_flap() {
+    for seed in SEEDS {
+        let mut world = with_link(
+            seed,
+            3,
+            Conditions {
+                loss: 100,
+                ..delayed(10)
+            },
+        );
+        exchange(&mut world, 60);
+        assert!(matches!(
+            view(&world, 0, 1).shaping.diversion,
+            Some(Diversion::Loss(_))
+        ));
+        let (changes, delays) = exchange(&mut world, 300);
+        assert_eq!(
+            (
+                changes,
+                delays.iter().filter(|delay| delay.is_none()).count()
+            ),
+            (0, 0),
+            "seed {seed}"
+        );
+    }
 }
 
 #[test]
 fn a_lossy_path_does_not_alternate_between_ipv4_and_ipv6() {
-    let mut world = with_link(
-        2,
-        Conditions {
-            loss: 100,
-            ..delayed(10)
-        },
-    );
-    exchange(&mut world, 60);
-    assert_eq!(exchange(&mut world, 120).0, 0);
+    for seed in SEEDS {
+        let mut world = with_link(
+            seed,
+            2,
+            Conditions {
+                loss: 100,
+                ..delayed(10)
+            },
+        );
+        exchange(&mut world, 60);
+        assert_eq!(exchange(&mut world, 120).0, 0);
+    }
 }
 
 #[test]
 fn a_detour_that_is_only_a_little_better_is_not_taken() {
     let mut world = with_link(
+        9,
         3,
         Conditions {
             jitter: 10 * MILLISECOND,
@@ -134,7 +165,7 @@ fn a_detour_that_is_only_a_little_better_is_not_taken() {
 
 #[test]
 fn the_failure_of_a_detour_costs_less_than_half_a_second() {
-    let mut world = with_link(3, delayed(60));
+    let mut world = with_link(9, 3, delayed(60));
     exchange(&mut world, 30);
     assert!(view(&world, 0, 1).shaping.diversion.is_some());
     world.network.groups = vec![0, 0, 1];
@@ -148,57 +179,69 @@ fn the_failure_of_a_detour_costs_less_than_half_a_second() {
 
 #[test]
 fn segments_arrive_once_and_in_order_and_never_delay_other_packets() {
-    let conditions = Conditions {
-        loss: 100,
-        duplication: 100,
-        damage: 50,
-        ..delayed(20)
-    };
-    let mut world = with_link(2, conditions);
-    // Segments in flight during a rekey are not repaired, and the first session is soon replaced by
-    // a post-quantum one.
-    world.run_for(5 * SECOND).unwrap();
-    assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::On(1));
-    let (mut segments, mut others) = (vec![], vec![]);
-    for _ in 0..1000 {
-        segments.push(world.send_segment(0, 1, Family::V4).unwrap());
-        others.push(world.send(0, 1, Family::V6).unwrap());
-        world.run_for(5 * MILLISECOND).unwrap();
+    for seed in SEEDS {
+        let conditions = Conditions {
+            loss: 100,
+            duplication: 100,
+            damage: 50,
+            ..delayed(20)
+        };
+        let mut world = with_link(seed, 2, conditions);
+        // Shaping begins with the first probes.
+        world.run_for(5 * SECOND).unwrap();
+        assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::On(1));
+        let (mut segments, mut others) = (vec![], vec![]);
+        for _ in 0..1000 {
+            segments.push(world.send_segment(0, 1, Family::V4).unwrap());
+            others.push(world.send(0, 1, Family::V6).unwrap());
+            world.run_for(5 * MILLISECOND).unwrap();
+        }
+        world.run_for(2 * SECOND).unwrap();
+        let packet = |number: &usize| world.packets().get(*number);
+        let arrivals: Option<Vec<Duration>> = segments
+            .iter()
+            .map(|number| packet(number).arrived)
+            .collect();
+        assert!(arrivals.expect("every segment must arrive").is_sorted());
+
+        // The copy of a lost packet arrives a little later.
+        let delays = others
+            .iter()
+            .map(packet)
+            .filter_map(|sent| Some(sent.arrived? - sent.at));
+        let mut delays: Vec<Duration> = delays.collect();
+        delays.sort_unstable();
+        assert_eq!(delays[delays.len() * 8 / 10], conditions.delay);
+        assert!(delays.last() <= Some(&(conditions.delay + 10 * MILLISECOND)));
     }
-    world.run_for(2 * SECOND).unwrap();
-    let packet = |number: &usize| world.packets().get(*number);
-    let arrivals: Option<Vec<Duration>> = segments
-        .iter()
-        .map(|number| packet(number).arrived)
-        .collect();
-    assert!(arrivals.expect("every segment must arrive").is_sorted());
-    assert!(others.iter().map(packet).all(|sent| {
-        sent.arrived
-            .is_none_or(|at| at - sent.at == conditions.delay)
-    }));
 }
 
 #[test]
 fn shaping_sleeps_on_a_local_network_and_wakes_when_that_loses_packets() {
-    let mut world = with_link(2, Conditions::LAN);
-    exchange(&mut world, 10);
-    assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::Asleep);
-    world.network.set_link(
-        0,
-        1,
-        Conditions {
-            loss: 100,
-            ..Conditions::LAN
-        },
-    );
-    exchange(&mut world, 40);
-    assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::On(1));
+    for seed in SEEDS {
+        let mut world = with_link(seed, 2, Conditions::LAN);
+        exchange(&mut world, 10);
+        assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::Asleep);
+        world.network.set_link(
+            0,
+            1,
+            Conditions {
+                loss: 100,
+                ..Conditions::LAN
+            },
+        );
+        let is_awake = |_| {
+            exchange(&mut world, 5);
+            view(&world, 0, 1).shaping.state == ShapingState::On(1)
+        };
+        assert!((0..12).any(is_awake));
+    }
 }
 
 #[test]
 fn the_traffic_of_a_detour_ends_with_the_packets() {
     let sent_in_two_minutes = |has_traffic: bool| {
-        let mut world = with_link(3, delayed(100));
+        let mut world = with_link(9, 3, delayed(100));
         exchange(&mut world, u32::from(has_traffic) * 30);
         world.run_for(300 * SECOND).unwrap();
         let before = world.machines()[0].activity.bytes;

@@ -71,6 +71,8 @@ impl Default for HopParams {
 /// Our state as a hop.
 pub(crate) struct Relay {
     params: HopParams,
+    /// Whether this machine is on a metered link.
+    is_metered: bool,
     /// Budgets of all neighbours that send through us.
     budgets: Budgets,
     next_refill: Option<Instant>,
@@ -81,6 +83,7 @@ impl Relay {
     pub(crate) fn new(params: HopParams, now: Instant) -> Self {
         Self {
             params,
+            is_metered: false,
             budgets: Budgets::new(params.rate_max),
             next_refill: None,
             next_idle_check: now,
@@ -89,7 +92,23 @@ impl Relay {
 
     /// Whether this node relays for others.
     pub(crate) fn is_enabled(&self) -> bool {
-        self.params.enabled
+        self.params.enabled && !self.is_metered
+    }
+
+    /// Sets whether this machine is on a metered link. If so, all circuits through it end.
+    pub(crate) fn set_metered(
+        &mut self,
+        is_metered: bool,
+        transport: &mut Transport,
+        now: Instant,
+    ) {
+        self.is_metered = is_metered;
+        if is_metered {
+            let labels = transport.circuits.relayed().map(|(label, _)| label);
+            for label in labels.collect::<Vec<_>>() {
+                close_both_directions(label, CircuitEnd::Refused, transport, now);
+            }
+        }
     }
 
     /// Sets new limits. Returns whether our link state has changed. Existing circuits stay open.
@@ -117,7 +136,7 @@ impl Relay {
             .relayed()
             .filter(|(_, relayed)| relayed.from == from)
             .count();
-        if !self.params.enabled || count >= RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX {
+        if !self.is_enabled() || count >= RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX {
             return Err(CircuitEnd::Refused);
         }
         peers.direct_remote(&next).ok_or(CircuitEnd::Unreachable)?;
@@ -218,7 +237,6 @@ impl Relay {
             }
         }
 
-        let reason = CircuitEnd::Done;
         for label in labels {
             let direction = |label| transport.circuits.entries.get(label)?.relayed();
             let Some(onward) = direction(label) else {
@@ -228,12 +246,7 @@ impl Relay {
                 continue;
             };
             if now >= onward.last_used.max(back.last_used) + RELAY_IDLE_TIME {
-                // `close` notifies only the next node, so notify the previous one here.
-                if let Some(label) = back.forward {
-                    let previous = back.next;
-                    transport.send(&previous, &Message::CircuitClosed { label, reason }, None);
-                }
-                super::close(label, reason, transport, now);
+                close_both_directions(label, CircuitEnd::Done, transport, now);
             }
         }
 
@@ -364,6 +377,21 @@ pub(super) fn send_observed(
     if transport.revision_with(&next) >= Revision::THIRD {
         transport.send(&next, &Message::Observed { label, addresses }, None);
     }
+}
+
+/// Closes a circuit through us, and tells both neighbours.
+fn close_both_directions(label: u64, reason: CircuitEnd, transport: &mut Transport, now: Instant) {
+    let direction = |label| transport.circuits.entries.get(label)?.relayed();
+    let Some(back) = direction(label).and_then(|onward| direction(onward.twin)) else {
+        return;
+    };
+
+    // `close` notifies only the next node.
+    if let Some(label) = back.forward {
+        let previous = back.next;
+        transport.send(&previous, &Message::CircuitClosed { label, reason }, None);
+    }
+    super::close(label, reason, transport, now);
 }
 
 /// One direction of a circuit was closed, so close the other one.

@@ -332,7 +332,10 @@ impl Dht {
             }
         }
 
-        if self.ping_due(reachability).is_some_and(|at| now >= at) {
+        if self
+            .ping_due(reachability, context)
+            .is_some_and(|at| now >= at)
+        {
             self.ping_servers(context, now);
         }
     }
@@ -351,7 +354,7 @@ impl Dht {
 
     /// When to publish our record again: soon if it has changed or was not stored, otherwise late.
     fn publish_due(&self, context: &Context<'_>, now: Instant) -> Option<Instant> {
-        if self.candidates.is_empty() {
+        if self.candidates.is_empty() || saves_traffic(context) {
             return None;
         }
         let Some(last) = &self.published else {
@@ -495,9 +498,10 @@ impl Dht {
 
     /// When to ask DHT nodes for our public address. We need them only while fewer than two members
     /// have reported it.
-    fn ping_due(&self, reachability: &Reachability) -> Option<Instant> {
+    fn ping_due(&self, reachability: &Reachability, context: &Context<'_>) -> Option<Instant> {
         let is_wanted = !self.state.contacts.is_empty() && reachability.observed_by.len() < 2;
-        if is_wanted { self.next_ping } else { None }
+        self.next_ping
+            .filter(|_| is_wanted && !saves_traffic(context))
     }
 
     fn ping_servers(&mut self, context: &mut Context<'_>, now: Instant) {
@@ -535,7 +539,7 @@ impl Dht {
             rendezvous,
             earlier,
             publication,
-            self.ping_due(reachability),
+            self.ping_due(reachability, context),
         ]
         .into_iter()
         .flatten()
@@ -562,4 +566,9 @@ fn put_address_record(
         sequence,
     }));
     seed
+}
+
+/// Whether we are on a metered link, and peers can find us through another member.
+fn saves_traffic(context: &Context<'_>) -> bool {
+    context.directory.is_metered(&context.own) && !context.transport.peers.is_alone()
 }

@@ -102,7 +102,7 @@ impl DiscoveredPeers {
         }
 
         let candidates = advertised_candidates(body, source, from, context);
-        let below_min_connections = connections.below_min_connections(&context.transport.peers);
+        let below_min_connections = connections.below_min_connections(context);
         let Some(peer) = context.transport.peers.get_mut(&body.node) else {
             return;
         };

@@ -97,6 +97,7 @@ impl Puncher {
         let running = Running {
             punch,
             first_socket,
+            former_path: peer.paths.primary(),
             token,
             level,
             strategy,
@@ -179,10 +180,11 @@ impl Puncher {
         };
         peer.punching.escalation.handle_over(attempt, now);
 
+        // The winning socket stays open if its path has become the primary one by then.
         if let PunchResult::Won { socket, .. } = result
-            && socket != SocketId::MAIN
+            && (PUNCH_FIRST..SocketId::UPLINKS.start).contains(&socket.0)
         {
-            self.hold(peer, socket, now + PUNCH_CLOSE_DELAY);
+            self.closing.push_back((now + PUNCH_CLOSE_DELAY, socket, 1));
         }
     }
 
@@ -291,6 +293,7 @@ pub(crate) fn handle_ping(node: NodeId, remote: Remote, peers: &mut Peers, now: 
     };
     if let PunchingState::Running(running) = &mut peer.punching.state
         && let Remote::Udp { socket, address } = remote
+        && running.seeks(remote)
     {
         running.punch.handle_probe(socket, address, now);
         running.next = now;
@@ -314,7 +317,7 @@ pub(crate) fn handle_pong(
     let Remote::Udp { socket, address } = remote else {
         return false;
     };
-    if running.token != token {
+    if running.token != token || !running.seeks(remote) {
         return false;
     }
     running.punch.handle_success(socket, address);

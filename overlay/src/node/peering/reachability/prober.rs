@@ -5,6 +5,7 @@ use super::{OPERATOR, Reachability, is_for_tests};
 use crate::limits::{
     ANCHOR_LIFE, DIAL_BACK_HURRY, DIAL_BACK_INTERVAL, DIAL_BACK_TIME, DIAL_BACKS_MAX,
 };
+use crate::node::peering::PathTerms;
 use crate::node::peering::{Context, PeeringOutput};
 use crate::peer::Peer;
 use crate::peers::Peers;
@@ -303,9 +304,10 @@ impl Prober {
         if is_for_tests(remote) {
             // The request arrived at our test port. The peer wants to know how we see it from
             // there.
-            let pong = context
-                .directory
-                .pong_to(&node, token, remote.candidate(), false);
+            let pong =
+                context
+                    .directory
+                    .pong_to(&node, token, remote.candidate(), PathTerms::default());
             return context.transport.send(&node, &pong, Some(remote));
         }
 

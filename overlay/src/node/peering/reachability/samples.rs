@@ -39,7 +39,8 @@ impl Sampler {
             return true;
         }
 
-        if reachability.profile.mapping == Dependence::Unknown {
+        // The profile keeps a mapping whose observations have expired, but samples need those.
+        if reachability.seen.mapping(now) == Dependence::Unknown {
             // First find out whether the mapping depends on the destination. Only then do the ports
             // of fresh sockets matter.
             let is_asking = self.ask_other_ports(context, now);
@@ -100,7 +101,7 @@ impl Sampler {
         }
     }
 
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         self.sampling.map(|(_, until)| until)
     }
 

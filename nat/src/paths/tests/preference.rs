@@ -1,0 +1,108 @@
+//! Streams where UDP is throttled, and backup uplinks.
+
+use super::*;
+use wire::control::StreamRequest;
+
+const STREAM: Remote = Remote::Stream(1);
+const UDP_RATE: u64 = 125_000;
+
+/// Lets seconds pass in which all paths answer, and packets wait for the paths in use. These
+/// deliver `UDP_RATE`, or `stream_rate` if the stream is among them. Returns the number of dials.
+fn transfer(f: &mut Fixture, seconds: u32, stream_rate: u64) -> u32 {
+    let mut dials = 0;
+    for step in 0..seconds * 10 {
+        f.now += Duration::from_millis(100);
+        f.packets();
+        if step % 10 == 0 {
+            let has_stream =
+                f.paths.primary() == Some(STREAM) || f.paths.combined(f.now).contains(&STREAM);
+            let rate = if has_stream { stream_rate } else { UDP_RATE };
+            f.paths.handle_delivery(rate, true, f.now);
+        }
+        loop {
+            match f.poll() {
+                Output::Wait => break,
+                Output::Probe(token, remote) => _ = f.paths.handle_pong(token, remote, f.now),
+                Output::NeedStream => {
+                    dials += 1;
+                    f.paths.handle_stream(STREAM);
+                }
+                Output::Announce(..) | Output::Promoted(_) | Output::Suspect | Output::Lost => {}
+            }
+        }
+    }
+    dials
+}
+
+fn choosing() -> Fixture {
+    let mut f = Fixture::connected();
+    f.paths.set_choice(true, &[]);
+    f
+}
+
+#[test]
+fn a_stream_that_delivers_much_more_replaces_udp_until_it_slows_down() {
+    let mut f = choosing();
+    assert_eq!(transfer(&mut f, THROTTLED_SECONDS - 1, 10 * UDP_RATE), 0);
+    assert_eq!(transfer(&mut f, 7, 10 * UDP_RATE), 1);
+    assert_eq!(
+        f.paths.stream_choice(),
+        Some(StreamChoice::Faster(UDP_RATE))
+    );
+    assert_eq!(f.paths.stream_request(), Some(StreamRequest::Faster));
+
+    f.paths.handle_upgrade(f.now);
+    transfer(&mut f, 60, 10 * UDP_RATE);
+    assert_eq!(f.paths.primary(), Some(STREAM));
+
+    transfer(&mut f, THROTTLED_SECONDS + 1, UDP_RATE);
+    assert_eq!(f.paths.primary(), Some(address(1)));
+}
+
+#[test]
+fn a_slow_link_is_tried_ever_more_rarely_and_never_leaves_udp() {
+    let mut f = choosing();
+    let mut dials = 0;
+    for _ in 0..3600 {
+        dials += transfer(&mut f, 1, UDP_RATE * 3 / 2);
+        assert_eq!(f.paths.primary(), Some(address(1)));
+    }
+    assert_eq!(dials, 3);
+    assert!(!f.paths.uses(STREAM));
+}
+
+#[test]
+fn the_receiver_follows_the_request_of_the_sender() {
+    let mut f = choosing();
+    f.paths
+        .handle_stream_request(Some(StreamRequest::Trial), f.now);
+    assert_eq!(transfer(&mut f, 1, 0), 1);
+    assert!(f.paths.is_expected(STREAM));
+
+    f.paths
+        .handle_stream_request(Some(StreamRequest::Faster), f.now);
+    transfer(&mut f, 2, 0);
+    assert_eq!(f.paths.stream_choice(), Some(StreamChoice::FasterForPeer));
+
+    f.paths.handle_stream_request(None, f.now);
+    transfer(&mut f, 1, 0);
+    assert_eq!(f.paths.primary(), Some(address(1)));
+}
+
+#[test]
+fn a_backup_uplink_is_left_as_soon_as_the_preferred_route_answers() {
+    let backup = Remote::Udp {
+        socket: SocketId(SocketId::BACKUPS.start),
+        address: candidate(1).socket_address(),
+    };
+    let mut f = Fixture::new();
+    f.paths.handle_handshake(backup, f.now);
+    assert!(f.paths.answers_on(backup));
+
+    transfer(&mut f, 1, 0);
+    assert_eq!(f.paths.primary(), Some(address(1)));
+    assert!(!f.paths.answers_on(backup));
+
+    f.send_traffic(Duration::from_secs(2), false);
+    assert!(f.paths.answers_on(backup));
+}

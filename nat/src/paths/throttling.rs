@@ -1,0 +1,258 @@
+//! Finds out whether a network throttles UDP, and then ranks a stream above it.
+//!
+//! ```text
+//! watching ──UDP limits the packets──▶ dialling ──the stream answers──▶ trying ──twice the rate──▶ won
+//!     ▲                                    │                              │                        │
+//!     └────────────────────────────────────┴──────────────────────────────┴────────────────────────┘
+//! ```
+//!
+//! During a trial, TCP segments are spread over both paths and all other packets stay on UDP, so a
+//! trial that fails has cost nothing. Only the sender can measure the rate. Its pongs carry its
+//! [`StreamRequest`], and the peer follows: it dials if necessary, and uses a stream that has won too,
+//! because its acknowledgements would be throttled as well.
+
+use super::Paths;
+use crate::Remote;
+use crate::limits::{
+    STREAM_REQUEST_PAUSE, THROTTLED_BURST_SECONDS, THROTTLED_RATE_MAX, THROTTLED_SECONDS,
+    TRIAL_DIAL_PAUSE, TRIAL_DIAL_TIME, TRIAL_GAIN, TRIAL_HOLD, TRIAL_HOLD_MAX, TRIAL_TIME,
+    TRIAL_WINNING_SECONDS,
+};
+use std::time::{Duration, Instant};
+use wire::control::StreamRequest;
+
+/// Why the primary path is a stream although UDP may work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StreamChoice {
+    /// UDP has delivered only this many bytes per second to the peer.
+    Faster(u64),
+    /// The peer has found UDP much slower.
+    FasterForPeer,
+    /// The peer's owner allows no UDP.
+    ForcedByPeer,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Watching,
+    Dialling,
+    Trying,
+    Won,
+}
+
+/// The trials of streams to one peer.
+#[derive(Debug, Default)]
+pub(super) struct Throttling {
+    phase: Phase,
+    /// The end of the phase. While watching, the earliest time of the next trial.
+    until: Option<Instant>,
+    /// The seconds in which the condition for leaving the phase has held.
+    seconds: u32,
+    /// The mean rate of UDP while it limited the packets, in bytes per second.
+    udp_rate: u64,
+    /// Whether the stream won the latest trial, and how long that result holds.
+    result: Option<(bool, Duration)>,
+    /// The request in the peer's latest pong.
+    peer_request: Option<StreamRequest>,
+    /// The earliest time at which that request may change again.
+    next_change: Option<Instant>,
+    /// The earliest time at which a request may make us dial again.
+    next_dial: Option<Instant>,
+    /// Whether [`super::Output::NeedStream`] is due.
+    pub(super) needs_stream: bool,
+}
+
+impl Throttling {
+    /// Whether a stream ranks above UDP.
+    pub(super) fn prefers_stream(&self) -> bool {
+        self.phase == Phase::Won || self.peer_request == Some(StreamRequest::Faster)
+    }
+
+    /// The stream has closed. If it had won, the next trial need not wait.
+    pub(super) fn handle_stream_gone(&mut self) {
+        if self.phase == Phase::Won {
+            self.enter(Phase::Watching, None);
+        }
+    }
+
+    fn is_on_trial(&self) -> bool {
+        matches!(self.phase, Phase::Dialling | Phase::Trying)
+            || self.peer_request == Some(StreamRequest::Trial)
+    }
+
+    fn enter(&mut self, phase: Phase, until: Option<Instant>) {
+        (self.phase, self.until, self.seconds) = (phase, until, 0);
+    }
+
+    /// Ends a trial. A result that is repeated holds twice as long.
+    fn conclude(&mut self, has_won: bool, now: Instant) {
+        let hold = match self.result {
+            Some((had_won, hold)) if had_won == has_won => TRIAL_HOLD_MAX.min(2 * hold),
+            Some(_) | None => TRIAL_HOLD,
+        };
+        self.result = Some((has_won, hold));
+
+        let phase = if has_won { Phase::Won } else { Phase::Watching };
+        self.enter(phase, Some(now + hold));
+    }
+
+    /// Counts a second in which the condition has held, or else starts again. Returns the count.
+    fn count(&mut self, has_held: bool) -> u32 {
+        self.seconds = if has_held { self.seconds + 1 } else { 0 };
+        self.seconds
+    }
+
+    /// Handles a second on UDP, and begins a trial after enough limited ones.
+    fn watch(&mut self, rate: u64, is_limited: bool, now: Instant) {
+        let may_try = self.until.is_none_or(|at| now >= at);
+        if !may_try || !is_limited || rate >= THROTTLED_RATE_MAX {
+            // A throttled connection often pauses, so one such second does not undo all others.
+            self.seconds = self.seconds.saturating_sub(1);
+            return;
+        }
+
+        self.seconds += 1;
+        let samples = self.seconds.saturating_sub(THROTTLED_BURST_SECONDS).max(1);
+        let samples = u64::from(samples);
+        self.udp_rate = (self.udp_rate * (samples - 1) + rate) / samples;
+
+        if self.seconds >= THROTTLED_SECONDS {
+            self.enter(Phase::Dialling, Some(now + TRIAL_DIAL_TIME));
+            self.needs_stream = true;
+        }
+    }
+}
+
+impl Paths {
+    /// The peer has received `rate` bytes of packets in the last second. `is_saturated` tells
+    /// whether the path was the limit. Call it once a second, if the peer knows [`StreamRequest`].
+    pub fn handle_delivery(&mut self, rate: u64, is_saturated: bool, now: Instant) {
+        let is_on_udp = self.primary().is_some_and(|it| it.address().is_some());
+        let is_plain_udp = is_on_udp && self.diversion().is_none() && self.combined(now).is_empty();
+
+        let throttling = &mut self.throttling;
+        let has_gained = rate >= TRIAL_GAIN * throttling.udp_rate;
+        match throttling.phase {
+            Phase::Watching => throttling.watch(rate, is_saturated && is_plain_udp, now),
+            Phase::Dialling => self.queue.extend(self.stream),
+            Phase::Trying => {
+                if throttling.count(has_gained) >= TRIAL_WINNING_SECONDS {
+                    throttling.conclude(true, now);
+                    self.queue.extend(self.stream);
+                }
+            }
+            Phase::Won => {
+                if throttling.count(is_saturated && !has_gained) >= THROTTLED_SECONDS {
+                    throttling.conclude(false, now);
+                    self.handle_upgrade(now);
+                }
+            }
+        }
+    }
+
+    /// Handles the request in a pong of the peer. Call it before [`Paths::handle_pong`].
+    pub fn handle_stream_request(&mut self, request: Option<StreamRequest>, now: Instant) {
+        // A change causes probes, whose answers could change it again. Later pongs repeat it.
+        let throttling = &mut self.throttling;
+        if request == throttling.peer_request || throttling.next_change.is_some_and(|at| now < at) {
+            return;
+        }
+        throttling.next_change = Some(now + STREAM_REQUEST_PAUSE);
+        let before = std::mem::replace(&mut throttling.peer_request, request);
+
+        let may_dial = throttling.next_dial.is_none_or(|at| now >= at);
+        if request == Some(StreamRequest::Trial) && may_dial {
+            throttling.next_dial = Some(now + TRIAL_DIAL_PAUSE);
+            throttling.needs_stream = true;
+        }
+        if before == Some(StreamRequest::Faster) {
+            self.handle_upgrade(now);
+        }
+    }
+
+    /// The request for our pongs.
+    #[must_use]
+    pub fn stream_request(&self) -> Option<StreamRequest> {
+        match self.throttling.phase {
+            Phase::Watching => None,
+            Phase::Dialling | Phase::Trying => Some(StreamRequest::Trial),
+            Phase::Won => Some(StreamRequest::Faster),
+        }
+    }
+
+    /// Whether a trial of either end waits for a stream.
+    #[must_use]
+    pub fn lacks_stream(&self) -> bool {
+        self.throttling.is_on_trial() && self.stream.is_none()
+    }
+
+    /// The stream that either end is trying.
+    #[must_use]
+    pub fn stream_on_trial(&self) -> Option<Remote> {
+        self.stream.filter(|_| self.throttling.is_on_trial())
+    }
+
+    /// Why the primary path is a stream; `None` if it is not, or if UDP merely does not answer.
+    #[must_use]
+    pub fn stream_choice(&self) -> Option<StreamChoice> {
+        if !matches!(self.primary()?, Remote::Stream(_)) {
+            return None;
+        }
+        match (self.throttling.phase, self.throttling.peer_request) {
+            (Phase::Won, _) => Some(StreamChoice::Faster(self.throttling.udp_rate)),
+            (_, Some(StreamRequest::Faster)) => Some(StreamChoice::FasterForPeer),
+            (_, Some(StreamRequest::Forced)) => Some(StreamChoice::ForcedByPeer),
+            (_, Some(StreamRequest::Trial) | None) => None,
+        }
+    }
+
+    /// This machine is in another network, where the results of trials do not hold.
+    pub fn forget_trials(&mut self, now: Instant) {
+        if std::mem::take(&mut self.throttling).prefers_stream() {
+            self.handle_upgrade(now);
+        }
+    }
+
+    /// The primary path and the stream, while our packets are spread over both.
+    pub(super) fn paths_of_trial(&self) -> Option<[Remote; 2]> {
+        let paths = [self.primary()?, self.stream?];
+        (self.throttling.phase == Phase::Trying && paths[0] != paths[1]).then_some(paths)
+    }
+
+    /// A path has answered a probe.
+    pub(super) fn note_stream_answer(&mut self, remote: Remote, now: Instant) {
+        if self.stream == Some(remote) && self.throttling.phase == Phase::Dialling {
+            self.throttling.enter(Phase::Trying, Some(now + TRIAL_TIME));
+        }
+
+        // A preferred stream becomes primary by its answer.
+        let is_on_stream = matches!(self.primary(), Some(Remote::Stream(_)));
+        if self.throttling.prefers_stream() && !is_on_stream {
+            self.queue.extend(self.stream);
+        }
+    }
+
+    /// Ends a phase whose time is over.
+    pub(super) fn review_trial(&mut self, now: Instant) {
+        if self.throttling.until.is_none_or(|at| now < at) {
+            return;
+        }
+
+        match self.throttling.phase {
+            Phase::Watching => {}
+            Phase::Dialling | Phase::Trying => {
+                self.throttling.conclude(false, now);
+                // A stream that no path uses is closed.
+                if !self.throttling.is_on_trial() && !self.throttling.prefers_stream() {
+                    let primary = self.primary();
+                    self.stream.take_if(|stream| Some(*stream) != primary);
+                }
+            }
+            Phase::Won => {
+                self.throttling.enter(Phase::Watching, None);
+                self.handle_upgrade(now);
+            }
+        }
+    }
+}
