@@ -492,7 +492,7 @@ impl Peer {
 
     /// Notes that a packet or a ping needs a session.
     pub(crate) fn mark_used(&mut self, now: Instant) {
-        self.keep_reason.note(USED_SESSION_LIFE, now);
+        self.keep_reason.note_need(USED_SESSION_LIFE, now);
     }
 
     /// Starts a handshake, and keeps the session for a while.

@@ -368,7 +368,7 @@ fn propose_rest(life: Duration, transport: &mut Transport, now: Instant) {
         };
         if flows {
             peer.keep_reason.traffic = peer.shared.traffic();
-            peer.keep_reason.note(life, now);
+            peer.keep_reason.note_need(life, now);
             continue;
         }
 
@@ -402,6 +402,8 @@ pub(crate) struct KeepReason {
     pub(crate) is_kept: bool,
     /// Until then, the last packet, ping or handshake keeps the session.
     until: Option<Instant>,
+    /// The same without handshakes.
+    needed_until: Option<Instant>,
     /// Traffic at the last review.
     traffic: nat::Traffic,
     /// When we last proposed to end the session, and the pause before the next proposal. `None` if we
@@ -413,6 +415,17 @@ impl KeepReason {
     /// Whether the session was used recently.
     pub(crate) fn is_used(&self, now: Instant) -> bool {
         self.until.is_some_and(|until| now < until)
+    }
+
+    /// Whether a packet or a ping has needed the session recently.
+    pub(crate) fn is_needed(&self, now: Instant) -> bool {
+        self.needed_until.is_some_and(|until| now < until)
+    }
+
+    /// Keeps the session for at least `life`, because a packet or a ping has needed it.
+    pub(crate) fn note_need(&mut self, life: Duration, now: Instant) {
+        self.needed_until = self.needed_until.max(Some(now + life));
+        self.note(life, now);
     }
 
     /// Keeps the session for at least `life`.

@@ -26,9 +26,9 @@ impl Node {
     /// Lets the directory doze while this machine is idle on a metered link.
     pub(super) fn review_dozing(&mut self, now: Instant) {
         // Packets for a machine that is off count too: its name may be outdated.
-        let is_used = |peer: &Peer| peer.keep_reason.is_used(now);
+        let is_needed = |peer: &Peer| peer.keep_reason.is_needed(now);
         let is_metered = self.directory.is_metered(&self.identity.node());
-        let may_doze = is_metered && !self.transport.peers.values().any(is_used);
+        let may_doze = is_metered && !self.transport.peers.values().any(is_needed);
         self.with_directory(
             |directory, context| directory.review_dozing(may_doze, context, now),
             now,

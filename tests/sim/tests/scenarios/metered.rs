@@ -108,7 +108,7 @@ fn an_idle_laptop_keeps_its_names_and_learns_of_expired_ones_with_its_first_pack
     world.run_for(3 * SECOND).unwrap();
     assert_eq!(services(&world, laptop), SERVICES + 1);
 
-    world.kill(nas);
+    world.roam(nas, vec![], false);
     world.run_for(300 * SECOND).unwrap();
     assert!(!reaches(&mut world, laptop, nas, Family::V4));
     world.run_for(30 * SECOND).unwrap();

@@ -199,6 +199,11 @@ impl Prober {
             // advertise the change.
             profile.ports = known.ports;
         }
+        if profile.filtering == Dependence::Unknown && profile.translates && known.translates {
+            // Measuring the mapping has opened the NAT for dial-backs, so they prove nothing. A
+            // change would start the hole punching with all relayed peers again.
+            profile.filtering = known.filtering;
+        }
 
         if profile != known {
             self.reachability.profile = profile;
