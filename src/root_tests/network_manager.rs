@@ -82,11 +82,15 @@ fn the_metered_flag_of_a_connection_is_read() {
         assert_eq!(underlay.metered_interfaces().await.unwrap(), [""; 0]);
 
         let _daemons = start_network_manager("none").await;
+        let deadline = Instant::now() + PATIENCE;
+        // NetworkManager has its name on the bus before it answers.
+        while let Err(error) = underlay.metered_interfaces().await {
+            assert!(Instant::now() < deadline, "{error}");
+        }
         assert_eq!(underlay.metered_interfaces().await.unwrap(), [""; 0]);
 
         // The device gets the flag only once the connection is active.
         let change = ["connection", "modify", "eth0", "connection.metered", "yes"];
-        let deadline = Instant::now() + PATIENCE;
         while underlay.metered_interfaces().await.unwrap() != ["eth0"] {
             let outcome = Command::new("nmcli").args(change).output().unwrap();
             assert!(Instant::now() < deadline, "{outcome:?}");
