@@ -149,6 +149,12 @@ pub const COOKIE_REPLIES_MAX: u32 = 20_000;
 /// Times per second that the same handshake message is passed to the Node: it may arrive on as many
 /// paths.
 pub const COPIES_PER_SECOND: u64 = 8;
+/// Paths on which one response is sent, if the one before it has gone unused.
+pub(crate) const RESPONSE_PATHS_MAX: usize = 4;
+/// Such responses that are kept at a time.
+pub(crate) const REPEATED_RESPONSES_MAX: usize = 16;
+/// How long each is kept. The initiator has given up its attempt by then.
+pub(crate) const REPEATED_RESPONSE_LIFE: Duration = Duration::from_secs(1);
 /// Handshake messages remembered to recognise copies. They take 32 kB and cover half an hour of
 /// initiations between 200 peers.
 pub const COPIES_REMEMBERED: usize = 4096;

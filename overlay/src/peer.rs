@@ -112,6 +112,11 @@ impl Sessions {
         })
     }
 
+    /// Whether the peer has not used our latest response yet.
+    pub(crate) fn has_awaited(&self) -> bool {
+        self.others.iter().any(|held| held.is_awaited)
+    }
+
     fn keep(&mut self, held: TimedSession) -> Option<TimedSession> {
         let oldest = (self.others.len() == OTHER_SESSIONS_MAX).then(|| self.others.remove(0));
         self.others.push(held);

@@ -1,7 +1,7 @@
 //! Session handshakes: messages that establish a session, and messages that get no answer.
 
 use super::lab::{Flight, Lab};
-use crate::limits::INITIATIONS_WITHOUT_COOKIE;
+use crate::limits::{INITIATIONS_WITHOUT_COOKIE, RESPONSE_PATHS_MAX};
 use crate::session::Role;
 use crate::{DropReason, Event};
 use std::cell::RefCell;
@@ -134,6 +134,33 @@ fn a_replayed_initiation_gets_no_answer_and_changes_nothing() {
     assert!(lab.sent.is_empty());
     assert_eq!(lab.session(0, 1).unwrap().local_index, session.local_index);
     talk_both_ways(&mut lab);
+}
+
+#[test]
+fn after_an_unused_response_a_few_copies_from_other_paths_are_answered_too() {
+    let mut lab = restarted_b();
+    let responder = lab.machines[0].remote;
+    lab.lose = Box::new(move |flight| flight.to == responder || flight.from == responder);
+
+    // The copies of each initiation arrive from ten addresses, twice each.
+    let mut responses = || {
+        let is_next = |flight: &&Flight| flight.to == responder && is_initiation(flight);
+        let initiation = loop {
+            lab.run(SECOND / 10);
+            if let Some(flight) = lab.sent.iter().find(is_next) {
+                break flight.clone();
+            }
+        };
+        for port in (1..=10).flat_map(|port| [port; 2]) {
+            lab.arrive(&Flight {
+                from: nat::Remote::udp(([198, 51, 100, 1], port).into()),
+                ..initiation.clone()
+            });
+        }
+        let sent = std::mem::take(&mut lab.sent);
+        sent.iter().filter(|flight| is_response(flight)).count()
+    };
+    assert_eq!([responses(), responses()], [1, RESPONSE_PATHS_MAX]);
 }
 
 #[test]

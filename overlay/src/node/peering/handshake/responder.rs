@@ -1,5 +1,6 @@
 //! The side that answers a handshake: consumes initiations and creates responses.
 
+use super::repeats::Repeats;
 use crate::drops::DropReason;
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::limits::UNLISTED_PEERS_MAX;
@@ -37,6 +38,7 @@ pub(crate) struct Responder {
     /// Ciphers that are fast on this machine, best first.
     suites: Vec<Suite>,
     revisions: Revisions,
+    repeats: Repeats,
 }
 
 impl Responder {
@@ -49,6 +51,7 @@ impl Responder {
             )),
             suites: params.suites.clone(),
             revisions: params.revisions,
+            repeats: Repeats::default(),
         }
     }
 
@@ -85,10 +88,16 @@ impl Responder {
         context: &mut Context<'_>,
         now: Instant,
     ) {
+        let mac1 = &initiation.macs.mac1;
+        if let Some(response) = self.repeats.answer(mac1, remote, now) {
+            return context.transport.transmit(remote, response);
+        }
+
         let outcome = self.answer_initiation(initiation, remote, roster, sessions, context, now);
-        if !matches!(outcome, Err(DropReason::BadMac1 | DropReason::NoCircuit)) {
-            // If a copy arrives over another path, we can still answer that one.
-            self.limiter.note_processed(&initiation.macs.mac1);
+        // After these failures, a copy that arrives over another path can still be answered.
+        let is_open = matches!(outcome, Err(DropReason::BadMac1 | DropReason::NoCircuit));
+        if !is_open && !self.repeats.expects(mac1, now) {
+            self.limiter.note_processed(mac1);
         }
         if let Err(reason) = outcome {
             context.transport.count_drop(reason);
@@ -163,6 +172,7 @@ impl Responder {
         peer.epoch = Some(secret.epoch());
         peer.revisions = Some(payload.revisions);
         let position = peer.position;
+        let is_retry = peer.sessions.has_awaited();
 
         // Mix the ML-KEM secret that the initiation names into the response, if we have it.
         let named = payload.secret.and_then(|id| peer.secrecy.named(id));
@@ -205,6 +215,9 @@ impl Responder {
             position,
         ));
         sessions.install(node, session, revision, is_post_quantum, context, now);
+        if is_retry {
+            self.repeats.keep(initiation.macs.mac1, &bytes, remote, now);
+        }
         // Workers must know the session before the initiator can use it.
         context.transport.push(PeeringOutput::PublishTables);
         context.transport.transmit(remote, bytes);
