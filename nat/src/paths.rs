@@ -556,6 +556,13 @@ impl Paths {
             }
         }
 
+        let ip_of = |remote: Remote| remote.address().map(|address| address.ip());
+        if let (Some(old), Some(new)) = (self.primary().and_then(ip_of), ip_of(remote))
+            && old != new
+        {
+            self.throttling.handle_peer_moved();
+        }
+
         let former = if same.is_none() && self.choice.is_enabled {
             self.primary
         } else {

@@ -74,6 +74,16 @@ impl Throttling {
         if self.phase == Phase::Won {
             self.enter(Phase::Watching, None);
         }
+        if self.peer_request == Some(StreamRequest::Faster) {
+            self.next_dial = None;
+        }
+    }
+
+    /// The peer answers at another IP address, where a lost trial says nothing.
+    pub(super) fn handle_peer_moved(&mut self) {
+        if self.phase == Phase::Watching {
+            (self.until, self.result) = (None, None);
+        }
     }
 
     fn is_on_trial(&self) -> bool {

@@ -72,6 +72,16 @@ fn a_slow_link_is_tried_ever_more_rarely_and_never_leaves_udp() {
 }
 
 #[test]
+fn a_lost_trial_is_repeated_when_the_peer_has_moved() {
+    let mut f = choosing();
+    assert_eq!(transfer(&mut f, 60, UDP_RATE), 1);
+
+    let elsewhere = Remote::udp(([203, 0, 113, 77], 1).into());
+    f.paths.handle_handshake(elsewhere, f.now);
+    assert_eq!(transfer(&mut f, THROTTLED_SECONDS + 2, UDP_RATE), 1);
+}
+
+#[test]
 fn the_receiver_follows_the_request_of_the_sender() {
     let mut f = choosing();
     f.paths
