@@ -111,7 +111,7 @@ pub(crate) struct Congestion {
     /// Whether the path is a TCP stream.
     pub(crate) is_stream: bool,
     /// Whether the path also carries a call or a game.
-    pub(crate) has_real_time: bool,
+    has_real_time: bool,
     /// The queue that the latest datagram has met.
     queue: Duration,
     /// The time from its departure to its report: a round trip, and the wait for a request.
@@ -205,6 +205,17 @@ impl Congestion {
         self.random_loss.is_recent()
     }
 
+    /// Sets whether the path also carries a call or a game.
+    pub(crate) fn set_real_time(&mut self, has_real_time: bool, now: Instant) {
+        let was_careful = self.is_careful();
+        self.has_real_time = has_real_time;
+
+        // Step by step, the usual queue would take seconds to drain.
+        if self.is_careful() && !was_careful && self.flight() >= FLIGHT_NEGLIGIBLE {
+            self.reduce_to(self.window.min(self.flight()) / 2.0, now);
+        }
+    }
+
     /// A datagram was lost. Report datagrams in the order of their departure.
     pub(crate) fn handle_loss(&mut self, sent: Departure, now: Instant) {
         self.count(sent, now);
@@ -256,7 +267,9 @@ impl Congestion {
             runs: f64::from(run.count.min(1)),
         };
         let queue = self.queue.max(queue_before);
-        self.round.was_empty |= self.delay.is_empty(queue);
+        if self.delay.is_empty(queue) {
+            self.round.unqueued_bytes += sent.length as f64;
+        }
         if run.conforms && self.cannot_overflow(queue, now) {
             self.round.uncongested += tally;
         }

@@ -149,7 +149,8 @@ impl<P: Copy + PartialEq> Sender<P> {
         let (best, has_real_time) = (self.best(), self.express.has_real_time(now));
         let before = self.meter.outcomes;
         for (position, path) in self.paths.iter_mut().enumerate() {
-            path.congestion.has_real_time = has_real_time && position == best;
+            path.congestion
+                .set_real_time(has_real_time && position == best, now);
             path.handle_report(report, &mut self.queues, &mut self.meter.outcomes, now);
         }
         if let Some(path) = self.paths.get(best) {
@@ -164,8 +165,9 @@ impl<P: Copy + PartialEq> Sender<P> {
         let cost = |path: &Path<P>| path.round_trip().saturating_sub(path.congestion.queue());
         for position in 1..self.paths.len() {
             let (ahead, path) = (&self.paths[position - 1], &self.paths[position]);
-            let is_shorter = !path.congestion.is_stream && cost(path) * 3 / 2 < cost(ahead);
-            if !path.is_stalled() && (ahead.is_stalled() || is_shorter) {
+            let is_better = !path.congestion.is_stream
+                && (ahead.congestion.is_stream || cost(path) * 3 / 2 < cost(ahead));
+            if !path.is_stalled() && (ahead.is_stalled() || is_better) {
                 self.paths.swap(position - 1, position);
             }
         }
@@ -219,6 +221,7 @@ impl<P: Copy + PartialEq> Sender<P> {
         let statistics = &mut self.meter.statistics;
         let queue = self.paths.first().map(|path| path.congestion.queue());
         statistics.queue = queue.unwrap_or_default();
+        statistics.has_real_time = self.express.has_real_time(now);
         statistics.dropped += std::mem::take(&mut self.queues.dropped);
         self.meter.take(now)
     }

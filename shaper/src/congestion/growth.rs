@@ -1,6 +1,5 @@
 //! Enlarges the window from round to round.
 
-use super::round::Round;
 use super::{Congestion, Mode};
 use crate::limits::{QUEUE_DRAINED, REAL_TIME_STEP, SEGMENT, WINDOW_INITIAL};
 use std::time::Instant;
@@ -40,7 +39,14 @@ impl Congestion {
 
     /// The growth of the window after a round in which the queue was ours.
     fn step_alone(&mut self) -> f64 {
-        let Round { was_empty, .. } = self.round;
+        // A TCP that waits for a repair pauses, and so empties any queue for a moment. Beside a
+        // call, that must not count.
+        let least = if self.is_careful() {
+            self.window / 3.0
+        } else {
+            0.0
+        };
+        let was_empty = self.round.unqueued_bytes > least;
         self.empty_rounds = if was_empty { self.empty_rounds + 1 } else { 0 };
 
         if self.is_careful() {

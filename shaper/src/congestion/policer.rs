@@ -12,8 +12,10 @@ use std::time::Instant;
 const BUCKET: f64 = 4.0 * SEGMENT as f64;
 /// The tokens that must remain after a datagram, because its delay on the way to a policer varies.
 const RESERVE: f64 = SEGMENT as f64;
-/// A rate is measured over at least this many bytes, which keeps its error below [`RATE_SHARE`].
+/// A rate is measured over at least this many bytes and seconds. That keeps its error within
+/// [`RATE_SHARE`], even if a busy sender or Wi-Fi holds datagrams up for 3 ms.
 const SPAN_BYTES_MIN: f64 = 24.0 * SEGMENT as f64;
+const SPAN_MIN_S: f64 = 0.075;
 /// Our bucket fills at this share of the highest of the latest rates.
 const RATE_SHARE: f64 = 0.96;
 
@@ -34,9 +36,10 @@ impl Policer {
     pub(super) fn handle_loss(&mut self, sent: Departure) -> bool {
         let conforms = self.conforms(sent);
         let (start, bytes) = *self.span.get_or_insert((sent.at, 0.0));
-        if bytes >= SPAN_BYTES_MIN && sent.at > start {
+        let seconds = sent.at.saturating_duration_since(start).as_secs_f64();
+        if bytes >= SPAN_BYTES_MIN && seconds >= SPAN_MIN_S {
             self.rates.rotate_right(1);
-            self.rates[0] = bytes / (sent.at - start).as_secs_f64();
+            self.rates[0] = bytes / seconds;
             self.span = Some((sent.at, 0.0));
         }
         conforms

@@ -15,8 +15,8 @@ pub(super) struct Round {
     pub(super) flight_max: f64,
     /// Whether segments had to wait.
     pub(super) is_limited: bool,
-    /// Whether a datagram has met no queue.
-    pub(super) was_empty: bool,
+    /// The bytes of the datagrams that have met no queue.
+    pub(super) unqueued_bytes: f64,
     /// The datagrams that neither a queue nor a policer can have dropped.
     pub(super) uncongested: Tally,
     /// The datagrams that were sent after the latest reduction.
@@ -32,7 +32,7 @@ impl Round {
             arrived_bytes: 0.0,
             flight_max: 0.0,
             is_limited: false,
-            was_empty: false,
+            unqueued_bytes: 0.0,
             uncongested: Tally::default(),
             recent: Tally::default(),
         }

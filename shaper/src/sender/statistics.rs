@@ -16,6 +16,8 @@ pub struct Statistics {
     /// Whether the path has limited the rate in that second: most segments had to wait, or a heavy
     /// stream lost many datagrams.
     pub is_saturated: bool,
+    /// Whether the packets include a call or a game.
+    pub has_real_time: bool,
     /// Retransmissions since the last call of [`super::Sender::take_statistics`].
     pub repairs: u64,
     /// Packets that were sent twice since then.

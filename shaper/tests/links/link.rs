@@ -19,6 +19,8 @@ pub(crate) struct Conditions {
     pub(crate) burst: f64,
     /// The most that is added to the delay at random. It reorders datagrams.
     pub(crate) jitter: f64,
+    /// The most that a datagram is held up before the link, as by a busy sender. The order stays.
+    pub(crate) hold_up: f64,
     /// The chance that a datagram skips the queue and the delay, as with netem's `reorder`.
     pub(crate) shortcut: f64,
     /// A token bucket without a queue: its rate, and its size in bytes.
@@ -40,6 +42,7 @@ impl Conditions {
             loss: 0.0,
             burst: 1.0,
             jitter: 0.0,
+            hold_up: 0.0,
             shortcut: 0.0,
             policer: None,
             variation: None,
@@ -71,6 +74,7 @@ pub(crate) struct Link<T> {
     queue: VecDeque<(Instant, usize)>,
     queued_bytes: usize,
     next_turn: Instant,
+    latest_entry: Instant,
     travelling: BTreeMap<(Instant, u64), T>,
 }
 
@@ -88,6 +92,7 @@ impl<T> Link<T> {
             queue: VecDeque::new(),
             queued_bytes: 0,
             next_turn: now,
+            latest_entry: now,
             travelling: BTreeMap::new(),
         }
     }
@@ -105,6 +110,7 @@ impl<T> Link<T> {
             ..
         } = self.conditions;
         self.sent += 1;
+        let now = self.enter(now);
         let continues = self.is_in_burst && uniform(&mut self.random) > 1.0 / burst;
         self.is_in_burst = continues || uniform(&mut self.random) * 100.0 < loss;
         while let Some((_, length)) = self.queue.pop_front_if(|(passed, _)| *passed <= now) {
@@ -124,6 +130,16 @@ impl<T> Link<T> {
         };
         self.travelling.insert((arrival, self.sent), datagram);
         true
+    }
+
+    /// When a datagram that is sent now reaches the link.
+    fn enter(&mut self, now: Instant) -> Instant {
+        let mut entry = now;
+        if self.conditions.hold_up > 0.0 {
+            entry += ms(self.conditions.hold_up * uniform(&mut self.random));
+        }
+        self.latest_entry = self.latest_entry.max(entry);
+        self.latest_entry
     }
 
     /// Queues a datagram, and returns when it leaves.

@@ -233,16 +233,17 @@ fn a_slow_and_lossy_link_is_filled_from_the_start() {
 
 #[test]
 fn a_second_tunnel_gets_its_share_of_a_lossy_link() {
-    for (conditions, seed) in [(LOSSY, 0), (LOSSY, 1), (LOSSY, 2), (BAD, 1)] {
-        let mut world = World::new(&[conditions], seed);
-        world.run(5.3);
-        world.add_tunnel();
-        world.run(10.0);
-        let second = world.run(10.0).tunnels[1];
-        assert!(
-            second.rate > 0.3 * conditions.rate,
-            "seed {seed}, {conditions:?}: {second:?}"
-        );
+    for conditions in [LOSSY, BAD] {
+        // The share of any ten seconds is partly chance.
+        let mut shares = [0, 1, 2, 3, 4].map(|seed| {
+            let mut world = World::new(&[conditions], seed);
+            world.run(5.3);
+            world.add_tunnel();
+            world.run(10.0);
+            world.run(10.0).tunnels[1].rate / conditions.rate
+        });
+        shares.sort_by(f64::total_cmp);
+        assert!(shares[2] > 0.4, "{conditions:?}: {shares:?}");
     }
 }
 

@@ -8,6 +8,10 @@ use crate::{BAD, BLOATED, CABLE, LTE};
 use shaper::Copying;
 
 const DSL: Conditions = Conditions::new(20.0, 15.0, 60.0);
+const POLICED: Conditions = Conditions {
+    policer: Some((20.0, 100e3)),
+    ..Conditions::new(500.0, 15.0, 20.0)
+};
 
 /// Where an upload runs beside the video.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,11 +50,7 @@ fn idle(conditions: Conditions) -> World {
 
 #[test]
 fn a_video_is_no_worse_than_without_shaping() {
-    let policed = Conditions {
-        policer: Some((20.0, 100e3)),
-        ..Conditions::new(500.0, 15.0, 20.0)
-    };
-    for (conditions, line) in [(DSL, 20.0), (BLOATED, 10.0), (LTE, 12.0), (policed, 20.0)] {
+    for (conditions, line) in [(DSL, 20.0), (BLOATED, 10.0), (LTE, 12.0), (POLICED, 20.0)] {
         for share in [0.05, 0.3, 0.75] {
             for upload in [Upload::None, Upload::Inside, Upload::Outside] {
                 let [shaped, bare] = video(conditions, share * line, upload);
@@ -62,6 +62,16 @@ fn a_video_is_no_worse_than_without_shaping() {
                     "{conditions:?}, {share}, {upload:?}: {shaped:?} against {bare:?}"
                 );
             }
+        }
+    }
+}
+
+#[test]
+fn a_policer_is_not_mistaken_for_random_loss_if_datagrams_are_held_up() {
+    for hold_up in [1.0, 2.0, 3.0] {
+        for rate in [5.0, 10.0] {
+            let [shaped, _] = video(Conditions { hold_up, ..POLICED }, rate, Upload::Inside);
+            assert!(shaped.broken_percent < 4.0, "{hold_up}, {rate}: {shaped:?}");
         }
     }
 }

@@ -209,7 +209,8 @@ fn review_rate(peer: &mut Peer, now: Instant) {
         peer.paths.handle_saturation(measured.rate);
     }
     if peer.revision() >= Some(Revision::NINTH) {
-        peer.paths
-            .handle_delivery(measured.rate, measured.is_saturated, now);
+        // A trial would fill the queue that TCP keeps short for a call.
+        let is_limited = measured.is_saturated && !measured.has_real_time;
+        peer.paths.handle_delivery(measured.rate, is_limited, now);
     }
 }
