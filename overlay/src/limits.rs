@@ -153,7 +153,7 @@ pub const COPIES_PER_SECOND: u64 = 8;
 pub(crate) const RESPONSE_PATHS_MAX: usize = 4;
 /// Such responses that are kept at a time.
 pub(crate) const REPEATED_RESPONSES_MAX: usize = 16;
-/// How long each is kept. The initiator has given up its attempt by then.
+/// How long each is kept. All copies of an initiation arrive within this time.
 pub(crate) const REPEATED_RESPONSE_LIFE: Duration = Duration::from_secs(1);
 /// Handshake messages remembered to recognise copies. They take 32 kB and cover half an hour of
 /// initiations between 200 peers.

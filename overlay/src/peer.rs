@@ -113,7 +113,7 @@ impl Sessions {
     }
 
     /// Whether the peer has not used our latest response yet.
-    pub(crate) fn has_awaited(&self) -> bool {
+    pub(crate) fn has_unused_response(&self) -> bool {
         self.others.iter().any(|held| held.is_awaited)
     }
 
@@ -324,8 +324,8 @@ pub(crate) struct Peer {
     /// When its address record made us send initiations at short intervals: two NATs open for each
     /// other only if both ends send at the same time.
     pub(crate) urgent_since: Option<Instant>,
-    /// A new path over TCP. One initiation is sent only there, because a responder answers only the
-    /// first copy, and a firewall may let a copy out over UDP but drop the response.
+    /// A new path over TCP. One initiation is sent only there, because a responder of 0.2 answers
+    /// only the first copy, and a firewall may let a copy out over UDP but drop the response.
     pub(crate) untried_fallback: Option<Remote>,
     /// Whether the last initiation was sent only on a fallback.
     has_tried_fallback: bool,

@@ -5,14 +5,17 @@
 //! a response has gone unused, the next one also answers a few copies from other paths.
 
 use crate::limits::{REPEATED_RESPONSE_LIFE, REPEATED_RESPONSES_MAX, RESPONSE_PATHS_MAX};
+use crate::node::peering::circuit::table::CircuitTable;
 use nat::Remote;
 use std::collections::VecDeque;
 use std::time::Instant;
+use wire::NodeId;
 use wire::mac::MAC_LENGTH;
 
 struct Repeat {
     /// Identifies the initiation.
     mac1: [u8; MAC_LENGTH],
+    initiator: NodeId,
     response: Vec<u8>,
     answered: Vec<Remote>,
     until: Instant,
@@ -27,6 +30,7 @@ impl Repeats {
     pub(super) fn keep(
         &mut self,
         mac1: [u8; MAC_LENGTH],
+        initiator: NodeId,
         response: &[u8],
         remote: Remote,
         now: Instant,
@@ -36,6 +40,7 @@ impl Repeats {
         }
         self.0.push_back(Repeat {
             mac1,
+            initiator,
             response: response.to_vec(),
             answered: vec![remote],
             until: now + REPEATED_RESPONSE_LIFE,
@@ -47,15 +52,16 @@ impl Repeats {
         self.0.iter().any(|repeat| repeat.expects(mac1, now))
     }
 
-    /// The response for a copy that has arrived over UDP; `None` if it gets none.
+    /// The response for a copy; `None` if its path has had one, or is the circuit of another node.
     pub(super) fn answer(
         &mut self,
         mac1: &[u8; MAC_LENGTH],
         remote: Remote,
+        circuits: &CircuitTable,
         now: Instant,
     ) -> Option<Vec<u8>> {
         let repeat = self.0.iter_mut().find(|it| it.expects(mac1, now))?;
-        if remote.address().is_none() || repeat.answered.contains(&remote) {
+        if repeat.answered.contains(&remote) || !circuits.is_end_of(&repeat.initiator, remote) {
             return None;
         }
         repeat.answered.push(remote);

@@ -89,14 +89,18 @@ impl Responder {
         now: Instant,
     ) {
         let mac1 = &initiation.macs.mac1;
-        if let Some(response) = self.repeats.answer(mac1, remote, now) {
-            return context.transport.transmit(remote, response);
+        if self.repeats.expects(mac1, now) {
+            let transport = &mut context.transport;
+            return match self.repeats.answer(mac1, remote, &transport.circuits, now) {
+                Some(response) => transport.transmit(remote, response),
+                None => transport.count_drop(DropReason::Handshake),
+            };
         }
 
         let outcome = self.answer_initiation(initiation, remote, roster, sessions, context, now);
         // After these failures, a copy that arrives over another path can still be answered.
-        let is_open = matches!(outcome, Err(DropReason::BadMac1 | DropReason::NoCircuit));
-        if !is_open && !self.repeats.expects(mac1, now) {
+        let may_answer_copy = matches!(outcome, Err(DropReason::BadMac1 | DropReason::NoCircuit));
+        if !may_answer_copy && !self.repeats.expects(mac1, now) {
             self.limiter.note_processed(mac1);
         }
         if let Err(reason) = outcome {
@@ -172,7 +176,7 @@ impl Responder {
         peer.epoch = Some(secret.epoch());
         peer.revisions = Some(payload.revisions);
         let position = peer.position;
-        let is_retry = peer.sessions.has_awaited();
+        let is_retry = peer.sessions.has_unused_response();
 
         // Mix the ML-KEM secret that the initiation names into the response, if we have it.
         let named = payload.secret.and_then(|id| peer.secrecy.named(id));
@@ -188,7 +192,8 @@ impl Responder {
         let suite = choose_suite(&self.suites, &payload.suites);
         let answer = ResponsePayload::Accepted {
             suite,
-            observed: remote.candidate(),
+            // A response that goes out on several paths would name the wrong address on most.
+            observed: if is_retry { None } else { remote.candidate() },
             chain: context.members.credential().encode_without_root().into(),
             unix_s: context.system_s,
             revisions,
@@ -216,7 +221,8 @@ impl Responder {
         ));
         sessions.install(node, session, revision, is_post_quantum, context, now);
         if is_retry {
-            self.repeats.keep(initiation.macs.mac1, &bytes, remote, now);
+            self.repeats
+                .keep(initiation.macs.mac1, node, &bytes, remote, now);
         }
         // Workers must know the session before the initiator can use it.
         context.transport.push(PeeringOutput::PublishTables);
