@@ -12,9 +12,9 @@ use std::time::Instant;
 const BUCKET: f64 = 4.0 * SEGMENT as f64;
 /// The tokens that must remain after a datagram, because its delay on the way to a policer varies.
 const RESERVE: f64 = SEGMENT as f64;
-/// A rate is measured over at least this many bytes and seconds. That keeps its error within
-/// [`RATE_SHARE`], even if a busy sender or Wi-Fi holds datagrams up for 3 ms.
+/// A rate is measured over at least this many bytes, so that one datagram changes it by at most 4 %.
 const SPAN_BYTES_MIN: f64 = 24.0 * SEGMENT as f64;
+/// And over this many seconds, because a busy sender or Wi-Fi can hold datagrams up for 3 ms.
 const SPAN_MIN_S: f64 = 0.075;
 /// Our bucket fills at this share of the highest of the latest rates.
 const RATE_SHARE: f64 = 0.96;

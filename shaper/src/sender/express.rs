@@ -14,6 +14,8 @@ pub(super) struct Express {
     pub(super) memory: usize,
     /// Each packet of real-time traffic adds [`REAL_TIME_INTERVAL_MAX`] to this time.
     real_time_until: Option<Instant>,
+    /// Whether that time has been [`REAL_TIME_HOLD`] ahead since it last passed.
+    is_steady: bool,
 }
 
 impl Express {
@@ -24,9 +26,7 @@ impl Express {
         }
 
         if packet.class == Class::RealTime {
-            let until = self.real_time_until.map_or(now, |until| until.max(now));
-            let until = until + REAL_TIME_INTERVAL_MAX;
-            self.real_time_until = Some(until.min(now + 2 * REAL_TIME_HOLD));
+            self.count_real_time(now);
         }
         self.memory += packet.memory();
         self.packets.push_back(packet);
@@ -41,6 +41,45 @@ impl Express {
 
     /// Whether real-time packets arrive steadily. A few DNS queries do not count.
     pub(super) fn has_real_time(&self, now: Instant) -> bool {
-        self.real_time_until > Some(now + REAL_TIME_HOLD)
+        self.is_steady && self.real_time_until > Some(now)
+    }
+
+    fn count_real_time(&mut self, now: Instant) {
+        let was_present = self.has_real_time(now);
+        let ahead = self
+            .real_time_until
+            .unwrap_or(now)
+            .saturating_duration_since(now);
+        let ahead = REAL_TIME_HOLD.min(ahead + REAL_TIME_INTERVAL_MAX);
+
+        self.real_time_until = Some(now + ahead);
+        self.is_steady = was_present || ahead == REAL_TIME_HOLD;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a test needs some instant to begin with"
+    )]
+    fn a_flow_near_the_threshold_begins_once_and_ends_after_its_last_packet() {
+        let mut express = Express::default();
+        let mut now = Instant::now();
+        let mut presence = vec![];
+        for ms in 0..32_000 {
+            if ms % 90 == 0 && ms < 30_000 {
+                express.count_real_time(now);
+            }
+            presence.push(express.has_real_time(now));
+            now += Duration::from_millis(1);
+        }
+
+        presence.dedup();
+        assert_eq!(presence, [false, true, false]);
     }
 }

@@ -243,6 +243,7 @@ fn a_second_tunnel_gets_its_share_of_a_lossy_link() {
             world.run(10.0).tunnels[1].rate / conditions.rate
         });
         shares.sort_by(f64::total_cmp);
+        assert!(shares[0] > 0.15, "{conditions:?}: {shares:?}");
         assert!(shares[2] > 0.4, "{conditions:?}: {shares:?}");
     }
 }
