@@ -29,7 +29,9 @@ pub use observe::{Observations, Observer};
 pub use path_mtu::{
     MTU_ASSUMED, MTU_MAX, MTU_MIN, Measured, Mtu, PathMtu, PathSnapshot, SizeProbe,
 };
-pub use paths::{Announcement, Diversion, Output, Paths, StreamChoice, Traffic, WaitReason};
+pub use paths::{
+    Announcement, Delivery, Diversion, Output, Paths, StreamChoice, Traffic, WaitReason,
+};
 pub use punch::{
     EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Reason, Role, Side, Strategy,
     strategy_on,

@@ -174,14 +174,17 @@ pub(crate) const OFFER_LIFE: Duration = Duration::from_secs(5);
 pub(crate) const THROTTLED_SECONDS: u32 = 10;
 /// The first of them do not count for UDP's rate, because a policer lets a burst through.
 pub(crate) const THROTTLED_BURST_SECONDS: u32 = 3;
+/// A second whose rate is this close to that of the limited ones before it is limited too.
+pub(crate) const THROTTLED_MARGIN_PERCENT: u64 = 20;
 /// From this many bytes per second on, 50 Mbit/s, UDP counts as not throttled.
 pub(crate) const THROTTLED_RATE_MAX: u64 = 6_250_000;
 /// Time for either end to open the stream.
 pub(crate) const TRIAL_DIAL_TIME: Duration = Duration::from_secs(10);
 /// Minimum interval between changes of a peer's request for a stream.
 pub(crate) const STREAM_REQUEST_PAUSE: Duration = Duration::from_secs(1);
-/// Minimum interval between dials that a peer requests. Its URL could name a victim.
-pub(crate) const TRIAL_DIAL_PAUSE: Duration = Duration::from_secs(60);
+/// Minimum interval between dials that a peer requests. Its URL could name a victim. An honest
+/// peer waits [`THROTTLED_SECONDS`] before it asks again.
+pub(crate) const TRIAL_DIAL_PAUSE: Duration = Duration::from_secs(10);
 /// Time for the stream to show its rate.
 pub(crate) const TRIAL_TIME: Duration = Duration::from_secs(8);
 /// It wins if both paths together deliver this many times UDP's rate. On a link that is merely
@@ -190,6 +193,8 @@ pub(crate) const TRIAL_GAIN: u64 = 2;
 /// The seconds in a row for which that must hold. A stream that has won loses again if it limits
 /// the packets to less than this gain for [`THROTTLED_SECONDS`].
 pub(crate) const TRIAL_WINNING_SECONDS: u32 = 3;
+/// Addresses of a peer that get a trial each before a lost one expires.
+pub(crate) const TRIAL_ADDRESSES_MAX: usize = 4;
 /// How long the result of a trial holds. The time doubles each time that it is repeated.
 pub(crate) const TRIAL_HOLD: Duration = Duration::from_secs(600);
 /// The maximum of that time.

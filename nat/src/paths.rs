@@ -38,8 +38,8 @@ use primary::{Liveness, Primary, RetryUrgency};
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
-pub use throttling::StreamChoice;
 use throttling::Throttling;
+pub use throttling::{Delivery, StreamChoice};
 use wire::Candidate;
 use wire::address::{BlockSize, is_private};
 
@@ -355,14 +355,13 @@ impl Paths {
         self.has_circuit_answered &= self.circuit != Some(remote);
         self.circuit.take_if(|circuit| *circuit == remote);
         self.peer_circuit.take_if(|circuit| *circuit == remote);
-        self.stream.take_if(|stream| *stream == remote);
+        if self.stream.take_if(|stream| *stream == remote).is_some() {
+            self.throttling.handle_stream_gone();
+        }
         self.queue.retain(|queued| *queued != remote);
         self.challenge
             .take_if(|challenge| challenge.remote == remote);
         self.choice.forget(remote);
-        if self.stream.is_none() && matches!(remote, Remote::Stream(_)) {
-            self.throttling.handle_stream_gone();
-        }
         self.primary
             .take_if(|primary| primary.remote == remote)
             .is_some()
@@ -554,13 +553,6 @@ impl Paths {
                 // The same address may answer over the preferred route. If not, a punch follows.
                 self.queue.extend(remote.address().map(Remote::udp));
             }
-        }
-
-        let ip_of = |remote: Remote| remote.address().map(|address| address.ip());
-        if let (Some(old), Some(new)) = (self.primary().and_then(ip_of), ip_of(remote))
-            && old != new
-        {
-            self.throttling.handle_peer_moved();
         }
 
         let former = if same.is_none() && self.choice.is_enabled {

@@ -61,8 +61,8 @@ pub struct ShapingFigures {
     pub queue_us: u32,
     /// Whether the path limits the rate.
     pub is_saturated: bool,
-    /// Whether the packets include a call or a game.
-    pub has_real_time: bool,
+    /// Whether the packets include a call or a game, and the path loses few enough for it to work.
+    pub has_intact_call: bool,
     /// All retransmissions so far.
     pub repairs: u64,
     /// All packets that were sent twice so far.
@@ -76,7 +76,7 @@ pub(crate) struct SharedFigures {
     loss_ppm: AtomicU32,
     queue_us: AtomicU32,
     is_saturated: AtomicBool,
-    has_real_time: AtomicBool,
+    has_intact_call: AtomicBool,
     repairs: AtomicU64,
     copies: AtomicU64,
 }
@@ -90,7 +90,8 @@ impl SharedFigures {
             Relaxed,
         );
         self.is_saturated.store(statistics.is_saturated, Relaxed);
-        self.has_real_time.store(statistics.has_real_time, Relaxed);
+        self.has_intact_call
+            .store(statistics.has_intact_call, Relaxed);
         self.repairs.fetch_add(statistics.repairs, Relaxed);
         self.copies.fetch_add(statistics.copies, Relaxed);
     }
@@ -101,7 +102,7 @@ impl SharedFigures {
             loss_ppm: self.loss_ppm.load(Relaxed),
             queue_us: self.queue_us.load(Relaxed),
             is_saturated: self.is_saturated.load(Relaxed),
-            has_real_time: self.has_real_time.load(Relaxed),
+            has_intact_call: self.has_intact_call.load(Relaxed),
             repairs: self.repairs.load(Relaxed),
             copies: self.copies.load(Relaxed),
         }

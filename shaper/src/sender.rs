@@ -221,7 +221,7 @@ impl<P: Copy + PartialEq> Sender<P> {
         let statistics = &mut self.meter.statistics;
         let queue = self.paths.first().map(|path| path.congestion.queue());
         statistics.queue = queue.unwrap_or_default();
-        statistics.has_real_time = self.express.has_real_time(now);
+        statistics.has_intact_call = self.express.has_real_time(now) && !self.meter.is_overrun;
         statistics.dropped += std::mem::take(&mut self.queues.dropped);
         self.meter.take(now)
     }

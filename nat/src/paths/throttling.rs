@@ -6,20 +6,33 @@
 //!     └────────────────────────────────────┴──────────────────────────────┴────────────────────────┘
 //! ```
 //!
-//! During a trial, TCP segments are spread over both paths and all other packets stay on UDP, so a
-//! trial that fails has cost nothing. Only the sender can measure the rate. Its pongs carry its
+//! During a trial, TCP segments are spread over both paths and all other packets stay on UDP. The
+//! stream fills the link's queue meanwhile, so neither a trial nor the return to UDP that precedes
+//! the next one begins during a call. Only the sender can measure the rate. Its pongs carry its
 //! [`StreamRequest`], and the peer follows: it dials if necessary, and uses a stream that has won too,
 //! because its acknowledgements would be throttled as well.
 
 use super::Paths;
 use crate::Remote;
 use crate::limits::{
-    STREAM_REQUEST_PAUSE, THROTTLED_BURST_SECONDS, THROTTLED_RATE_MAX, THROTTLED_SECONDS,
-    TRIAL_DIAL_PAUSE, TRIAL_DIAL_TIME, TRIAL_GAIN, TRIAL_HOLD, TRIAL_HOLD_MAX, TRIAL_TIME,
-    TRIAL_WINNING_SECONDS,
+    STREAM_REQUEST_PAUSE, THROTTLED_BURST_SECONDS, THROTTLED_MARGIN_PERCENT, THROTTLED_RATE_MAX,
+    THROTTLED_SECONDS, TRIAL_ADDRESSES_MAX, TRIAL_DIAL_PAUSE, TRIAL_DIAL_TIME, TRIAL_GAIN,
+    TRIAL_HOLD, TRIAL_HOLD_MAX, TRIAL_TIME, TRIAL_WINNING_SECONDS,
 };
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use wire::control::StreamRequest;
+
+/// What the paths to a peer have carried in the last second.
+#[derive(Debug, Clone, Copy)]
+pub struct Delivery {
+    /// The bytes that have arrived.
+    pub rate: u64,
+    /// Whether the paths were the limit.
+    pub is_saturated: bool,
+    /// Whether the packets include a call or a game that works.
+    pub has_intact_call: bool,
+}
 
 /// Why the primary path is a stream although UDP may work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,8 +58,10 @@ enum Phase {
 #[derive(Debug, Default)]
 pub(super) struct Throttling {
     phase: Phase,
-    /// The end of the phase. While watching, the earliest time of the next trial.
+    /// The end of the phase. While watching, the time until which `tried` holds.
     until: Option<Instant>,
+    /// The peer's addresses at which trials have begun. A lost trial says nothing about others.
+    tried: Vec<IpAddr>,
     /// The seconds in which the condition for leaving the phase has held.
     seconds: u32,
     /// The mean rate of UDP while it limited the packets, in bytes per second.
@@ -73,16 +88,6 @@ impl Throttling {
     pub(super) fn handle_stream_gone(&mut self) {
         if self.phase == Phase::Won {
             self.enter(Phase::Watching, None);
-        }
-        if self.peer_request == Some(StreamRequest::Faster) {
-            self.next_dial = None;
-        }
-    }
-
-    /// The peer answers at another IP address, where a lost trial says nothing.
-    pub(super) fn handle_peer_moved(&mut self) {
-        if self.phase == Phase::Watching {
-            (self.until, self.result) = (None, None);
         }
     }
 
@@ -113,15 +118,34 @@ impl Throttling {
         self.seconds
     }
 
-    /// Handles a second on UDP, and begins a trial after enough limited ones.
-    fn watch(&mut self, rate: u64, is_limited: bool, now: Instant) {
-        let may_try = self.until.is_none_or(|at| now >= at);
-        if !may_try || !is_limited || rate >= THROTTLED_RATE_MAX {
-            // A throttled connection often pauses, so one such second does not undo all others.
-            self.seconds = self.seconds.saturating_sub(1);
-            return;
+    /// Handles a second while watching. `ip` is the peer's address, if only one direct UDP path is
+    /// in use.
+    fn watch(&mut self, delivery: Delivery, ip: Option<IpAddr>, now: Instant) {
+        if self.until.is_none_or(|at| now >= at) {
+            self.tried.clear();
         }
 
+        let may_try = self.tried.len() < TRIAL_ADDRESSES_MAX && !delivery.has_intact_call;
+        let untried = ip.filter(|ip| !self.tried.contains(ip));
+        match untried {
+            Some(ip) if may_try && self.is_limited(delivery) => {
+                self.count_limited(delivery.rate, ip, now);
+            }
+            // A throttled connection often pauses, so one such second does not undo all others.
+            Some(_) | None => self.seconds = self.seconds.saturating_sub(1),
+        }
+    }
+
+    /// Whether UDP has limited this second. A TCP that paces itself, such as BBR, finds the limit
+    /// and then stays at it without saturating the path.
+    fn is_limited(&self, delivery: Delivery) -> bool {
+        let margin = self.udp_rate * THROTTLED_MARGIN_PERCENT / 100;
+        let stays_at_limit = self.seconds > 0 && delivery.rate.abs_diff(self.udp_rate) < margin;
+        (delivery.is_saturated || stays_at_limit) && delivery.rate < THROTTLED_RATE_MAX
+    }
+
+    /// Counts a limited second, and begins a trial after enough of them.
+    fn count_limited(&mut self, rate: u64, ip: IpAddr, now: Instant) {
         self.seconds += 1;
         let samples = self.seconds.saturating_sub(THROTTLED_BURST_SECONDS).max(1);
         let samples = u64::from(samples);
@@ -130,21 +154,26 @@ impl Throttling {
         if self.seconds >= THROTTLED_SECONDS {
             self.enter(Phase::Dialling, Some(now + TRIAL_DIAL_TIME));
             self.needs_stream = true;
+            self.tried.push(ip);
         }
     }
 }
 
 impl Paths {
-    /// The peer has received `rate` bytes of packets in the last second. `is_saturated` tells
-    /// whether the path was the limit. Call it once a second, if the peer knows [`StreamRequest`].
-    pub fn handle_delivery(&mut self, rate: u64, is_saturated: bool, now: Instant) {
-        let is_on_udp = self.primary().is_some_and(|it| it.address().is_some());
-        let is_plain_udp = is_on_udp && self.diversion().is_none() && self.combined(now).is_empty();
+    /// Call this once a second, if the peer knows [`StreamRequest`].
+    pub fn handle_delivery(&mut self, delivery: Delivery, now: Instant) {
+        let is_alone = self.diversion().is_none() && self.combined(now).is_empty();
+        let address = self.primary().and_then(|primary| primary.address());
+        let ip = if is_alone {
+            address.map(|address| address.ip())
+        } else {
+            None
+        };
 
         let throttling = &mut self.throttling;
-        let has_gained = rate >= TRIAL_GAIN * throttling.udp_rate;
+        let has_gained = delivery.rate >= TRIAL_GAIN * throttling.udp_rate;
         match throttling.phase {
-            Phase::Watching => throttling.watch(rate, is_saturated && is_plain_udp, now),
+            Phase::Watching => throttling.watch(delivery, ip, now),
             Phase::Dialling => self.queue.extend(self.stream),
             Phase::Trying => {
                 if throttling.count(has_gained) >= TRIAL_WINNING_SECONDS {
@@ -153,7 +182,10 @@ impl Paths {
                 }
             }
             Phase::Won => {
-                if throttling.count(is_saturated && !has_gained) >= THROTTLED_SECONDS {
+                if delivery.has_intact_call {
+                    throttling.until = throttling.until.max(Some(now + TRIAL_TIME));
+                }
+                if throttling.count(delivery.is_saturated && !has_gained) >= THROTTLED_SECONDS {
                     throttling.conclude(false, now);
                     self.handle_upgrade(now);
                 }

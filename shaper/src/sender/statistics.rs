@@ -16,8 +16,8 @@ pub struct Statistics {
     /// Whether the path has limited the rate in that second: most segments had to wait, or a heavy
     /// stream lost many datagrams.
     pub is_saturated: bool,
-    /// Whether the packets include a call or a game.
-    pub has_real_time: bool,
+    /// Whether the packets include a call or a game, and the path loses few enough for it to work.
+    pub has_intact_call: bool,
     /// Retransmissions since the last call of [`super::Sender::take_statistics`].
     pub repairs: u64,
     /// Packets that were sent twice since then.
@@ -40,6 +40,8 @@ pub(super) struct Meter {
     delayed: u32,
     /// The datagrams on which `statistics.loss_ppm` rests.
     loss_weight: u64,
+    /// Whether a heavy stream lost many datagrams in the last second.
+    pub(super) is_overrun: bool,
 }
 
 impl Meter {
@@ -51,6 +53,7 @@ impl Meter {
             segments: 0,
             delayed: 0,
             loss_weight: 0,
+            is_overrun: false,
         }
     }
 
@@ -80,9 +83,9 @@ impl Meter {
         let datagrams = outcomes.arrived + outcomes.lost;
         self.statistics.rate = (outcomes.arrived_bytes as f64 / elapsed.as_secs_f64()) as u64;
 
-        let is_overrun = datagrams >= SATURATED_DATAGRAMS_MIN
+        self.is_overrun = datagrams >= SATURATED_DATAGRAMS_MIN
             && 100 * outcomes.lost > SATURATED_LOSS_PERCENT * datagrams;
-        self.statistics.is_saturated = is_overrun || self.delayed > self.segments / 2;
+        self.statistics.is_saturated = self.is_overrun || self.delayed > self.segments / 2;
         (self.segments, self.delayed) = (0, 0);
 
         let earlier = self.loss_weight.min(1000);

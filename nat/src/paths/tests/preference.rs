@@ -9,6 +9,15 @@ const UDP_RATE: u64 = 125_000;
 /// Lets seconds pass in which all paths answer, and packets wait for the paths in use. These
 /// deliver `UDP_RATE`, or `stream_rate` if the stream is among them. Returns the number of dials.
 fn transfer(f: &mut Fixture, seconds: u32, stream_rate: u64) -> u32 {
+    carry(f, seconds, stream_rate, false)
+}
+
+/// The same beside a call.
+fn transfer_and_call(f: &mut Fixture, seconds: u32, stream_rate: u64) -> u32 {
+    carry(f, seconds, stream_rate, true)
+}
+
+fn carry(f: &mut Fixture, seconds: u32, stream_rate: u64, has_intact_call: bool) -> u32 {
     let mut dials = 0;
     for step in 0..seconds * 10 {
         f.now += Duration::from_millis(100);
@@ -17,7 +26,12 @@ fn transfer(f: &mut Fixture, seconds: u32, stream_rate: u64) -> u32 {
             let has_stream =
                 f.paths.primary() == Some(STREAM) || f.paths.combined(f.now).contains(&STREAM);
             let rate = if has_stream { stream_rate } else { UDP_RATE };
-            f.paths.handle_delivery(rate, true, f.now);
+            let delivery = Delivery {
+                rate,
+                is_saturated: true,
+                has_intact_call,
+            };
+            f.paths.handle_delivery(delivery, f.now);
         }
         loop {
             match f.poll() {
@@ -79,6 +93,49 @@ fn a_lost_trial_is_repeated_when_the_peer_has_moved() {
     let elsewhere = Remote::udp(([203, 0, 113, 77], 1).into());
     f.paths.handle_handshake(elsewhere, f.now);
     assert_eq!(transfer(&mut f, THROTTLED_SECONDS + 2, UDP_RATE), 1);
+}
+
+#[test]
+fn a_peer_that_alternates_between_two_addresses_gets_one_trial_at_each() {
+    let mut f = choosing();
+    let mut dials = 0;
+    for host in [76, 77].repeat(4) {
+        let remote = Remote::udp(([203, 0, 113, host], 1).into());
+        f.paths.handle_gone(f.paths.primary().unwrap());
+        f.paths.handle_handshake(remote, f.now);
+        dials += transfer(&mut f, 40, UDP_RATE);
+    }
+    assert_eq!(dials, 2);
+}
+
+#[test]
+fn a_transfer_that_stays_at_the_limit_begins_a_trial_and_one_far_below_it_does_not() {
+    for (later_rate, request) in [(UDP_RATE, Some(StreamRequest::Trial)), (UDP_RATE / 2, None)] {
+        let mut f = choosing();
+        for second in 0..THROTTLED_SECONDS {
+            let is_saturated = second % 3 == 0;
+            let delivery = Delivery {
+                rate: if is_saturated { UDP_RATE } else { later_rate },
+                is_saturated,
+                has_intact_call: false,
+            };
+            f.paths.handle_delivery(delivery, f.now);
+        }
+        assert_eq!(f.paths.stream_request(), request);
+    }
+}
+
+#[test]
+fn a_call_postpones_trials_but_does_not_keep_a_slow_stream() {
+    let mut f = choosing();
+    assert_eq!(transfer_and_call(&mut f, 60, 10 * UDP_RATE), 0);
+    assert_eq!(transfer(&mut f, 20, 10 * UDP_RATE), 1);
+
+    transfer_and_call(&mut f, 3600, 10 * UDP_RATE);
+    assert_eq!(f.paths.primary(), Some(STREAM));
+
+    transfer_and_call(&mut f, THROTTLED_SECONDS + 1, UDP_RATE);
+    assert_eq!(f.paths.primary(), Some(address(1)));
 }
 
 #[test]

@@ -209,8 +209,11 @@ fn review_rate(peer: &mut Peer, now: Instant) {
         peer.paths.handle_saturation(measured.rate);
     }
     if peer.revision() >= Some(Revision::NINTH) {
-        // A trial would fill the queue that TCP keeps short for a call.
-        let is_limited = measured.is_saturated && !measured.has_real_time;
-        peer.paths.handle_delivery(measured.rate, is_limited, now);
+        let delivery = nat::Delivery {
+            rate: measured.rate,
+            is_saturated: measured.is_saturated,
+            has_intact_call: measured.has_intact_call,
+        };
+        peer.paths.handle_delivery(delivery, now);
     }
 }
