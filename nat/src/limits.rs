@@ -174,7 +174,9 @@ pub(crate) const OFFER_LIFE: Duration = Duration::from_secs(5);
 pub(crate) const THROTTLED_SECONDS: u32 = 10;
 /// The first of them do not count for UDP's rate, because a policer lets a burst through.
 pub(crate) const THROTTLED_BURST_SECONDS: u32 = 3;
-/// A second whose rate is this close to that of the limited ones before it is limited too.
+/// So many seconds after a saturated one are limited too, if their rate stays the same.
+pub(crate) const THROTTLED_GRACE_SECONDS: u32 = 3;
+/// The same rate means a difference of less than this.
 pub(crate) const THROTTLED_MARGIN_PERCENT: u64 = 20;
 /// From this many bytes per second on, 50 Mbit/s, UDP counts as not throttled.
 pub(crate) const THROTTLED_RATE_MAX: u64 = 6_250_000;

@@ -61,7 +61,7 @@ pub struct ShapingFigures {
     pub queue_us: u32,
     /// Whether the path limits the rate.
     pub is_saturated: bool,
-    /// Whether the packets include a call or a game, and the path loses few enough for it to work.
+    /// Whether the packets include a call or a game, and no heavy loss is breaking it.
     pub has_intact_call: bool,
     /// All retransmissions so far.
     pub repairs: u64,

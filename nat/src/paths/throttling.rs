@@ -15,9 +15,10 @@
 use super::Paths;
 use crate::Remote;
 use crate::limits::{
-    STREAM_REQUEST_PAUSE, THROTTLED_BURST_SECONDS, THROTTLED_MARGIN_PERCENT, THROTTLED_RATE_MAX,
-    THROTTLED_SECONDS, TRIAL_ADDRESSES_MAX, TRIAL_DIAL_PAUSE, TRIAL_DIAL_TIME, TRIAL_GAIN,
-    TRIAL_HOLD, TRIAL_HOLD_MAX, TRIAL_TIME, TRIAL_WINNING_SECONDS,
+    STREAM_REQUEST_PAUSE, THROTTLED_BURST_SECONDS, THROTTLED_GRACE_SECONDS,
+    THROTTLED_MARGIN_PERCENT, THROTTLED_RATE_MAX, THROTTLED_SECONDS, TRIAL_ADDRESSES_MAX,
+    TRIAL_DIAL_PAUSE, TRIAL_DIAL_TIME, TRIAL_GAIN, TRIAL_HOLD, TRIAL_HOLD_MAX, TRIAL_TIME,
+    TRIAL_WINNING_SECONDS,
 };
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -66,7 +67,12 @@ pub(super) struct Throttling {
     seconds: u32,
     /// The mean rate of UDP while it limited the packets, in bytes per second.
     udp_rate: u64,
-    /// Whether the stream won the latest trial, and how long that result holds.
+    /// The further seconds that may count as limited without being saturated.
+    grace: u32,
+    /// The peer's address in the latest trial, and the time beyond which no call extends its result.
+    latest_ip: Option<IpAddr>,
+    latest_end: Option<Instant>,
+    /// Whether the stream won that trial, and how long that result holds.
     result: Option<(bool, Duration)>,
     /// The request in the peer's latest pong.
     peer_request: Option<StreamRequest>,
@@ -107,6 +113,7 @@ impl Throttling {
             Some(_) | None => TRIAL_HOLD,
         };
         self.result = Some((has_won, hold));
+        self.latest_end = Some(now + TRIAL_HOLD_MAX);
 
         let phase = if has_won { Phase::Won } else { Phase::Watching };
         self.enter(phase, Some(now + hold));
@@ -134,13 +141,19 @@ impl Throttling {
             // A throttled connection often pauses, so one such second does not undo all others.
             Some(_) | None => self.seconds = self.seconds.saturating_sub(1),
         }
+
+        self.grace = if delivery.is_saturated {
+            THROTTLED_GRACE_SECONDS
+        } else {
+            self.grace.saturating_sub(1)
+        };
     }
 
     /// Whether UDP has limited this second. A TCP that paces itself, such as BBR, finds the limit
-    /// and then stays at it without saturating the path.
+    /// and then stays at it, but saturates the path only now and then.
     fn is_limited(&self, delivery: Delivery) -> bool {
         let margin = self.udp_rate * THROTTLED_MARGIN_PERCENT / 100;
-        let stays_at_limit = self.seconds > 0 && delivery.rate.abs_diff(self.udp_rate) < margin;
+        let stays_at_limit = self.grace > 0 && delivery.rate.abs_diff(self.udp_rate) < margin;
         (delivery.is_saturated || stays_at_limit) && delivery.rate < THROTTLED_RATE_MAX
     }
 
@@ -155,6 +168,9 @@ impl Throttling {
             self.enter(Phase::Dialling, Some(now + TRIAL_DIAL_TIME));
             self.needs_stream = true;
             self.tried.push(ip);
+            if self.latest_ip.replace(ip) != Some(ip) {
+                self.result = None;
+            }
         }
     }
 }
@@ -183,7 +199,8 @@ impl Paths {
             }
             Phase::Won => {
                 if delivery.has_intact_call {
-                    throttling.until = throttling.until.max(Some(now + TRIAL_TIME));
+                    let extended = throttling.latest_end.min(Some(now + TRIAL_TIME));
+                    throttling.until = throttling.until.max(extended);
                 }
                 if throttling.count(delivery.is_saturated && !has_gained) >= THROTTLED_SECONDS {
                     throttling.conclude(false, now);

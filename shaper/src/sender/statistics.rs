@@ -16,7 +16,7 @@ pub struct Statistics {
     /// Whether the path has limited the rate in that second: most segments had to wait, or a heavy
     /// stream lost many datagrams.
     pub is_saturated: bool,
-    /// Whether the packets include a call or a game, and the path loses few enough for it to work.
+    /// Whether the packets include a call or a game, and no heavy loss is breaking it.
     pub has_intact_call: bool,
     /// Retransmissions since the last call of [`super::Sender::take_statistics`].
     pub repairs: u64,

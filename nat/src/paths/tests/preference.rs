@@ -109,11 +109,16 @@ fn a_peer_that_alternates_between_two_addresses_gets_one_trial_at_each() {
 }
 
 #[test]
-fn a_transfer_that_stays_at_the_limit_begins_a_trial_and_one_far_below_it_does_not() {
-    for (later_rate, request) in [(UDP_RATE, Some(StreamRequest::Trial)), (UDP_RATE / 2, None)] {
+fn only_a_transfer_that_stays_at_the_limit_begins_a_trial() {
+    // Seconds from one saturated second to the next, and the rate between them.
+    for (interval, later_rate, request) in [
+        (3, UDP_RATE, Some(StreamRequest::Trial)),
+        (3, UDP_RATE / 2, None),
+        (60, UDP_RATE, None),
+    ] {
         let mut f = choosing();
         for second in 0..THROTTLED_SECONDS {
-            let is_saturated = second % 3 == 0;
+            let is_saturated = second % interval == 0;
             let delivery = Delivery {
                 rate: if is_saturated { UDP_RATE } else { later_rate },
                 is_saturated,
@@ -135,6 +140,14 @@ fn a_call_postpones_trials_but_does_not_keep_a_slow_stream() {
     assert_eq!(f.paths.primary(), Some(STREAM));
 
     transfer_and_call(&mut f, THROTTLED_SECONDS + 1, UDP_RATE);
+    assert_eq!(f.paths.primary(), Some(address(1)));
+}
+
+#[test]
+fn an_endless_call_does_not_keep_a_stream_for_ever() {
+    let mut f = choosing();
+    transfer(&mut f, 20, 10 * UDP_RATE);
+    transfer_and_call(&mut f, 4 * 3600, 10 * UDP_RATE);
     assert_eq!(f.paths.primary(), Some(address(1)));
 }
 
