@@ -18,7 +18,7 @@ use crate::limits::{
     STREAM_REQUEST_PAUSE, THROTTLED_BURST_SECONDS, THROTTLED_GRACE_SECONDS,
     THROTTLED_MARGIN_PERCENT, THROTTLED_RATE_MAX, THROTTLED_SECONDS, TRIAL_ADDRESSES_MAX,
     TRIAL_DIAL_PAUSE, TRIAL_DIAL_TIME, TRIAL_GAIN, TRIAL_HOLD, TRIAL_HOLD_MAX, TRIAL_TIME,
-    TRIAL_WINNING_SECONDS,
+    TRIAL_WINNING_SECONDS, UNDECIDED_HOLD, UNDECIDED_PERCENT,
 };
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -67,6 +67,8 @@ pub(super) struct Throttling {
     seconds: u32,
     /// The mean rate of UDP while it limited the packets, in bytes per second.
     udp_rate: u64,
+    /// The highest rate of a second in the current trial.
+    best_rate: u64,
     /// The further seconds that may count as limited without being saturated.
     grace: u32,
     /// The peer's address in the latest trial, and the time beyond which no call extends its result.
@@ -108,9 +110,16 @@ impl Throttling {
 
     /// Ends a trial. A result that is repeated holds twice as long.
     fn conclude(&mut self, has_won: bool, now: Instant) {
+        let best_rate = std::mem::take(&mut self.best_rate);
+        let is_undecided = !has_won && 100 * best_rate > UNDECIDED_PERCENT * self.udp_rate;
+        let least = if is_undecided {
+            UNDECIDED_HOLD
+        } else {
+            TRIAL_HOLD
+        };
         let hold = match self.result {
-            Some((had_won, hold)) if had_won == has_won => TRIAL_HOLD_MAX.min(2 * hold),
-            Some(_) | None => TRIAL_HOLD,
+            Some((had_won, hold)) if had_won == has_won => (2 * hold).clamp(least, TRIAL_HOLD_MAX),
+            Some(_) | None => least,
         };
         self.result = Some((has_won, hold));
         self.latest_end = Some(now + TRIAL_HOLD_MAX);
@@ -192,6 +201,7 @@ impl Paths {
             Phase::Watching => throttling.watch(delivery, ip, now),
             Phase::Dialling => self.queue.extend(self.stream),
             Phase::Trying => {
+                throttling.best_rate = throttling.best_rate.max(delivery.rate);
                 if throttling.count(has_gained) >= TRIAL_WINNING_SECONDS {
                     throttling.conclude(true, now);
                     self.queue.extend(self.stream);
