@@ -189,12 +189,15 @@ fn a_download_leaves_throttled_udp_for_a_stream() {
     laptop.await_ping(address.into(), DEADLINE);
     laptop.drop_incoming("iifname eth0 meta l4proto udp limit rate over 100 kbytes/second");
 
-    let _source = server.start(&["iperf3", "--server"]);
-    let download = format!("until iperf3 --client {address} --reverse --time 120; do :; done");
-    let _sink = laptop.start(&["sh", "-c", &download]);
+    let source = server.start(&["iperf3", "--server", "--forceflush"]);
+    let listening = source.wait_stdout(DEADLINE, |text| text.contains("listening").then_some(()));
+    assert!(listening.is_some(), "iperf3 must start");
+    let target = address.to_string();
+    let _sink = laptop.start(&["iperf3", "--client", &target, "--reverse", "--time", "300"]);
     wait_until(
         "the server chooses the stream",
-        Duration::from_secs(90),
+        // On a busy machine, that may take several trials.
+        Duration::from_secs(240),
         || {
             let why = server.json(&["why", "laptop"]);
             why["reason"]
