@@ -580,8 +580,11 @@ impl Paths {
             quality,
         });
 
-        if former.is_some_and(|former| !former.remote.is_direct()) && remote.is_direct() {
-            self.keep_detour(remote, now);
+        if let Some(former) = former
+            && !former.remote.is_direct()
+            && remote.is_direct()
+        {
+            self.keep_detour(former.remote, remote, now);
         }
 
         // An address reached from a spare socket is no use to the main one.

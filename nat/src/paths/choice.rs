@@ -80,6 +80,8 @@ pub(super) struct Choice {
     pub(super) is_enabled: bool,
     pub(super) others: Vec<Other>,
     chosen: Option<(Remote, Diversion)>,
+    /// The detour whose circuit has become the primary path.
+    promoted: Option<(Remote, Diversion)>,
     /// The latest direct primary path that was replaced, and when.
     former_direct: Option<(Primary, Instant)>,
     /// The latest change of a detour, and how long it holds.
@@ -141,7 +143,7 @@ impl Choice {
 
     pub(super) fn clear(&mut self) {
         (self.others, self.chosen, self.stall) = (vec![], None, None);
-        self.former_direct = None;
+        (self.promoted, self.former_direct) = (None, None);
     }
 
     /// Keeps the measurements of the former primary path, which may return, but forgets its rate.
@@ -165,10 +167,7 @@ impl Choice {
         }
 
         let mut quality = known.map(|other| other.quality).unwrap_or_default();
-        let recent = self
-            .former_direct
-            .filter(|(_, replaced)| now < *replaced + INHERITED_LOSS_LIFE);
-        let Some((direct, _)) = recent else {
+        let Some(direct) = self.recent_direct(now) else {
             return quality;
         };
 
@@ -181,6 +180,12 @@ impl Choice {
             quality.adopt_losses(direct.quality);
         }
         quality
+    }
+
+    /// The direct primary path that was replaced within [`INHERITED_LOSS_LIFE`].
+    fn recent_direct(&self, now: Instant) -> Option<Primary> {
+        let (direct, replaced) = self.former_direct?;
+        (now < replaced + INHERITED_LOSS_LIFE).then_some(direct)
     }
 
     /// When to switch to a fallback.
@@ -458,9 +463,11 @@ impl Paths {
 
         // An answer of the primary path ends a fallback. A chosen path that has become the primary
         // one is no longer a diversion.
-        self.choice
-            .chosen
-            .take_if(|(chosen, why)| is_primary && (*why == Diversion::Stall || *chosen == remote));
+        let chosen = &mut self.choice.chosen;
+        chosen.take_if(|(_, why)| is_primary && *why == Diversion::Stall);
+        if let Some(detour) = chosen.take_if(|(chosen, _)| is_primary && *chosen == remote) {
+            self.choice.promoted = Some(detour);
+        }
     }
 
     /// Does what is due: the switch after a stall, and the next round.
@@ -589,10 +596,13 @@ impl Paths {
         }
     }
 
-    /// A direct path has replaced a circuit as the primary one. Keeps the packets on a circuit if
-    /// that is much better.
-    pub(super) fn keep_detour(&mut self, primary: Remote, now: Instant) {
-        self.choice.chosen = self.better_detour(primary, now);
+    /// A direct path has replaced `circuit` as the primary one. Keeps the packets on a circuit if
+    /// that is much better, or if this one was their detour until a moment ago.
+    pub(super) fn keep_detour(&mut self, circuit: Remote, primary: Remote, now: Instant) {
+        let was_brief = self.choice.recent_direct(now).is_some();
+        let promoted = self.choice.promoted.take();
+        let resumed = promoted.filter(|(detour, _)| *detour == circuit && was_brief);
+        self.choice.chosen = self.better_detour(primary, now).or(resumed);
     }
 
     /// The best proven circuit, if it is much better than the primary path, and the reason.

@@ -87,6 +87,26 @@ fn a_detour_must_prove_itself_again_after_a_pause() {
 }
 
 #[test]
+fn a_detour_continues_after_its_circuit_was_briefly_the_primary_path() {
+    let mut network = Network::new(&[(address(1), 200), (DETOUR, 60)]);
+    assert_eq!(network.run(20, Fixture::packets).data_path(), Some(DETOUR));
+
+    // The circuit is now still better, but not by enough to begin a detour.
+    network.round_trips[0].1 = 80;
+    assert_eq!(network.run(30, Fixture::packets).data_path(), Some(DETOUR));
+
+    let now = network.fixture.now;
+    network.pause = Some(now..now + Duration::from_secs(8));
+    let paths = network.run(8, Fixture::packets);
+    assert_eq!(paths.primary(), Some(DETOUR));
+
+    paths.handle_reached(address(1));
+    let paths = network.run(5, Fixture::packets);
+    assert_eq!(paths.primary(), Some(address(1)));
+    assert_eq!(paths.data_path(), Some(DETOUR));
+}
+
+#[test]
 fn a_detour_that_limits_the_rate_is_left() {
     let mut network = Network::new(&[(address(1), 200), (DETOUR, 30)]);
     assert_eq!(network.run(20, Fixture::packets).data_path(), Some(DETOUR));
