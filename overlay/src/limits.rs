@@ -519,9 +519,12 @@ pub const STREAM_AFTER: Duration = Duration::from_secs(3);
 /// A joiner tries TCP sooner: a user is waiting, it contacts the few addresses of its invite every
 /// second, and the only cost is a connection that may not be needed.
 pub const JOINER_STREAM_AFTER: Duration = Duration::from_millis(1500);
-/// The first initiations to a peer behind a NAT are only sent through hops, if there are any. After
-/// this many, its addresses are tried too.
-pub const DIRECT_INITIATION_AFTER: u32 = 2;
+/// So many initiations to a peer behind a NAT are sent only through hops, if there are any. Later
+/// ones go to its addresses too.
+pub(crate) const INITIATIONS_OVER_CIRCUIT: u32 = 3;
+/// The same while no circuit leads to it. They take 3 s, in which its link state usually arrives
+/// ([`LINK_STATE_PAUSE_MAX`]).
+pub(crate) const INITIATIONS_AWAITING_CIRCUIT: u32 = 2;
 /// TCP connections that a node opens at the same time.
 pub const STREAM_DIALS_MAX: usize = 6;
 /// URLs that a node dials in addition. One that works is enough.

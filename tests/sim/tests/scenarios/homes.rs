@@ -1,5 +1,6 @@
 //! Homes behind NATs of every kind, and the connectivity of their machines.
 
+use super::metered::set_metered;
 use super::{SECOND, come_together, state};
 use overlay::PeerState;
 use sim::nat::{Behaviour, Kind};
@@ -94,6 +95,46 @@ fn one_public_member_is_enough_to_meet_behind_nats_of_two_kinds() {
         talk(&mut world, a, b);
     }
     panic!("the machines must find a direct path");
+}
+
+#[test]
+fn a_machine_behind_a_nat_is_dialled_soon_if_no_circuit_leads_there() {
+    let (mut world, homes) = settle(&[(Kind::Open, 2), (Kind::FullCone, 1)]);
+    let public = &homes[0].machines;
+    let newcomer = world.homes(&[(Kind::PortRestricted, 1)])[0].machines[0];
+    let server = homes[1].machines[0];
+    let invite = world.invite(public[0], &any_member()).unwrap();
+    world.enrol(newcomer, &invite);
+
+    // On a metered link, a machine relays for nobody.
+    for machine in public {
+        set_metered(&mut world, *machine, true);
+    }
+    world.run_for(30 * SECOND).unwrap();
+
+    world.start(newcomer);
+    let start = world.at();
+    let together = |world: &World| are_connected(world, newcomer, server);
+    assert!(world.run_until(30 * SECOND, together).unwrap());
+    let waited = world.at() - start;
+    assert!(waited < 4 * SECOND, "{waited:?}");
+}
+
+#[test]
+fn a_direct_path_that_works_in_one_direction_does_not_hide_a_relay() {
+    let (mut world, homes) = settle(&[(Kind::Open, 3)]);
+    let [_, a, b] = homes[0].machines[..] else {
+        panic!("expected three machines")
+    };
+    come_together(&mut world, 10 * SECOND);
+
+    // The direct copy of each initiation arrives first, and its response is lost.
+    world.network.blocked = [(b, a)].into();
+    world.kill(a);
+    world.start(a);
+    let together = |world: &World| are_connected(world, a, b);
+    assert!(world.run_until(2 * SECOND, together).unwrap());
+    assert!((0..2).any(|_| talk(&mut world, a, b)));
 }
 
 #[test]

@@ -13,7 +13,7 @@ const SERVICES: usize = 10;
 /// Bytes of the IPv4 and UDP headers.
 const HEADERS: u64 = 28;
 
-fn set_metered(world: &mut World, machine: usize, is_metered: bool) {
+pub(super) fn set_metered(world: &mut World, machine: usize, is_metered: bool) {
     world.command(machine, |node, now| {
         node.peering_mut().handle_metered(is_metered, now);
         Ok(())
