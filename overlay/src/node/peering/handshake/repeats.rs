@@ -21,6 +21,14 @@ struct Repeat {
     until: Instant,
 }
 
+/// What to do with a copy of an initiation that was answered.
+pub(super) enum CopyOutcome {
+    /// Send this response on the copy's path.
+    Respond(Vec<u8>),
+    /// Its path has had a response, or is the circuit of another node.
+    Drop,
+}
+
 /// The latest responses that may be sent again.
 #[derive(Default)]
 pub(super) struct Repeats(VecDeque<Repeat>);
@@ -52,20 +60,20 @@ impl Repeats {
         self.0.iter().any(|repeat| repeat.expects(mac1, now))
     }
 
-    /// The response for a copy; `None` if its path has had one, or is the circuit of another node.
-    pub(super) fn answer(
+    /// Handles an initiation if it is such a copy.
+    pub(super) fn handle_copy(
         &mut self,
         mac1: &[u8; MAC_LENGTH],
         remote: Remote,
         circuits: &CircuitTable,
         now: Instant,
-    ) -> Option<Vec<u8>> {
+    ) -> Option<CopyOutcome> {
         let repeat = self.0.iter_mut().find(|it| it.expects(mac1, now))?;
         if repeat.answered.contains(&remote) || !circuits.is_end_of(&repeat.initiator, remote) {
-            return None;
+            return Some(CopyOutcome::Drop);
         }
         repeat.answered.push(remote);
-        Some(repeat.response.clone())
+        Some(CopyOutcome::Respond(repeat.response.clone()))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The side that answers a handshake: consumes initiations and creates responses.
 
-use super::repeats::Repeats;
+use super::repeats::{CopyOutcome, Repeats};
 use crate::drops::DropReason;
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::limits::UNLISTED_PEERS_MAX;
@@ -89,12 +89,14 @@ impl Responder {
         now: Instant,
     ) {
         let mac1 = &initiation.macs.mac1;
-        if self.repeats.expects(mac1, now) {
-            let transport = &mut context.transport;
-            return match self.repeats.answer(mac1, remote, &transport.circuits, now) {
-                Some(response) => transport.transmit(remote, response),
-                None => transport.count_drop(DropReason::Handshake),
-            };
+        let transport = &mut context.transport;
+        match self
+            .repeats
+            .handle_copy(mac1, remote, &transport.circuits, now)
+        {
+            Some(CopyOutcome::Respond(response)) => return transport.transmit(remote, response),
+            Some(CopyOutcome::Drop) => return transport.count_drop(DropReason::Handshake),
+            None => {}
         }
 
         let outcome = self.answer_initiation(initiation, remote, roster, sessions, context, now);
