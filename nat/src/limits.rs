@@ -201,11 +201,6 @@ pub(crate) const TRIAL_ADDRESSES_MAX: usize = 4;
 pub(crate) const TRIAL_HOLD: Duration = Duration::from_secs(600);
 /// The maximum of that time.
 pub(crate) const TRIAL_HOLD_MAX: Duration = Duration::from_secs(3 * 3600);
-/// A lost trial is undecided if one of its seconds exceeded this share of UDP's rate. On a busy
-/// machine, TCP may speed up too slowly to win.
-pub(crate) const UNDECIDED_PERCENT: u64 = 150;
-/// How long such a result holds at first.
-pub(crate) const UNDECIDED_HOLD: Duration = Duration::from_secs(10);
 
 // Path MTU discovery (`path_mtu`), after RFC 8899 section 5.1.
 

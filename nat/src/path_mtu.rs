@@ -11,6 +11,9 @@
 //! peer costs nothing. No packet is rejected for its length until a search is complete; after that,
 //! packets longer than the result are. If a path cannot even carry [`MTU_MIN`], its packets are
 //! split into two datagrams.
+//!
+//! An overloaded path may drop every long probe and pass the short ones, as a policer does. So a
+//! packet that the peer reports as arrived proves its length too (section 4.1).
 
 use crate::limits::{
     MTU_CONFIRM_BUSY, MTU_CONFIRM_INTERVAL, MTU_CONFIRM_SILENT, MTU_PROBE_MARGIN,
@@ -93,6 +96,8 @@ pub struct PathSnapshot {
     /// Whether a short probe is unanswered as well. In that case, a missing answer says nothing
     /// about the length.
     pub is_overdue: bool,
+    /// The longest packet that the peer has reported as arrived since the last snapshot; 0 if none.
+    pub longest_arrived: u16,
 }
 
 /// A probe to send over the path without fragmentation.
@@ -117,6 +122,9 @@ struct Trial {
     /// Whether an outage has reset that number. It does so only once, because a very slow path is
     /// overdue again and again.
     has_restarted: bool,
+    /// The longest packet that was reported as arrived after the first probe had timed out. Earlier
+    /// reports may be from before the path changed.
+    longest_arrived: u16,
     /// When to send the next probe or give up this length.
     next: Instant,
 }
@@ -198,6 +206,10 @@ impl PathMtu {
         }
 
         let path = self.path?;
+        if let Some(trial) = self.trial.as_mut().filter(|trial| trial.sent > 1) {
+            trial.longest_arrived = trial.longest_arrived.max(snapshot.longest_arrived);
+        }
+
         let sends = self.note_traffic(snapshot.traffic, now);
         match self.state {
             MtuState::Unknown if sends => {
@@ -221,19 +233,15 @@ impl PathMtu {
 
     /// The peer answered a probe.
     pub fn handle_answer(&mut self, token: u64, now: Instant) {
-        let Some(trial) = self.trial.take_if(|trial| trial.probe.token == token) else {
-            return;
-        };
-        self.confirmed = Some(now);
-        if let MtuState::Searching(range) = self.state {
-            self.continue_search(range.fits(trial.probe.length), now);
+        if let Some(trial) = self.trial.filter(|trial| trial.probe.token == token) {
+            self.accept(trial.probe.length, now);
         }
     }
 
     /// The local kernel rejected this probe as too long to send unfragmented.
     pub fn handle_refused(&mut self, token: u64, now: Instant) {
         if let Some(trial) = self.trial.filter(|trial| trial.probe.token == token) {
-            self.give_up(trial.probe.length, now);
+            self.give_up(trial.probe.length, None, now);
         }
     }
 
@@ -318,13 +326,26 @@ impl PathMtu {
                 });
             }
 
-            let length = trial.probe.length;
-            self.give_up(length, now);
+            let (length, arrived) = (trial.probe.length, trial.longest_arrived);
+            if arrived >= length {
+                self.accept(length, now);
+            } else {
+                self.give_up(length, (arrived >= MTU_MIN).then_some(arrived), now);
+            }
         }
     }
 
-    /// Packets of this length do not arrive.
-    fn give_up(&mut self, length: u16, now: Instant) {
+    /// Packets of the length under test arrive.
+    fn accept(&mut self, length: u16, now: Instant) {
+        self.trial = None;
+        self.confirmed = Some(now);
+        if let MtuState::Searching(range) = self.state {
+            self.continue_search(range.fits(length), now);
+        }
+    }
+
+    /// Packets of this length do not arrive, but those of the length `arrived` do.
+    fn give_up(&mut self, length: u16, arrived: Option<u16>, now: Instant) {
         let Some(path) = self.path else { return };
         let (range, is_above) = match self.state {
             MtuState::Searching(range) => {
@@ -338,11 +359,19 @@ impl PathMtu {
             // Split packets that may be too long until the search is complete, so that none is lost
             // meanwhile.
             self.mtu = Mtu {
-                length: MTU_MIN,
+                length: arrived.unwrap_or(MTU_MIN),
                 is_measured: false,
-                is_narrow: true,
+                is_narrow: arrived.is_none(),
             };
         }
+
+        let range = match arrived {
+            Some(arrived) => {
+                self.confirmed = Some(now);
+                range.fits(arrived)
+            }
+            None => range,
+        };
         self.continue_search(range.too_long(length), now);
     }
 
@@ -377,6 +406,7 @@ impl PathMtu {
             probe,
             sent: 0,
             has_restarted: false,
+            longest_arrived: 0,
             next: now,
         });
     }

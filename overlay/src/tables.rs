@@ -18,7 +18,7 @@ use routing::RouteTable;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering::Relaxed};
 use wire::address::is_internet;
 use wire::datagram::{HEADER_LENGTH, TAG_LENGTH};
 use wire::{InviteId, NodeId};
@@ -79,6 +79,7 @@ pub(crate) struct SharedFigures {
     has_intact_call: AtomicBool,
     repairs: AtomicU64,
     copies: AtomicU64,
+    longest_arrived: AtomicU16,
 }
 
 impl SharedFigures {
@@ -94,6 +95,13 @@ impl SharedFigures {
             .store(statistics.has_intact_call, Relaxed);
         self.repairs.fetch_add(statistics.repairs, Relaxed);
         self.copies.fetch_add(statistics.copies, Relaxed);
+        self.longest_arrived
+            .fetch_max(statistics.longest_arrived, Relaxed);
+    }
+
+    /// The length of the longest packet that the peer has reported as arrived since the last call.
+    pub(crate) fn take_longest_arrived(&self) -> u16 {
+        self.longest_arrived.swap(0, Relaxed)
     }
 
     pub(crate) fn load(&self) -> ShapingFigures {

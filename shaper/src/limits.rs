@@ -42,6 +42,9 @@ pub(crate) const SATURATED_SOJOURN: Duration = Duration::from_millis(5);
 /// It is saturated too if it loses more than this per cent of at least so many datagrams a second.
 pub(crate) const SATURATED_LOSS_PERCENT: u64 = 15;
 pub(crate) const SATURATED_DATAGRAMS_MIN: u64 = 100;
+/// So many TCP segments a second are enough as well. Behind a narrow policer, a transfer has few
+/// datagrams, and even the minimum window is too large to make them wait.
+pub(crate) const SATURATED_SEGMENTS_MIN: u32 = 16;
 /// Bytes per round trip that sparse flows may send beyond the window, or an eighth of the window if
 /// that is more.
 pub(crate) const OVERDRAFT_MIN: usize = 4 * SEGMENT;

@@ -223,6 +223,12 @@ impl<P: Copy + PartialEq> Sender<P> {
         statistics.queue = queue.unwrap_or_default();
         statistics.has_intact_call = self.express.has_real_time(now) && !self.meter.is_overrun;
         statistics.dropped += std::mem::take(&mut self.queues.dropped);
+
+        let longest = std::mem::take(&mut self.meter.outcomes.longest_arrived);
+        if self.paths.len() == 1 {
+            let length = longest.saturating_sub(DATAGRAM_OVERHEAD);
+            statistics.longest_arrived = length.try_into().unwrap_or(u16::MAX);
+        }
         self.meter.take(now)
     }
 
@@ -247,15 +253,28 @@ impl<P: Copy + PartialEq> Sender<P> {
         }
     }
 
+    /// The position of the path that segments try first: a stream that works, or else `best`.
+    ///
+    /// A stream is used beside UDP only to find out whether UDP is throttled. If segments filled
+    /// UDP first, their repairs would slow the TCP inside, and it would never fill the stream.
+    fn first_for_segments(&self, best: usize) -> usize {
+        let is_working_stream = |path: &Path<P>| path.congestion.is_stream && !path.is_stalled();
+        self.paths
+            .iter()
+            .position(is_working_stream)
+            .unwrap_or(best)
+    }
+
     /// The next segment that may leave, and the position of its path.
     fn next_segment(&mut self, best: usize, now: Instant) -> Option<(usize, Entry)> {
-        let path = &self.paths[best];
+        let first = self.first_for_segments(best);
+        let path = &self.paths[first];
         if now >= self.overdraft.1 {
             self.overdraft = (0, now + path.round_trip());
         }
 
-        // Flows that were idle go first, on the best path. They need not wait for the window or the
-        // pacer, up to an allowance for each round trip.
+        // Flows that were idle go first. They need not wait for the window or the pacer, up to an
+        // allowance for each round trip.
         let is_open = path.has_room() && path.pacer.is_open(now);
         let allowance = OVERDRAFT_MIN
             .max(path.congestion.window() / 8)
@@ -270,17 +289,18 @@ impl<P: Copy + PartialEq> Sender<P> {
             } else {
                 entry.packet.datagram_length()
             };
-            return Some((best, entry));
+            return Some((first, entry));
         }
 
         // The other flows take turns, on the first path whose window and pacer allow a packet.
-        let usable =
-            |(position, path): &(usize, &mut Path<P>)| *position == best || !path.is_stalled();
         let round_trip = self.paths.iter().map(Path::round_trip).max()?;
         // The loop finds out again for which pacers a packet waits.
         self.paths.iter_mut().for_each(|path| path.pacer.cancel());
-        for (position, path) in self.paths.iter_mut().enumerate().filter(usable) {
-            if !path.has_room() || !self.queues.has_backlog() {
+        let others = (0..self.paths.len()).filter(|position| *position != first);
+        for position in std::iter::once(first).chain(others) {
+            let path = &mut self.paths[position];
+            let is_usable = position == first || !path.is_stalled();
+            if !is_usable || !path.has_room() || !self.queues.has_backlog() {
                 continue;
             }
             if !path.pacer.is_open(now) {

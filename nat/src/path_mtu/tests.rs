@@ -18,6 +18,8 @@ struct Lab {
     sends: bool,
     hears: bool,
     is_overdue: bool,
+    /// The length of the packets that the peer reports as arrived, if they fit.
+    reported: u16,
     lose: Box<dyn FnMut() -> bool>,
     probes: Vec<u16>,
 }
@@ -47,6 +49,7 @@ impl Lab {
             sends: true,
             hears: true,
             is_overdue: false,
+            reported: 0,
             lose: Box::new(|| false),
             probes: vec![],
         }
@@ -65,6 +68,11 @@ impl Lab {
             traffic: self.traffic,
             round_trip,
             is_overdue: self.is_overdue,
+            longest_arrived: if self.reported <= self.carries {
+                self.reported
+            } else {
+                0
+            },
         };
         while let Some(probe) = self.mtu.poll(&look, self.now) {
             self.probes.push(probe.length);
@@ -115,6 +123,33 @@ const ASSUMED: Mtu = Mtu {
     is_measured: false,
     is_narrow: false,
 };
+
+#[test]
+fn packets_that_arrive_keep_the_mtu_although_a_policer_drops_every_probe() {
+    for reported in [1440, 1420] {
+        let mut lab = Lab::new(1440);
+        assert_eq!(lab.found(), measured(1440));
+
+        lab.reported = reported;
+        lab.lose = Box::new(|| true);
+        for _ in 0..400 {
+            lab.run(LOOK);
+            let mtu = lab.mtu.mtu();
+            assert!(mtu.whole() >= reported, "{mtu:?}");
+        }
+    }
+}
+
+#[test]
+fn earlier_arrivals_do_not_hide_that_a_path_has_become_narrower() {
+    let mut lab = Lab::new(1440);
+    lab.reported = 1440;
+    assert_eq!(lab.found(), measured(1440));
+
+    lab.carries = MTU_MIN;
+    lab.run(15 * SECOND);
+    assert_eq!(lab.mtu.mtu(), measured(MTU_MIN));
+}
 
 #[test]
 fn a_local_change_restores_a_temporarily_reduced_mtu() {

@@ -6,11 +6,13 @@
 //!     └────────────────────────────────────┴──────────────────────────────┴────────────────────────┘
 //! ```
 //!
-//! During a trial, TCP segments are spread over both paths and all other packets stay on UDP. The
-//! stream fills the link's queue meanwhile, so neither a trial nor the return to UDP that precedes
-//! the next one begins during a call. Only the sender can measure the rate. Its pongs carry its
-//! [`StreamRequest`], and the peer follows: it dials if necessary, and uses a stream that has won too,
-//! because its acknowledgements would be throttled as well.
+//! During a trial, TCP segments take the stream, and UDP only if the stream is full. All other
+//! packets stay on UDP. The stream fills the link's queue meanwhile, so neither a trial nor the
+//! return to UDP that precedes the next one begins during a call.
+//!
+//! Only the sender can measure the rate. Its pongs carry its [`StreamRequest`], and the peer
+//! follows: it dials if necessary, and uses a stream that has won too, because its
+//! acknowledgements would be throttled as well.
 
 use super::Paths;
 use crate::Remote;
@@ -18,13 +20,13 @@ use crate::limits::{
     STREAM_REQUEST_PAUSE, THROTTLED_BURST_SECONDS, THROTTLED_GRACE_SECONDS,
     THROTTLED_MARGIN_PERCENT, THROTTLED_RATE_MAX, THROTTLED_SECONDS, TRIAL_ADDRESSES_MAX,
     TRIAL_DIAL_PAUSE, TRIAL_DIAL_TIME, TRIAL_GAIN, TRIAL_HOLD, TRIAL_HOLD_MAX, TRIAL_TIME,
-    TRIAL_WINNING_SECONDS, UNDECIDED_HOLD, UNDECIDED_PERCENT,
+    TRIAL_WINNING_SECONDS,
 };
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use wire::control::StreamRequest;
 
-/// What the paths to a peer have carried in the last second.
+/// The rate and the load of the paths to a peer in the last second.
 #[derive(Debug, Clone, Copy)]
 pub struct Delivery {
     /// The bytes that have arrived.
@@ -55,6 +57,15 @@ enum Phase {
     Won,
 }
 
+/// The result of a trial.
+#[derive(Debug, Clone, Copy)]
+struct Verdict {
+    has_won: bool,
+    /// How long it holds.
+    hold: Duration,
+    at: Instant,
+}
+
 /// The trials of streams to one peer.
 #[derive(Debug, Default)]
 pub(super) struct Throttling {
@@ -67,15 +78,11 @@ pub(super) struct Throttling {
     seconds: u32,
     /// The mean rate of UDP while it limited the packets, in bytes per second.
     udp_rate: u64,
-    /// The highest rate of a second in the current trial.
-    best_rate: u64,
     /// The further seconds that may count as limited without being saturated.
     grace: u32,
-    /// The peer's address in the latest trial, and the time beyond which no call extends its result.
-    latest_ip: Option<IpAddr>,
-    latest_end: Option<Instant>,
-    /// Whether the stream won that trial, and how long that result holds.
-    result: Option<(bool, Duration)>,
+    /// The peer's address in the latest trial, and the latest result at that address.
+    address: Option<IpAddr>,
+    verdict: Option<Verdict>,
     /// The request in the peer's latest pong.
     peer_request: Option<StreamRequest>,
     /// The earliest time at which that request may change again.
@@ -110,22 +117,24 @@ impl Throttling {
 
     /// Ends a trial. A result that is repeated holds twice as long.
     fn conclude(&mut self, has_won: bool, now: Instant) {
-        let best_rate = std::mem::take(&mut self.best_rate);
-        let is_undecided = !has_won && 100 * best_rate > UNDECIDED_PERCENT * self.udp_rate;
-        let least = if is_undecided {
-            UNDECIDED_HOLD
-        } else {
-            TRIAL_HOLD
+        let hold = match self.verdict {
+            Some(earlier) if earlier.has_won == has_won => TRIAL_HOLD_MAX.min(2 * earlier.hold),
+            Some(_) | None => TRIAL_HOLD,
         };
-        let hold = match self.result {
-            Some((had_won, hold)) if had_won == has_won => (2 * hold).clamp(least, TRIAL_HOLD_MAX),
-            Some(_) | None => least,
-        };
-        self.result = Some((has_won, hold));
-        self.latest_end = Some(now + TRIAL_HOLD_MAX);
+        self.verdict = Some(Verdict {
+            has_won,
+            hold,
+            at: now,
+        });
 
         let phase = if has_won { Phase::Won } else { Phase::Watching };
         self.enter(phase, Some(now + hold));
+    }
+
+    /// Postpones the return to UDP until after a call, but not for ever.
+    fn outlast_call(&mut self, now: Instant) {
+        let limit = self.verdict.map(|verdict| verdict.at + TRIAL_HOLD_MAX);
+        self.until = self.until.max(limit.min(Some(now + TRIAL_TIME)));
     }
 
     /// Counts a second in which the condition has held, or else starts again. Returns the count.
@@ -177,15 +186,16 @@ impl Throttling {
             self.enter(Phase::Dialling, Some(now + TRIAL_DIAL_TIME));
             self.needs_stream = true;
             self.tried.push(ip);
-            if self.latest_ip.replace(ip) != Some(ip) {
-                self.result = None;
+            if self.address.replace(ip) != Some(ip) {
+                self.verdict = None;
             }
         }
     }
 }
 
 impl Paths {
-    /// Call this once a second, if the peer knows [`StreamRequest`].
+    /// Begins and judges trials by the rate. Call it once a second, if the peer knows
+    /// [`StreamRequest`].
     pub fn handle_delivery(&mut self, delivery: Delivery, now: Instant) {
         let is_alone = self.diversion().is_none() && self.combined(now).is_empty();
         let address = self.primary().and_then(|primary| primary.address());
@@ -201,7 +211,6 @@ impl Paths {
             Phase::Watching => throttling.watch(delivery, ip, now),
             Phase::Dialling => self.queue.extend(self.stream),
             Phase::Trying => {
-                throttling.best_rate = throttling.best_rate.max(delivery.rate);
                 if throttling.count(has_gained) >= TRIAL_WINNING_SECONDS {
                     throttling.conclude(true, now);
                     self.queue.extend(self.stream);
@@ -209,8 +218,7 @@ impl Paths {
             }
             Phase::Won => {
                 if delivery.has_intact_call {
-                    let extended = throttling.latest_end.min(Some(now + TRIAL_TIME));
-                    throttling.until = throttling.until.max(extended);
+                    throttling.outlast_call(now);
                 }
                 if throttling.count(delivery.is_saturated && !has_gained) >= THROTTLED_SECONDS {
                     throttling.conclude(false, now);

@@ -187,7 +187,8 @@ fn a_download_leaves_throttled_udp_for_a_stream() {
     let address = server.up().v4;
     let laptop_address = laptop.join(&server.invite(&[])).v4;
     laptop.await_ping(address.into(), DEADLINE);
-    laptop.drop_incoming("iifname eth0 meta l4proto udp limit rate over 100 kbytes/second");
+    // Even an unoptimised node on a busy machine carries several times this rate over a stream.
+    laptop.drop_incoming("iifname eth0 meta l4proto udp limit rate over 30 kbytes/second");
 
     let source = server.start(&["iperf3", "--server", "--forceflush"]);
     let listening = source.wait_stdout(DEADLINE, |text| text.contains("listening").then_some(()));
@@ -196,8 +197,7 @@ fn a_download_leaves_throttled_udp_for_a_stream() {
     let _sink = laptop.start(&["iperf3", "--client", &target, "--reverse", "--time", "300"]);
     wait_until(
         "the server chooses the stream",
-        // On a busy machine, that may take several trials.
-        Duration::from_secs(240),
+        Duration::from_secs(90),
         || {
             let why = server.json(&["why", "laptop"]);
             why["reason"]

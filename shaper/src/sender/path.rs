@@ -46,6 +46,8 @@ pub(super) struct Outcomes {
     pub(super) arrived: u64,
     pub(super) arrived_bytes: u64,
     pub(super) lost: u64,
+    /// The length of the longest one that has arrived.
+    pub(super) longest_arrived: usize,
 }
 
 /// The state of one path.
@@ -310,6 +312,7 @@ impl<P> Path<P> {
             if sent.has_arrived {
                 outcomes.arrived += 1;
                 outcomes.arrived_bytes += sent.departure.length as u64;
+                outcomes.longest_arrived = outcomes.longest_arrived.max(sent.departure.length);
                 self.congestion
                     .handle_arrival(sent.departure, sent.arrival_us, now);
                 continue;

@@ -1,7 +1,9 @@
 //! The measurements of a sender, for people and for the choice of paths.
 
 use super::path::Outcomes;
-use crate::limits::{SATURATED_DATAGRAMS_MIN, SATURATED_LOSS_PERCENT, STATISTICS_PERIOD};
+use crate::limits::{
+    SATURATED_DATAGRAMS_MIN, SATURATED_LOSS_PERCENT, SATURATED_SEGMENTS_MIN, STATISTICS_PERIOD,
+};
 use std::time::{Duration, Instant};
 
 /// The measurements of a sender.
@@ -13,8 +15,8 @@ pub struct Statistics {
     pub loss_ppm: u32,
     /// The queue that the latest datagram has met on the best path.
     pub queue: Duration,
-    /// Whether the path has limited the rate in that second: most segments had to wait, or a heavy
-    /// stream lost many datagrams.
+    /// Whether the path has limited the rate in that second: most segments had to wait, or a transfer
+    /// or a heavy stream lost many datagrams.
     pub is_saturated: bool,
     /// Whether the packets include a call or a game, and no heavy loss is breaking it.
     pub has_intact_call: bool,
@@ -26,6 +28,9 @@ pub struct Statistics {
     pub dropped: u64,
     /// Whether the best path has stopped answering since then.
     pub has_stalled: bool,
+    /// The length of the longest packet that was reported as arrived since then, in bytes. 0 if
+    /// there are several paths, because it then proves nothing about any one of them.
+    pub longest_arrived: u16,
 }
 
 /// Collects the statistics, a second at a time.
@@ -40,7 +45,7 @@ pub(super) struct Meter {
     delayed: u32,
     /// The datagrams on which `statistics.loss_ppm` rests.
     loss_weight: u64,
-    /// Whether a heavy stream lost many datagrams in the last second.
+    /// Whether a transfer or a heavy stream lost many datagrams in the last second.
     pub(super) is_overrun: bool,
 }
 
@@ -72,6 +77,7 @@ impl Meter {
             copies: 0,
             dropped: 0,
             has_stalled: false,
+            longest_arrived: 0,
             ..self.statistics
         };
         std::mem::replace(&mut self.statistics, rest)
@@ -83,8 +89,9 @@ impl Meter {
         let datagrams = outcomes.arrived + outcomes.lost;
         self.statistics.rate = (outcomes.arrived_bytes as f64 / elapsed.as_secs_f64()) as u64;
 
-        self.is_overrun = datagrams >= SATURATED_DATAGRAMS_MIN
-            && 100 * outcomes.lost > SATURATED_LOSS_PERCENT * datagrams;
+        let is_busy =
+            datagrams >= SATURATED_DATAGRAMS_MIN || self.segments >= SATURATED_SEGMENTS_MIN;
+        self.is_overrun = is_busy && 100 * outcomes.lost > SATURATED_LOSS_PERCENT * datagrams;
         self.statistics.is_saturated = self.is_overrun || self.delayed > self.segments / 2;
         (self.segments, self.delayed) = (0, 0);
 
@@ -92,5 +99,29 @@ impl Meter {
         self.loss_weight = earlier + datagrams;
         let lost_ppm = earlier * u64::from(self.statistics.loss_ppm) + outcomes.lost * 1_000_000;
         self.statistics.loss_ppm = (lost_ppm / self.loss_weight.max(1)) as u32;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a second is saturated in which a third of 60 datagrams are lost.
+    fn is_saturated_with(segments: u32) -> bool {
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "virtual time counts from any instant"
+        )]
+        let start = Instant::now();
+        let mut meter = Meter::new(start);
+        (meter.outcomes.arrived, meter.outcomes.lost) = (40, 20);
+        (0..segments).for_each(|_| meter.count_segment(false));
+        meter.take(start + STATISTICS_PERIOD).is_saturated
+    }
+
+    #[test]
+    fn heavy_loss_saturates_a_slow_transfer_but_not_a_call() {
+        assert!(is_saturated_with(50));
+        assert!(!is_saturated_with(0));
     }
 }

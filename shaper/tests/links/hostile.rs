@@ -5,10 +5,15 @@ use crate::link::ms;
 use crate::world::{number_of, packet, start};
 use shaper::{Receiver, Sender};
 use std::collections::VecDeque;
+use std::ops::RangeFrom;
+use std::time::Instant;
 use wire::SplitMix64;
 use wire::datagram::{Report, ShapedContent, ShapedHeader};
 
 const MEMORY_MAX: usize = 1 << 20;
+/// The paths during a trial.
+const UDP: u8 = 0;
+const STREAM: u8 = 1;
 
 fn header(original_distance: u16, previous_distance: u16) -> ShapedHeader {
     ShapedHeader {
@@ -242,6 +247,51 @@ fn a_call_returns_from_a_stream_as_soon_as_udp_works() {
 
     sender.handle_packet(packet(None, 0), MEMORY_MAX, now);
     assert_eq!(sender.poll_transmit(|| 1, now).unwrap().path, udp);
+}
+
+/// A sender with the paths [`UDP`] and [`STREAM`], as during a trial.
+fn sender_on_trial(now: Instant) -> Sender<u8> {
+    let mut sender = Sender::new(now, now);
+    sender.set_paths([UDP, STREAM].into_iter(), now);
+    sender.handle_stream(STREAM, false, now);
+    sender
+}
+
+/// The paths on which packets leave now, without repetitions.
+fn paths_used(sender: &mut Sender<u8>, counters: &mut RangeFrom<u32>, now: Instant) -> Vec<u8> {
+    let mut paths = vec![];
+    while let Some(transmit) = sender.poll_transmit(|| counters.next().unwrap(), now) {
+        if !transmit.payload.is_empty() {
+            paths.push(transmit.path);
+        }
+    }
+    paths.dedup();
+    paths
+}
+
+#[test]
+fn segments_fill_a_stream_before_they_use_udp() {
+    let now = start();
+    let mut sender = sender_on_trial(now);
+    for number in 0..300 {
+        sender.handle_packet(packet(Some(1), number), MEMORY_MAX, now);
+    }
+    assert_eq!(paths_used(&mut sender, &mut (1..), now), [STREAM, UDP]);
+}
+
+#[test]
+fn segments_leave_a_stream_that_has_stalled() {
+    let mut now = start();
+    let mut sender = sender_on_trial(now);
+    let mut counters = 1..;
+    sender.handle_packet(packet(Some(1), 0), MEMORY_MAX, now);
+    for _ in 0..25 {
+        paths_used(&mut sender, &mut counters, now);
+        now += ms(100.0);
+    }
+
+    sender.handle_packet(packet(Some(2), 1), MEMORY_MAX, now);
+    assert_eq!(paths_used(&mut sender, &mut counters, now), [UDP]);
 }
 
 #[test]

@@ -86,13 +86,6 @@ fn a_slow_link_is_tried_ever_more_rarely_and_never_leaves_udp() {
 }
 
 #[test]
-fn an_undecided_trial_is_repeated_soon_and_then_ever_more_rarely() {
-    let mut f = choosing();
-    assert_eq!(transfer(&mut f, 45, UDP_RATE * 7 / 4), 2);
-    assert_eq!(transfer(&mut f, 3600, UDP_RATE * 7 / 4), 7);
-}
-
-#[test]
 fn a_lost_trial_is_repeated_when_the_peer_has_moved() {
     let mut f = choosing();
     assert_eq!(transfer(&mut f, 60, UDP_RATE), 1);

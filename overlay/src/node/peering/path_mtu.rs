@@ -81,6 +81,7 @@ pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant
         traffic: peer.shared.traffic(),
         round_trip: peer.paths.data_round_trip(),
         is_overdue: peer.paths.is_overdue(),
+        longest_arrived: peer.shared.shaping.take_longest_arrived(),
     };
 
     let probe = change_mtu(&node, |path_mtu| path_mtu.poll(&snapshot, now), transport).flatten();
