@@ -14,7 +14,8 @@
 //! * That would starve us beside a TCP that fills the queue, so we then ignore the delay, as Copa
 //!   does (Arun and Balakrishnan, NSDI 2018).
 //! * Beside a call or a game, losses reduce the window more. On a lossy path, the queue then stays
-//!   almost empty, as it would with a TCP that is not repaired.
+//!   almost empty, as it would with a TCP that is not repaired. If its rate varies too, the window
+//!   stays at what fitted its slowest recent moment.
 //!
 //! Windows are in bytes, and limit only TCP segments. All datagrams measure the path.
 
@@ -128,6 +129,8 @@ pub(crate) struct Congestion {
     round: Round,
     previous: Round,
     empty_rounds: u32,
+    /// Until when the window must not grow, because the path has slowed down beside a call.
+    held_until: Instant,
 }
 
 impl Congestion {
@@ -159,6 +162,7 @@ impl Congestion {
             round: Round::new(now, now),
             previous: Round::new(now, now),
             empty_rounds: 0,
+            held_until: now,
         }
     }
 

@@ -143,6 +143,9 @@ pub(crate) const QUEUE_STANDING_TIME: Duration = Duration::from_millis(25);
 pub(crate) const REAL_TIME_STANDING_TIME: Duration = Duration::from_millis(70);
 /// Beside it, the queue of a lossy path grows by this much per round.
 pub(crate) const REAL_TIME_STEP: Duration = Duration::from_millis(1);
+/// After such a path has slowed down, the window does not grow for this long. A mobile link has its
+/// next slow moment by then.
+pub(crate) const SLOWDOWN_MEMORY: Duration = Duration::from_secs(20);
 /// The rate of a path has risen if it has idled, and then carries this many times more.
 pub(crate) const HEADROOM_RISE: f64 = 1.3;
 /// With fewer bytes in flight, the rate changes that much whenever another sender backs off.

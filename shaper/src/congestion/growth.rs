@@ -22,6 +22,7 @@ impl Congestion {
                 return;
             }
             Mode::Competing => segment.max(self.window / 8.0),
+            Mode::Alone(_) if self.is_held(now) => return,
             Mode::Alone(_) if self.is_stream && self.queue > QUEUE_DRAINED => segment,
             Mode::Alone(_) => self.step_alone(),
         };
@@ -35,6 +36,12 @@ impl Congestion {
         if self.window < 1.5 * self.flight() {
             self.set_window(self.window + step, now);
         }
+    }
+
+    /// Whether a larger window would delay a call at the path's next slowdown. It may always grow
+    /// to that of a TCP without repair, which would cause the same delay.
+    fn is_held(&self, now: Instant) -> bool {
+        now < self.held_until && self.is_careful() && self.window >= self.random_loss.reno_window()
     }
 
     /// The growth of the window after a round in which the queue was ours.

@@ -7,6 +7,7 @@
 //!
 //! [`Policer`]: super::policer::Policer
 
+use crate::limits::SEGMENT;
 use std::ops::{Add, AddAssign};
 
 /// The estimate rests on at most about this many runs and datagrams, so that it follows a change.
@@ -86,6 +87,12 @@ impl RandomLoss {
     /// Whether any loss is tolerated.
     pub(super) fn exists(&self) -> bool {
         self.known.runs >= 1.0
+    }
+
+    /// The mean window of a TCP that takes these losses for congestion, in bytes (Mathis et al.,
+    /// "The macroscopic behavior of the TCP congestion avoidance algorithm", 1997).
+    pub(super) fn reno_window(&self) -> f64 {
+        SEGMENT as f64 * (1.5 * self.known.datagrams / self.known.runs.max(1.0)).sqrt()
     }
 
     /// Whether these losses are within three standard deviations of the random loss, with a margin

@@ -5,7 +5,7 @@ use crate::limits::{
     DEPTH_MEMORY, FLIGHT_NEGLIGIBLE, FUTILE_REDUCTIONS_MAX, HEADROOM_FLIGHT_MIN,
     LOSSY_STREAM_QUEUE_TARGET, QUEUE_DEEP, QUEUE_DRAINED, QUEUE_SLACK_MAX, QUEUE_STANDING_TIME,
     QUEUE_TARGET, REAL_TIME_FUTILE_REDUCTIONS_MAX, REAL_TIME_QUEUE_TARGET, REAL_TIME_STANDING_TIME,
-    SEGMENT, STREAM_QUEUE_TARGET,
+    SEGMENT, SLOWDOWN_MEMORY, STREAM_QUEUE_TARGET,
 };
 use std::time::{Duration, Instant};
 
@@ -117,6 +117,12 @@ impl Congestion {
         let flight = self.window.min(self.flight());
         let least = flight / if self.has_real_time { 4.0 } else { 2.0 };
         self.reduce_to(self.unqueued(flight, queue).max(least), now);
+
+        // Our own small steps cannot have caused such a queue, so the path has slowed down, unless
+        // it has only paused. No window avoids the delay of a pause.
+        if self.is_careful() && queue > QUEUE_TARGET && self.delay.pause() < QUEUE_TARGET {
+            self.held_until = now + SLOWDOWN_MEMORY;
+        }
     }
 
     /// The part of the bytes in flight that would not have to wait in this queue.

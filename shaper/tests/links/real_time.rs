@@ -89,6 +89,17 @@ fn a_repaired_upload_leaves_the_queue_of_a_lossy_link_empty_for_a_video() {
 }
 
 #[test]
+fn a_repaired_upload_leaves_room_for_a_video_when_a_lossy_link_slows_down() {
+    for (loss, rate) in [(1.0, 0.6), (1.0, 3.6), (5.0, 0.6), (5.0, 3.6)] {
+        let [shaped, bare] = video(Conditions { loss, ..LTE }, rate, Upload::Inside);
+        assert!(
+            shaped.p95 <= bare.p95 + 10.0,
+            "{loss}, {rate}: {shaped:?} against {bare:?}"
+        );
+    }
+}
+
+#[test]
 fn an_upload_beside_a_call_keeps_most_of_its_rate() {
     for conditions in [CABLE, BAD] {
         let figures = call(World::new(&[conditions], 1)).tunnels[0];
