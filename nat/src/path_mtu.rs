@@ -12,8 +12,9 @@
 //! packets longer than the result are. If a path cannot even carry [`MTU_MIN`], its packets are
 //! split into two datagrams.
 //!
-//! An overloaded path may drop every long probe and pass the short ones, as a policer does. So a
-//! packet that the peer reports as arrived proves its length too (section 4.1).
+//! An overloaded path may drop every long probe and pass the short ones, as a policer does. On
+//! such a path, a packet that the peer reports as arrived counts as an answered probe (section 4.1).
+//! On any other path it does not: if only the probes are lost, the packets arrive in fragments.
 
 use crate::limits::{
     MTU_CONFIRM_BUSY, MTU_CONFIRM_INTERVAL, MTU_CONFIRM_SILENT, MTU_PROBE_MARGIN,
@@ -96,7 +97,8 @@ pub struct PathSnapshot {
     /// Whether a short probe is unanswered as well. In that case, a missing answer says nothing
     /// about the length.
     pub is_overdue: bool,
-    /// The longest packet that the peer has reported as arrived since the last snapshot; 0 if none.
+    /// The longest packet that the peer has reported as arrived since the last snapshot, while the
+    /// path was overloaded; 0 if none.
     pub longest_arrived: u16,
 }
 
@@ -307,7 +309,7 @@ impl PathMtu {
             .as_mut()
             .filter(|trial| snapshot.is_overdue && !trial.has_restarted)
         {
-            (trial.sent, trial.has_restarted) = (0, true);
+            (trial.sent, trial.longest_arrived, trial.has_restarted) = (0, 0, true);
         }
 
         loop {
@@ -326,11 +328,11 @@ impl PathMtu {
                 });
             }
 
-            let (length, arrived) = (trial.probe.length, trial.longest_arrived);
-            if arrived >= length {
+            let (length, fitting) = (trial.probe.length, trial.longest_arrived);
+            if fitting >= length {
                 self.accept(length, now);
             } else {
-                self.give_up(length, (arrived >= MTU_MIN).then_some(arrived), now);
+                self.give_up(length, (fitting >= MTU_MIN).then_some(fitting), now);
             }
         }
     }
@@ -344,8 +346,8 @@ impl PathMtu {
         }
     }
 
-    /// Packets of this length do not arrive, but those of the length `arrived` do.
-    fn give_up(&mut self, length: u16, arrived: Option<u16>, now: Instant) {
+    /// Packets of this length do not arrive, but those of the length `fitting` do.
+    fn give_up(&mut self, length: u16, fitting: Option<u16>, now: Instant) {
         let Some(path) = self.path else { return };
         let (range, is_above) = match self.state {
             MtuState::Searching(range) => {
@@ -359,16 +361,16 @@ impl PathMtu {
             // Split packets that may be too long until the search is complete, so that none is lost
             // meanwhile.
             self.mtu = Mtu {
-                length: arrived.unwrap_or(MTU_MIN),
+                length: fitting.unwrap_or(MTU_MIN),
                 is_measured: false,
-                is_narrow: arrived.is_none(),
+                is_narrow: fitting.is_none(),
             };
         }
 
-        let range = match arrived {
-            Some(arrived) => {
+        let range = match fitting {
+            Some(fitting) => {
                 self.confirmed = Some(now);
-                range.fits(arrived)
+                range.fits(fitting)
             }
             None => range,
         };

@@ -213,6 +213,11 @@ impl Router {
         self.plug.borrow().put();
     }
 
+    /// Reduces the MTU of the WAN connection, as PPPoE does. Longer packets get an ICMP error.
+    pub fn narrow(&self, mtu: u16) {
+        self.namespace.ip(&format!("link set wan mtu {mtu}"));
+    }
+
     /// Sets the lifetime of idle UDP mappings, with and without replies. Existing mappings end
     /// immediately.
     pub fn set_lifetime_s(&self, seconds: u32) {

@@ -521,10 +521,10 @@ pub const STREAM_AFTER: Duration = Duration::from_secs(3);
 pub const JOINER_STREAM_AFTER: Duration = Duration::from_millis(1500);
 /// So many initiations to a peer behind a NAT are sent only through hops, if there are any. Later
 /// ones go to its addresses too.
-pub(crate) const INITIATIONS_OVER_CIRCUIT: u32 = 3;
-/// The same while no circuit leads to it. They take 3 s, in which its link state usually arrives
-/// ([`LINK_STATE_PAUSE_MAX`]).
-pub(crate) const INITIATIONS_AWAITING_CIRCUIT: u32 = 2;
+pub(crate) const INITIATIONS_THROUGH_HOPS: u32 = 3;
+/// That number while no packet waits for the peer, and no circuit leads to it. The pauses double
+/// then, so two initiations already leave 3 s for a route to appear ([`LINK_STATE_PAUSE_MAX`]).
+pub(crate) const IDLE_INITIATIONS_WITHOUT_CIRCUIT: u32 = 2;
 /// TCP connections that a node opens at the same time.
 pub const STREAM_DIALS_MAX: usize = 6;
 /// URLs that a node dials in addition. One that works is enough.

@@ -99,7 +99,7 @@ impl SharedFigures {
             .fetch_max(statistics.longest_arrived, Relaxed);
     }
 
-    /// The length of the longest packet that the peer has reported as arrived since the last call.
+    /// The highest [`shaper::Statistics::longest_arrived`] since the last call.
     pub(crate) fn take_longest_arrived(&self) -> u16 {
         self.longest_arrived.swap(0, Relaxed)
     }

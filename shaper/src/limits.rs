@@ -42,7 +42,7 @@ pub(crate) const SATURATED_SOJOURN: Duration = Duration::from_millis(5);
 /// It is saturated too if it loses more than this per cent of at least so many datagrams a second.
 pub(crate) const SATURATED_LOSS_PERCENT: u64 = 15;
 pub(crate) const SATURATED_DATAGRAMS_MIN: u64 = 100;
-/// So many TCP segments a second are enough as well. Behind a narrow policer, a transfer has few
+/// So many long TCP segments a second are enough as well. Behind a narrow policer, a transfer has few
 /// datagrams, and even the minimum window is too large to make them wait.
 pub(crate) const SATURATED_SEGMENTS_MIN: u32 = 16;
 /// Bytes per round trip that sparse flows may send beyond the window, or an eighth of the window if
@@ -107,6 +107,9 @@ pub(crate) const REORDER_WINDOW_MIN: Duration = Duration::from_millis(1);
 pub(crate) const REORDER_MEMORY: Duration = Duration::from_secs(5);
 /// Lost datagrams that are remembered, to notice if they were only late.
 pub(crate) const LOST_REMEMBERED: usize = 128;
+/// A path is overloaded beyond this loss. Two fragments on a link with 5 % of loss must stay far
+/// below it.
+pub(crate) const OVERLOADED_LOSS_PERCENT: u32 = 20;
 /// The round trip before the first measurement.
 pub(crate) const ROUND_TRIP_INITIAL: Duration = Duration::from_millis(100);
 /// The timeout of a request before the first measurement (RFC 9002 section 6.2.2).

@@ -225,7 +225,8 @@ impl<P: Copy + PartialEq> Sender<P> {
         statistics.dropped += std::mem::take(&mut self.queues.dropped);
 
         let longest = std::mem::take(&mut self.meter.outcomes.longest_arrived);
-        if self.paths.len() == 1 {
+        let udp_paths = self.paths.iter().filter(|path| !path.congestion.is_stream);
+        if udp_paths.count() == 1 {
             let length = longest.saturating_sub(DATAGRAM_OVERHEAD);
             statistics.longest_arrived = length.try_into().unwrap_or(u16::MAX);
         }
@@ -383,7 +384,8 @@ impl<P: Copy + PartialEq> Sender<P> {
         counter: u32,
         now: Instant,
     ) -> Transmit<'_, P> {
-        self.meter.count_segment(entry.was_delayed(now));
+        self.meter
+            .count_segment(entry.packet.datagram_length(), entry.was_delayed(now));
         if entry.original.is_some() {
             self.meter.statistics.repairs += 1;
         } else {

@@ -597,11 +597,12 @@ impl Paths {
     }
 
     /// A direct path has replaced `circuit` as the primary one. Keeps the packets on a circuit if
-    /// that is much better, or if this one was their detour until a moment ago.
+    /// that is much better, or if this one was their detour from the same path until a moment ago.
     pub(super) fn keep_detour(&mut self, circuit: Remote, primary: Remote, now: Instant) {
-        let was_brief = self.choice.recent_direct(now).is_some();
+        let recent = self.choice.recent_direct(now);
+        let has_returned = recent.is_some_and(|direct| direct.remote == primary);
         let promoted = self.choice.promoted.take();
-        let resumed = promoted.filter(|(detour, _)| *detour == circuit && was_brief);
+        let resumed = promoted.filter(|(detour, _)| *detour == circuit && has_returned);
         self.choice.chosen = self.better_detour(primary, now).or(resumed);
     }
 

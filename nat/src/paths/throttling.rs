@@ -81,7 +81,7 @@ pub(super) struct Throttling {
     /// The further seconds that may count as limited without being saturated.
     grace: u32,
     /// The peer's address in the latest trial, and the latest result at that address.
-    address: Option<IpAddr>,
+    latest_ip: Option<IpAddr>,
     verdict: Option<Verdict>,
     /// The request in the peer's latest pong.
     peer_request: Option<StreamRequest>,
@@ -186,7 +186,7 @@ impl Throttling {
             self.enter(Phase::Dialling, Some(now + TRIAL_DIAL_TIME));
             self.needs_stream = true;
             self.tried.push(ip);
-            if self.address.replace(ip) != Some(ip) {
+            if self.latest_ip.replace(ip) != Some(ip) {
                 self.verdict = None;
             }
         }
@@ -211,7 +211,7 @@ impl Paths {
             Phase::Watching => throttling.watch(delivery, ip, now),
             Phase::Dialling => self.queue.extend(self.stream),
             Phase::Trying => {
-                if throttling.count(has_gained) >= TRIAL_WINNING_SECONDS {
+                if throttling.count(has_gained && self.stream.is_some()) >= TRIAL_WINNING_SECONDS {
                     throttling.conclude(true, now);
                     self.queue.extend(self.stream);
                 }

@@ -6,8 +6,8 @@ use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Internet, Lab, Machine, PathKind, Underlay, Up, await_path, hashed_transfer, peer,
-    wait_until,
+    DEADLINE, Internet, Lab, LinkConditions, Machine, NatKind, PathKind, Plan, Underlay, Up,
+    await_path, hashed_transfer, iperf_server, peer, wait_until,
 };
 
 /// The MTU of a path must be measured within this time. Probes of some sizes are lost three times.
@@ -177,6 +177,22 @@ fn the_mtu_follows_a_path_that_becomes_narrow() {
     internet.narrow(1400);
     transfers((&a, &up), (&b, &joined));
     await_mtu(&a, &joined, 1400);
+}
+
+#[test]
+fn a_shaped_upload_that_arrives_in_fragments_does_not_hide_a_lower_mtu() {
+    let internet = Internet::new();
+    let line = LinkConditions::limited(2, 30, 100);
+    let router = internet.home(Plan::new(NatKind::PortRestricted).wire(line));
+    let (laptop, server) = (router.machine("laptop"), internet.public("server"));
+    let up = server.up();
+    laptop.join(&server.invite(&[]));
+    await_mtu(&laptop, &up, 1500);
+
+    let _sink = iperf_server(&server, up.v4.into());
+    let _source = laptop.start(&["iperf3", "--client", &up.v4.to_string(), "--time", "300"]);
+    router.narrow(1400);
+    await_mtu(&laptop, &up, 1400);
 }
 
 #[test]

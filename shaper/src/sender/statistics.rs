@@ -2,7 +2,8 @@
 
 use super::path::Outcomes;
 use crate::limits::{
-    SATURATED_DATAGRAMS_MIN, SATURATED_LOSS_PERCENT, SATURATED_SEGMENTS_MIN, STATISTICS_PERIOD,
+    SATURATED_DATAGRAMS_MIN, SATURATED_LOSS_PERCENT, SATURATED_SEGMENTS_MIN, SEGMENT,
+    STATISTICS_PERIOD,
 };
 use std::time::{Duration, Instant};
 
@@ -28,8 +29,8 @@ pub struct Statistics {
     pub dropped: u64,
     /// Whether the best path has stopped answering since then.
     pub has_stalled: bool,
-    /// The length of the longest packet that was reported as arrived since then, in bytes. 0 if
-    /// there are several paths, because it then proves nothing about any one of them.
+    /// The length in bytes of the longest packet that has arrived since then over an overloaded UDP
+    /// path. 0 if there are several such paths, because their MTUs may differ.
     pub longest_arrived: u16,
 }
 
@@ -40,8 +41,9 @@ pub(super) struct Meter {
     /// The start of the current second, and its datagrams.
     start: Instant,
     pub(super) outcomes: Outcomes,
-    /// Segments that were sent in it, and those of them that had to wait.
+    /// Segments that were sent in it, the long ones among them, and those that had to wait.
     segments: u32,
+    long_segments: u32,
     delayed: u32,
     /// The datagrams on which `statistics.loss_ppm` rests.
     loss_weight: u64,
@@ -56,14 +58,16 @@ impl Meter {
             start: now,
             outcomes: Outcomes::default(),
             segments: 0,
+            long_segments: 0,
             delayed: 0,
             loss_weight: 0,
             is_overrun: false,
         }
     }
 
-    pub(super) fn count_segment(&mut self, was_delayed: bool) {
+    pub(super) fn count_segment(&mut self, length: usize, was_delayed: bool) {
         self.segments += 1;
+        self.long_segments += u32::from(length > SEGMENT / 2);
         self.delayed += u32::from(was_delayed);
     }
 
@@ -90,10 +94,10 @@ impl Meter {
         self.statistics.rate = (outcomes.arrived_bytes as f64 / elapsed.as_secs_f64()) as u64;
 
         let is_busy =
-            datagrams >= SATURATED_DATAGRAMS_MIN || self.segments >= SATURATED_SEGMENTS_MIN;
+            datagrams >= SATURATED_DATAGRAMS_MIN || self.long_segments >= SATURATED_SEGMENTS_MIN;
         self.is_overrun = is_busy && 100 * outcomes.lost > SATURATED_LOSS_PERCENT * datagrams;
         self.statistics.is_saturated = self.is_overrun || self.delayed > self.segments / 2;
-        (self.segments, self.delayed) = (0, 0);
+        (self.segments, self.long_segments, self.delayed) = (0, 0, 0);
 
         let earlier = self.loss_weight.min(1000);
         self.loss_weight = earlier + datagrams;
@@ -106,8 +110,8 @@ impl Meter {
 mod tests {
     use super::*;
 
-    /// Whether a second is saturated in which a third of 60 datagrams are lost.
-    fn is_saturated_with(segments: u32) -> bool {
+    /// Whether a second is saturated in which a third of 60 segments of this length are lost.
+    fn is_saturated_with(length: usize) -> bool {
         #[expect(
             clippy::disallowed_methods,
             reason = "virtual time counts from any instant"
@@ -115,13 +119,13 @@ mod tests {
         let start = Instant::now();
         let mut meter = Meter::new(start);
         (meter.outcomes.arrived, meter.outcomes.lost) = (40, 20);
-        (0..segments).for_each(|_| meter.count_segment(false));
+        (0..60).for_each(|_| meter.count_segment(length, false));
         meter.take(start + STATISTICS_PERIOD).is_saturated
     }
 
     #[test]
-    fn heavy_loss_saturates_a_slow_transfer_but_not_a_call() {
-        assert!(is_saturated_with(50));
-        assert!(!is_saturated_with(0));
+    fn heavy_loss_saturates_a_slow_transfer_but_not_a_shell() {
+        assert!(is_saturated_with(SEGMENT));
+        assert!(!is_saturated_with(150));
     }
 }

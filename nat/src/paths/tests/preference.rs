@@ -86,6 +86,22 @@ fn a_slow_link_is_tried_ever_more_rarely_and_never_leaves_udp() {
 }
 
 #[test]
+fn a_stream_that_has_closed_cannot_win() {
+    let mut f = choosing();
+    transfer(&mut f, THROTTLED_SECONDS + 2, UDP_RATE);
+    assert!(f.paths.combined(f.now).contains(&STREAM));
+
+    f.paths.handle_gone(STREAM);
+    let delivery = Delivery {
+        rate: 10 * UDP_RATE,
+        is_saturated: true,
+        has_intact_call: false,
+    };
+    (0..5).for_each(|_| f.paths.handle_delivery(delivery, f.now));
+    assert_ne!(f.paths.stream_request(), Some(StreamRequest::Faster));
+}
+
+#[test]
 fn a_lost_trial_is_repeated_when_the_peer_has_moved() {
     let mut f = choosing();
     assert_eq!(transfer(&mut f, 60, UDP_RATE), 1);

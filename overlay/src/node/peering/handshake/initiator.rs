@@ -5,7 +5,7 @@ use crate::drops::DropReason;
 use crate::identity::Identity;
 use crate::limits::{
     COOKIES_PER_ATTEMPT_MAX, EARLIER_IN_USE_AFTER, EARLIER_TRIED, HANDSHAKE_LIFE, HANDSHAKE_RETRY,
-    INITIATIONS_AWAITING_CIRCUIT, INITIATIONS_OVER_CIRCUIT,
+    IDLE_INITIATIONS_WITHOUT_CIRCUIT, INITIATIONS_THROUGH_HOPS,
 };
 use crate::node::peering::discovery::knocks::Knocks;
 use crate::node::peering::{Context, PeeringOutput, SessionTable, Transport};
@@ -113,7 +113,7 @@ impl Initiator {
                 attempt: attempts,
             });
         }
-        let avoids_nat = waits_for_hop(&node, attempts, topology, &context.transport.peers);
+        let avoids_nat = should_avoid_nat(&node, attempts, topology, &context.transport.peers);
         let is_alone = context.transport.peers.is_alone();
         let Some(peer) = context.transport.peers.get_mut(&node) else {
             return;
@@ -410,17 +410,17 @@ fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecre
 /// Whether to make the first contact with a peer through a hop, instead of sending unsolicited
 /// datagrams to its NAT. Those make some NATs assign another port to the path to us (Linux with an
 /// open input chain does).
-fn waits_for_hop(node: &NodeId, attempts: u32, topology: &Topology, peers: &Peers) -> bool {
+fn should_avoid_nat(node: &NodeId, attempts: u32, topology: &Topology, peers: &Peers) -> bool {
     // The peer's link state, which describes its NAT, arrives shortly after its addresses.
     let may_translate = topology.state(node).is_none_or(LinkState::may_translate);
-    let has_circuit = peers
-        .get(node)
-        .is_some_and(|peer| peer.paths.circuit().is_some());
+
     // If the hops do not help, we try all addresses.
-    let attempts_max = if has_circuit {
-        INITIATIONS_OVER_CIRCUIT
+    let is_idle_without_circuit =
+        |peer: &Peer| peer.staged.is_empty() && peer.paths.circuit().is_none();
+    let attempts_max = if peers.get(node).is_some_and(is_idle_without_circuit) {
+        IDLE_INITIATIONS_WITHOUT_CIRCUIT
     } else {
-        INITIATIONS_AWAITING_CIRCUIT
+        INITIATIONS_THROUGH_HOPS
     };
     attempts < attempts_max && may_translate && !peers.links().is_empty()
 }
