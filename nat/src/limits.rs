@@ -204,8 +204,8 @@ pub(crate) const TRIAL_HOLD_MAX: Duration = Duration::from_secs(3 * 3600);
 
 // Path MTU discovery (`path_mtu`), after RFC 8899 section 5.1.
 
-/// MAX_PROBES: a length does not fit after this many unanswered probes, unless such packets arrive.
-/// A single probe may be lost by chance.
+/// MAX_PROBES: a length does not fit after this many unanswered probes, since a single one may be
+/// lost by chance.
 pub(crate) const MTU_PROBES_MAX: u32 = 3;
 /// Margin for the answer to a probe, on top of twice the round trip. The probe is longer than the
 /// one that measured the round trip, and machines pause.

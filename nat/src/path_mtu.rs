@@ -12,9 +12,9 @@
 //! packets longer than the result are. If a path cannot even carry [`MTU_MIN`], its packets are
 //! split into two datagrams.
 //!
-//! An overloaded path may drop every long probe and pass the short ones, as a policer does. On
-//! such a path, a packet that the peer reports as arrived counts as an answered probe (section 4.1).
-//! On any other path it does not: if only the probes are lost, the packets arrive in fragments.
+//! A policer at its limit may drop every probe, and splitting would overload it further. So
+//! [`MTU_MIN`] also counts as working while the peer reports that such packets arrive (section 4.1).
+//! Reports prove no greater length, because the packets may have arrived in IP fragments.
 
 use crate::limits::{
     MTU_CONFIRM_BUSY, MTU_CONFIRM_INTERVAL, MTU_CONFIRM_SILENT, MTU_PROBE_MARGIN,
@@ -97,8 +97,7 @@ pub struct PathSnapshot {
     /// Whether a short probe is unanswered as well. In that case, a missing answer says nothing
     /// about the length.
     pub is_overdue: bool,
-    /// The longest packet that the peer has reported as arrived since the last snapshot, while the
-    /// path was overloaded; 0 if none.
+    /// The longest packet that the peer has reported as arrived since the last snapshot; 0 if none.
     pub longest_arrived: u16,
 }
 
@@ -124,9 +123,9 @@ struct Trial {
     /// Whether an outage has reset that number. It does so only once, because a very slow path is
     /// overdue again and again.
     has_restarted: bool,
-    /// The longest packet that was reported as arrived after the first probe had timed out. Earlier
-    /// reports may be from before the path changed.
-    longest_arrived: u16,
+    /// Whether a packet of at least [`MTU_MIN`] was reported as arrived after the first probe had
+    /// timed out. Earlier reports may be from before the path changed.
+    carries_minimum: bool,
     /// When to send the next probe or give up this length.
     next: Instant,
 }
@@ -209,7 +208,7 @@ impl PathMtu {
 
         let path = self.path?;
         if let Some(trial) = self.trial.as_mut().filter(|trial| trial.sent > 1) {
-            trial.longest_arrived = trial.longest_arrived.max(snapshot.longest_arrived);
+            trial.carries_minimum |= snapshot.longest_arrived >= MTU_MIN;
         }
 
         let sends = self.note_traffic(snapshot.traffic, now);
@@ -235,15 +234,19 @@ impl PathMtu {
 
     /// The peer answered a probe.
     pub fn handle_answer(&mut self, token: u64, now: Instant) {
-        if let Some(trial) = self.trial.filter(|trial| trial.probe.token == token) {
-            self.accept(trial.probe.length, now);
+        let Some(trial) = self.trial.take_if(|trial| trial.probe.token == token) else {
+            return;
+        };
+        self.confirmed = Some(now);
+        if let MtuState::Searching(range) = self.state {
+            self.continue_search(range.fits(trial.probe.length), now);
         }
     }
 
     /// The local kernel rejected this probe as too long to send unfragmented.
     pub fn handle_refused(&mut self, token: u64, now: Instant) {
         if let Some(trial) = self.trial.filter(|trial| trial.probe.token == token) {
-            self.give_up(trial.probe.length, None, now);
+            self.give_up(trial, now);
         }
     }
 
@@ -309,7 +312,7 @@ impl PathMtu {
             .as_mut()
             .filter(|trial| snapshot.is_overdue && !trial.has_restarted)
         {
-            (trial.sent, trial.longest_arrived, trial.has_restarted) = (0, 0, true);
+            (trial.sent, trial.carries_minimum, trial.has_restarted) = (0, false, true);
         }
 
         loop {
@@ -328,26 +331,13 @@ impl PathMtu {
                 });
             }
 
-            let (length, fitting) = (trial.probe.length, trial.longest_arrived);
-            if fitting >= length {
-                self.accept(length, now);
-            } else {
-                self.give_up(length, (fitting >= MTU_MIN).then_some(fitting), now);
-            }
+            let trial = *trial;
+            self.give_up(trial, now);
         }
     }
 
-    /// Packets of the length under test arrive.
-    fn accept(&mut self, length: u16, now: Instant) {
-        self.trial = None;
-        self.confirmed = Some(now);
-        if let MtuState::Searching(range) = self.state {
-            self.continue_search(range.fits(length), now);
-        }
-    }
-
-    /// Packets of this length do not arrive, but those of the length `fitting` do.
-    fn give_up(&mut self, length: u16, fitting: Option<u16>, now: Instant) {
+    /// The probes of this trial do not arrive.
+    fn give_up(&mut self, trial: Trial, now: Instant) {
         let Some(path) = self.path else { return };
         let (range, is_above) = match self.state {
             MtuState::Searching(range) => {
@@ -361,20 +351,18 @@ impl PathMtu {
             // Split packets that may be too long until the search is complete, so that none is lost
             // meanwhile.
             self.mtu = Mtu {
-                length: fitting.unwrap_or(MTU_MIN),
+                length: MTU_MIN,
                 is_measured: false,
-                is_narrow: fitting.is_none(),
+                is_narrow: !trial.carries_minimum,
             };
         }
 
-        let range = match fitting {
-            Some(fitting) => {
-                self.confirmed = Some(now);
-                range.fits(fitting)
-            }
-            None => range,
-        };
-        self.continue_search(range.too_long(length), now);
+        let mut range = range.too_long(trial.probe.length);
+        if trial.carries_minimum {
+            self.confirmed = Some(now);
+            range = range.fits(MTU_MIN);
+        }
+        self.continue_search(range, now);
     }
 
     fn continue_search(&mut self, range: Range, now: Instant) {
@@ -408,7 +396,7 @@ impl PathMtu {
             probe,
             sent: 0,
             has_restarted: false,
-            longest_arrived: 0,
+            carries_minimum: false,
             next: now,
         });
     }

@@ -14,8 +14,8 @@
 //! * That would starve us beside a TCP that fills the queue, so we then ignore the delay, as Copa
 //!   does (Arun and Balakrishnan, NSDI 2018).
 //! * Beside a call or a game, losses reduce the window more. On a lossy path, the queue then stays
-//!   almost empty, as it would with a TCP that is not repaired. If its rate varies too, the window
-//!   stays at what fitted its slowest recent moment.
+//!   almost empty, as it would with a TCP that is not repaired. If the path slows down, the
+//!   reduced window stays for a while.
 //!
 //! Windows are in bytes, and limit only TCP segments. All datagrams measure the path.
 

@@ -29,6 +29,8 @@ pub const IDLE_TIME: Duration = Duration::from_secs(10);
 pub(crate) const DATAGRAM_OVERHEAD: usize = 60;
 /// Length of a full datagram in bytes: the unit of windows, and a flow's share in one turn.
 pub(crate) const SEGMENT: usize = 1500;
+/// Longer datagrams belong to a transfer or a video.
+pub(crate) const SHORT_DATAGRAM_MAX: usize = SEGMENT / 2;
 /// Minimum of CoDel's target. Packets leave in batches, one for each report, so the 5 ms of RFC
 /// 8289 are too short.
 pub(crate) const CODEL_TARGET_MIN: Duration = Duration::from_millis(20);
@@ -107,9 +109,6 @@ pub(crate) const REORDER_WINDOW_MIN: Duration = Duration::from_millis(1);
 pub(crate) const REORDER_MEMORY: Duration = Duration::from_secs(5);
 /// Lost datagrams that are remembered, to notice if they were only late.
 pub(crate) const LOST_REMEMBERED: usize = 128;
-/// A path is overloaded beyond this loss. Two fragments on a link with 5 % of loss must stay far
-/// below it.
-pub(crate) const OVERLOADED_LOSS_PERCENT: u32 = 20;
 /// The round trip before the first measurement.
 pub(crate) const ROUND_TRIP_INITIAL: Duration = Duration::from_millis(100);
 /// The timeout of a request before the first measurement (RFC 9002 section 6.2.2).
@@ -146,8 +145,8 @@ pub(crate) const QUEUE_STANDING_TIME: Duration = Duration::from_millis(25);
 pub(crate) const REAL_TIME_STANDING_TIME: Duration = Duration::from_millis(70);
 /// Beside it, the queue of a lossy path grows by this much per round.
 pub(crate) const REAL_TIME_STEP: Duration = Duration::from_millis(1);
-/// After such a path has slowed down, the window does not grow for this long. A mobile link has its
-/// next slow moment by then.
+/// After such a path has slowed down, the window grows for this long only up to that of a TCP
+/// without repair. A mobile link usually slows down again within this time.
 pub(crate) const SLOWDOWN_MEMORY: Duration = Duration::from_secs(20);
 /// The rate of a path has risen if it has idled, and then carries this many times more.
 pub(crate) const HEADROOM_RISE: f64 = 1.3;

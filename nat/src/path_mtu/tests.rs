@@ -18,7 +18,7 @@ struct Lab {
     sends: bool,
     hears: bool,
     is_overdue: bool,
-    /// The length of the packets that the peer reports as arrived, if they fit.
+    /// The length of the packets that the peer reports as arrived.
     reported: u16,
     lose: Box<dyn FnMut() -> bool>,
     probes: Vec<u16>,
@@ -68,11 +68,7 @@ impl Lab {
             traffic: self.traffic,
             round_trip,
             is_overdue: self.is_overdue,
-            longest_arrived: if self.reported <= self.carries {
-                self.reported
-            } else {
-                0
-            },
+            longest_arrived: self.reported,
         };
         while let Some(probe) = self.mtu.poll(&look, self.now) {
             self.probes.push(probe.length);
@@ -125,30 +121,29 @@ const ASSUMED: Mtu = Mtu {
 };
 
 #[test]
-fn packets_that_arrive_keep_the_mtu_although_a_policer_drops_every_probe() {
-    for reported in [1440, 1420] {
-        let mut lab = Lab::new(1440);
-        assert_eq!(lab.found(), measured(1440));
+fn packets_that_arrive_are_not_split_although_a_policer_drops_every_probe() {
+    let mut lab = Lab::new(1440);
+    assert_eq!(lab.found(), measured(1440));
 
-        lab.reported = reported;
-        lab.lose = Box::new(|| true);
-        for _ in 0..400 {
-            lab.run(LOOK);
-            let mtu = lab.mtu.mtu();
-            assert!(mtu.whole() >= reported, "{mtu:?}");
-        }
+    lab.reported = MTU_MIN;
+    lab.lose = Box::new(|| true);
+    for _ in 0..400 {
+        lab.run(LOOK);
+        assert!(!lab.mtu.mtu().is_narrow);
     }
+
+    lab.reported = 0;
+    assert_eq!(lab.found(), NARROW);
 }
 
 #[test]
-fn earlier_arrivals_do_not_hide_that_a_path_has_become_narrower() {
+fn packets_that_arrive_in_fragments_do_not_hide_a_lower_mtu() {
     let mut lab = Lab::new(1440);
     lab.reported = 1440;
     assert_eq!(lab.found(), measured(1440));
 
-    lab.carries = MTU_MIN;
-    lab.run(15 * SECOND);
-    assert_eq!(lab.mtu.mtu(), measured(MTU_MIN));
+    lab.carries = 1432;
+    assert_eq!(lab.found(), measured(1432));
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use super::Departure;
 use crate::limits::{
     BASE_DELAY_PERIOD, DELAY_DOUBTS_MAX, PAUSE_MEMORY, PAUSE_QUEUE_MAX, PAUSES_MEMORY,
-    PAUSES_RARE_MAX, QUEUE_DRAINED, QUEUE_EMPTY, QUEUE_SLACK_MAX, QUEUE_TARGET, SEGMENT,
+    PAUSES_RARE_MAX, QUEUE_DRAINED, QUEUE_EMPTY, QUEUE_SLACK_MAX, QUEUE_TARGET, SHORT_DATAGRAM_MAX,
 };
 use std::time::{Duration, Instant};
 
@@ -105,7 +105,7 @@ impl Delay {
 
         let delay_us = latest_us + i64::from(step_us);
         self.latest_us = Some(delay_us);
-        let base = &mut self.bases[usize::from(sent.length > SEGMENT / 2)];
+        let base = &mut self.bases[usize::from(sent.length > SHORT_DATAGRAM_MAX)];
         self.queue = base.add(delay_us, now.saturating_duration_since(departure), now);
         // Short datagrams may never have met an empty queue, but they are not slower than long ones.
         if let Some(long_us) = self.bases[1]
@@ -142,6 +142,7 @@ impl Delay {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::SEGMENT;
 
     /// Whether a path that pauses for 40 ms at this interval pauses often, after five seconds with
     /// a datagram each millisecond.

@@ -107,8 +107,17 @@ impl Congestion {
             FUTILE_REDUCTIONS_MAX
         };
         if attempt.futile >= futile_max {
-            self.mode = Mode::Competing;
+            (self.mode, self.held_until) = (Mode::Competing, now);
             return self.set_window(attempt.window_before, now);
+        }
+
+        // After the start, our steps are too small to cause such a queue, so less of the path is
+        // left for us. A pause does not count, because no window avoids its delay.
+        let has_slowed_down = matches!(self.mode, Mode::Alone(_))
+            && queue > QUEUE_TARGET
+            && self.delay.pause() < QUEUE_TARGET;
+        if has_slowed_down && self.is_careful() {
+            self.held_until = now + SLOWDOWN_MEMORY;
         }
 
         self.mode = Mode::Alone(Some(attempt));
@@ -117,12 +126,6 @@ impl Congestion {
         let flight = self.window.min(self.flight());
         let least = flight / if self.has_real_time { 4.0 } else { 2.0 };
         self.reduce_to(self.unqueued(flight, queue).max(least), now);
-
-        // Our own small steps cannot have caused such a queue, so the path has slowed down, unless
-        // it has only paused. No window avoids the delay of a pause.
-        if self.is_careful() && queue > QUEUE_TARGET && self.delay.pause() < QUEUE_TARGET {
-            self.held_until = now + SLOWDOWN_MEMORY;
-        }
     }
 
     /// The part of the bytes in flight that would not have to wait in this queue.

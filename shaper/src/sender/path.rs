@@ -9,10 +9,9 @@ use super::pacer::Pacer;
 use super::queues::{Entry, Queues};
 use crate::congestion::{Congestion, Departure};
 use crate::limits::{
-    FLIGHT_DATAGRAMS_MAX, LOST_REMEMBERED, OVERLOADED_LOSS_PERCENT, REORDER_MEMORY,
-    REORDER_WINDOW_MIN, REPAIR_TIME, REQUEST_DATAGRAMS_MAX, REQUEST_INTERVAL,
-    REQUEST_INTERVAL_SPARSE, ROUND_TRIP_INITIAL, STALL_TIMEOUTS, TIMEOUT_INITIAL,
-    TIMEOUT_MARGIN_MIN,
+    FLIGHT_DATAGRAMS_MAX, LOST_REMEMBERED, REORDER_MEMORY, REORDER_WINDOW_MIN, REPAIR_TIME,
+    REQUEST_DATAGRAMS_MAX, REQUEST_INTERVAL, REQUEST_INTERVAL_SPARSE, ROUND_TRIP_INITIAL,
+    STALL_TIMEOUTS, TIMEOUT_INITIAL, TIMEOUT_MARGIN_MIN,
 };
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -47,7 +46,7 @@ pub(super) struct Outcomes {
     pub(super) arrived: u64,
     pub(super) arrived_bytes: u64,
     pub(super) lost: u64,
-    /// The length of the longest one that has arrived over an overloaded UDP path.
+    /// The length of the longest one that has arrived over UDP.
     pub(super) longest_arrived: usize,
 }
 
@@ -70,8 +69,6 @@ pub(super) struct Path<P> {
     reordered: Instant,
     /// Counters and departures of the latest lost datagrams.
     lost: VecDeque<(u32, Instant)>,
-    /// One bit for each of the latest datagrams, set if it was lost.
-    losses: u128,
     /// The departure of the latest request, and the number of datagrams since then.
     requested: Option<Instant>,
     unrequested: u32,
@@ -93,7 +90,6 @@ impl<P> Path<P> {
             reorder_window: REORDER_WINDOW_MIN,
             reordered: now,
             lost: VecDeque::new(),
-            losses: 0,
             requested: None,
             unrequested: 0,
             awaited_since: None,
@@ -113,11 +109,6 @@ impl<P> Path<P> {
     /// Whether a report has arrived on this path, and it has not stalled since.
     pub(super) fn answers(&self) -> bool {
         self.round_trip.is_some() && !self.is_stalled()
-    }
-
-    /// Whether it loses more datagrams than chance explains on any usable link.
-    fn is_overloaded(&self) -> bool {
-        100 * self.losses.count_ones() > OVERLOADED_LOSS_PERCENT * u128::BITS
     }
 
     /// Whether the window allows another datagram.
@@ -318,11 +309,10 @@ impl<P> Path<P> {
                 continue;
             }
 
-            self.losses = self.losses << 1 | u128::from(!sent.has_arrived);
             if sent.has_arrived {
                 outcomes.arrived += 1;
                 outcomes.arrived_bytes += sent.departure.length as u64;
-                if self.is_overloaded() && !self.congestion.is_stream {
+                if !self.congestion.is_stream {
                     outcomes.longest_arrived = outcomes.longest_arrived.max(sent.departure.length);
                 }
                 self.congestion

@@ -2,7 +2,7 @@
 
 use super::path::Outcomes;
 use crate::limits::{
-    SATURATED_DATAGRAMS_MIN, SATURATED_LOSS_PERCENT, SATURATED_SEGMENTS_MIN, SEGMENT,
+    SATURATED_DATAGRAMS_MIN, SATURATED_LOSS_PERCENT, SATURATED_SEGMENTS_MIN, SHORT_DATAGRAM_MAX,
     STATISTICS_PERIOD,
 };
 use std::time::{Duration, Instant};
@@ -29,8 +29,7 @@ pub struct Statistics {
     pub dropped: u64,
     /// Whether the best path has stopped answering since then.
     pub has_stalled: bool,
-    /// The length in bytes of the longest packet that has arrived since then over an overloaded UDP
-    /// path. 0 if there are several such paths, because their MTUs may differ.
+    /// The length in bytes of the longest packet that has arrived over UDP since then.
     pub longest_arrived: u16,
 }
 
@@ -67,7 +66,7 @@ impl Meter {
 
     pub(super) fn count_segment(&mut self, length: usize, was_delayed: bool) {
         self.segments += 1;
-        self.long_segments += u32::from(length > SEGMENT / 2);
+        self.long_segments += u32::from(length > SHORT_DATAGRAM_MAX);
         self.delayed += u32::from(was_delayed);
     }
 
@@ -125,7 +124,7 @@ mod tests {
 
     #[test]
     fn heavy_loss_saturates_a_slow_transfer_but_not_a_shell() {
-        assert!(is_saturated_with(SEGMENT));
+        assert!(is_saturated_with(1500));
         assert!(!is_saturated_with(150));
     }
 }

@@ -86,8 +86,8 @@ fn a_detour_must_prove_itself_again_after_a_pause() {
     assert_eq!(network.run(60, |_| {}).data_path(), Some(address(1)));
 }
 
-#[test]
-fn a_detour_continues_after_its_circuit_was_briefly_the_primary_path() {
+/// A network whose detour has just become the primary path, because the direct one is silent.
+fn with_promoted_detour() -> Network {
     let mut network = Network::new(&[(address(1), 200), (DETOUR, 60)]);
     assert_eq!(network.run(20, Fixture::packets).data_path(), Some(DETOUR));
 
@@ -97,10 +97,22 @@ fn a_detour_continues_after_its_circuit_was_briefly_the_primary_path() {
 
     let now = network.fixture.now;
     network.pause = Some(now..now + Duration::from_secs(8));
-    let paths = network.run(8, Fixture::packets);
-    assert_eq!(paths.primary(), Some(DETOUR));
+    assert_eq!(network.run(8, Fixture::packets).primary(), Some(DETOUR));
+    network
+}
 
-    paths.handle_reached(address(1));
+#[test]
+fn a_detour_ends_if_another_direct_path_replaces_its_circuit() {
+    let mut network = with_promoted_detour();
+    let f = &mut network.fixture;
+    f.paths.handle_handshake(address(2), f.now);
+    assert_eq!(f.paths.data_path(), Some(address(2)));
+}
+
+#[test]
+fn a_detour_continues_after_its_circuit_was_briefly_the_primary_path() {
+    let mut network = with_promoted_detour();
+    network.fixture.paths.handle_reached(address(1));
     let paths = network.run(5, Fixture::packets);
     assert_eq!(paths.primary(), Some(address(1)));
     assert_eq!(paths.data_path(), Some(DETOUR));
