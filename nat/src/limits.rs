@@ -187,8 +187,12 @@ pub(crate) const STREAM_REQUEST_PAUSE: Duration = Duration::from_secs(1);
 /// Minimum interval between dials that a peer requests. Its URL could name a victim. An honest
 /// peer waits [`THROTTLED_SECONDS`] before it asks again.
 pub(crate) const TRIAL_DIAL_PAUSE: Duration = Duration::from_secs(10);
-/// Time for the stream to show its rate.
-pub(crate) const TRIAL_TIME: Duration = Duration::from_secs(8);
+/// Time for the stream to show its rate. After a policer, BBR keeps its rate for up to 48 round
+/// trips, and the stream is idle meanwhile.
+pub(crate) const TRIAL_TIME: Duration = Duration::from_secs(20);
+/// It loses earlier, after so many seconds in which both paths were full without the gain. Only
+/// those seconds fill the link's queue.
+pub(crate) const TRIAL_LOSING_SECONDS: u32 = 6;
 /// It wins if both paths together deliver this many times UDP's rate. On a link that is merely
 /// shared with others, a second flow gains less.
 pub(crate) const TRIAL_GAIN: u64 = 2;

@@ -19,8 +19,8 @@ use crate::Remote;
 use crate::limits::{
     STREAM_REQUEST_PAUSE, THROTTLED_BURST_SECONDS, THROTTLED_GRACE_SECONDS,
     THROTTLED_MARGIN_PERCENT, THROTTLED_RATE_MAX, THROTTLED_SECONDS, TRIAL_ADDRESSES_MAX,
-    TRIAL_DIAL_PAUSE, TRIAL_DIAL_TIME, TRIAL_GAIN, TRIAL_HOLD, TRIAL_HOLD_MAX, TRIAL_TIME,
-    TRIAL_WINNING_SECONDS,
+    TRIAL_DIAL_PAUSE, TRIAL_DIAL_TIME, TRIAL_GAIN, TRIAL_HOLD, TRIAL_HOLD_MAX,
+    TRIAL_LOSING_SECONDS, TRIAL_TIME, TRIAL_WINNING_SECONDS,
 };
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -76,6 +76,8 @@ pub(super) struct Throttling {
     tried: Vec<IpAddr>,
     /// The seconds in which the condition for leaving the phase has held.
     seconds: u32,
+    /// The seconds of the current trial in which both paths were full without the gain.
+    losing_seconds: u32,
     /// The mean rate of UDP while it limited the packets, in bytes per second.
     udp_rate: u64,
     /// The further seconds that may count as limited without being saturated.
@@ -112,7 +114,8 @@ impl Throttling {
     }
 
     fn enter(&mut self, phase: Phase, until: Option<Instant>) {
-        (self.phase, self.until, self.seconds) = (phase, until, 0);
+        (self.phase, self.until) = (phase, until);
+        (self.seconds, self.losing_seconds) = (0, 0);
     }
 
     /// Ends a trial. A result that is repeated holds twice as long.
@@ -211,9 +214,13 @@ impl Paths {
             Phase::Watching => throttling.watch(delivery, ip, now),
             Phase::Dialling => self.queue.extend(self.stream),
             Phase::Trying => {
-                if throttling.count(has_gained && self.stream.is_some()) >= TRIAL_WINNING_SECONDS {
+                throttling.losing_seconds += u32::from(delivery.is_saturated && !has_gained);
+                let is_winning = has_gained && self.stream.is_some();
+                if throttling.count(is_winning) >= TRIAL_WINNING_SECONDS {
                     throttling.conclude(true, now);
                     self.queue.extend(self.stream);
+                } else if throttling.losing_seconds >= TRIAL_LOSING_SECONDS {
+                    self.lose_trial(now);
                 }
             }
             Phase::Won => {
@@ -310,6 +317,16 @@ impl Paths {
         }
     }
 
+    fn lose_trial(&mut self, now: Instant) {
+        self.throttling.conclude(false, now);
+
+        // A stream that no path uses is closed.
+        if !self.throttling.is_on_trial() && !self.throttling.prefers_stream() {
+            let primary = self.primary();
+            self.stream.take_if(|stream| Some(*stream) != primary);
+        }
+    }
+
     /// Ends a phase whose time is over.
     pub(super) fn review_trial(&mut self, now: Instant) {
         if self.throttling.until.is_none_or(|at| now < at) {
@@ -318,14 +335,7 @@ impl Paths {
 
         match self.throttling.phase {
             Phase::Watching => {}
-            Phase::Dialling | Phase::Trying => {
-                self.throttling.conclude(false, now);
-                // A stream that no path uses is closed.
-                if !self.throttling.is_on_trial() && !self.throttling.prefers_stream() {
-                    let primary = self.primary();
-                    self.stream.take_if(|stream| Some(*stream) != primary);
-                }
-            }
+            Phase::Dialling | Phase::Trying => self.lose_trial(now),
             Phase::Won => {
                 self.throttling.enter(Phase::Watching, None);
                 self.handle_upgrade(now);

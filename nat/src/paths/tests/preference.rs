@@ -86,6 +86,26 @@ fn a_slow_link_is_tried_ever_more_rarely_and_never_leaves_udp() {
 }
 
 #[test]
+fn a_trial_waits_for_a_transfer_that_is_slow_to_speed_up_but_not_for_a_full_link() {
+    for (is_saturated, request) in [(false, Some(StreamRequest::Faster)), (true, None)] {
+        let mut f = choosing();
+        transfer(&mut f, THROTTLED_SECONDS + 1, UDP_RATE);
+        let unchanged = Delivery {
+            rate: UDP_RATE,
+            is_saturated,
+            has_intact_call: false,
+        };
+        for _ in 0..10 {
+            f.send_traffic(Duration::from_secs(1), true);
+            f.paths.handle_delivery(unchanged, f.now);
+        }
+
+        transfer(&mut f, 4, 10 * UDP_RATE);
+        assert_eq!(f.paths.stream_request(), request);
+    }
+}
+
+#[test]
 fn a_stream_that_has_closed_cannot_win() {
     let mut f = choosing();
     transfer(&mut f, THROTTLED_SECONDS + 2, UDP_RATE);
