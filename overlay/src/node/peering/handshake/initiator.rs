@@ -414,10 +414,12 @@ fn should_avoid_nat(node: &NodeId, attempts: u32, topology: &Topology, peers: &P
     // The peer's link state, which describes its NAT, arrives shortly after its addresses.
     let may_translate = topology.state(node).is_none_or(LinkState::may_translate);
 
-    // If the hops do not help, we try all addresses.
+    // If the hops do not help, we try all addresses. Beyond a full mesh, routes appear more slowly,
+    // and a session without packets is not worth further datagrams.
     let is_idle_without_circuit =
         |peer: &Peer| peer.staged.is_empty() && peer.paths.circuit().is_none();
-    let attempts_max = if peers.get(node).is_some_and(is_idle_without_circuit) {
+    let attempts_max = if !peers.is_partial && peers.get(node).is_some_and(is_idle_without_circuit)
+    {
         IDLE_INITIATIONS_WITHOUT_CIRCUIT
     } else {
         INITIATIONS_THROUGH_HOPS
