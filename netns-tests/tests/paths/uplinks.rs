@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use netns_tests::{
     DEADLINE, Internet, LinkConditions, Machine, NatKind, Plan, Router, Wire, hashed_transfer,
-    iperf_tcp, peer, wait_until,
+    iperf_server, iperf_tcp, peer, wait_until,
 };
 
 use serde_json::json;
@@ -190,9 +190,7 @@ fn a_download_leaves_throttled_udp_for_a_stream() {
     // Even an unoptimised node on a busy machine carries several times this rate over a stream.
     laptop.drop_incoming("iifname eth0 meta l4proto udp limit rate over 30 kbytes/second");
 
-    let source = server.start(&["iperf3", "--server", "--forceflush"]);
-    let listening = source.wait_stdout(DEADLINE, |text| text.contains("listening").then_some(()));
-    assert!(listening.is_some(), "iperf3 must start");
+    let _source = iperf_server(&server, address.into());
     let target = address.to_string();
     let _sink = laptop.start(&["iperf3", "--client", &target, "--reverse", "--time", "300"]);
     wait_until(

@@ -231,11 +231,10 @@ fn the_backlog_of_another_peer_does_not_close_a_shared_stream() {
 
 #[test]
 fn a_call_returns_from_a_stream_as_soon_as_udp_works() {
-    let (stream, udp) = (0, 1);
     let now = start();
     let mut sender = Sender::new(now, now);
-    sender.set_paths([stream, udp].into_iter(), now);
-    sender.handle_stream(stream, false, now);
+    sender.set_paths([STREAM, UDP].into_iter(), now);
+    sender.handle_stream(STREAM, false, now);
     let report = Report {
         request: 0,
         first: 0,
@@ -246,7 +245,7 @@ fn a_call_returns_from_a_stream_as_soon_as_udp_works() {
     sender.handle_report(&report, now);
 
     sender.handle_packet(packet(None, 0), MEMORY_MAX, now);
-    assert_eq!(sender.poll_transmit(|| 1, now).unwrap().path, udp);
+    assert_eq!(sender.poll_transmit(|| 1, now).unwrap().path, UDP);
 }
 
 /// A sender with the paths [`UDP`] and [`STREAM`], as during a trial.
