@@ -129,7 +129,7 @@ pub(crate) struct Congestion {
     round: Round,
     previous: Round,
     empty_rounds: u32,
-    /// Until when the window must not grow, because the path has slowed down beside a call.
+    /// Until when the window's growth is limited, because the path has slowed down beside a call.
     held_until: Instant,
 }
 

@@ -21,7 +21,7 @@ struct Repeat {
     until: Instant,
 }
 
-/// What to do with a copy of an initiation that was answered.
+/// The reaction to a further copy of an answered initiation.
 pub(super) enum CopyOutcome {
     /// Send this response on the copy's path.
     Respond(Vec<u8>),
@@ -60,7 +60,7 @@ impl Repeats {
         self.0.iter().any(|repeat| repeat.expects(mac1, now))
     }
 
-    /// Handles an initiation if it is such a copy.
+    /// Handles a copy of an initiation; `None` if no kept response expects it.
     pub(super) fn handle_copy(
         &mut self,
         mac1: &[u8; MAC_LENGTH],
