@@ -79,6 +79,7 @@ impl Office {
         ));
         self.segment.plug(&port);
         namespace.ip(&format!("link set {port} up"));
+        self.segment.await_carrier(&port);
         (own4, own6)
     }
 }

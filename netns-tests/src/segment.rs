@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::preconditions::Namespace;
-use crate::{Underlay, Wire};
+use crate::{DEADLINE, Underlay, Wire, wait_until};
 
 /// An IPv4 subnet: the address of its router and the prefix length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,6 +118,21 @@ impl Segment {
             .ip(&format!("link set {port} master {}", self.bridge));
     }
 
+    /// Waits until a new `port` carries packets. Both ends of its cable must be up.
+    ///
+    /// The kernel enables the port and the bridge in the background. It drops a request for a
+    /// neighbour's address that comes too early, and repeats the request only after a second.
+    pub(crate) fn await_carrier(&self, port: &str) {
+        for link in [port, &self.bridge] {
+            wait_until(&format!("{link} has a carrier"), DEADLINE, || {
+                let state = self
+                    .namespace
+                    .run(&["ip", "link", "show", "dev", link], None);
+                (!state.contains("NO-CARRIER")).then_some(())
+            });
+        }
+    }
+
     pub(crate) fn unplug(&self, port: &str) {
         self.namespace.ip(&format!("link set {port} nomaster"));
     }
@@ -166,6 +181,7 @@ impl Plug {
             port,
         };
         plug.address(namespace, link);
+        segment.await_carrier(&plug.port);
         (plug, wire)
     }
 
