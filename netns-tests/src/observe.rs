@@ -83,9 +83,10 @@ impl Outside {
     /// If no datagram gets out, or if mappings have different addresses.
     #[must_use]
     pub fn observe(&self, machine: &Machine) -> Observed {
-        let [one, other] = [0, 1].map(|n| machine.udp_on(FIRST_PORT + n));
-        let (mapping, address) = self.mapping(&one);
-        let filtering = self.filtering(&other);
+        let [first, second, third] = [0, 1, 2].map(|n| machine.udp_on(FIRST_PORT + n));
+        // A NAT with a block of 512 ports gives two mappings the same port once in 512 times.
+        let (mapping, address) = self.mapping(&first).max(self.mapping(&second));
+        let filtering = self.filtering(&third);
         let ports = self.ports(machine, mapping);
         Observed {
             mapping,
@@ -128,7 +129,7 @@ impl Outside {
     }
 
     fn ports(&self, machine: &Machine, mapping_is: Dependence) -> Ports {
-        let sockets: Vec<UdpSocket> = (2..2 + SOCKETS)
+        let sockets: Vec<UdpSocket> = (3..3 + SOCKETS)
             .map(|n| machine.udp_on(FIRST_PORT + n))
             .collect();
         let seen: Vec<u16> = sockets
