@@ -293,6 +293,39 @@ fn segments_leave_a_stream_that_has_stalled() {
     assert_eq!(paths_used(&mut sender, &mut counters, now), [UDP]);
 }
 
+/// Sends a transfer on one path for a second. Returns the sender's `longest_arrived`.
+fn longest_arrived(path: u8, is_lost: fn(&[u8]) -> bool) -> u16 {
+    let mut now = start();
+    let (mut sender, mut receiver) = (Sender::new(now, now), Receiver::new(now));
+    sender.set_paths([path].into_iter(), now);
+    sender.handle_stream(STREAM, false, now);
+
+    let mut counter = 0;
+    for number in 0..100 {
+        sender.handle_packet(packet(Some(1), number), MEMORY_MAX, now);
+        sender.handle_packet(packet(None, number), MEMORY_MAX, now);
+        while let Some(transmit) = sender.poll_transmit(|| counter + 1, now) {
+            counter += 1;
+            if !is_lost(transmit.payload) {
+                receiver.handle_datagram((), counter, transmit.header, None::<[u8; 0]>, now);
+            }
+        }
+
+        now += ms(10.0);
+        if let Some(((), report)) = receiver.poll_report(now) {
+            sender.handle_report(&report, now);
+        }
+    }
+    sender.take_statistics(now).longest_arrived
+}
+
+#[test]
+fn only_packets_that_arrive_over_udp_are_evidence_for_the_mtu() {
+    assert_eq!(longest_arrived(UDP, |_| false), 1440);
+    assert_eq!(longest_arrived(UDP, |packet| packet.len() > 1000), 84);
+    assert_eq!(longest_arrived(STREAM, |_| false), 0);
+}
+
 #[test]
 fn a_stalled_uplink_is_asked_again_without_a_download() {
     let mut now = start();
