@@ -190,11 +190,11 @@ pub(crate) const TRIAL_DIAL_PAUSE: Duration = Duration::from_secs(10);
 /// Time for the stream to show its rate. After a policer, BBR keeps its rate for up to 48 round
 /// trips, and the stream is idle meanwhile.
 pub(crate) const TRIAL_TIME: Duration = Duration::from_secs(20);
-/// It loses earlier, after so many seconds in which both paths were full without the gain. Only
-/// those seconds fill the link's queue.
+/// A trial ends earlier after so many seconds in which the paths have limited TCP without doubling
+/// the rate. The stream fills the link's queue in those seconds.
 pub(crate) const TRIAL_LOSING_SECONDS: u32 = 6;
-/// It wins if both paths together deliver this many times UDP's rate. On a link that is merely
-/// shared with others, a second flow gains less.
+/// The stream wins if both paths together deliver this many times UDP's rate. On a link that is
+/// merely shared with others, a second flow gains less.
 pub(crate) const TRIAL_GAIN: u64 = 2;
 /// The seconds in a row for which that must hold. A stream that has won loses again if it limits
 /// the packets to less than this gain for [`THROTTLED_SECONDS`].

@@ -61,6 +61,8 @@ pub struct ShapingFigures {
     pub queue_us: u32,
     /// Whether the path limits the rate.
     pub is_saturated: bool,
+    /// Whether it limits TCP, and not only other packets.
+    pub limits_tcp: bool,
     /// Whether the packets include a call or a game, and no heavy loss is breaking it.
     pub has_intact_call: bool,
     /// All retransmissions so far.
@@ -76,6 +78,7 @@ pub(crate) struct SharedFigures {
     loss_ppm: AtomicU32,
     queue_us: AtomicU32,
     is_saturated: AtomicBool,
+    limits_tcp: AtomicBool,
     has_intact_call: AtomicBool,
     repairs: AtomicU64,
     copies: AtomicU64,
@@ -91,6 +94,7 @@ impl SharedFigures {
             Relaxed,
         );
         self.is_saturated.store(statistics.is_saturated, Relaxed);
+        self.limits_tcp.store(statistics.limits_tcp, Relaxed);
         self.has_intact_call
             .store(statistics.has_intact_call, Relaxed);
         self.repairs.fetch_add(statistics.repairs, Relaxed);
@@ -110,6 +114,7 @@ impl SharedFigures {
             loss_ppm: self.loss_ppm.load(Relaxed),
             queue_us: self.queue_us.load(Relaxed),
             is_saturated: self.is_saturated.load(Relaxed),
+            limits_tcp: self.limits_tcp.load(Relaxed),
             has_intact_call: self.has_intact_call.load(Relaxed),
             repairs: self.repairs.load(Relaxed),
             copies: self.copies.load(Relaxed),

@@ -224,9 +224,12 @@ impl<P: Copy + PartialEq> Sender<P> {
         statistics.has_intact_call = self.express.has_real_time(now) && !self.meter.is_overrun;
         statistics.dropped += std::mem::take(&mut self.queues.dropped);
 
-        let longest = std::mem::take(&mut self.meter.outcomes.longest_arrived);
-        let length = longest.saturating_sub(DATAGRAM_OVERHEAD);
-        statistics.longest_arrived = length.try_into().unwrap_or(u16::MAX);
+        let longest = std::mem::take(&mut self.meter.outcomes.longest_datagram);
+        let udp_paths = self.paths.iter().filter(|path| !path.congestion.is_stream);
+        if udp_paths.count() == 1 {
+            let length = longest.saturating_sub(DATAGRAM_OVERHEAD);
+            statistics.longest_arrived = length.try_into().unwrap_or(u16::MAX);
+        }
         self.meter.take(now)
     }
 

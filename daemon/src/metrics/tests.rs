@@ -86,6 +86,7 @@ fn peer(view: &View, number: u64) -> PeerView {
                 loss_ppm: 12_500,
                 queue_us: 8000,
                 is_saturated: true,
+                limits_tcp: true,
                 has_intact_call: false,
                 repairs: 7,
                 copies: 0,

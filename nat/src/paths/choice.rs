@@ -270,6 +270,13 @@ impl Paths {
         self.choice.chosen.is_some() || self.primary.is_some_and(|primary| is_poor(primary.quality))
     }
 
+    /// Whether packets should be shaped, even if the path is not saturated. Only shaped packets
+    /// use a stream on trial.
+    #[must_use]
+    pub fn needs_shaping(&self) -> bool {
+        self.is_slow_or_lossy() || self.paths_of_trial().is_some()
+    }
+
     /// Whether to look for a detour now. Returns the round trip that it must beat.
     pub fn take_detour_search(&mut self, now: Instant) -> Option<Duration> {
         let (round, _) = self.choice.round?;

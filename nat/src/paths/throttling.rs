@@ -33,6 +33,8 @@ pub struct Delivery {
     pub rate: u64,
     /// Whether the paths were the limit.
     pub is_saturated: bool,
+    /// Whether they were the limit for TCP segments, and not only for other packets.
+    pub limits_tcp: bool,
     /// Whether the packets include a call or a game that works.
     pub has_intact_call: bool,
 }
@@ -76,7 +78,7 @@ pub(super) struct Throttling {
     tried: Vec<IpAddr>,
     /// The seconds in which the condition for leaving the phase has held.
     seconds: u32,
-    /// The seconds of the current trial in which both paths were full without the gain.
+    /// The seconds of the current trial in which the paths limited TCP, without doubling the rate.
     losing_seconds: u32,
     /// The mean rate of UDP while it limited the packets, in bytes per second.
     udp_rate: u64,
@@ -214,7 +216,7 @@ impl Paths {
             Phase::Watching => throttling.watch(delivery, ip, now),
             Phase::Dialling => self.queue.extend(self.stream),
             Phase::Trying => {
-                throttling.losing_seconds += u32::from(delivery.is_saturated && !has_gained);
+                throttling.losing_seconds += u32::from(delivery.limits_tcp && !has_gained);
                 let is_winning = has_gained && self.stream.is_some();
                 if throttling.count(is_winning) >= TRIAL_WINNING_SECONDS {
                     throttling.conclude(true, now);

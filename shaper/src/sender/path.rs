@@ -46,8 +46,9 @@ pub(super) struct Outcomes {
     pub(super) arrived: u64,
     pub(super) arrived_bytes: u64,
     pub(super) lost: u64,
-    /// The length of the longest one that has arrived over UDP.
-    pub(super) longest_arrived: usize,
+    pub(super) has_lost_segment: bool,
+    /// The length of the longest datagram that has arrived over UDP, with the outer headers.
+    pub(super) longest_datagram: usize,
 }
 
 /// The state of one path.
@@ -313,7 +314,8 @@ impl<P> Path<P> {
                 outcomes.arrived += 1;
                 outcomes.arrived_bytes += sent.departure.length as u64;
                 if !self.congestion.is_stream {
-                    outcomes.longest_arrived = outcomes.longest_arrived.max(sent.departure.length);
+                    outcomes.longest_datagram =
+                        outcomes.longest_datagram.max(sent.departure.length);
                 }
                 self.congestion
                     .handle_arrival(sent.departure, sent.arrival_us, now);
@@ -327,6 +329,7 @@ impl<P> Path<P> {
             }
             self.lost.push_back((sent.counter, sent.departure.at));
             if let Load::Segment(entry) = sent.load {
+                outcomes.has_lost_segment = true;
                 self.flight_bytes -= sent.departure.length;
                 queues.retransmit(entry);
             }

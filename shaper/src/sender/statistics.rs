@@ -19,6 +19,8 @@ pub struct Statistics {
     /// Whether the path has limited the rate in that second: most segments had to wait, or a transfer
     /// or a heavy stream lost many datagrams.
     pub is_saturated: bool,
+    /// Whether that limit has delayed or dropped TCP segments, and not only other packets.
+    pub limits_tcp: bool,
     /// Whether the packets include a call or a game, and no heavy loss is breaking it.
     pub has_intact_call: bool,
     /// Retransmissions since the last call of [`super::Sender::take_statistics`].
@@ -29,7 +31,8 @@ pub struct Statistics {
     pub dropped: u64,
     /// Whether the best path has stopped answering since then.
     pub has_stalled: bool,
-    /// The length in bytes of the longest packet that has arrived over UDP since then.
+    /// The length in bytes of the longest packet that has arrived over UDP since then. It is 0 if
+    /// several UDP paths are in use, because each has its own MTU.
     pub longest_arrived: u16,
 }
 
@@ -95,7 +98,10 @@ impl Meter {
         let is_busy =
             datagrams >= SATURATED_DATAGRAMS_MIN || self.long_segments >= SATURATED_SEGMENTS_MIN;
         self.is_overrun = is_busy && 100 * outcomes.lost > SATURATED_LOSS_PERCENT * datagrams;
-        self.statistics.is_saturated = self.is_overrun || self.delayed > self.segments / 2;
+        let have_segments_waited = self.delayed > self.segments / 2;
+        self.statistics.is_saturated = have_segments_waited || self.is_overrun;
+        self.statistics.limits_tcp =
+            have_segments_waited || (self.is_overrun && outcomes.has_lost_segment);
         (self.segments, self.long_segments, self.delayed) = (0, 0, 0);
 
         let earlier = self.loss_weight.min(1000);

@@ -2,8 +2,8 @@
 //! or nothing at all.
 
 use crate::link::ms;
-use crate::world::{number_of, packet, start};
-use shaper::{Receiver, Sender};
+use crate::world::{self, number_of, packet, packet_of, start};
+use shaper::{Receiver, Sender, Statistics, Transmit};
 use std::collections::VecDeque;
 use std::ops::RangeFrom;
 use std::time::Instant;
@@ -14,6 +14,8 @@ const MEMORY_MAX: usize = 1 << 20;
 /// The paths during a trial.
 const UDP: u8 = 0;
 const STREAM: u8 = 1;
+/// Another UDP path.
+const SECOND_UPLINK: u8 = 2;
 
 fn header(original_distance: u16, previous_distance: u16) -> ShapedHeader {
     ShapedHeader {
@@ -293,37 +295,50 @@ fn segments_leave_a_stream_that_has_stalled() {
     assert_eq!(paths_used(&mut sender, &mut counters, now), [UDP]);
 }
 
-/// Sends a transfer on one path for a second. Returns the sender's `longest_arrived`.
-fn longest_arrived(path: u8, is_lost: fn(&[u8]) -> bool) -> u16 {
+/// Sends a segment and a datagram of a video every 10 ms, for just over a second.
+fn statistics_of(paths: &[u8], is_lost: fn(&Transmit<u8>) -> bool) -> Statistics {
     let mut now = start();
     let (mut sender, mut receiver) = (Sender::new(now, now), Receiver::new(now));
-    sender.set_paths([path].into_iter(), now);
+    sender.set_paths(paths.iter().copied(), now);
     sender.handle_stream(STREAM, false, now);
 
     let mut counter = 0;
-    for number in 0..100 {
+    for number in 0..110 {
         sender.handle_packet(packet(Some(1), number), MEMORY_MAX, now);
-        sender.handle_packet(packet(None, number), MEMORY_MAX, now);
+        sender.handle_packet(packet_of(world::UDP, 1, 1200, number), MEMORY_MAX, now);
         while let Some(transmit) = sender.poll_transmit(|| counter + 1, now) {
             counter += 1;
-            if !is_lost(transmit.payload) {
-                receiver.handle_datagram((), counter, transmit.header, None::<[u8; 0]>, now);
+            if !is_lost(&transmit) {
+                let (path, header) = (transmit.path, transmit.header);
+                receiver.handle_datagram(path, counter, header, None::<[u8; 0]>, now);
             }
         }
 
         now += ms(10.0);
-        if let Some(((), report)) = receiver.poll_report(now) {
+        while let Some((_, report)) = receiver.poll_report(now) {
             sender.handle_report(&report, now);
         }
     }
-    sender.take_statistics(now).longest_arrived
+    sender.take_statistics(now)
 }
 
 #[test]
-fn only_packets_that_arrive_over_udp_are_evidence_for_the_mtu() {
-    assert_eq!(longest_arrived(UDP, |_| false), 1440);
-    assert_eq!(longest_arrived(UDP, |packet| packet.len() > 1000), 84);
-    assert_eq!(longest_arrived(STREAM, |_| false), 0);
+fn only_packets_that_arrive_over_a_single_udp_path_are_evidence_for_its_mtu() {
+    let longest = |paths, is_lost| statistics_of(paths, is_lost).longest_arrived;
+    assert_eq!(longest(&[UDP], |_| false), 1440);
+    assert_eq!(longest(&[UDP], |sent| sent.payload.len() > 1200), 1200);
+    assert_eq!(longest(&[UDP, STREAM], |_| false), 1200);
+    assert_eq!(longest(&[UDP, SECOND_UPLINK], |_| false), 0);
+}
+
+#[test]
+fn a_video_that_overloads_udp_does_not_limit_tcp_on_a_stream() {
+    let is_lost = |sent: &Transmit<u8>| {
+        sent.path == UDP && !sent.payload.is_empty() && number_of(sent.payload) % 3 > 0
+    };
+    let on_trial = statistics_of(&[UDP, STREAM], is_lost);
+    assert!(on_trial.is_saturated && !on_trial.limits_tcp);
+    assert!(statistics_of(&[UDP], is_lost).limits_tcp);
 }
 
 #[test]

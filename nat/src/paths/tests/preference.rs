@@ -29,6 +29,7 @@ fn carry(f: &mut Fixture, seconds: u32, stream_rate: u64, has_intact_call: bool)
             let delivery = Delivery {
                 rate,
                 is_saturated: true,
+                limits_tcp: true,
                 has_intact_call,
             };
             f.paths.handle_delivery(delivery, f.now);
@@ -87,12 +88,18 @@ fn a_slow_link_is_tried_ever_more_rarely_and_never_leaves_udp() {
 
 #[test]
 fn a_trial_waits_for_a_transfer_that_is_slow_to_speed_up_but_not_for_a_full_link() {
-    for (is_saturated, request) in [(false, Some(StreamRequest::Faster)), (true, None)] {
+    for (is_saturated, limits_tcp, request) in [
+        (false, false, Some(StreamRequest::Faster)),
+        // A video overloads UDP, while the stream is idle.
+        (true, false, Some(StreamRequest::Faster)),
+        (true, true, None),
+    ] {
         let mut f = choosing();
         transfer(&mut f, THROTTLED_SECONDS + 1, UDP_RATE);
         let unchanged = Delivery {
             rate: UDP_RATE,
             is_saturated,
+            limits_tcp,
             has_intact_call: false,
         };
         for _ in 0..10 {
@@ -106,6 +113,17 @@ fn a_trial_waits_for_a_transfer_that_is_slow_to_speed_up_but_not_for_a_full_link
 }
 
 #[test]
+fn a_short_and_clean_path_is_shaped_during_a_trial() {
+    let mut f = choosing();
+    transfer(&mut f, THROTTLED_SECONDS + 2, UDP_RATE);
+    assert!(!f.paths.is_slow_or_lossy());
+    assert!(f.paths.needs_shaping());
+
+    transfer(&mut f, 10, UDP_RATE);
+    assert!(!f.paths.needs_shaping());
+}
+
+#[test]
 fn a_stream_that_has_closed_cannot_win() {
     let mut f = choosing();
     transfer(&mut f, THROTTLED_SECONDS + 2, UDP_RATE);
@@ -115,6 +133,7 @@ fn a_stream_that_has_closed_cannot_win() {
     let delivery = Delivery {
         rate: 10 * UDP_RATE,
         is_saturated: true,
+        limits_tcp: true,
         has_intact_call: false,
     };
     (0..5).for_each(|_| f.paths.handle_delivery(delivery, f.now));
@@ -158,6 +177,7 @@ fn only_a_transfer_that_stays_at_the_limit_begins_a_trial() {
             let delivery = Delivery {
                 rate: if is_saturated { UDP_RATE } else { later_rate },
                 is_saturated,
+                limits_tcp: is_saturated,
                 has_intact_call: false,
             };
             f.paths.handle_delivery(delivery, f.now);

@@ -134,7 +134,7 @@ impl ShapingParams {
         // does so.
         let is_saturated =
             !peer.shaping.paths.is_empty() && peer.shared.shaping.load().is_saturated;
-        let is_needed = is_saturated || peer.paths.is_slow_or_lossy();
+        let is_needed = is_saturated || peer.paths.needs_shaping();
         let is_fast = peer.shaping.fast_until.is_some_and(|until| now < until);
         let mut paths = vec![];
         if is_enabled && is_needed && !is_fast && !peer.path_mtu.mtu().is_narrow {
@@ -212,6 +212,7 @@ fn review_rate(peer: &mut Peer, now: Instant) {
         let delivery = nat::Delivery {
             rate: measured.rate,
             is_saturated: measured.is_saturated,
+            limits_tcp: measured.limits_tcp,
             has_intact_call: measured.has_intact_call,
         };
         peer.paths.handle_delivery(delivery, now);
