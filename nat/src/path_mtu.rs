@@ -13,8 +13,8 @@
 //! split into two datagrams.
 //!
 //! A policer at its limit may drop every probe, and splitting would overload it further. So
-//! [`MTU_MIN`] also counts as working while the peer reports that such packets arrive (section 4.1).
-//! Reports prove no greater length, because the packets may have arrived in IP fragments.
+//! [`MTU_MIN`] also counts as working while the peer reports that such packets arrive, whole or in
+//! IP fragments (RFC 8899 section 4.1). Because of the fragments, reports prove no greater length.
 
 use crate::limits::{
     MTU_CONFIRM_BUSY, MTU_CONFIRM_INTERVAL, MTU_CONFIRM_SILENT, MTU_PROBE_MARGIN,

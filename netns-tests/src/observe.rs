@@ -84,7 +84,8 @@ impl Outside {
     #[must_use]
     pub fn observe(&self, machine: &Machine) -> Observed {
         let [first, second, third] = [0, 1, 2].map(|n| machine.udp_on(FIRST_PORT + n));
-        // A NAT with a block of 512 ports gives two mappings the same port once in 512 times.
+        // A NAT with a block of 512 ports gives two mappings the same port once in 512 times,
+        // so measure twice and take the stricter result.
         let (mapping, address) = self.mapping(&first).max(self.mapping(&second));
         let filtering = self.filtering(&third);
         let ports = self.ports(machine, mapping);

@@ -522,8 +522,8 @@ pub const JOINER_STREAM_AFTER: Duration = Duration::from_millis(1500);
 /// So many initiations to a peer behind a NAT are sent only through hops, if there are any. Later
 /// ones go to its addresses too.
 pub(crate) const INITIATIONS_THROUGH_HOPS: u32 = 3;
-/// That number in a full mesh, while no packet waits for the peer and no circuit leads to it. The
-/// pauses double then, so two initiations leave 3 s for a route ([`LINK_STATE_PAUSE_MAX`]).
+/// Replaces [`INITIATIONS_THROUGH_HOPS`] in a full mesh, while no packet waits for the peer and no
+/// circuit leads to it. The pauses double then, so two initiations leave 3 s for a route to appear.
 pub(crate) const IDLE_INITIATIONS_WITHOUT_CIRCUIT: u32 = 2;
 /// TCP connections that a node opens at the same time.
 pub const STREAM_DIALS_MAX: usize = 6;
