@@ -55,6 +55,8 @@ pub struct PeerShared {
 pub struct ShapingFigures {
     /// Bytes per second that arrived in the last second, with the outer headers.
     pub rate: u64,
+    /// The part of that rate that streams have carried.
+    pub stream_rate: u64,
     /// Lost datagrams per million, before repair.
     pub loss_ppm: u32,
     /// The delay in queues on the way, in microseconds.
@@ -75,6 +77,7 @@ pub struct ShapingFigures {
 #[derive(Debug, Default)]
 pub(crate) struct SharedFigures {
     rate: AtomicU64,
+    stream_rate: AtomicU64,
     loss_ppm: AtomicU32,
     queue_us: AtomicU32,
     is_saturated: AtomicBool,
@@ -88,6 +91,7 @@ pub(crate) struct SharedFigures {
 impl SharedFigures {
     pub(crate) fn store(&self, statistics: &shaper::Statistics) {
         self.rate.store(statistics.rate, Relaxed);
+        self.stream_rate.store(statistics.stream_rate, Relaxed);
         self.loss_ppm.store(statistics.loss_ppm, Relaxed);
         self.queue_us.store(
             statistics.queue.as_micros().try_into().unwrap_or(u32::MAX),
@@ -111,6 +115,7 @@ impl SharedFigures {
     pub(crate) fn load(&self) -> ShapingFigures {
         ShapingFigures {
             rate: self.rate.load(Relaxed),
+            stream_rate: self.stream_rate.load(Relaxed),
             loss_ppm: self.loss_ppm.load(Relaxed),
             queue_us: self.queue_us.load(Relaxed),
             is_saturated: self.is_saturated.load(Relaxed),

@@ -223,14 +223,23 @@ impl<P: Copy + PartialEq> Sender<P> {
         statistics.queue = queue.unwrap_or_default();
         statistics.has_intact_call = self.express.has_real_time(now) && !self.meter.is_overrun;
         statistics.dropped += std::mem::take(&mut self.queues.dropped);
-
-        let longest = std::mem::take(&mut self.meter.outcomes.longest_datagram);
-        let udp_paths = self.paths.iter().filter(|path| !path.congestion.is_stream);
-        if udp_paths.count() == 1 {
-            let length = longest.saturating_sub(DATAGRAM_OVERHEAD);
-            statistics.longest_arrived = length.try_into().unwrap_or(u16::MAX);
-        }
+        self.meter.statistics.longest_arrived = self.take_longest_arrived();
         self.meter.take(now)
+    }
+
+    /// The packet length that has arrived over every UDP path; 0 until each has had an arrival.
+    fn take_longest_arrived(&mut self) -> u16 {
+        let udp_paths = self.paths.iter().filter(|path| !path.congestion.is_stream);
+        let proven = udp_paths.map(|path| path.longest_datagram).min();
+        let Some(datagram @ 1..) = proven else {
+            return 0;
+        };
+
+        for path in &mut self.paths {
+            path.longest_datagram = 0;
+        }
+        let length = datagram.saturating_sub(DATAGRAM_OVERHEAD);
+        length.try_into().unwrap_or(u16::MAX)
     }
 
     /// The position of the best path that has not stalled, or else 0.

@@ -83,6 +83,7 @@ fn peer(view: &View, number: u64) -> PeerView {
             diversion: Some(overlay::Diversion::Loss(190)),
             figures: overlay::ShapingFigures {
                 rate: 5000,
+                stream_rate: 0,
                 loss_ppm: 12_500,
                 queue_us: 8000,
                 is_saturated: true,

@@ -31,6 +31,8 @@ use wire::control::StreamRequest;
 pub struct Delivery {
     /// The bytes that have arrived.
     pub rate: u64,
+    /// The part of them that a stream has carried.
+    pub stream_rate: u64,
     /// Whether the paths were the limit.
     pub is_saturated: bool,
     /// Whether they were the limit for TCP segments, and not only for other packets.
@@ -217,7 +219,9 @@ impl Paths {
             Phase::Dialling => self.queue.extend(self.stream),
             Phase::Trying => {
                 throttling.losing_seconds += u32::from(delivery.limits_tcp && !has_gained);
-                let is_winning = has_gained && self.stream.is_some();
+                // If UDP itself has become faster, the gain is not the stream's.
+                let has_stream_delivered = delivery.stream_rate >= throttling.udp_rate;
+                let is_winning = has_gained && has_stream_delivered && self.stream.is_some();
                 if throttling.count(is_winning) >= TRIAL_WINNING_SECONDS {
                     throttling.conclude(true, now);
                     self.queue.extend(self.stream);

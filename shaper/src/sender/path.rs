@@ -46,9 +46,9 @@ pub(super) struct Outcomes {
     pub(super) arrived: u64,
     pub(super) arrived_bytes: u64,
     pub(super) lost: u64,
-    pub(super) has_lost_segment: bool,
-    /// The length of the longest datagram that has arrived over UDP, with the outer headers.
-    pub(super) longest_datagram: usize,
+    pub(super) lost_segments: u64,
+    /// The part of `arrived_bytes` that a stream has carried.
+    pub(super) stream_bytes: u64,
 }
 
 /// The state of one path.
@@ -57,6 +57,9 @@ pub(super) struct Path<P> {
     pub(super) id: P,
     pub(super) congestion: Congestion,
     pub(super) pacer: Pacer,
+    /// The longest datagram that has arrived since the sender last took this length, with the outer
+    /// headers.
+    pub(super) longest_datagram: usize,
     /// From the oldest datagram whose fate is open to the newest.
     flight: VecDeque<Sent>,
     /// The bytes of the segments among them that have not arrived.
@@ -86,6 +89,7 @@ impl<P> Path<P> {
             pacer: Pacer::new(now),
             flight: VecDeque::new(),
             flight_bytes: 0,
+            longest_datagram: 0,
             round_trip: None,
             newest_arrived: None,
             reorder_window: REORDER_WINDOW_MIN,
@@ -313,10 +317,10 @@ impl<P> Path<P> {
             if sent.has_arrived {
                 outcomes.arrived += 1;
                 outcomes.arrived_bytes += sent.departure.length as u64;
-                if !self.congestion.is_stream {
-                    outcomes.longest_datagram =
-                        outcomes.longest_datagram.max(sent.departure.length);
+                if self.congestion.is_stream {
+                    outcomes.stream_bytes += sent.departure.length as u64;
                 }
+                self.longest_datagram = self.longest_datagram.max(sent.departure.length);
                 self.congestion
                     .handle_arrival(sent.departure, sent.arrival_us, now);
                 continue;
@@ -329,7 +333,7 @@ impl<P> Path<P> {
             }
             self.lost.push_back((sent.counter, sent.departure.at));
             if let Load::Segment(entry) = sent.load {
-                outcomes.has_lost_segment = true;
+                outcomes.lost_segments += 1;
                 self.flight_bytes -= sent.departure.length;
                 queues.retransmit(entry);
             }

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 pub struct Statistics {
     /// Bytes per second that arrived in the last second, with the outer headers.
     pub rate: u64,
+    /// The part of that rate that streams have carried.
+    pub stream_rate: u64,
     /// Lost datagrams per million, over about the last thousand.
     pub loss_ppm: u32,
     /// The queue that the latest datagram has met on the best path.
@@ -31,8 +33,8 @@ pub struct Statistics {
     pub dropped: u64,
     /// Whether the best path has stopped answering since then.
     pub has_stalled: bool,
-    /// The length in bytes of the longest packet that has arrived over UDP since then. It is 0 if
-    /// several UDP paths are in use, because each has its own MTU.
+    /// The greatest packet length in bytes that has arrived over every UDP path since it was last
+    /// reported, or 0.
     pub longest_arrived: u16,
 }
 
@@ -93,15 +95,19 @@ impl Meter {
         let elapsed = now - std::mem::replace(&mut self.start, now);
         let outcomes = std::mem::take(&mut self.outcomes);
         let datagrams = outcomes.arrived + outcomes.lost;
-        self.statistics.rate = (outcomes.arrived_bytes as f64 / elapsed.as_secs_f64()) as u64;
+        let per_second = |bytes: u64| (bytes as f64 / elapsed.as_secs_f64()) as u64;
+        self.statistics.rate = per_second(outcomes.arrived_bytes);
+        self.statistics.stream_rate = per_second(outcomes.stream_bytes);
 
         let is_busy =
             datagrams >= SATURATED_DATAGRAMS_MIN || self.long_segments >= SATURATED_SEGMENTS_MIN;
         self.is_overrun = is_busy && 100 * outcomes.lost > SATURATED_LOSS_PERCENT * datagrams;
         let have_segments_waited = self.delayed > self.segments / 2;
+        let were_segments_lost =
+            100 * outcomes.lost_segments > SATURATED_LOSS_PERCENT * u64::from(self.segments);
         self.statistics.is_saturated = have_segments_waited || self.is_overrun;
         self.statistics.limits_tcp =
-            have_segments_waited || (self.is_overrun && outcomes.has_lost_segment);
+            have_segments_waited || (self.is_overrun && were_segments_lost);
         (self.segments, self.long_segments, self.delayed) = (0, 0, 0);
 
         let earlier = self.loss_weight.min(1000);

@@ -295,8 +295,8 @@ fn segments_leave_a_stream_that_has_stalled() {
     assert_eq!(paths_used(&mut sender, &mut counters, now), [UDP]);
 }
 
-/// Sends a segment and a datagram of a video every 10 ms, for just over a second.
-fn statistics_of(paths: &[u8], is_lost: fn(&Transmit<u8>) -> bool) -> Statistics {
+/// Sends so many segments and a datagram of a video every 10 ms, for just over a second.
+fn statistics_of(paths: &[u8], segments: u32, is_lost: fn(&Transmit<u8>) -> bool) -> Statistics {
     let mut now = start();
     let (mut sender, mut receiver) = (Sender::new(now, now), Receiver::new(now));
     sender.set_paths(paths.iter().copied(), now);
@@ -304,7 +304,9 @@ fn statistics_of(paths: &[u8], is_lost: fn(&Transmit<u8>) -> bool) -> Statistics
 
     let mut counter = 0;
     for number in 0..110 {
-        sender.handle_packet(packet(Some(1), number), MEMORY_MAX, now);
+        for _ in 0..segments {
+            sender.handle_packet(packet(Some(1), number), MEMORY_MAX, now);
+        }
         sender.handle_packet(packet_of(world::UDP, 1, 1200, number), MEMORY_MAX, now);
         while let Some(transmit) = sender.poll_transmit(|| counter + 1, now) {
             counter += 1;
@@ -323,12 +325,18 @@ fn statistics_of(paths: &[u8], is_lost: fn(&Transmit<u8>) -> bool) -> Statistics
 }
 
 #[test]
-fn only_packets_that_arrive_over_a_single_udp_path_are_evidence_for_its_mtu() {
-    let longest = |paths, is_lost| statistics_of(paths, is_lost).longest_arrived;
+fn only_a_length_that_arrives_over_every_udp_path_is_evidence_for_the_mtu() {
+    let longest = |paths, is_lost| statistics_of(paths, 1, is_lost).longest_arrived;
     assert_eq!(longest(&[UDP], |_| false), 1440);
     assert_eq!(longest(&[UDP], |sent| sent.payload.len() > 1200), 1200);
     assert_eq!(longest(&[UDP, STREAM], |_| false), 1200);
-    assert_eq!(longest(&[UDP, SECOND_UPLINK], |_| false), 0);
+
+    let combined = |is_lost| statistics_of(&[UDP, SECOND_UPLINK], 100, is_lost).longest_arrived;
+    assert_eq!(combined(|_| false), 1440);
+    assert_eq!(
+        combined(|sent| sent.path == UDP && sent.payload.len() > 1200),
+        1200
+    );
 }
 
 #[test]
@@ -336,9 +344,10 @@ fn a_video_that_overloads_udp_does_not_limit_tcp_on_a_stream() {
     let is_lost = |sent: &Transmit<u8>| {
         sent.path == UDP && !sent.payload.is_empty() && number_of(sent.payload) % 3 > 0
     };
-    let on_trial = statistics_of(&[UDP, STREAM], is_lost);
+    let on_trial = statistics_of(&[UDP, STREAM], 1, is_lost);
     assert!(on_trial.is_saturated && !on_trial.limits_tcp);
-    assert!(statistics_of(&[UDP], is_lost).limits_tcp);
+    assert!((1..on_trial.rate).contains(&on_trial.stream_rate));
+    assert!(statistics_of(&[UDP], 1, is_lost).limits_tcp);
 }
 
 #[test]

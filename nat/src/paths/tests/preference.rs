@@ -28,6 +28,7 @@ fn carry(f: &mut Fixture, seconds: u32, stream_rate: u64, has_intact_call: bool)
             let rate = if has_stream { stream_rate } else { UDP_RATE };
             let delivery = Delivery {
                 rate,
+                stream_rate: if has_stream { rate } else { 0 },
                 is_saturated: true,
                 limits_tcp: true,
                 has_intact_call,
@@ -98,6 +99,7 @@ fn a_trial_waits_for_a_transfer_that_is_slow_to_speed_up_but_not_for_a_full_link
         transfer(&mut f, THROTTLED_SECONDS + 1, UDP_RATE);
         let unchanged = Delivery {
             rate: UDP_RATE,
+            stream_rate: 0,
             is_saturated,
             limits_tcp,
             has_intact_call: false,
@@ -124,6 +126,21 @@ fn a_short_and_clean_path_is_shaped_during_a_trial() {
 }
 
 #[test]
+fn an_idle_stream_does_not_win_when_udp_recovers() {
+    let mut f = choosing();
+    transfer(&mut f, THROTTLED_SECONDS + 2, UDP_RATE);
+    let recovered = Delivery {
+        rate: 10 * UDP_RATE,
+        stream_rate: 0,
+        is_saturated: false,
+        limits_tcp: false,
+        has_intact_call: false,
+    };
+    (0..5).for_each(|_| f.paths.handle_delivery(recovered, f.now));
+    assert_eq!(f.paths.stream_request(), Some(StreamRequest::Trial));
+}
+
+#[test]
 fn a_stream_that_has_closed_cannot_win() {
     let mut f = choosing();
     transfer(&mut f, THROTTLED_SECONDS + 2, UDP_RATE);
@@ -132,6 +149,7 @@ fn a_stream_that_has_closed_cannot_win() {
     f.paths.handle_gone(STREAM);
     let delivery = Delivery {
         rate: 10 * UDP_RATE,
+        stream_rate: 9 * UDP_RATE,
         is_saturated: true,
         limits_tcp: true,
         has_intact_call: false,
@@ -176,6 +194,7 @@ fn only_a_transfer_that_stays_at_the_limit_begins_a_trial() {
             let is_saturated = second % interval == 0;
             let delivery = Delivery {
                 rate: if is_saturated { UDP_RATE } else { later_rate },
+                stream_rate: 0,
                 is_saturated,
                 limits_tcp: is_saturated,
                 has_intact_call: false,

@@ -211,6 +211,7 @@ fn review_rate(peer: &mut Peer, now: Instant) {
     if peer.revision() >= Some(Revision::NINTH) {
         let delivery = nat::Delivery {
             rate: measured.rate,
+            stream_rate: measured.stream_rate,
             is_saturated: measured.is_saturated,
             limits_tcp: measured.limits_tcp,
             has_intact_call: measured.has_intact_call,
