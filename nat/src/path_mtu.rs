@@ -15,10 +15,12 @@
 //! A policer at its limit may drop every probe, and splitting would overload it further. So
 //! [`MTU_MIN`] also counts as working while the peer reports that such packets arrive, whole or in
 //! IP fragments (RFC 8899 section 4.1). Because of the fragments, reports prove no greater length.
+//! An overload can still lower the MTU, so the first searches upwards follow within seconds.
 
 use crate::limits::{
     MTU_CONFIRM_BUSY, MTU_CONFIRM_INTERVAL, MTU_CONFIRM_SILENT, MTU_PROBE_MARGIN,
-    MTU_PROBE_TIMEOUT_MAX, MTU_PROBES_MAX, MTU_RAISE_INTERVAL, MTU_SILENCE, MTU_STEP,
+    MTU_PROBE_TIMEOUT_MAX, MTU_PROBES_MAX, MTU_RAISE_INTERVAL, MTU_RAISE_INTERVAL_MIN, MTU_SILENCE,
+    MTU_STEP,
 };
 use crate::paths::Traffic;
 use crate::remote::Remote;
@@ -155,6 +157,8 @@ pub struct PathMtu {
     last_received: Option<Instant>,
     /// When a probe was last answered.
     confirmed: Option<Instant>,
+    /// When lost probes last lowered the MTU.
+    lowered: Option<Instant>,
     /// When the counters last suggested that we sent a packet longer than [`WHOLE`]. A confirmation
     /// clears it.
     last_long_packet: Option<Instant>,
@@ -176,6 +180,7 @@ impl PathMtu {
             traffic: Traffic::default(),
             last_received: None,
             confirmed: None,
+            lowered: None,
             last_long_packet: None,
             tokens: seed,
         }
@@ -204,6 +209,7 @@ impl PathMtu {
             self.state = MtuState::Unknown;
             self.mtu = Mtu::assumed(self.ceiling);
             self.trial = None;
+            self.lowered = None;
         }
 
         let path = self.path?;
@@ -355,6 +361,7 @@ impl PathMtu {
                 is_measured: false,
                 is_narrow: !trial.carries_minimum,
             };
+            self.lowered = Some(now);
         }
 
         let mut range = range.too_long(trial.probe.length);
@@ -373,7 +380,7 @@ impl PathMtu {
             }
             Step::Found(length) => {
                 self.state = MtuState::Settled {
-                    raise: now + MTU_RAISE_INTERVAL,
+                    raise: now + self.raise_interval(now),
                 };
                 self.mtu = Mtu {
                     length: length.unwrap_or(MTU_MIN),
@@ -383,6 +390,15 @@ impl PathMtu {
                 self.trial = None;
             }
         }
+    }
+
+    /// The time until the next search upwards. It is the age of the last decrease, so it doubles
+    /// with each search.
+    fn raise_interval(&self, now: Instant) -> Duration {
+        let Some(lowered) = self.lowered else {
+            return MTU_RAISE_INTERVAL;
+        };
+        (now - lowered).clamp(MTU_RAISE_INTERVAL_MIN, MTU_RAISE_INTERVAL)
     }
 
     fn start_trial(&mut self, length: u16, now: Instant) {

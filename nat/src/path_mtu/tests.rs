@@ -137,6 +137,35 @@ fn packets_that_arrive_are_not_split_although_a_policer_drops_every_probe() {
 }
 
 #[test]
+fn the_mtu_recovers_soon_after_an_overload_has_dropped_every_probe() {
+    for reported in [0, 1228, 1440] {
+        let mut lab = Lab::new(1440);
+        lab.interface = 1440;
+        assert_eq!(lab.found(), measured(1440));
+
+        lab.reported = reported;
+        lab.lose = Box::new(|| true);
+        lab.run(10 * SECOND);
+        assert_eq!(lab.mtu.mtu().length, MTU_MIN);
+
+        lab.lose = Box::new(|| false);
+        lab.run(10 * SECOND);
+        assert_eq!(lab.mtu.mtu(), measured(1440), "with reports of {reported}");
+    }
+}
+
+#[test]
+fn a_path_that_stays_narrow_is_probed_ever_more_rarely() {
+    let mut lab = Lab::new(1200);
+    lab.run(2 * MTU_RAISE_INTERVAL);
+    assert!(lab.probes.len() < 40, "{:?}", lab.probes);
+
+    lab.probes.clear();
+    lab.run(MTU_RAISE_INTERVAL);
+    assert_eq!(lab.probes, [MTU_MIN; MTU_PROBES_MAX as usize]);
+}
+
+#[test]
 fn packets_that_arrive_in_fragments_do_not_hide_a_lower_mtu() {
     let mut lab = Lab::new(1440);
     lab.reported = 1440;
@@ -254,9 +283,6 @@ fn a_path_below_the_ipv6_minimum_uses_fragments() {
         "the MTU must drop as soon as the first probe size fails"
     );
     assert_eq!(lab.found(), NARROW);
-    lab.probes.clear();
-    lab.run(300 * SECOND);
-    assert_eq!(lab.probes, [0; 0]);
     lab.carries = 1440;
     lab.run(700 * SECOND);
     assert_eq!(lab.mtu.mtu(), measured(1440));
