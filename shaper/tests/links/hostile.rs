@@ -342,7 +342,7 @@ fn only_a_length_that_arrives_over_every_udp_path_is_evidence_for_the_mtu() {
 #[test]
 fn a_video_that_overloads_udp_does_not_limit_tcp_on_a_stream() {
     let is_lost = |sent: &Transmit<u8>| {
-        sent.path == UDP && !sent.payload.is_empty() && number_of(sent.payload) % 3 > 0
+        sent.path == UDP && !sent.payload.is_empty() && !number_of(sent.payload).is_multiple_of(3)
     };
     let on_trial = statistics_of(&[UDP, STREAM], 1, is_lost);
     assert!(on_trial.is_saturated && !on_trial.limits_tcp);
