@@ -13,8 +13,9 @@
 //! split into two datagrams.
 //!
 //! A policer at its limit may drop every probe, and splitting would overload it further. So
-//! [`MTU_MIN`] also counts as working while the peer reports that such packets arrive, whole or in
-//! IP fragments (RFC 8899 section 4.1). Because of the fragments, reports prove no greater length.
+//! [`MTU_MIN`] stays valid while the peer reports that such packets arrive (RFC 8899 section 4.1).
+//! They may have arrived in IP fragments, so a probe must have proven that length first, and
+//! reports preserve no greater one.
 //! An overload can still lower the MTU, so the first searches upwards follow within seconds.
 
 use crate::limits::{
@@ -157,6 +158,8 @@ pub struct PathMtu {
     last_received: Option<Instant>,
     /// When a probe was last answered.
     confirmed: Option<Instant>,
+    /// Whether a probe was answered since the path was new or narrow.
+    has_proven_minimum: bool,
     /// When lost probes last lowered the MTU.
     lowered: Option<Instant>,
     /// When the counters last suggested that we sent a packet longer than [`WHOLE`]. A confirmation
@@ -180,6 +183,7 @@ impl PathMtu {
             traffic: Traffic::default(),
             last_received: None,
             confirmed: None,
+            has_proven_minimum: false,
             lowered: None,
             last_long_packet: None,
             tokens: seed,
@@ -209,12 +213,13 @@ impl PathMtu {
             self.state = MtuState::Unknown;
             self.mtu = Mtu::assumed(self.ceiling);
             self.trial = None;
+            self.has_proven_minimum = false;
             self.lowered = None;
         }
 
         let path = self.path?;
         if let Some(trial) = self.trial.as_mut().filter(|trial| trial.sent > 1) {
-            trial.carries_minimum |= snapshot.longest_arrived >= MTU_MIN;
+            trial.carries_minimum |= self.has_proven_minimum && snapshot.longest_arrived >= MTU_MIN;
         }
 
         let sends = self.note_traffic(snapshot.traffic, now);
@@ -244,6 +249,7 @@ impl PathMtu {
             return;
         };
         self.confirmed = Some(now);
+        self.has_proven_minimum = true;
         if let MtuState::Searching(range) = self.state {
             self.continue_search(range.fits(trial.probe.length), now);
         }
@@ -387,6 +393,7 @@ impl PathMtu {
                     is_measured: true,
                     is_narrow: length.is_none(),
                 };
+                self.has_proven_minimum &= length.is_some();
                 self.trial = None;
             }
         }

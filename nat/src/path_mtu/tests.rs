@@ -166,6 +166,13 @@ fn a_path_that_stays_narrow_is_probed_ever_more_rarely() {
 }
 
 #[test]
+fn reports_do_not_prove_a_length_that_no_probe_has_reached() {
+    let mut lab = Lab::new(1240);
+    lab.reported = 1420;
+    assert_eq!(lab.found(), NARROW);
+}
+
+#[test]
 fn packets_that_arrive_in_fragments_do_not_hide_a_lower_mtu() {
     let mut lab = Lab::new(1440);
     lab.reported = 1440;

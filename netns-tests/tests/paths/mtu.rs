@@ -140,6 +140,8 @@ fn swallows(underlay: Underlay, network: u16) {
     // Transfer data before any node has measured the path.
     transfers((&a, &up), (&b, &joined));
     let found = await_mtu(&a, &joined, network.into());
+    // The replies to long pings need the MTU of the other direction.
+    await_mtu(&b, &up, network.into());
     transfers((&a, &up), (&b, &joined));
     for address in joined.addresses() {
         assert_kernel_learns_mtu(&a, address, found);
