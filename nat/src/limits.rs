@@ -221,7 +221,7 @@ pub(crate) const MTU_PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 pub(crate) const MTU_STEP: u16 = 8;
 /// PMTU_RAISE_TIMER: how often a path in use is tested for a larger MTU.
 pub(crate) const MTU_RAISE_INTERVAL: Duration = Duration::from_secs(600);
-/// The same interval just after a decrease, which a short overload may have caused.
+/// The first such interval after the MTU has fallen, which a short overload may have caused.
 pub(crate) const MTU_RAISE_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// CONFIRMATION_TIMER: while packets are sent, full-length packets are confirmed to arrive at this
 /// interval.

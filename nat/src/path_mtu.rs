@@ -2,7 +2,7 @@
 //! 8899). Probes are as long as the packets in question, and the peer answers them.
 //!
 //! ```text
-//! unknown ──traffic──▶ searching ──nothing left to try──▶ settled ──every 10 min, with traffic──▶ searching upwards
+//! unknown ──traffic──▶ searching ──nothing left to try──▶ settled ──5 s to 10 min, with traffic──▶ searching upwards
 //!    ▲                     ▲                                 │
 //!    └── another path      └── probes of the settled length are lost, while short ones are answered
 //! ```
@@ -158,7 +158,7 @@ pub struct PathMtu {
     last_received: Option<Instant>,
     /// When a probe was last answered.
     confirmed: Option<Instant>,
-    /// Whether a probe was answered since the path was new or narrow.
+    /// Whether this path has answered a probe, and no later search has found it narrow.
     has_proven_minimum: bool,
     /// When lost probes last lowered the MTU.
     lowered: Option<Instant>,
