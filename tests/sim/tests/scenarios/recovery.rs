@@ -60,6 +60,24 @@ fn a_first_hop_that_does_not_answer_is_avoided() {
     assert!(stall <= 10 * SECOND, "{stall:?}");
 }
 
+/// Only the line 0, 1, 2, 3 remains. Machine 1 has no traffic with 3, so it still advertises that
+/// link, which offers a shorter route.
+#[test]
+fn a_hop_notices_that_its_idle_link_is_dead() {
+    // The cut falls on different moments between two probes of the idle link.
+    for idle_s in (0..30).step_by(5) {
+        let mut world = network(4, 120 * SECOND);
+        world.run_for(idle_s * SECOND).unwrap();
+        converse(&mut world, 0, 3, 3 * SECOND);
+        for (one, other) in [(0, 2), (0, 3), (1, 3)] {
+            world.network.blocked.extend([(one, other), (other, one)]);
+        }
+
+        let stall = converse(&mut world, 0, 3, 40 * SECOND);
+        assert!(stall <= 10 * SECOND, "after {idle_s} s: {stall:?}");
+    }
+}
+
 #[test]
 fn traffic_continues_when_an_interface_returns() {
     after_each_outage(|world, machine, [from, to]| {

@@ -6,7 +6,9 @@
 use super::CircuitRequest;
 use super::table::Circuit;
 use crate::forwarding::{Budget, Forward, Relayed};
-use crate::limits::{BUDGET_INTERVAL, RELAY_IDLE_TIME, RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX};
+use crate::limits::{
+    BUDGET_INTERVAL, CIRCUIT_OPEN_TIME_MIN, RELAY_IDLE_TIME, RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX,
+};
 use crate::node::budgets::Budgets;
 use crate::node::peering::{Context, PeeringOutput, Reachability, Transport};
 use crate::peers::Peers;
@@ -126,6 +128,8 @@ impl Relay {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<(), CircuitEnd> {
+        probe_if_silent(next, context.transport, now);
+
         // The route begins with `next`.
         let others = request.route.get(1..).unwrap_or_default();
         let Transport {
@@ -266,6 +270,20 @@ impl Relay {
             .is_some()
             .then_some(self.next_idle_check);
         look.into_iter().chain(self.next_refill).min()
+    }
+}
+
+/// Probes the path to a neighbour that has not answered an earlier request for a circuit. If that
+/// path is idle and dead, we would otherwise advertise it, and attract requests, until its next
+/// keepalive.
+fn probe_if_silent(neighbour: NodeId, transport: &mut Transport, now: Instant) {
+    let is_silent = transport.circuits.relayed().any(|(_, relayed)| {
+        relayed.next == neighbour
+            && relayed.forward.is_none()
+            && now >= relayed.last_used + CIRCUIT_OPEN_TIME_MIN
+    });
+    if is_silent && let Some(peer) = transport.peers.get_mut(&neighbour) {
+        peer.paths.probe_primary(now);
     }
 }
 
