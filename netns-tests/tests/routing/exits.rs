@@ -203,21 +203,28 @@ fn exit_of(status: &Value) -> (&str, &str) {
     )
 }
 
-/// Captures all traffic of the user's machine that does not belong to the mesh. Excludes encrypted
-/// datagrams, NAT keepalives, beacons with their multicast reports, and DHT traffic, whose
-/// bootstrap names resolve to the address in the filter.
-fn beside_the_mesh(user: &Machine) -> Capture<'_> {
-    let own: Vec<String> = user
-        .underlay()
-        .iter()
-        .map(|own| format!("not dst host {own}"))
-        .collect();
-    user.capture(&format!(
-        "not arp and not igmp and {} and not dst host 203.0.113.7 and not udp dst port 41820 and \
-         not udp dst port 41819 and not udp dst port 41821 and not ip6[6] = 0 and not (icmp6 and \
-         ip6[40] >= 133 and ip6[40] <= 136)",
-        own.join(" and ")
-    ))
+/// Captures all traffic of the user's machine that does not belong to the mesh.
+fn beside_the_mesh(ground: &Fixture) -> Capture<'_> {
+    let to_any_of = |machines: &[&Machine]| {
+        let addresses = machines.iter().flat_map(|machine| machine.underlay());
+        let tests: Vec<String> = addresses.map(|ip| format!("dst host {ip}")).collect();
+        tests.join(" or ")
+    };
+    let incoming = to_any_of(&[&ground.user]);
+    // A node dials streams to a peer that does not answer over UDP.
+    let streams = format!(
+        "({}) and (tcp dst port 41820 or tcp dst port 443)",
+        to_any_of(&ground.exits.each_ref())
+    );
+    let datagrams = "udp dst port 41820 or udp dst port 41821";
+    let beacons = "udp dst port 41819 or igmp or ip6[6] = 0";
+    // The names of the DHT's bootstrap nodes resolve to this address.
+    let dht = "dst host 203.0.113.7";
+    let neighbours = "arp or (icmp6 and ip6[40] >= 133 and ip6[40] <= 136)";
+
+    let expected = [&incoming, &streams, datagrams, beacons, dht, neighbours];
+    let filter = expected.map(|kind| format!("not ({kind})")).join(" and ");
+    ground.user.capture(&filter)
 }
 
 /// Checks that nothing was captured until now. Afterwards, `open` lets the end marker pass, and
@@ -324,7 +331,7 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     offered(user, &ground.exits);
 
     user.json(&["exit", "use", "e"]);
-    let capture = beside_the_mesh(user);
+    let capture = beside_the_mesh(&ground);
     let resolver = ground.resolver.underlay();
     let own = [
         user.router().to_string(),

@@ -191,7 +191,7 @@ fn the_next_exit_takes_over_with_its_dns_and_the_kill_switch_stays_closed() {
     split.choose(&["f", "e"]);
     split.ground.await_way(&site, &Fixture::by(&exits[1]));
 
-    let capture = beside_the_mesh(user);
+    let capture = beside_the_mesh(&split.ground);
     exits[1].kill();
     split.ground.await_way(&site, &Fixture::by(&exits[0]));
     assert_eq!(split.uses_exit("www.bank.test"), Some(true));
