@@ -152,6 +152,22 @@ impl Paths {
         }
     }
 
+    /// Sends the next keepalive of an idle path now. Its retries are as patient as usual, so a busy
+    /// peer does not lose the path.
+    pub fn advance_keepalive(&mut self, now: Instant) {
+        if self.is_idle()
+            && let Some(primary) = &mut self.primary
+        {
+            primary.last_probe = now;
+            primary.liveness = Liveness::Suspect {
+                unanswered: 0,
+                next: now + primary.idle_timeout(),
+                urgency: RetryUrgency::Idle,
+            };
+            self.queue.push_back(primary.remote);
+        }
+    }
+
     /// Whether only the next probe is planned, because the path carries no packets. The caller
     /// must then poll as soon as `traffic` changes.
     #[must_use]

@@ -310,6 +310,25 @@ fn idle_retries_back_off_until_a_packet_needs_the_path() {
 }
 
 #[test]
+fn an_early_keepalive_is_as_patient_as_a_regular_one() {
+    let time_until_lost = |is_early: bool| {
+        let mut f = Fixture::connected();
+        f.paths.backs_off = true;
+        let start = f.now;
+        if is_early {
+            f.paths.advance_keepalive(f.now);
+        }
+        while f.advance().1 != Output::Lost {}
+        f.now - start
+    };
+
+    assert_eq!(
+        time_until_lost(true) + PROBE_IDLE_INTERVAL,
+        time_until_lost(false)
+    );
+}
+
+#[test]
 fn probes_of_the_peer_replace_most_of_ours_on_an_idle_path() {
     let mut f = Fixture::connected();
     let start = f.now;

@@ -17,6 +17,8 @@ const RESUMED: Duration = SECOND;
 const REPLACED: Duration = Duration::from_secs(2);
 /// Longest stall after a relay has failed silently.
 const HOP_REPLACED: Duration = Duration::from_secs(3);
+/// Longest stall if the shortest route has a dead link that carries no packets.
+const IDLE_LINK_AVOIDED: Duration = Duration::from_secs(10);
 /// Each event happens in this many worlds.
 const SEEDS: u64 = 3;
 
@@ -57,7 +59,7 @@ fn a_first_hop_that_does_not_answer_is_avoided() {
 
     send_in_vain(&mut world, 1, 3, SECOND);
     let stall = converse(&mut world, 0, 3, 30 * SECOND);
-    assert!(stall <= 10 * SECOND, "{stall:?}");
+    assert!(stall <= IDLE_LINK_AVOIDED, "{stall:?}");
 }
 
 /// Only the line 0, 1, 2, 3 remains. Machine 1 has no traffic with 3, so it still advertises that
@@ -74,7 +76,7 @@ fn a_hop_notices_that_its_idle_link_is_dead() {
         }
 
         let stall = converse(&mut world, 0, 3, 40 * SECOND);
-        assert!(stall <= 10 * SECOND, "after {idle_s} s: {stall:?}");
+        assert!(stall <= IDLE_LINK_AVOIDED, "after {idle_s} s: {stall:?}");
     }
 }
 

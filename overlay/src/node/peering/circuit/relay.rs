@@ -128,8 +128,6 @@ impl Relay {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<(), CircuitEnd> {
-        probe_if_silent(next, context.transport, now);
-
         // The route begins with `next`.
         let others = request.route.get(1..).unwrap_or_default();
         let Transport {
@@ -182,6 +180,7 @@ impl Relay {
             relayed.twin = here;
         }
 
+        probe_if_silent(next, context.transport, now);
         context.transport.push(PeeringOutput::TablesChanged);
         let passed = request
             .passed
@@ -283,7 +282,7 @@ fn probe_if_silent(neighbour: NodeId, transport: &mut Transport, now: Instant) {
             && now >= relayed.last_used + CIRCUIT_OPEN_TIME_MIN
     });
     if is_silent && let Some(peer) = transport.peers.get_mut(&neighbour) {
-        peer.paths.probe_primary(now);
+        peer.paths.advance_keepalive(now);
     }
 }
 
