@@ -258,6 +258,15 @@ impl Router {
             .count()
     }
 
+    /// Whether a UDP flow from this port in the LAN to that address has been answered.
+    #[must_use]
+    pub fn has_answered_flow(&self, port: u16, to: Ipv4Addr) -> bool {
+        let command = format!("conntrack -L -p udp --sport {port} --dst {to}");
+        let words: Vec<&str> = command.split(' ').collect();
+        let flows = self.namespace.run(&words, None);
+        flows.lines().any(|flow| !flow.contains("[UNREPLIED]"))
+    }
+
     /// Waits until all UDP flows and mappings have expired.
     ///
     /// # Panics

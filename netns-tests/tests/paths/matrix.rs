@@ -88,6 +88,9 @@ const DEFAULT_PAIRS: [(NatKind, NatKind); 12] = [
     (SymBlock512, SymBlock512),
 ];
 
+/// The default UDP port of a node. The next one is its test port.
+const MAIN_PORT: u16 = 41820;
+
 /// Number of pairs that run in parallel. Each has five daemons, which are idle most of the time.
 const AT_ONCE: usize = 2;
 
@@ -168,27 +171,27 @@ fn run(cell: Cell) -> Outcome {
     let ups = machines
         .each_ref()
         .map(|machine| machine.join(&anchors[0].invite(&[])));
-    let before = large_sockets(&machines);
     let outcome = meet(cell.letter, &machines, &ups);
-    if cell.letter == B && outcome.direct.is_some() {
+
+    // A guess can also hit the mapping of the main socket, whose buffer is always large.
+    let may_use_main_socket = || routers[1].has_answered_flow(MAIN_PORT, routers[0].wan4());
+    if cell.letter == B && outcome.direct.is_some() && !may_use_main_socket() {
         assert!(
-            large_sockets(&machines) > before,
+            has_large_spare_socket(&machines[1]),
             "the socket that has won must get a buffer for data"
         );
     }
     outcome
 }
 
-/// The number of UDP sockets with a receive buffer of more than 1 MiB.
-fn large_sockets(machines: &[Machine; 2]) -> usize {
-    let listed: String = machines
-        .iter()
-        .map(|machine| machine.run(&["ss", "-Huamn"]).ok())
-        .collect();
-    let sizes = listed
+/// Whether a UDP socket beside those on the node's two ports has a receive buffer of 4 MiB or more.
+fn has_large_spare_socket(machine: &Machine) -> bool {
+    let spare = format!("sport != :{MAIN_PORT} and sport != :{}", MAIN_PORT + 1);
+    let listed = machine.run(&["ss", "-Huamn", &spare]).ok();
+    listed
         .split(',')
-        .filter_map(|field| field.strip_prefix("rb")?.parse::<usize>().ok());
-    sizes.filter(|size| *size > 1 << 20).count()
+        .filter_map(|field| field.strip_prefix("rb")?.parse::<usize>().ok())
+        .any(|size| size >= 4 << 20)
 }
 
 /// Runs a pair and prints its result. Returns `None` if the run panicked.
