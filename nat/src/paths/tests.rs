@@ -317,6 +317,7 @@ fn an_early_keepalive_is_as_patient_as_a_regular_one() {
         let start = f.now;
         if is_early {
             f.paths.advance_keepalive(f.now);
+            assert_eq!(f.probe().1, address(1));
         }
         while f.advance().1 != Output::Lost {}
         f.now - start
