@@ -417,8 +417,17 @@ fn abandon(label: u64, link_states: &mut LinkStates, transport: &mut Transport, 
         link_states.handle_failure(&end.hops, now);
         if end.forward.is_none() {
             link_states.handle_silent_link(end.hop, end.peer, now);
+            check_link(end.hop, transport, now);
         }
         close(label, CircuitEnd::Done, transport, now);
+    }
+}
+
+/// Probes the path to a neighbour that has not answered a request for a circuit. If that path is
+/// idle and dead, we would otherwise use and advertise it until its next keepalive.
+fn check_link(neighbour: NodeId, transport: &mut Transport, now: Instant) {
+    if let Some(peer) = transport.peers.get_mut(&neighbour) {
+        peer.paths.advance_keepalive(now);
     }
 }
 

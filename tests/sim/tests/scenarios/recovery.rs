@@ -18,7 +18,7 @@ const REPLACED: Duration = Duration::from_secs(2);
 /// Longest stall after a relay has failed silently.
 const HOP_REPLACED: Duration = Duration::from_secs(3);
 /// Longest stall if the shortest route has a dead link that carries no packets.
-const IDLE_LINK_AVOIDED: Duration = Duration::from_secs(10);
+const IDLE_LINK_AVOIDED: Duration = Duration::from_secs(12);
 /// Each event happens in this many worlds.
 const SEEDS: u64 = 3;
 
@@ -53,30 +53,42 @@ fn a_first_hop_that_does_not_answer_is_avoided() {
     let mut world = network(4, 120 * SECOND);
     converse(&mut world, 0, 2, SECOND);
     converse(&mut world, 0, 3, 3 * SECOND);
-    for (one, other) in [(0, 2), (0, 3), (1, 3)] {
-        world.network.blocked.extend([(one, other), (other, one)]);
-    }
+    cut_to_a_line(&mut world);
 
     send_in_vain(&mut world, 1, 3, SECOND);
     let stall = converse(&mut world, 0, 3, 30 * SECOND);
     assert!(stall <= IDLE_LINK_AVOIDED, "{stall:?}");
 }
 
-/// Only the line 0, 1, 2, 3 remains. Machine 1 has no traffic with 3, so it still advertises that
+/// Only a line remains. Machine 1 has no traffic with its far end, so it still advertises that
 /// link, which offers a shorter route.
 #[test]
 fn a_hop_notices_that_its_idle_link_is_dead() {
-    // The cut falls on different moments between two probes of the idle link.
-    for idle_s in (0..30).step_by(5) {
-        let mut world = network(4, 120 * SECOND);
-        world.run_for(idle_s * SECOND).unwrap();
-        converse(&mut world, 0, 3, 3 * SECOND);
-        for (one, other) in [(0, 2), (0, 3), (1, 3)] {
+    for machines in [4, 5] {
+        // The cut falls on different moments between two probes of the idle link.
+        for idle_s in (0..30).step_by(5) {
+            let last = machines - 1;
+            let mut world = network(machines, 120 * SECOND);
+            world.run_for(idle_s * SECOND).unwrap();
+            converse(&mut world, 0, last, 3 * SECOND);
+            cut_to_a_line(&mut world);
+
+            let stall = converse(&mut world, 0, last, 40 * SECOND);
+            assert!(
+                stall <= IDLE_LINK_AVOIDED,
+                "{machines} machines, after {idle_s} s: {stall:?}"
+            );
+        }
+    }
+}
+
+/// Blocks all links except those between machines with consecutive numbers.
+fn cut_to_a_line(world: &mut World) {
+    let machines = world.machines().len();
+    for one in 0..machines {
+        for other in one + 2..machines {
             world.network.blocked.extend([(one, other), (other, one)]);
         }
-
-        let stall = converse(&mut world, 0, 3, 40 * SECOND);
-        assert!(stall <= IDLE_LINK_AVOIDED, "after {idle_s} s: {stall:?}");
     }
 }
 

@@ -180,7 +180,9 @@ impl Relay {
             relayed.twin = here;
         }
 
-        probe_if_silent(next, context.transport, now);
+        if is_silent(next, context.transport, now) {
+            super::check_link(next, context.transport, now);
+        }
         context.transport.push(PeeringOutput::TablesChanged);
         let passed = request
             .passed
@@ -272,18 +274,13 @@ impl Relay {
     }
 }
 
-/// Probes the path to a neighbour that has not answered an earlier request for a circuit. If that
-/// path is idle and dead, we would otherwise advertise it, and attract requests, until its next
-/// keepalive.
-fn probe_if_silent(neighbour: NodeId, transport: &mut Transport, now: Instant) {
-    let is_silent = transport.circuits.relayed().any(|(_, relayed)| {
+/// Whether a neighbour has left an earlier request for a circuit unanswered.
+fn is_silent(neighbour: NodeId, transport: &Transport, now: Instant) -> bool {
+    transport.circuits.relayed().any(|(_, relayed)| {
         relayed.next == neighbour
             && relayed.forward.is_none()
             && now >= relayed.last_used + CIRCUIT_OPEN_TIME_MIN
-    });
-    if is_silent && let Some(peer) = transport.peers.get_mut(&neighbour) {
-        peer.paths.advance_keepalive(now);
-    }
+    })
 }
 
 /// The next node has sent its label for the circuit, so send ours to the previous node.
