@@ -12,7 +12,7 @@ use wire::{Claims, Invite, NetworkId};
 
 use crate::driver::state::{Footprint, peek_footprint, peek_network};
 use crate::driver::was_userspace;
-use platform::host::table_number;
+use platform::host::{table_number, zone_of_search_domain};
 use platform::underlay::Reached;
 
 /// The leading bits of a network's IPv6 prefix that also select its routing table and its loopback
@@ -39,7 +39,13 @@ pub(crate) fn check_network(invite: &Invite, reached: &Reached, settings: &Setti
 
     let zone = settings.dns.zone(invite.network_name.as_str());
     let is_resolved = settings.dns.enabled && settings.dns.host == DnsHost::Auto;
-    let is_taken = |domain: &&String| format!(".{domain}").ends_with(&format!(".{zone}"));
+    // A container inherits the search domains of its host. The one for short names means nothing
+    // here, unless the node of another network runs beside us.
+    let is_beside_other = !reached.mesh_addresses.is_empty();
+    let is_inherited = |domain: &str| !is_beside_other && zone_of_search_domain(domain).is_some();
+    let is_taken = |domain: &&String| {
+        format!(".{domain}").ends_with(&format!(".{zone}")) && !is_inherited(domain)
+    };
     if is_resolved && let Some(domain) = reached.search_domains.iter().find(is_taken) {
         bail!(
             "this network would answer for the names below {zone}, but this machine already uses \
