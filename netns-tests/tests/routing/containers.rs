@@ -1,4 +1,5 @@
-//! Containers on a member: with the rules that Docker writes, and with podman.
+//! Containers on a member: with the rules of a newer Docker than `home::docker` has, and with
+//! podman.
 
 use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -163,8 +164,6 @@ fn a_router_and_an_exit_keep_their_containers_and_keep_neighbours_out() {
     await_rule(&host, "0.0.0.0/0 masquerade");
     containers_work();
 
-    // Docker's policy drops the traffic of the subnet until the owner allows it.
-    host.shell("for side in -i -o; do iptables -I DOCKER-USER $side hm-home -j ACCEPT; done");
     member.must_ping(printer.underlay4().expect("IPv4").into());
     printer.ip(&format!(
         "route add {own} via {inside}\nroute add {peer} via {inside}"

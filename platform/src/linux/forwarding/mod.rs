@@ -22,6 +22,7 @@
 //! the end.
 
 mod container_dns;
+mod docker;
 mod host_dns;
 mod redirects;
 mod refusal;
@@ -132,6 +133,9 @@ struct Undo {
     /// Outlasts the run, because the next one must still restrict what these switches allow.
     #[n(3)]
     shared: Option<Shared>,
+    /// The interface that may have rules beside Docker's.
+    #[n(4)]
+    docker: Option<String>,
 }
 
 /// The switches that we have turned on, and leave on for a container engine.
@@ -195,6 +199,7 @@ impl Forwarding {
         if self.failure.is_some() {
             self.applied = None;
             self.refused_switches.clear();
+            self.undo.close_docker().await;
             // Changes that cannot be undone now remain in the journal.
             if let Err(error) = self.undo.restore_switches() {
                 tracing::warn!("{error}");
@@ -296,6 +301,7 @@ impl Forwarding {
         };
         let rules = self.rules(plan);
         if let Ok(is_restored) = self.baseline.hold(&plan.table(), &rules).await {
+            self.undo.open_docker().await;
             return is_restored;
         }
         self.applied = None;
@@ -375,6 +381,11 @@ impl Forwarding {
             self.applied = None;
         }
 
+        // These rules must not outlast ours, which limit them.
+        if !docker::may_block(plan) {
+            self.undo.close_docker().await;
+        }
+
         self.share_switches(&plan.bridges);
         let before = self.undo.clone();
         for switch in plan.switches() {
@@ -385,6 +396,7 @@ impl Forwarding {
         }
 
         self.undo.rules = Some(plan.table());
+        self.undo.docker = docker::may_block(plan).then(|| plan.interface.clone());
         self.undo.save(state)?;
         if let Err(error) = nftables::apply(&self.rules(plan)).await {
             // Either all rules were rejected or there is no `nft`, so there is nothing to remove.
@@ -397,6 +409,7 @@ impl Forwarding {
         self.baseline = Baseline::default();
         self.refused_switches.clear();
         self.hold_switches();
+        self.undo.open_docker().await;
         Ok(())
     }
 
@@ -522,6 +535,7 @@ impl Undo {
     /// Turns forwarding off before removing the rules that restrict it.
     async fn revert_forwarding(&mut self, state: &dyn Journal) -> Result<()> {
         self.restore_switches()?;
+        self.close_docker().await;
         if let Some(table) = &self.rules {
             nftables::apply(&nftables::removal(table))
                 .await
@@ -529,6 +543,18 @@ impl Undo {
             self.rules = None;
         }
         self.save(state)
+    }
+
+    async fn open_docker(&self) {
+        if let Some(interface) = &self.docker {
+            docker::open(interface).await;
+        }
+    }
+
+    async fn close_docker(&mut self) {
+        if let Some(interface) = self.docker.take() {
+            docker::close(&interface).await;
+        }
     }
 
     fn restore_switches(&mut self) -> Result<()> {
@@ -570,6 +596,7 @@ mod tests {
             rules: Some("hopmesh-home".to_owned()),
             switches: vec![("/proc/sys/net/ipv4/ip_forward".to_owned(), "0".to_owned())],
             table: Some(7),
+            docker: Some("hm-home".to_owned()),
             shared: Some(Shared {
                 boot_id: boot_id(),
                 paths: vec![Switch::V6.path().to_owned()],
