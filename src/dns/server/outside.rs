@@ -5,6 +5,7 @@
 //! | `wpad`, `isatap`, a seed of this node, a name of another mesh on this machine | the usual upstreams |
 //! | one with an admin's record | that record |
 //! | below a domain with name servers | these servers, and no others |
+//! | of one label, in a Docker container that uses an exit | Docker |
 //! | in the only domains that use the exit | the exit |
 //! | of the local network, or any name while an exit is in use | the usual upstreams |
 //! | any other | the name servers for everything; the usual upstreams if there are none or they are silent |
@@ -28,6 +29,9 @@ use crate::dns::rules::{Rules, Servers, parse};
 /// Another DNS server on this machine. At the mesh address, this machine's queries would reach us
 /// instead.
 const LOCAL_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 53);
+
+/// The server that Docker embeds in each container of a user-defined network.
+const DOCKER_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11)), 53);
 
 /// How a query is forwarded.
 pub(super) struct Forward {
@@ -75,6 +79,18 @@ impl Server {
             return found.into();
         }
 
+        if is_host && forwarding.uses_exit() && self.may_be_container(&question.name) {
+            // Docker passes unknown names to a server that the kill switch blocks.
+            let upstreams = Upstreams {
+                servers: vec![DOCKER_SERVER],
+                timeout: SHORT_NAME_TIMEOUT,
+            };
+            return Step::Forward(Forward {
+                is_part_of_search: true,
+                ..Forward::to(upstreams)
+            });
+        }
+
         let exit_servers = split.and_then(|split| split.servers_of(&question.name));
         let uses_exit = exit_servers.is_some() || forwarding.uses_exit();
         let usual = match exit_servers {
@@ -104,6 +120,11 @@ impl Server {
             forward.upstreams.timeout = SHORT_NAME_TIMEOUT;
         }
         Step::Forward(forward)
+    }
+
+    /// Whether this node runs in a Docker network, and a name can be that of another container.
+    fn may_be_container(&self, name: &Name) -> bool {
+        name.iter().len() == 1 && self.forwarder.settings().servers.contains(&DOCKER_SERVER)
     }
 
     /// The admins' name servers for a question, and whether the usual upstreams replace them if
