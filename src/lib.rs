@@ -57,6 +57,7 @@ mod stack;
 mod store;
 mod stream;
 mod sync;
+mod tls;
 mod worker;
 
 pub use node::{

@@ -37,7 +37,7 @@ pub(super) struct Publish {
     /// Proxy connections to this host: 192.168.1.9:631, [fd00::9]:631, nas.office:445
     #[arg(long, value_name = "HOST:PORT")]
     to: Option<Target>,
-    /// Serve the full name with HTTPS, and send plain HTTP to the port on this machine, or to --to
+    /// Serve the full name with HTTPS, and forward requests to the port on this machine, or to --to
     #[arg(long)]
     https: bool,
     /// Port for HTTPS, if another program uses 443
@@ -126,7 +126,7 @@ impl Publish {
             .is_users_own()
             .then(|| format!(" On this one, that is `{}`.", context.sudo_line("trust")));
         let here = here.unwrap_or_default();
-        let hint = is_https.then(|| {
+        let hint = (is_https && !reply.is_own_domain).then(|| {
             format!(
                 "On each machine that opens it, run {} once.{here}",
                 privileged(&trust)

@@ -18,7 +18,7 @@ pub enum Effect {
 
 /// Tables that a running node can reload. The others affect sockets, threads and devices that are
 /// created at the start.
-const AT_ONCE: [&str; 16] = [
+const AT_ONCE: [&str; 17] = [
     "hop",
     "exit",
     "shaping",
@@ -31,6 +31,7 @@ const AT_ONCE: [&str; 16] = [
     "broadcast",
     "log",
     "dns",
+    "https",
     "metrics",
     "proxy",
     "viewers",

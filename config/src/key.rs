@@ -178,6 +178,11 @@ pub const KEYS: &[Key] = &[
         "\"nothing\", \"zone\", \"domains\" or \"everything\"",
     ),
     key(
+        "https",
+        "certificates",
+        "at most 32 absolute paths, like [\"/etc/letsencrypt/live/example.com/fullchain.pem\"]",
+    ),
+    key(
         "metrics",
         "listen",
         "a loopback address with a port, like \"127.0.0.1:9469\" or \"[::1]:9469\"",

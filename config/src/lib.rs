@@ -21,8 +21,8 @@ pub use program::{Permission, Program};
 pub use proxy::{ProxyUrl, ProxyUrlError};
 pub use service::{Protocol, Service};
 pub use settings::{
-    Addresses, Broadcast, Dht, Dns, DnsAccept, DnsHost, Hop, Inbound, Interface, Listen, Log,
-    LogLevel, Metrics, Mode, NetworkSettings, Node, Proxy, Rate, Registry, Routes, Session,
+    Addresses, Broadcast, Dht, Dns, DnsAccept, DnsHost, Hop, Https, Inbound, Interface, Listen,
+    Log, LogLevel, Metrics, Mode, NetworkSettings, Node, Proxy, Rate, Registry, Routes, Session,
     Settings, Shaping, Stream, Stun, Switch, Uplinks,
 };
 pub use value::MTU_MIN;

@@ -37,7 +37,7 @@ pub struct Service {
     /// the first server there.
     #[serde(default)]
     pub server_uid: Option<u32>,
-    /// Whether this machine serves it with HTTPS, and sends plain HTTP to `to`, or else to `port`
+    /// Whether this machine serves it with HTTPS, and forwards requests to `to`, or else to `port`
     /// on this machine.
     #[serde(default)]
     pub https: bool,

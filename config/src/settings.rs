@@ -62,6 +62,8 @@ pub struct Settings {
     pub broadcast: Broadcast,
     /// `[dns]`
     pub dns: Dns,
+    /// `[https]`
+    pub https: Https,
     /// `[metrics]`
     pub metrics: Metrics,
     /// `[proxy]`
@@ -529,6 +531,15 @@ impl Default for Dns {
             accept: None,
         }
     }
+}
+
+/// `[https]`: certificates for the owner's own domains.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Https {
+    /// Absolute paths of PEM files, each with a certificate chain.
+    #[serde(deserialize_with = "value::certificates")]
+    pub certificates: Vec<String>,
 }
 
 /// `[metrics]`: counters for Prometheus.

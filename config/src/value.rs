@@ -59,6 +59,8 @@ const ACCEPT_LENGTH_MAX: usize = 64;
 const INBOUND_LENGTH_MAX: usize = 64;
 /// Users in one list. More are better served by "everyone".
 const USERS_LENGTH_MAX: usize = 64;
+/// One for each service that a machine can proxy.
+const CERTIFICATES_LENGTH_MAX: usize = 32;
 /// Maximum number of DNS server addresses: each needs two sockets.
 const DNS_LISTEN_LENGTH_MAX: usize = 8;
 /// Minimum of `full_replication_max`: even if members publish as much as they may, each record
@@ -256,6 +258,12 @@ pub(crate) fn loopback_listen<'de, D: Deserializer<'de>>(
         address.ip().is_loopback() && address.port() != 0,
         Some(address),
     )
+}
+
+pub(crate) fn certificates<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
+    list(input, ..=CERTIFICATES_LENGTH_MAX, |path: &String| {
+        std::path::Path::new(path).is_absolute()
+    })
 }
 
 pub(crate) fn users<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use wire::Name;
 use wire::service::{Protocol, Sharing, Version};
 
-/// The label of a service whose proxy accepts HTTPS, and sends plain HTTP to the target.
+/// The label of a service whose proxy accepts HTTPS, and forwards the requests to the target.
 const HTTPS_LABEL: &str = "hopmesh.https";
 
 /// A service of which this node publishes an instance. There is at most one for each combination of

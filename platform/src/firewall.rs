@@ -26,6 +26,8 @@ pub struct Needs {
     pub routes: BTreeMap<IpNet, IpNet>,
     /// Those of these prefixes whose hosts may open connections to members.
     pub two_way: Vec<IpNet>,
+    /// The names of the bridges whose containers send DNS queries to the node.
+    pub bridges: Vec<String>,
 }
 
 /// The machines that depend on reaching this one. A laptop that only opens connections works behind

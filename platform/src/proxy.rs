@@ -18,7 +18,7 @@ pub use crate::network::sockets::{HAS_REDIRECTS, admits, interfaces};
 use crate::network::sockets::{prepare_server, reuse_address, share_port};
 
 /// Connections that the kernel queues until we accept them. Further clients have to retry.
-const BACKLOG: i32 = 128;
+const BACKLOG: i32 = 1024;
 /// After this time without traffic, the kernel checks whether the other end still exists...
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 /// ...at this interval...

@@ -279,6 +279,10 @@ pub enum Problem {
         days: u32,
         cause: CertificateError,
     },
+    /// A file in `https.certificates`, or its key, cannot be used.
+    CertificateFileUnusable { path: String, reason: String },
+    /// Nobody has renewed a file in `https.certificates`. It has expired if `days` is 0.
+    CertificateFileExpires { path: String, days: u64 },
     /// More than half of this admin's intermediate certificate has passed.
     IntermediateExpiresSoon { days: u32 },
     /// Another user than its owner listens at a service's port, and gets no clients.

@@ -19,6 +19,8 @@ const REVOKED_REMEDY: &str = "An invited machine returns when an admin runs `hop
     it, or with the root key and `hopmesh recovery use`. Otherwise run `hopmesh leave`, then `hopmesh \
     join` with a new invite.";
 
+const RENEW_FILE: &str = "Renew it with its ACME client, such as `certbot renew`.";
+
 impl Problem {
     /// Describes the problem to a user of the command line on this system.
     #[must_use]
@@ -535,6 +537,19 @@ impl Problem {
                 &format!("{name} loses its certificate in {days} days"),
                 cause,
             ),
+            Self::CertificateFileUnusable { path, reason } => {
+                error(format!("The certificate {path} cannot be used: {reason}.")).remedy(
+                    "Let the node read it and its key. As a service, it runs as the user \
+                     `hopmesh`, and sees neither /home nor /root.",
+                )
+            }
+            Self::CertificateFileExpires { path, days: 0 } => {
+                error(format!("The certificate {path} has expired.")).remedy(RENEW_FILE)
+            }
+            Self::CertificateFileExpires { path, days } => {
+                warning(format!("The certificate {path} expires within {days} days."))
+                    .remedy(RENEW_FILE)
+            }
             Self::IntermediateExpiresSoon { days } => warning(format!(
                 "The HTTPS certificates that this admin issues end in {days} days, with its \
                  intermediate."

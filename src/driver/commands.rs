@@ -175,7 +175,6 @@ impl Driver {
             self.node
                 .certificates_mut()
                 .handle_suffix(&settings.dns.suffix, clock::now());
-            self.services.refresh(&mut self.node);
             self.host
                 .handle_dns_settings(&settings.dns, &self.node, self.files.directory())
                 .await;
@@ -200,6 +199,10 @@ impl Driver {
             self.host.handle_broadcast_settings(&settings.broadcast);
         }
 
+        // The files may have changed even if their paths have not.
+        self.services
+            .set_certificate_files(&settings.https.certificates);
+        self.services.refresh(&mut self.node);
         if has("service") {
             self.services
                 .reconfigure(&mut self.node, settings.service.clone());

@@ -103,6 +103,11 @@ impl Firewall {
         true
     }
 
+    /// The bridges whose DNS queries the firewall drops.
+    pub(super) fn closed_bridges(&self) -> &[String] {
+        &self.findings.closed_bridges
+    }
+
     /// `None` if the system does not know the node's interface. `is_advertised`: the configuration
     /// has an address for others to dial.
     pub(super) fn view(&self, node: &Node, is_advertised: bool) -> Option<FirewallView> {

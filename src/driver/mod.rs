@@ -229,11 +229,10 @@ impl Driver {
             guest_thread,
         ));
 
-        driver.services.start(
-            &mut driver.node,
-            driver.host.own_ips(),
-            driver.settings.service.clone(),
-        );
+        let addresses = driver.host.own_ips();
+        driver
+            .services
+            .start(&mut driver.node, addresses, &driver.settings);
 
         driver.protect_host().await;
         tracing::info!(interface = %driver.host.name(), "up");
@@ -409,9 +408,13 @@ impl Driver {
 
     async fn apply_host(&mut self) {
         loop {
+            self.services
+                .handle_bridges(&mut self.node, self.host.bridges());
             self.drain_outputs();
             self.host
                 .handle_service_redirects(self.services.proxy().redirects());
+            self.host
+                .handle_closed_bridges(self.firewall.closed_bridges());
             self.host.handle_servers(self.services.server_ports());
             self.files.save_port_owners(self.services.owners());
             match self

@@ -1,5 +1,6 @@
 //! Services that the user or the configuration publishes: their proxies and health checks.
 
+mod certificates;
 mod declaration;
 mod error;
 mod warning;
@@ -16,6 +17,7 @@ use overlay::{
 use platform::clock;
 use platform::host::ServerPort;
 use platform::listeners::user_name;
+use platform::underlay::Bridge;
 use problem::Problem;
 use wire::Name;
 use wire::record::AdvertisedRoute;
@@ -26,7 +28,9 @@ use self::error::cannot_proxy;
 use crate::error::{CallError, CallErrorKind};
 use crate::health::{Checker, Listener, Listeners, Verdict};
 use crate::net::Network;
-use crate::proxy::{Identity, SavedOwners, ServiceProxy, UpstreamDialer, identity};
+use crate::proxy::{
+    CertificateFiles, Identity, SavedOwners, ServiceProxy, UpstreamDialer, identity,
+};
 
 /// The result of withdrawing a service.
 #[derive(Debug, Clone, Copy)]
@@ -53,6 +57,10 @@ pub struct Services {
     listeners: Listeners,
     /// Proxies for services on other hosts, and for servers on loopback addresses.
     proxy: ServiceProxy,
+    /// The certificates for the owner's own domains.
+    certificate_files: CertificateFiles,
+    /// The admins' DNS entries, as the proxy has last followed them.
+    dns_entries: Arc<policy::dns::Entries>,
     /// Published services that the configuration declares.
     configured: BTreeSet<Identity>,
     /// Declared services that could not be published, with the reason. They are retried.
@@ -79,6 +87,8 @@ impl Services {
             health: Checker::new(dialer.clone()),
             listeners: Listeners::new(is_on_stack, dialer.owners.clone()),
             proxy: ServiceProxy::new(interface, dialer),
+            certificate_files: CertificateFiles::default(),
+            dns_entries: Arc::default(),
             configured: BTreeSet::new(),
             failed: vec![],
             addresses: vec![],
@@ -217,9 +227,10 @@ impl Services {
         &mut self,
         node: &mut Node,
         addresses: Vec<IpAddr>,
-        declared: Vec<config::Service>,
+        settings: &config::Settings,
     ) {
         self.addresses = addresses;
+        self.set_certificate_files(&settings.https.certificates);
         let saved = node
             .naming()
             .published_services()
@@ -228,7 +239,7 @@ impl Services {
             node.naming_mut()
                 .handle_health(&name, version.as_ref(), is_healthy, clock::now());
         }
-        self.publish_declared(node, declared);
+        self.publish_declared(node, settings.service.clone());
     }
 
     /// Publishes the services that the configuration declares now, and withdraws those that it no
@@ -254,8 +265,11 @@ impl Services {
     }
 
     /// Retries declared services and proxies that have failed: a node may be known by now, or a
-    /// port free.
+    /// port free. Also picks up renewed certificates.
     pub(super) fn retry(&mut self, node: &mut Node) {
+        if self.certificate_files.read() {
+            self.refresh(node);
+        }
         if !self.failed.is_empty() || self.proxy.views().any(|service| service.problem.is_some()) {
             let failed = std::mem::take(&mut self.failed);
             self.publish_declared(
@@ -280,6 +294,13 @@ impl Services {
     /// for it.
     pub(super) fn set_can_redirect(&mut self, can_redirect: bool) {
         self.proxy.can_redirect = can_redirect;
+    }
+
+    /// Lets the containers on the machine's bridges reach its HTTPS services.
+    pub(super) fn handle_bridges(&mut self, node: &mut Node, bridges: &[Bridge]) {
+        if self.proxy.set_bridges(bridges) && !self.addresses.is_empty() {
+            self.apply_listeners(node);
+        }
     }
 
     /// Starts to use the new certificate of a name.
@@ -329,6 +350,7 @@ impl Services {
 
     /// Looks where the servers listen, unless that has just been done.
     pub(super) fn poll(&mut self, node: &mut Node, now: Instant) {
+        self.follow_dns_entries(node);
         if self.listeners.is_due(now) && self.listeners.scan(&self.addresses, &self.proxy) {
             self.apply_listeners(node);
         }
@@ -400,6 +422,7 @@ impl Services {
             .chain(taken)
             .chain(unproxied)
             .chain(self.proxy.route_problems())
+            .chain(self.certificate_files.problems(clock::unix_s()))
             .chain(self.health.problems())
             .collect()
     }
@@ -493,16 +516,7 @@ impl Services {
 
     /// Updates proxies and health checks after services, addresses or certificates have changed.
     pub(super) fn refresh(&mut self, node: &mut Node) {
-        let with_https = node
-            .naming()
-            .published_services()
-            .filter(|ours| ours.is_https());
-        self.proxy.set_certificates(with_https.filter_map(|ours| {
-            Some((
-                ours.name.clone(),
-                node.certificates().latest_certificate(&ours.name)?,
-            ))
-        }));
+        self.refresh_certificates(node);
         self.listeners.keep(node.naming().published_services());
         // Before `start`, the declared services are still missing.
         if !self.addresses.is_empty() {
@@ -523,6 +537,8 @@ impl Services {
         let proxied = with_target
             .filter(|ours| !ours.proxies_loopback || ports.insert((ours.protocol, ours.port)));
         self.proxy.keep(proxied, &self.addresses);
+        self.proxy
+            .keep_http_redirects(self.listeners.is_http_free(), &self.addresses);
         self.refresh_health_checks(node);
 
         let listeners: Vec<_> = node

@@ -14,7 +14,7 @@ use platform::listeners::{self, ServerSocket};
 use wire::service::Protocol;
 
 use super::scans::Scans;
-use crate::proxy::{LocalTargets, Owners, Port, SavedOwners, ServiceProxy};
+use crate::proxy::{HTTP_PORT, LocalTargets, Owners, Port, SavedOwners, ServiceProxy};
 
 /// Where a server of this machine listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +52,8 @@ pub(crate) struct Listeners {
     is_on_stack: bool,
     /// Whether the system has listed its sockets at the last attempt.
     can_list: bool,
+    /// Whether there is an HTTPS service, and neither a server nor a service has port 80.
+    is_http_free: bool,
 }
 
 impl Listeners {
@@ -66,6 +68,7 @@ impl Listeners {
             scans: Scans::new(),
             is_on_stack,
             can_list: true,
+            is_http_free: false,
         }
     }
 
@@ -128,7 +131,7 @@ impl Listeners {
     /// Reads the sockets of this machine, whose mesh addresses are `own`. Returns whether a
     /// listener, or the user at a port, has changed.
     pub(crate) fn scan(&mut self, own: &[IpAddr], proxy: &ServiceProxy) -> bool {
-        let before = (self.found.clone(), self.server_ports());
+        let before = (self.found.clone(), self.server_ports(), self.is_http_free);
         self.local_targets = proxy.local_targets();
         self.find_servers();
         let ports: BTreeSet<Port> = self
@@ -155,7 +158,31 @@ impl Listeners {
             }
         }
         proxy.set_taken(self.taken.keys().copied().collect());
-        (self.found.clone(), self.server_ports()) != before
+        self.is_http_free = self.finds_http_free(own);
+        (self.found.clone(), self.server_ports(), self.is_http_free) != before
+    }
+
+    fn finds_http_free(&mut self, own: &[IpAddr]) -> bool {
+        let has_port =
+            |ours: &PublishedService| (ours.protocol, ours.port) == (Protocol::Tcp, HTTP_PORT);
+        let has_https = self.services.iter().any(PublishedService::is_https);
+        if !has_https || self.services.iter().any(has_port) {
+            return false;
+        }
+        if self.is_on_stack {
+            return true;
+        }
+
+        let gets_clients = |ServerSocket { address, .. }: &ServerSocket| {
+            let ip = address.ip().to_canonical();
+            address.port() == HTTP_PORT && (ip.is_unspecified() || own.contains(&ip))
+        };
+        !self.list(Protocol::Tcp).iter().any(gets_clients) && self.can_list
+    }
+
+    /// Whether the proxy may redirect from port 80 to HTTPS.
+    pub(crate) fn is_http_free(&self) -> bool {
+        self.is_http_free
     }
 
     /// Updates one port from the sockets at it.

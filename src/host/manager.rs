@@ -247,6 +247,14 @@ impl HostManager {
         self.desired.routes.service_redirects = redirects;
     }
 
+    /// Notes the bridges whose DNS queries the machine's firewall drops.
+    pub(crate) fn handle_closed_bridges(&mut self, bridges: &[String]) {
+        if bridges != self.desired.names.closed_bridges {
+            self.desired.names.closed_bridges = bridges.to_vec();
+            self.is_outdated = true;
+        }
+    }
+
     pub(crate) fn handle_servers(&mut self, servers: Vec<ServerPort>) {
         self.is_outdated |= servers != self.desired.routes.servers;
         self.desired.routes.servers = servers;

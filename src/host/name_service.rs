@@ -46,6 +46,8 @@ pub(super) struct NameService {
     pub(super) forwarding: Forwarding,
     /// The names that the node resolves to reach the mesh. The admins' entries never apply to them.
     pub(super) underlay_hosts: Vec<String>,
+    /// The bridges whose queries the machine's firewall drops.
+    pub(super) closed_bridges: Vec<String>,
     entries: Applied,
 }
 
@@ -95,6 +97,7 @@ impl NameService {
             forwarding: Forwarding::through(sources.network.clone()),
             sources,
             underlay_hosts: vec![],
+            closed_bridges: vec![],
             entries: Applied::default(),
         }
     }
@@ -311,6 +314,7 @@ impl NameService {
             servers: servers.filter(|server| !server.is_unspecified()).collect(),
             zone: Zone::new(&server.domain)?,
             uses_exit: self.resolves_all_names,
+            closed_bridges: self.closed_bridges.clone(),
         })
     }
 

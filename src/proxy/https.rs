@@ -1,11 +1,15 @@
 //! HTTPS: accepts TLS connections for the services that share a port, and selects the service by
-//! the name that the client requests (SNI). `exchange` forwards the requests, and `caller` says who
-//! sent them.
+//! the name that the client requests (SNI). `names` has their certificates, `exchange` forwards the
+//! requests to the `application`, and `caller` says who sent them.
 //!
 //! The packet filter opens the whole port, so the access policy is asked again here, for the name.
 
+mod application;
 mod caller;
 mod exchange;
+mod files;
+mod names;
+pub(super) mod redirect;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,14 +17,12 @@ use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-use overlay::{Certificate, ServicePolicy};
+use overlay::ServicePolicy;
 use policy::Filter;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::LazyConfigAcceptor;
-use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::server::Acceptor;
-use tokio_rustls::rustls::{self, ServerConfig};
 use wire::Name;
 
 use super::connection_limit::{ConnectionLimit, Permit};
@@ -29,16 +31,23 @@ use super::listening::Bound;
 use super::socket::{Flow, Incoming, TcpListener};
 use super::{Common, ProxyError, Upstream};
 use crate::sync::lock;
+use application::Application;
 use exchange::Exchange;
+use names::Certified;
+
 pub use exchange::prepare_for_fuzzer;
+pub(crate) use files::CertificateFiles;
+pub(crate) use names::Names;
+
+/// The port that a URL need not name.
+const HTTPS_PORT: u16 = 443;
 
 /// The HTTPS services of a node.
 #[derive(Debug)]
 pub(super) struct Sites {
     /// By port and name.
     sites: Mutex<BTreeMap<(u16, Name), Site>>,
-    /// The name and the TLS settings for each full name that has a certificate.
-    certificates: Mutex<BTreeMap<String, (Name, Arc<ServerConfig>)>>,
+    names: Mutex<Names>,
     /// Connections that have not named a service yet.
     handshakes: ConnectionLimit,
     /// The access policy; `None` if everything is allowed.
@@ -49,7 +58,7 @@ pub(super) struct Sites {
 #[derive(Debug, Clone)]
 struct Site {
     name: Name,
-    upstream: Arc<Upstream>,
+    application: Arc<Application>,
     /// Closes when the service is withdrawn.
     open: watch::Receiver<()>,
 }
@@ -74,7 +83,7 @@ impl Sites {
         let handshakes = ConnectionLimit::of_service(&common.limits.connections);
         Self {
             sites: Mutex::default(),
-            certificates: Mutex::default(),
+            names: Mutex::default(),
             handshakes,
             policy: watch::Sender::new(None),
             common,
@@ -94,7 +103,7 @@ impl Sites {
             Entry::Occupied(_) => return Err(ProxyError::OtherVersion(name.clone(), port)),
             Entry::Vacant(entry) => entry.insert(Site {
                 name: name.clone(),
-                upstream,
+                application: Arc::new(Application::new(upstream)),
                 open,
             }),
         };
@@ -106,15 +115,8 @@ impl Sites {
     }
 
     /// Replaces all certificates. Open connections continue.
-    pub(super) fn set_certificates(&self, certificates: impl Iterator<Item = (Name, Certificate)>) {
-        let mut usable = BTreeMap::new();
-        for (name, certificate) in certificates {
-            match tls_settings(&certificate) {
-                Ok(settings) => _ = usable.insert(certificate.domain, (name, Arc::new(settings))),
-                Err(error) => tracing::warn!(%name, %error, "cannot use a certificate"),
-            }
-        }
-        *lock(&self.certificates) = usable;
+    pub(super) fn set_names(&self, names: Names) {
+        *lock(&self.names) = names;
     }
 
     /// Replaces the access policy. The connections that it forbids end.
@@ -125,61 +127,46 @@ impl Sites {
         }
     }
 
-    pub(super) fn has_certificate(&self, name: &Name) -> bool {
-        lock(&self.certificates)
-            .values()
-            .any(|(certified, _)| certified == name)
+    /// Whether the usual name of a service has a certificate from a file. `None` if it has no
+    /// certificate.
+    pub(super) fn is_from_file(&self, service: &Name) -> Option<bool> {
+        Some(lock(&self.names).find(service.as_str())?.is_from_file)
     }
 
-    /// The site for the name that a client requests, with its full name. No certificate is valid
-    /// for a short name, but with the one for the full name, the client can tell its user what is
-    /// wrong.
-    fn find(&self, port: u16, requested: &str) -> Option<(Site, String, Arc<ServerConfig>)> {
-        let certificates = lock(&self.certificates);
-        let by_short_name = || {
-            certificates
-                .iter()
-                .find(|(_, (name, _))| name.as_str() == requested)
-        };
-        let (domain, certified) = certificates
-            .get_key_value(requested)
-            .or_else(by_short_name)?;
-        let domain = domain.clone();
-        let (name, settings) = certified.clone();
-        drop(certificates);
-        Some((
-            lock(&self.sites).get(&(port, name))?.clone(),
-            domain,
-            settings,
-        ))
+    /// The URL for a full name or a short one, without a path.
+    pub(super) fn url(&self, name: &str) -> Option<String> {
+        let Certified {
+            domain, service, ..
+        } = lock(&self.names).find(name)?.clone();
+        let sites = lock(&self.sites);
+        let (port, _) = sites.keys().find(|(_, name)| *name == service)?;
+        Some(match *port {
+            HTTPS_PORT => format!("https://{domain}"),
+            port => format!("https://{domain}:{port}"),
+        })
     }
-}
 
-fn tls_settings(certificate: &Certificate) -> Result<ServerConfig, rustls::Error> {
-    let chain = certificate
-        .chain
-        .iter()
-        .map(|der| der.clone().into())
-        .collect();
-    let key = PrivateKeyDer::Pkcs8(certificate.key.to_vec().into());
-    #[expect(
-        deprecated,
-        reason = "ring lacks post-quantum key exchange, but is our only provider"
-    )]
-    let builder = ServerConfig::builder().with_no_client_auth();
-    let mut settings = builder.with_single_cert(chain, key)?;
-    settings.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(settings)
+    /// The site for the name that a client requests. No certificate is valid for a short name, but
+    /// with the one for the full name, the client can tell its user what is wrong.
+    fn find(&self, port: u16, requested: &str) -> Option<(Site, Certified)> {
+        let certified = lock(&self.names).find(requested)?.clone();
+        let key = (port, certified.service.clone());
+        Some((lock(&self.sites).get(&key)?.clone(), certified))
+    }
+
+    /// A permit for a connection that has not named a service yet.
+    fn admit(&self, flow: Flow) -> Option<Permit> {
+        let connections = &self.common.connections;
+        let permit = self.handshakes.take_within(connections, flow.source.ip());
+        lock(&self.common.counters).refused += u64::from(permit.is_none());
+        permit
+    }
 }
 
 /// Accepts connections on one socket, forever. Dropping the future closes them.
 pub(super) async fn serve(listener: Bound<TcpListener>, sites: Arc<Sites>) {
     let serving = listener.socket.serve_all(|flow, client, tasks| {
-        let Some(permit) = sites
-            .handshakes
-            .take_within(&sites.common.connections, flow.source.ip())
-        else {
-            lock(&sites.common.counters).refused += 1;
+        let Some(permit) = sites.admit(flow) else {
             return;
         };
         let sites = sites.clone();
@@ -211,19 +198,21 @@ async fn serve_connection(
         .server_name()
         .unwrap_or_default()
         .to_ascii_lowercase();
-    let (mut site, domain, settings) = sites
+    let (mut site, certified) = sites
         .find(port, &requested)
         .ok_or(io::ErrorKind::NotFound)?;
     drop(handshake);
 
-    let Some(_permit) = site.upstream.permit(flow.source.ip()) else {
-        site.upstream.count(|counters| counters.refused += 1);
+    let upstream = &site.application.upstream;
+    let Some(_permit) = upstream.permit(flow.source.ip()) else {
+        upstream.count(|counters| counters.refused += 1);
         return Err(io::ErrorKind::QuotaExceeded.into());
     };
 
     let serving = async {
-        let stream = timeout(HANDSHAKE_TIMEOUT, start.into_stream(settings)).await??;
-        let exchange = Exchange::new(site.upstream.clone(), domain, flow);
+        let accepting = start.into_stream(certified.settings);
+        let stream = timeout(HANDSHAKE_TIMEOUT, accepting).await??;
+        let exchange = Exchange::new(site.application.clone(), certified.domain, flow);
         exchange.run(stream).await.map_err(io::Error::other)
     };
     let allows =
@@ -233,7 +222,7 @@ async fn serve_connection(
         _withdrawn = site.open.changed() => Ok(()),
         outcome = while_allowed(sites.policy.subscribe(), allows, serving) => {
             outcome.unwrap_or_else(|| {
-                site.upstream.count(|counters| counters.refused += 1);
+                upstream.count(|counters| counters.refused += 1);
                 Err(io::ErrorKind::PermissionDenied.into())
             })
         }

@@ -28,7 +28,7 @@ use wire::offload::{OFFLOAD_LENGTH, Offload};
 
 use super::destination::Destination;
 use super::gateway::ServedRoutes;
-use super::limits::{ASSOCIATION_IDLE, NAT64_CACHE_TIME};
+use super::limits::{ASSOCIATION_IDLE, NAT64_CACHE_TIME, ON_STACK};
 use super::listening::Thread;
 use super::{DialError, ServiceProxy, UpstreamDialer};
 use crate::net::{Connection, Datagrams, Network};
@@ -70,7 +70,7 @@ impl InternetGateway {
         internet.routes.set(stack.serve_everything(GUEST_MTU));
 
         let dialer = UpstreamDialer::new(Network::Stack(stack.clone()), zone);
-        let common = ServiceProxy::by(vec![], dialer, ASSOCIATION_IDLE).common;
+        let common = ServiceProxy::by(vec![], dialer, &ON_STACK, ASSOCIATION_IDLE).common;
         let [tcp, udp] =
             thread.serve_gateway(&stack, &Destination::Internet(internet.clone()), &common)?;
 

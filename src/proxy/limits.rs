@@ -25,15 +25,14 @@ pub(super) struct ClientLimits {
     pub(super) per_source: Option<usize>,
 }
 
-/// With a TUN device, the proxy is for printers and the like, which accept few connections; a
-/// browser opens six. A service has up to four sockets, and a connection two. That makes 768 file
-/// descriptors; the default limit of a process is 1024.
+/// One machine can have half of the connections, which is enough for a package manager or a build
+/// cache. A connection has two sockets, so they take a quarter of the daemon's file descriptors.
 pub(super) const WITH_TUN: Limits = Limits {
     services: 32,
     connections: ClientLimits {
-        total: 256,
-        per_service: 192,
-        per_source: Some(CONNECTIONS_PER_SOURCE_MAX),
+        total: 2048,
+        per_service: 1536,
+        per_source: None,
     },
     associations: ClientLimits {
         total: 128,
@@ -41,7 +40,6 @@ pub(super) const WITH_TUN: Limits = Limits {
         per_source: Some(ASSOCIATIONS_PER_SOURCE_MAX),
     },
 };
-pub(super) const CONNECTIONS_PER_SOURCE_MAX: usize = 32;
 pub(super) const ASSOCIATIONS_PER_SOURCE_MAX: usize = 16;
 
 /// On the stack, the proxy is the only way in. It leaves a quarter of the stack's connections to
@@ -77,6 +75,21 @@ pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Bytes of the head of a request or response. Common servers allow half of this.
 pub(super) const HEAD_LENGTH_MAX: usize = 64 << 10;
+/// Parallel requests on one HTTP/2 connection. A client queues further ones.
+pub(super) const STREAMS_MAX: u32 = 512;
+/// Bytes of one HTTP/2 body that may be under way: 160 Mbit/s at a round trip of 50 ms.
+pub(super) const STREAM_WINDOW: u32 = 1 << 20;
+/// The same for all bodies of a connection, so that a stalled one does not stop the others.
+pub(super) const CONNECTION_WINDOW: u32 = 4 * STREAM_WINDOW;
+/// Time for an application to react to each of the three probes for its protocol. A server rejects
+/// a foreign protocol at once, so silence means that it is only slow.
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Bytes of a PEM file. A chain has about 5 kB.
+pub(super) const CERTIFICATE_FILE_LENGTH_MAX: u64 = 256 << 10;
+/// ACME clients renew when a third of the lifetime is left, which is two weeks for a certificate of
+/// 45 days. With less than this, renewals have failed.
+pub(super) const RENEWAL_OVERDUE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// How long a UDP client may be idle before it no longer receives responses (RFC 4787 REQ-5: at
 /// least two minutes).

@@ -1,5 +1,4 @@
-//! One proxied service: its sockets, each with a task on the thread that all proxied services
-//! share.
+//! The sockets of the proxy, each with a task on the thread that all proxied services share.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::convert::Infallible;
@@ -7,15 +6,14 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak, mpsc};
 
-use overlay::{PublishedService, Target};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use wire::service::Protocol;
 
-use super::https::{self, Registration, Sites};
+use super::https::{self, Sites, redirect};
 use super::limits::{CLOSE_TIMEOUT, RESOLVING_MAX};
 use super::socket::{TcpListener, UdpSocket};
-use super::{Common, Destination, ProxyError, Upstream, tcp, udp};
+use super::{Common, Destination, Upstream, tcp, udp};
 use crate::net::Network;
 use crate::stack::Stack;
 use crate::sync::Task;
@@ -27,9 +25,29 @@ use platform::proxy::{self, Obstacle, obstacle};
 pub(super) struct Thread {
     pub(super) runtime: Handle,
     sockets: Vec<OpenSocket>,
-    /// The sockets for HTTPS, by address and interface. All services on a port share them.
-    shared: BTreeMap<(SocketAddr, Option<String>), Weak<Task>>,
+    /// The sockets for HTTPS. All services on a port share them.
+    shared: BTreeMap<(SocketAddr, Entrance), Weak<Task>>,
     _end: oneshot::Sender<()>,
+}
+
+/// Where the clients of a socket come from.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Entrance {
+    /// This interface, or any.
+    Interface(Option<String>),
+    /// A bridge of containers. A new bridge with the same name has another index, and needs another
+    /// socket.
+    Bridge { name: String, index: u32 },
+}
+
+/// What a socket does with its clients.
+#[derive(Debug, Clone)]
+pub(super) enum Server {
+    /// Forwards their bytes or datagrams.
+    Plain(Arc<Upstream>),
+    Https(Arc<Sites>),
+    /// Sends them from HTTP to HTTPS.
+    Redirects(Arc<Sites>),
 }
 
 /// A socket that may still be open, even if its task has been dropped.
@@ -74,15 +92,14 @@ impl Thread {
     /// which closes the socket when it is dropped.
     fn serve(
         &mut self,
-        upstream: Arc<Upstream>,
-        sites: Option<Arc<Sites>>,
+        server: Server,
+        network: &Network,
         address: SocketAddr,
-        interface: Option<&str>,
+        entrance: &Entrance,
     ) -> io::Result<(u16, Arc<Task>)> {
         // All HTTPS services on a port share one socket, which lasts while any of them uses it.
-        let shared_key = sites
-            .is_some()
-            .then(|| (address, interface.map(str::to_owned)));
+        let is_https = matches!(server, Server::Https(_));
+        let shared_key = is_https.then(|| (address, entrance.clone()));
         if let Some(task) = shared_key
             .as_ref()
             .and_then(|key| self.shared.get(key)?.upgrade())
@@ -93,24 +110,25 @@ impl Thread {
         // The new socket must register with the proxy's runtime, not with the caller's.
         let runtime = self.runtime.clone();
         let _entered = runtime.enter();
-        let network = upstream.common.dialer.network().clone();
-        let (port, task) = match upstream.protocol {
-            Protocol::Tcp => {
-                let open = || listen(&network, address, interface, sites.is_some());
+        let listen = || listen(network, address, entrance, is_https);
+        let (port, task) = match server {
+            Server::Plain(upstream) if upstream.protocol == Protocol::Udp => {
+                let open = || receive(network, address, entrance.interface());
                 let (socket, port) = bind(&mut self.sockets, open)?;
-                let task = match sites {
-                    Some(sites) => self.spawn(socket, |socket| https::serve(socket, sites)),
-                    None => self.spawn(socket, |socket| tcp::serve(socket, upstream)),
-                };
-                (port, task)
+                let serve = |socket| udp::serve(Arc::new(socket), upstream);
+                (port, self.spawn(socket, serve))
             }
-            Protocol::Udp => {
-                let (socket, port) =
-                    bind(&mut self.sockets, || receive(&network, address, interface))?;
-                (
-                    port,
-                    self.spawn(socket, |socket| udp::serve(Arc::new(socket), upstream)),
-                )
+            Server::Plain(upstream) => {
+                let (socket, port) = bind(&mut self.sockets, listen)?;
+                (port, self.spawn(socket, |it| tcp::serve(it, upstream)))
+            }
+            Server::Https(sites) => {
+                let (socket, port) = bind(&mut self.sockets, listen)?;
+                (port, self.spawn(socket, |it| https::serve(it, sites)))
+            }
+            Server::Redirects(sites) => {
+                let (socket, port) = bind(&mut self.sockets, listen)?;
+                (port, self.spawn(socket, |it| redirect::serve(it, sites)))
             }
         };
 
@@ -161,11 +179,20 @@ impl Thread {
     }
 }
 
+impl Entrance {
+    fn interface(&self) -> Option<&str> {
+        match self {
+            Self::Interface(name) => name.as_deref(),
+            Self::Bridge { name, .. } => Some(name),
+        }
+    }
+}
+
 /// Opens a TCP socket, and returns it with its port.
 fn listen(
     network: &Network,
     address: SocketAddr,
-    interface: Option<&str>,
+    entrance: &Entrance,
     is_https: bool,
 ) -> io::Result<(TcpListener, u16)> {
     if let Network::Stack(stack) = network {
@@ -179,9 +206,12 @@ fn listen(
     } else {
         proxy::listen
     };
-    let socket = tokio::net::TcpListener::from_std(listen(address, interface)?)?;
+    let socket = tokio::net::TcpListener::from_std(listen(address, entrance.interface())?)?;
     let port = socket.local_addr()?.port();
-    Ok((TcpListener::System(socket), port))
+    Ok(match entrance {
+        Entrance::Interface(_) => (TcpListener::System(socket), port),
+        Entrance::Bridge { .. } => (TcpListener::Containers(socket), port),
+    })
 }
 
 /// Opens a UDP socket, and returns it with its port.
@@ -214,126 +244,78 @@ fn bind<T>(sockets: &mut Vec<OpenSocket>, open: impl Fn() -> io::Result<T>) -> i
     open()
 }
 
-/// A service that is forwarded to a target.
+/// The sockets behind one port of the mesh addresses.
 #[derive(Debug)]
-pub(super) struct ProxiedService {
+pub(super) struct Sockets {
     pub(super) port: u16,
-    pub(super) target: Target,
-    sends_proxy_header: bool,
-    /// Whether its target is the server at the same port of this machine. All services on that port
-    /// share it.
-    pub(super) is_shared: bool,
-    /// Whether it listens on other ports, to which the host redirects `port`.
+    /// Whether they listen on other ports, to which the host redirects `port`.
     pub(super) is_redirected: bool,
-    pub(super) upstream: Arc<Upstream>,
-    /// Present if it is served with HTTPS.
-    pub(super) site: Option<Registration>,
-    /// Why it does not listen on all addresses.
-    pub(super) problem: Option<String>,
-    /// The port and the task of each socket, by its address and the interface that it accepts
-    /// traffic from.
-    sockets: BTreeMap<(IpAddr, Option<String>), (u16, Arc<Task>)>,
+    /// The port and the task of each socket.
+    open: BTreeMap<(IpAddr, Entrance), (u16, Arc<Task>)>,
 }
 
-impl ProxiedService {
-    pub(super) fn new(published: &PublishedService, target: Target, common: Arc<Common>) -> Self {
-        let header_port = published.sends_proxy_header.then_some(published.port);
-        let destination = Destination::Server {
-            target: target.clone(),
-            header_port,
-        };
+impl Sockets {
+    pub(super) fn new(port: u16, is_redirected: bool) -> Self {
         Self {
-            port: published.port,
-            target,
-            sends_proxy_header: published.sends_proxy_header,
-            is_shared: published.proxies_loopback,
-            is_redirected: published.proxies_loopback
-                && !common.is_on_stack()
-                && proxy::HAS_REDIRECTS,
-            upstream: Arc::new(Upstream::new(published.protocol, destination, common)),
-            site: None,
-            problem: None,
-            sockets: BTreeMap::new(),
+            port,
+            is_redirected,
+            open: BTreeMap::new(),
         }
     }
 
-    /// Whether it has the protocol, port and target of a service.
-    pub(super) fn is_for(&self, published: &PublishedService) -> bool {
-        (self.upstream.protocol, self.port) == (published.protocol, published.port)
-            && published.target.as_ref() == Some(&self.target)
-            && published.is_https() == self.site.is_some()
-            && published.proxies_loopback == self.is_shared
-            && published.sends_proxy_header == self.sends_proxy_header
-    }
-
-    /// Whether it stands in for the server at its port, and has a socket of the system at this
-    /// address.
-    pub(super) fn occupies(&self, protocol: Protocol, address: SocketAddr) -> bool {
-        let is_at = |((ip, _), (port, _)): (&(IpAddr, _), &(u16, _))| {
-            (*ip, *port) == (address.ip(), address.port())
-        };
-        // On the node's own stack, its address is the unspecified one.
-        let is_of_system = !address.ip().is_unspecified();
-        self.is_shared
-            && self.upstream.protocol == protocol
-            && is_of_system
-            && self.sockets.iter().any(is_at)
-    }
-
-    /// The redirects that clients need to reach it.
-    pub(super) fn redirects(&self) -> impl Iterator<Item = ServiceRedirect> {
-        let redirected = self.is_redirected.then_some(&self.sockets);
-        redirected
-            .into_iter()
-            .flatten()
-            .map(|((ip, _), (port, _))| ServiceRedirect {
-                protocol: self.upstream.protocol,
-                published: SocketAddr::new(*ip, self.port),
-                port: *port,
-            })
-    }
-
-    /// Listens on exactly these addresses, with one socket per interface. Sockets that are already
-    /// open stay open.
+    /// Listens on exactly these addresses, with one socket for each entrance. Sockets that are
+    /// already open stay open.
     pub(super) fn listen(
         &mut self,
         thread: &mut Thread,
+        server: &Server,
+        network: &Network,
         addresses: &[IpAddr],
-        interfaces: &[Option<String>],
-    ) -> Result<(), ProxyError> {
-        self.sockets.retain(|(ip, _), _| addresses.contains(ip));
+        entrances: &[Entrance],
+    ) -> Result<(), (SocketAddr, io::Error)> {
+        self.open
+            .retain(|(ip, entrance), _| addresses.contains(ip) && entrances.contains(entrance));
+
         for ip in addresses {
             let mut address = SocketAddr::new(*ip, if self.is_redirected { 0 } else { self.port });
-            for interface in interfaces {
-                let Entry::Vacant(entry) = self.sockets.entry((*ip, interface.clone())) else {
-                    continue;
-                };
-
-                let sites = self.site.as_ref().map(|site| site.sites.clone());
-                match thread.serve(self.upstream.clone(), sites, address, interface.as_deref()) {
-                    // A redirect leads to the same port on all interfaces.
-                    Ok(socket) => address.set_port(entry.insert(socket).0),
-                    Err(error)
-                        if error.kind() == io::ErrorKind::AddrInUse
-                            && self.upstream.common.is_on_stack() =>
-                    {
-                        return Err(ProxyError::InUseOnStack(self.port));
+            for entrance in entrances {
+                let socket = match self.open.entry((*ip, entrance.clone())) {
+                    Entry::Occupied(entry) => entry.into_mut(),
+                    Entry::Vacant(entry) => {
+                        match thread.serve(server.clone(), network, address, entrance) {
+                            Ok(socket) => entry.insert(socket),
+                            Err(error) if obstacle(&error) == Obstacle::NoFamily => continue,
+                            // The bridge may be gone already, and members do not need it.
+                            Err(_) if matches!(entrance, Entrance::Bridge { .. }) => continue,
+                            Err(error) => return Err((address, error)),
+                        }
                     }
-                    Err(error) => match obstacle(&error) {
-                        Obstacle::NoFamily => {}
-                        Obstacle::InUse if self.site.is_some() => {
-                            return Err(ProxyError::HttpsInUse(self.port));
-                        }
-                        Obstacle::NotPermitted if self.site.is_some() => {
-                            return Err(ProxyError::HttpsNotPermitted(self.port));
-                        }
-                        Obstacle::InUse => return Err(ProxyError::InUse(address)),
-                        Obstacle::NotPermitted => return Err(ProxyError::NotPermitted(address)),
-                        Obstacle::Other => return Err(ProxyError::Os(address, error)),
-                    },
-                }
+                };
+                // A redirect leads to the same port on all interfaces.
+                address.set_port(socket.0);
             }
         }
         Ok(())
+    }
+
+    pub(super) fn close(&mut self) {
+        self.open.clear();
+    }
+
+    /// The address of each socket.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        let sockets = self.open.iter();
+        sockets.map(|((ip, _), (port, _))| SocketAddr::new(*ip, *port))
+    }
+
+    /// The redirects that clients need to reach them.
+    pub(super) fn redirects(&self, protocol: Protocol) -> impl Iterator<Item = ServiceRedirect> {
+        let redirected = self.is_redirected.then(|| self.addresses());
+        let redirect = move |address: SocketAddr| ServiceRedirect {
+            protocol,
+            published: SocketAddr::new(address.ip(), self.port),
+            port: address.port(),
+        };
+        redirected.into_iter().flatten().map(redirect)
     }
 }

@@ -11,7 +11,7 @@
 //! thread opens the sockets and never waits for a target or a resolver.
 //!
 //! For an HTTPS service, `https` takes the place of `tcp`, and the target is usually on this
-//! machine.
+//! machine. This machine's containers reach it too, and port 80 redirects to it while that is free.
 //!
 //! A proxy for a server on a loopback address must leave the published port free, or that server
 //! could not restart on all addresses. It listens on any port, and the host redirects the published
@@ -39,6 +39,7 @@ mod internet;
 mod limits;
 mod listening;
 mod owners;
+mod service;
 pub(crate) mod socket;
 mod tcp;
 #[cfg(test)]
@@ -52,9 +53,10 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use overlay::{Certificate, PublishedService, Tables, Target};
+use overlay::{PublishedService, Tables, Target};
 use platform::doctor::advice::{NO_REDIRECT, list_port_users};
 use platform::host::ServiceRedirect;
+use platform::underlay::Bridge;
 use problem::Problem;
 use tokio::sync::Semaphore;
 use wire::Name;
@@ -68,10 +70,13 @@ use destination::{Destination, Upstream};
 use gateway::ServedRoutes;
 use https::Sites;
 use limits::{ASSOCIATION_IDLE, Limits, ON_STACK, WAITING_LENGTH_MAX, WITH_TUN};
-use listening::{ProxiedService, Thread};
+use listening::{Entrance, Server, Sockets, Thread};
+use service::ProxiedService;
 
 pub use callers::Callers;
 pub use https::prepare_for_fuzzer as prepare_https_request;
+pub(crate) use https::redirect::HTTP_PORT;
+pub(crate) use https::{CertificateFiles, Names};
 pub(crate) use internet::InternetGateway;
 pub(crate) use owners::{Owners, Port, SavedOwners};
 pub use tcp::relay;
@@ -191,8 +196,13 @@ pub struct ServiceProxy {
     running: BTreeMap<Identity, ProxiedService>,
     /// Whether the host carries out [`ServiceProxy::redirects`].
     pub(crate) can_redirect: bool,
-    /// The interfaces to accept traffic from. `None` stands for any interface.
-    interfaces: Vec<Option<String>>,
+    /// The interfaces to accept traffic from.
+    interfaces: Vec<Entrance>,
+    /// The bridges from which HTTPS services accept traffic too.
+    bridges: Vec<Entrance>,
+    /// The sockets that redirect from HTTP to HTTPS. Like a proxy for a server on a loopback
+    /// address, they leave their port free.
+    http: Sockets,
     common: Arc<Common>,
     sites: Arc<Sites>,
     served: Arc<ServedRoutes>,
@@ -207,19 +217,21 @@ impl ServiceProxy {
     /// from this machine.
     #[must_use]
     pub fn new(interface: &str, dialer: UpstreamDialer) -> Self {
-        Self::by(
-            platform::proxy::interfaces(interface),
-            dialer,
-            ASSOCIATION_IDLE,
-        )
-    }
-
-    /// For tests, which have no mesh interface and need a shorter timeout.
-    fn by(interfaces: Vec<Option<String>>, dialer: UpstreamDialer, idle: Duration) -> Self {
         let limits = match dialer.network() {
             Network::System => &WITH_TUN,
             Network::Stack(_) => &ON_STACK,
         };
+        let interfaces = platform::proxy::interfaces(interface);
+        Self::by(interfaces, dialer, limits, ASSOCIATION_IDLE)
+    }
+
+    /// Tests have no mesh interface, and need lower limits and a shorter timeout.
+    fn by(
+        interfaces: Vec<Option<String>>,
+        dialer: UpstreamDialer,
+        limits: &'static Limits,
+        idle: Duration,
+    ) -> Self {
         let common = Common {
             dialer,
             callers: Callers::default(),
@@ -236,7 +248,9 @@ impl ServiceProxy {
         Self {
             running: BTreeMap::new(),
             can_redirect: false,
-            interfaces,
+            interfaces: interfaces.into_iter().map(Entrance::Interface).collect(),
+            bridges: vec![],
+            http: Sockets::new(HTTP_PORT, !common.is_on_stack()),
             common,
             sites,
             served: Arc::default(),
@@ -264,6 +278,10 @@ impl ServiceProxy {
 
         self.common.dialer.set_own(addresses);
         self.common.dialer.check(target)?;
+        if (published.protocol, published.port) == (Protocol::Tcp, HTTP_PORT) {
+            self.http.close();
+        }
+        let (addresses, entrances) = self.places(addresses, published.is_https());
 
         let is_running = self
             .running
@@ -302,22 +320,61 @@ impl ServiceProxy {
                 .spawn(async move { dialer.locate(&target).await });
         }
 
-        if self.common.is_on_stack() {
-            // One socket serves all addresses, and only the mesh reaches it.
-            return proxied.listen(thread, &[Ipv6Addr::UNSPECIFIED.into()], &[None]);
-        }
-        if proxied.is_redirected && !self.can_redirect {
-            proxied.listen(thread, &[], &[])?;
+        let is_redirected = proxied.sockets.is_redirected;
+        if is_redirected && !self.can_redirect {
+            proxied.sockets.close();
             return Err(ProxyError::NoRedirect);
         }
 
-        let listening = proxied.listen(thread, addresses, &self.interfaces);
-        if proxied.is_redirected && listening.is_err() {
+        let listening = proxied.listen(thread, &addresses, &entrances);
+        if is_redirected && listening.is_err() {
             // Another program has the port on one interface. It must get no clients, and the retry
             // takes another port.
-            proxied.listen(thread, &[], &[])?;
+            proxied.sockets.close();
         }
         listening
+    }
+
+    /// The addresses and the entrances at which a service needs sockets.
+    fn places(&self, mesh: &[IpAddr], is_https: bool) -> (Vec<IpAddr>, Vec<Entrance>) {
+        if self.common.is_on_stack() {
+            // One socket serves all addresses, and only the mesh reaches it.
+            let any = Ipv6Addr::UNSPECIFIED.into();
+            return (vec![any], vec![Entrance::Interface(None)]);
+        }
+        let bridges = if is_https { &self.bridges[..] } else { &[] };
+        (mesh.to_vec(), [&self.interfaces, bridges].concat())
+    }
+
+    /// Redirects from HTTP to HTTPS while there is such a service, and port 80 `is_free`.
+    pub(crate) fn keep_http_redirects(&mut self, is_free: bool, addresses: &[IpAddr]) {
+        let has_https = self.running.values().any(|it| it.site.is_some());
+        let is_possible =
+            !self.http.is_redirected || (self.can_redirect && platform::proxy::HAS_REDIRECTS);
+        let (addresses, entrances) = self.places(addresses, true);
+        let (true, Some(thread)) = (is_free && has_https && is_possible, &mut self.thread) else {
+            return self.http.close();
+        };
+
+        let server = Server::Redirects(self.sites.clone());
+        let network = self.common.dialer.network();
+        let listening = self
+            .http
+            .listen(thread, &server, network, &addresses, &entrances);
+        if let Err((_, error)) = listening {
+            tracing::debug!(%error, "cannot redirect from HTTP to HTTPS");
+            self.http.close();
+        }
+    }
+
+    /// Sets the machine's bridges. Returns whether [`Self::keep`] has to follow them.
+    pub(crate) fn set_bridges(&mut self, bridges: &[Bridge]) -> bool {
+        let with_containers = bridges.iter().filter(|it| !it.containers.is_empty());
+        let entrances = with_containers.map(|bridge| Entrance::Bridge {
+            name: bridge.name.clone(),
+            index: bridge.index,
+        });
+        std::mem::replace(&mut self.bridges, entrances.collect()) != self.bridges
     }
 
     /// Proxies exactly these services at these addresses, and closes all others. Retries those that
@@ -417,7 +474,8 @@ impl ServiceProxy {
         let mut redirects: Vec<_> = self
             .running
             .values()
-            .flat_map(ProxiedService::redirects)
+            .flat_map(|it| it.sockets.redirects(it.upstream.protocol))
+            .chain(self.http.redirects(Protocol::Tcp))
             .collect();
         // The sockets of one address share a redirect.
         redirects.dedup();
@@ -446,12 +504,22 @@ impl ServiceProxy {
             .running
             .values()
             .any(|proxied| proxied.problem.is_none() && proxied.is_for(published));
-        is_open && (!published.is_https() || self.sites.has_certificate(&published.name))
+        is_open && (!published.is_https() || self.sites.is_from_file(&published.name).is_some())
     }
 
     /// Replaces the certificates of the HTTPS services. Open connections continue.
-    pub fn set_certificates(&mut self, certificates: impl Iterator<Item = (Name, Certificate)>) {
-        self.sites.set_certificates(certificates);
+    pub(crate) fn set_names(&self, names: Names) {
+        self.sites.set_names(names);
+    }
+
+    /// The URL of an HTTPS service, if its usual name has a certificate from a file.
+    #[must_use]
+    pub fn url_in_own_domain(&self, service: &Name) -> Option<String> {
+        if self.sites.is_from_file(service)? {
+            self.sites.url(service.as_str())
+        } else {
+            None
+        }
     }
 
     /// Takes the access policy and the owners of addresses from a new snapshot.
@@ -469,7 +537,7 @@ impl ServiceProxy {
                 name: name.clone(),
                 version: version.clone(),
                 protocol: proxied.upstream.protocol,
-                port: proxied.port,
+                port: proxied.sockets.port,
                 target: proxied.target.clone(),
                 connections: proxied.upstream.permits.taken(),
                 counters: *lock(&proxied.upstream.counters),

@@ -28,6 +28,8 @@ impl Flow {
 /// Waits for TCP clients.
 pub(crate) enum TcpListener {
     System(tokio::net::TcpListener),
+    /// A socket on a bridge of containers. They count as this machine, as they do for other members.
+    Containers(tokio::net::TcpListener),
     Stack(stack::TcpListener),
 }
 
@@ -46,12 +48,15 @@ impl TcpListener {
 
     async fn next(&self) -> io::Result<(Flow, Incoming)> {
         match self {
-            Self::System(listener) => {
+            Self::System(listener) | Self::Containers(listener) => {
                 let (stream, source) = listener.accept().await?;
-                let flow = Flow {
+                let mut flow = Flow {
                     source,
                     destination: stream.local_addr()?,
                 };
+                if matches!(self, Self::Containers(_)) {
+                    flow.source.set_ip(flow.destination.ip());
+                }
                 Ok((flow, Incoming::System(ResetOnDrop::new(stream.into()))))
             }
             Self::Stack(listener) => {

@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use overlay::{HealthCheck, Sharing, Zone, ZoneNode};
 use wire::NodeId;
 
-use super::limits::{ASSOCIATIONS_PER_SOURCE_MAX, CONNECTIONS_PER_SOURCE_MAX};
+use super::limits::{ASSOCIATIONS_PER_SOURCE_MAX, ClientLimits};
 use super::*;
 
 /// Stands for the mesh address that other machines connect to.
@@ -16,6 +16,16 @@ const MESH: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 2));
 const MESH_V6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
 /// Longer than any step takes unless something is broken.
 const PATIENCE: Duration = Duration::from_secs(20);
+
+/// The real limit needs more file descriptors than a test may have.
+const CONNECTIONS_PER_SOURCE_MAX: usize = 32;
+const LIMITS: Limits = Limits {
+    connections: ClientLimits {
+        per_source: Some(CONNECTIONS_PER_SOURCE_MAX),
+        ..WITH_TUN.connections
+    },
+    ..WITH_TUN
+};
 
 /// A dialer in a network of one node, which is called `b` and has the address 127.0.0.9.
 fn dialer() -> UpstreamDialer {
@@ -36,7 +46,7 @@ fn dialer() -> UpstreamDialer {
 }
 
 fn proxied_services() -> ServiceProxy {
-    ServiceProxy::by(vec![None], dialer(), PATIENCE)
+    ServiceProxy::by(vec![None], dialer(), &LIMITS, PATIENCE)
 }
 
 fn service(name: &str, protocol: Protocol, port: u16, target: impl ToString) -> PublishedService {
@@ -328,7 +338,8 @@ fn idle_clients_expire_and_a_closed_port_is_not_fatal() {
     let printer = udp("127.0.0.1:0");
     let port = free_port();
     let address = printer.local_addr().unwrap();
-    let mut proxied_services = ServiceProxy::by(vec![None], dialer(), Duration::from_millis(100));
+    let mut proxied_services =
+        ServiceProxy::by(vec![None], dialer(), &LIMITS, Duration::from_millis(100));
     proxied_services
         .open(&service("syslog", Protocol::Udp, port, address), &[MESH])
         .unwrap();

@@ -9,25 +9,17 @@ use std::sync::{Arc, LazyLock, OnceLock};
 
 use rcgen::{CertificateParams, DnType, KeyPair};
 use tokio::net::TcpStream;
+use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::server::NoServerSessionStorage;
-use tokio_rustls::rustls::{
-    ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
-};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::connection::Connection;
+use crate::tls::{HTTP_1, provider, unverified_client};
 
 /// The first byte of a TLS connection (RFC 8446 section 5.1). An HTTP request begins with a letter.
 const HANDSHAKE_RECORD: u8 = 22;
-/// The protocol for ALPN (RFC 7301). Without it, a web server might choose HTTP/2, which has no
-/// upgrade.
-const PROTOCOL: &[u8] = b"http/1.1";
 
 /// Starts TLS as a client. If `host` is a name, it is sent for SNI.
 pub(super) async fn connect(stream: TcpStream, host: &str) -> io::Result<Connection> {
@@ -37,13 +29,8 @@ pub(super) async fn connect(stream: TcpStream, host: &str) -> io::Result<Connect
 }
 
 fn connector() -> TlsConnector {
-    let mut settings = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default versions")
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyCertificate))
-        .with_no_client_auth();
-    settings.alpn_protocols = vec![PROTOCOL.to_vec()];
+    // Without ALPN, a web server might choose HTTP/2, which has no upgrade.
+    let mut settings = unverified_client(&[HTTP_1]);
     settings.resumption = Resumption::disabled();
     Arc::new(settings).into()
 }
@@ -93,55 +80,7 @@ fn self_signed(host: &str) -> anyhow::Result<TlsAcceptor> {
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, PrivateKeyDer::Pkcs8(key.serialize_der().into()))?;
-    settings.alpn_protocols = vec![PROTOCOL.to_vec()];
+    settings.alpn_protocols = vec![HTTP_1.to_vec()];
     settings.session_storage = Arc::new(NoServerSessionStorage {});
     Ok(Arc::new(settings).into())
-}
-
-#[expect(
-    deprecated,
-    reason = "ring lacks post-quantum key exchange, but nothing relies on this encryption"
-)]
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
-}
-
-#[derive(Debug)]
-struct AnyCertificate;
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider()
-            .signature_verification_algorithms
-            .supported_schemes()
-    }
 }

@@ -12189,7 +12189,7 @@ pub struct PublishRequest {
     /// look local to the server. Ignored if there is a target.
     #[prost(bool, tag = "11")]
     pub proxy_loopback: bool,
-    /// Port on which this node serves the name with HTTPS, usually 443. It sends plain HTTP to the target, or else to the
+    /// Port on which this node serves the name with HTTPS, usually 443. It forwards requests to the target, or else to the
     /// port above at 127.0.0.1 or ::1. The call then waits up to 20 seconds for the certificate. Absent: no HTTPS.
     #[prost(uint32, optional, tag = "12")]
     pub https_port: ::core::option::Option<u32>,
@@ -12241,6 +12241,9 @@ pub struct PublishReply {
     /// The user ID of the request. An older daemon ignores it.
     #[prost(uint32, optional, tag = "11")]
     pub server_uid: ::core::option::Option<u32>,
+    /// Whether the URL has a certificate of `https.certificates`, so that clients need not trust the network's CA.
+    #[prost(bool, tag = "12")]
+    pub is_own_domain: bool,
 }
 /// Request to withdraw instances of a service from this node.
 #[derive(serde::Serialize)]

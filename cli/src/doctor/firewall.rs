@@ -61,6 +61,7 @@ fn inspect(status: &api::StatusReply) -> Result<(Findings, Audience), String> {
         interface: status.interface.clone().unwrap_or_default().name,
         ranges: reported.ranges.iter().filter_map(prefix).collect(),
         two_way: reported.two_way.iter().filter_map(prefix).collect(),
+        bridges: vec![],
         port,
         stream_port: reported.stream_port.and_then(|port| port.try_into().ok()),
         routes: reported

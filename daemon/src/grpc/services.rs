@@ -49,6 +49,7 @@ impl api::services_server::Services for ControlThread {
         let _applied_or_busy = self.run(|_| Ok(())).await;
 
         if reply.url.is_some()
+            && !reply.is_own_domain
             && let Err(error) = self
                 .await_certificate(move |node, now| node.certificates().certificate(&name, now))
                 .await?
@@ -179,10 +180,13 @@ fn publish(
         format!(":{}", definition.port)
     };
     let warning_details = notices(&driver.services.warning(&definition));
+    let in_zone = || format!("https://{dns_name}{port}");
+    let in_own_domain = driver.services.proxy().url_in_own_domain(&definition.name);
     Ok(api::PublishReply {
+        is_own_domain: in_own_domain.is_some(),
         url: definition
             .is_https()
-            .then(|| format!("https://{dns_name}{port}")),
+            .then(|| in_own_domain.unwrap_or_else(in_zone)),
         name: definition.name.to_string(),
         version: definition.version.as_ref().map(ToString::to_string),
         addresses: texts(addresses),

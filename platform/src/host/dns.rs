@@ -61,6 +61,8 @@ pub struct ContainerDns {
     pub zone: Zone,
     /// Whether an exit is in use, so that the name servers of the local network are blocked.
     pub uses_exit: bool,
+    /// The names of the bridges whose queries the machine's firewall drops.
+    pub closed_bridges: Vec<String>,
 }
 
 /// A DNS address whose port may belong to another program. Queries sent to it must be redirected to

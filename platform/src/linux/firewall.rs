@@ -33,7 +33,7 @@ use findings::{Obstacle, Traffic, Urgency};
 use packet::{Direction, Family, Packet};
 use ruleset::Ruleset;
 
-/// The port at which an exit answers the DNS queries of its users.
+/// The port at which the node answers the DNS queries of containers, and of an exit's users.
 const DNS_PORT: u16 = 53;
 
 /// The interfaces through which the machine sends packets.
@@ -107,6 +107,7 @@ impl Inspection<'_> {
         Findings {
             obstacles,
             faults,
+            closed_bridges: self.closed_bridges(),
             unread: self.ruleset.unread.clone(),
         }
     }
@@ -280,6 +281,24 @@ impl Inspection<'_> {
             ..self.member_packet(range)
         };
         self.obstacles(Traffic::Queries, &query, Urgency::Always)
+    }
+
+    /// The bridges whose DNS queries do not reach the node.
+    fn closed_bridges(&self) -> Vec<String> {
+        let is_closed = |bridge: &&String| {
+            self.needs.ranges.first().is_some_and(|range| {
+                let query = Packet {
+                    arrives: Some(bridge),
+                    destination: Some(*range),
+                    protocol: Protocol::Udp,
+                    port: Some(DNS_PORT),
+                    ..Packet::new(Family::of(*range), &self.needs.interface)
+                };
+                !walk::denials(self.ruleset, &query).is_empty()
+            })
+        };
+        let closed = self.needs.bridges.iter().filter(is_closed);
+        closed.cloned().collect()
     }
 
     /// The first packet of a member's connection to this machine.

@@ -14,6 +14,8 @@ use crate::outcome::Outcome;
 pub struct Findings {
     /// Always empty, because this machine forwards nothing.
     pub faults: Vec<ForwardingFault>,
+    /// Always empty, because no containers are known.
+    pub closed_bridges: Vec<String>,
 }
 
 impl Findings {

@@ -52,7 +52,9 @@ impl Server {
     /// Whether the first label of `name` has an address in one of the host's own search domains, or
     /// by itself.
     pub(super) async fn is_local_name(&self, source: IpAddr, name: &Name) -> bool {
-        if !self.forwarder.forwarding.is_host(source) {
+        // Containers inherit the host's search domains.
+        let forwarding = &self.forwarder.forwarding;
+        if !forwarding.is_host(source) && !forwarding.is_container(source) {
             return false;
         }
         for domain in self.untried_domains(source) {

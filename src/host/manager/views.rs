@@ -80,7 +80,9 @@ impl HostManager {
             .iter()
             .map(IpNet::trunc);
         let served = self.desired.routes.wanted.served.iter();
+        let with_containers = self.bridges().iter().filter(|it| !it.containers.is_empty());
         Needs {
+            bridges: with_containers.map(|it| it.name.clone()).collect(),
             interface: self.name().to_owned(),
             ranges: ranges
                 .filter(|range| range.addr().is_ipv4() || !self.is_ipv4_only)
@@ -94,6 +96,10 @@ impl HostManager {
                 .collect(),
             routes: served.map(|route| (route.prefix, route.subnet())).collect(),
         }
+    }
+
+    pub(crate) fn bridges(&self) -> &[platform::underlay::Bridge] {
+        &self.desired.routes.bridges
     }
 
     /// The prefixes that this machine should forward, but for which it has refused a setting.

@@ -1,31 +1,41 @@
 //! Forwards the requests of one HTTPS connection to the application, and tells it who is calling.
 //!
-//! Must never: let a client's bytes reach the application as the head of a request. Each request
-//! therefore has its own connection, which the application is told to close: many servers mistake
-//! an unread body for the next request.
+//! Must never: let a client's bytes reach the application as the head of a request. Each HTTP/1.1
+//! request therefore has its own connection, which the application is told to close: many servers
+//! mistake an unread body for the next request. HTTP/2 has frames, so requests share a connection.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
-use http_body_util::{Either, Full};
-use hyper::body::{Body, Bytes, Incoming};
-use hyper::header::{CONNECTION, CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING, UPGRADE};
+use anyhow::{Result, ensure};
+use http_body_util::{BodyExt, Either, Full};
+use hyper::body::{Body, Bytes, Frame, Incoming};
+use hyper::client::conn::{http1, http2};
+use hyper::header::{
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderValue, TE, TRANSFER_ENCODING,
+    UPGRADE,
+};
 use hyper::service::service_fn;
 use hyper::upgrade::{self, OnUpgrade};
-use hyper::{Method, Request, Response, StatusCode, client, server};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version, server};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use platform::reverse_proxy::{self, append};
 use tokio::io::copy_bidirectional;
+use tokio::task::JoinSet;
 use tokio_rustls::server::TlsStream;
 
+use super::application::{Application, Carrier, Link, MappedBody, Sender};
 use super::caller::Caller;
 use crate::net::Connection;
-use crate::proxy::Upstream;
 use crate::proxy::callers::Entry;
-use crate::proxy::limits::{HEAD_LENGTH_MAX, REQUEST_TIMEOUT};
+use crate::proxy::connection_limit::Permit;
+use crate::proxy::limits::{
+    CONNECTION_WINDOW, HEAD_LENGTH_MAX, REQUEST_TIMEOUT, STREAM_WINDOW, STREAMS_MAX,
+};
 use crate::proxy::socket::Flow;
-use crate::sync::{Task, lock};
+use crate::sync::lock;
+use crate::tls::HTTP_2;
 
 /// Clients cannot send headers whose names start with this.
 const OWN_PREFIX: &str = "hopmesh-";
@@ -34,43 +44,58 @@ const OWN_PREFIX: &str = "hopmesh-";
 const REMOVED: [&str; 4] = ["content-length", "transfer-encoding", "trailer", "proxy"];
 
 /// An error page of ours, or a response of the application.
-type Reply = Response<Either<Full<Bytes>, Incoming>>;
+pub(super) type Reply = Response<Either<Full<Bytes>, Incoming>>;
 
 /// The reverse proxy for one connection of a client.
 pub(super) struct Exchange {
-    upstream: Arc<Upstream>,
+    application: Arc<Application>,
     /// The name for which the connection was made.
     domain: String,
     client: Flow,
-    /// Drives the connection to the application for the current request.
-    application: Mutex<Option<Task>>,
+    /// Drives the connections to the application.
+    connections: Mutex<JoinSet<()>>,
+    /// The latest of them that speaks HTTP/2, with the kind of request that it was opened for.
+    shared: Mutex<Option<(Carrier, http2::SendRequest<MappedBody>)>>,
     /// Both ends of a WebSocket that the application has accepted, and its entry for `whois`.
     upgrade: Mutex<Option<([OnUpgrade; 2], Arc<Entry>)>>,
 }
 
 impl Exchange {
-    pub(super) fn new(upstream: Arc<Upstream>, domain: String, client: Flow) -> Self {
+    pub(super) fn new(application: Arc<Application>, domain: String, client: Flow) -> Self {
         Self {
-            upstream,
+            application,
             domain,
             client,
-            application: Mutex::default(),
+            connections: Mutex::default(),
+            shared: Mutex::default(),
             upgrade: Mutex::default(),
         }
     }
 
     /// Answers requests, and then carries the WebSocket if there is one.
-    pub(super) async fn run(self, stream: TlsStream<Connection>) -> hyper::Result<()> {
+    pub(super) async fn run(self, stream: TlsStream<Connection>) -> Result<()> {
+        let is_http_2 = stream.get_ref().1.alpn_protocol() == Some(HTTP_2);
+        let stream = TokioIo::new(stream);
         let exchange = Arc::new(self);
         let shared = exchange.clone();
+        let service = service_fn(move |request| shared.clone().answer(request));
+
+        if is_http_2 {
+            server::conn::http2::Builder::new(TokioExecutor::new())
+                .max_concurrent_streams(STREAMS_MAX)
+                .initial_stream_window_size(STREAM_WINDOW)
+                .initial_connection_window_size(CONNECTION_WINDOW)
+                .max_header_list_size(HEAD_LENGTH_MAX.try_into()?)
+                .serve_connection(stream, service)
+                .await?;
+            return Ok(());
+        }
+
         server::conn::http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(REQUEST_TIMEOUT)
             .max_buf_size(HEAD_LENGTH_MAX)
-            .serve_connection(
-                TokioIo::new(stream),
-                service_fn(move |request| shared.clone().answer(request)),
-            )
+            .serve_connection(stream, service)
             .with_upgrades()
             .await?;
         let upgrade = lock(&exchange.upgrade).take();
@@ -82,68 +107,173 @@ impl Exchange {
         Ok(())
     }
 
-    async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Result<Reply, Infallible> {
+    async fn answer(self: Arc<Self>, mut request: Request<Incoming>) -> Result<Reply, Infallible> {
+        let upstream = &self.application.upstream;
+
+        // With HTTP/2, one connection of a client can cause many to the application.
+        let mut permit = None;
+        if request.version() == Version::HTTP_2 {
+            convert_to_http_1(&mut request);
+            permit = upstream.permit(self.client.source.ip());
+            if permit.is_none() {
+                upstream.count(|counters| counters.refused += 1);
+                let text = "Too many requests are open. Try again.";
+                return Ok(page(StatusCode::SERVICE_UNAVAILABLE, text));
+            }
+        }
         if let Some(refusal) = refusal(&request, &self.domain) {
             return Ok(refusal);
         }
 
-        Ok(match self.forward(request).await {
-            Ok(reply) => {
-                self.upstream.count(|counters| counters.passed += 1);
-                reply
+        match self.forward(request, permit).await {
+            Ok(mut response) => {
+                upstream.count(|counters| counters.passed += 1);
+                // An application that has switched to TLS answers plain HTTP in this way.
+                if response.status() == StatusCode::BAD_REQUEST {
+                    self.application.forget_dialect();
+                }
+                reverse_proxy::prepare_response(&mut response);
+                Ok(response.map(Either::Right))
             }
             Err(error) => {
                 tracing::debug!(domain = %self.domain, %error, "cannot proxy a request");
-                self.upstream.count(|counters| counters.unreached += 1);
-                page(
-                    StatusCode::BAD_GATEWAY,
-                    "The application is not running, or does not answer in plain HTTP.",
-                )
+                upstream.count(|counters| counters.unreached += 1);
+                self.application.forget_dialect();
+                let text = "The application is not running, or does not answer in HTTP.";
+                Ok(page(StatusCode::BAD_GATEWAY, text))
             }
-        })
+        }
     }
 
-    async fn forward(&self, mut request: Request<Incoming>) -> anyhow::Result<Reply> {
-        // Each request gets its own connection: many servers mistake an unread body for the next
-        // request.
-        let (stream, entry) = self.upstream.connect(self.client).await?;
-        let (mut sender, connection) = client::conn::http1::Builder::new()
-            .max_buf_size(HEAD_LENGTH_MAX)
-            .title_case_headers(true)
-            .handshake(TokioIo::new(stream.into_inner()))
-            .await?;
+    async fn forward(
+        &self,
+        mut request: Request<Incoming>,
+        permit: Option<Permit>,
+    ) -> Result<Response<Incoming>> {
+        let source = self.client.source.ip();
+        let zone = self.application.upstream.common.dialer.zone();
+        rewrite(&mut request, source, Caller::at(source, &zone));
 
-        // `whois` must name the client for as long as the connection lasts, even as a WebSocket.
-        let entry = Arc::new(entry);
-        let while_connected = entry.clone();
-        let task = tokio::spawn(async move {
-            let _closed = connection.with_upgrades().await;
+        let carrier = carrier(&request);
+        let shared = lock(&self.shared).clone();
+        if let Some((chosen_for, sender)) = shared
+            && chosen_for == carrier
+            && !sender.is_closed()
+        {
+            return send_http_2(sender, request).await;
+        }
+
+        let connecting = self.application.connect(self.client, &self.domain, carrier);
+        let (sender, entry) = self.start(connecting.await?, permit);
+        match sender {
+            Sender::Http1(sender) => self.send_http_1(sender, request, entry).await,
+            Sender::Http2(sender) => {
+                *lock(&self.shared) = Some((carrier, sender.clone()));
+                send_http_2(sender, request).await
+            }
+        }
+    }
+
+    /// Drives a connection to the application. Its permit and its entry last as long as it does.
+    fn start(&self, link: Link, permit: Option<Permit>) -> (Sender, Arc<Entry>) {
+        let entry = Arc::new(link.entry);
+        let while_connected = (entry.clone(), permit);
+
+        let mut connections = lock(&self.connections);
+        while connections.try_join_next().is_some() {}
+        connections.spawn(async move {
+            let _closed = link.connection.await;
             drop(while_connected);
         });
-        *lock(&self.application) = Some(Task(task));
+        (link.sender, entry)
+    }
 
+    async fn send_http_1(
+        &self,
+        mut sender: http1::SendRequest<Incoming>,
+        mut request: Request<Incoming>,
+        entry: Arc<Entry>,
+    ) -> Result<Response<Incoming>> {
         let client = upgrade::on(&mut request);
-        let source = self.client.source.ip();
-        rewrite(
-            &mut request,
-            source,
-            Caller::at(source, &self.upstream.common.dialer.zone()),
-        );
         let may_upgrade = request.headers().contains_key(UPGRADE);
 
         let mut response = sender.send_request(request).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             // After a switch, the client's bytes reach the application unchecked.
-            anyhow::ensure!(
+            ensure!(
                 may_upgrade,
                 "the application switched protocols without a request"
             );
             *lock(&self.upgrade) = Some(([client, upgrade::on(&mut response)], entry));
         }
-
-        reverse_proxy::prepare_response(&mut response);
-        Ok(response.map(Either::Right))
+        Ok(response)
     }
+}
+
+/// Sends a request that [`rewrite`] has prepared. hyper removes the headers of HTTP/1.1.
+async fn send_http_2(
+    mut sender: http2::SendRequest<MappedBody>,
+    request: Request<Incoming>,
+) -> Result<Response<Incoming>> {
+    let (mut head, body) = request.into_parts();
+    let host = head
+        .headers
+        .remove(HOST)
+        .unwrap_or(HeaderValue::from_static(""));
+    head.uri = Uri::builder()
+        .scheme("https")
+        .authority(host.as_bytes())
+        .path_and_query(head.uri.to_string())
+        .build()?;
+    head.version = Version::HTTP_2;
+    // gRPC servers require it.
+    head.headers
+        .insert(TE, HeaderValue::from_static("trailers"));
+
+    let body: MappedBody = body.map_frame(without_trailers);
+    Ok(sender.send_request(Request::from_parts(head, body)).await?)
+}
+
+/// A client could put the headers that [`rewrite`] removes into the trailers.
+fn without_trailers(frame: Frame<Bytes>) -> Frame<Bytes> {
+    if frame.is_trailers() {
+        Frame::data(Bytes::new())
+    } else {
+        frame
+    }
+}
+
+/// Gives a request of HTTP/2 the form of HTTP/1.1, so that the same checks apply to both (RFC 9113
+/// sections 8.2.3 and 8.3.1).
+fn convert_to_http_1(request: &mut Request<Incoming>) {
+    *request.version_mut() = Version::HTTP_11;
+    if let Some(authority) = request.uri().authority().cloned() {
+        request.headers_mut().remove(HOST);
+        append(request.headers_mut(), "host", authority.as_str());
+    }
+
+    let headers = request.headers_mut();
+    let cookies = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes);
+    let joined = cookies.collect::<Vec<_>>().join(&b"; "[..]);
+    headers.remove(COOKIE);
+    append(headers, "cookie", joined);
+}
+
+fn carrier(request: &Request<Incoming>) -> Carrier {
+    if request.headers().contains_key(UPGRADE) {
+        Carrier::Http1
+    } else if is_grpc(request.headers()) {
+        Carrier::Http2
+    } else {
+        Carrier::Any
+    }
+}
+
+/// False for gRPC-Web, which works over any version of HTTP.
+fn is_grpc(headers: &HeaderMap) -> bool {
+    let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let rest = kind.and_then(|kind| kind.strip_prefix(b"application/grpc"));
+    matches!(rest, Some([] | [b'+' | b';', ..]))
 }
 
 /// The error page for a request that must not reach the application with this name.
@@ -206,7 +336,8 @@ fn rewrite(request: &mut Request<Incoming>, source: IpAddr, caller: Option<Calle
     }
 }
 
-fn page(status: StatusCode, text: &str) -> Reply {
+/// A response of our own, with one line of text.
+pub(super) fn page(status: StatusCode, text: &str) -> Reply {
     let mut reply = Response::new(Either::Left(format!("{text}\n").into()));
     *reply.status_mut() = status;
     append(

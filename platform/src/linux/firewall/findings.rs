@@ -15,6 +15,8 @@ pub struct Findings {
     pub(super) obstacles: Vec<Obstacle>,
     /// The routes without a route on this machine, or whose packets the firewall drops.
     pub faults: Vec<ForwardingFault>,
+    /// The bridges whose DNS queries the firewall drops.
+    pub closed_bridges: Vec<String>,
     /// The reasons why rules may be missing.
     pub(super) unread: Vec<String>,
 }

@@ -47,6 +47,7 @@ fn inspected_with(ruleset: &Ruleset, routes: &[(&str, &[&str])], servers: &[&str
             .map(|(prefix, _)| (net(prefix), net(prefix)))
             .collect(),
         two_way: vec![],
+        bridges: vec![],
     };
     let owned = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
     let egress = Egress {

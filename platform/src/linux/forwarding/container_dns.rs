@@ -8,8 +8,8 @@
 //! * while an exit is in use, all queries to a server on the local network, which the kill switch
 //!   blocks.
 //!
-//! Short names are left out. Every failed lookup ends with one, and would wait for a timeout on a
-//! machine whose firewall drops the packets of containers.
+//! Short names are left out on a bridge whose queries the machine's firewall drops. Every failed
+//! lookup ends with one, and would wait for a timeout.
 
 use ipnet::IpNet;
 
@@ -42,7 +42,7 @@ pub(super) fn chains(plan: &ForwardingPlan) -> Option<String> {
     rules.extend(containers.iter().map(accept_destination));
     let short_names = format!("{SHORT_NAMES_LABEL}.{}", dns.zone.as_str());
     for (zone, verdict) in [
-        (&*short_names, "goto container_other"),
+        (&*short_names, "goto container_short"),
         (dns.zone.as_str(), "goto container_own"),
     ] {
         rules.extend(
@@ -67,6 +67,12 @@ pub(super) fn chains(plan: &ForwardingPlan) -> Option<String> {
         other.extend(plan.confined.iter().map(accept_destination));
         other.extend(LOCAL_NETWORKS.map(|networks| format!("{networks} goto container_own")));
     }
+    let closed = dns.closed_bridges.iter();
+    let mut short: Vec<String> = closed
+        .map(|bridge| format!("iifname \"{bridge}\" goto container_other"))
+        .collect();
+    short.push("goto container_own".to_owned());
+
     let queries = chain(
         "container_queries",
         "nat hook prerouting priority dstnat + 10",
@@ -76,6 +82,7 @@ pub(super) fn chains(plan: &ForwardingPlan) -> Option<String> {
         [
             regular_chain("container_own", &own),
             regular_chain("container_other", &other),
+            regular_chain("container_short", &short),
             queries,
         ]
         .concat(),
