@@ -123,7 +123,10 @@ impl Booted {
         .map(OsString::from);
         let controllers = ["sh", "-ec", CONTROLLERS, machine.namespace()].map(OsString::from);
         let private = machine.folder().join("private");
-        let bind = [format!("--bind={}:/var/lib/private", private.display()).into()];
+        let bind = [
+            format!("--bind={}:/var/lib/private", private.display()).into(),
+            "--system-call-filter=@keyring bpf".into(),
+        ];
         let (controllers, bind) = if runs_containers {
             let created = DirBuilder::new().mode(0o700).create(&private);
             created.expect("the lab's folder is ours");

@@ -32,6 +32,7 @@ pub mod frozen;
 mod guest;
 mod igd;
 mod internet;
+pub mod kubernetes;
 mod lab;
 mod machine;
 mod mainline;

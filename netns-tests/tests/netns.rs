@@ -5,6 +5,7 @@
 mod clients;
 mod console;
 mod guides;
+mod home;
 mod host;
 mod lab;
 mod membership;

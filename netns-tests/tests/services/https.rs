@@ -1,6 +1,7 @@
 //! HTTPS for mesh names, with real clients. None is told to accept anything.
 
 mod desktop;
+mod protocols;
 mod trust;
 
 use std::net::TcpListener;
