@@ -35,8 +35,8 @@ servers=($!)
 servers+=($!)
 trap 'kill "${servers[@]}"' EXIT
 
-host --json up --node-name host | jq --raw-output .invite |
-    guest join --userspace --node-name guest >smoke/guest.log 2>&1 &
+host --json up --machine-name host | jq --raw-output .invite |
+    guest join --userspace --machine-name guest >smoke/guest.log 2>&1 &
 eventually guest ping --count 1 host
 guest publish web --port 8001
 host publish wiki --port 8002

@@ -15,6 +15,33 @@ impl From<problem::Notice> for Notice {
     }
 }
 
+impl From<&problem::OutsideAccess> for crate::OutsideAccess {
+    fn from(access: &problem::OutsideAccess) -> Self {
+        let verdict = match access.verdict() {
+            problem::Verdict::Reachable => crate::OutsideVerdict::Reachable,
+            problem::Verdict::Unreachable => crate::OutsideVerdict::Unreachable,
+            problem::Verdict::Unknown => crate::OutsideVerdict::Unspecified,
+        };
+
+        Self {
+            verdict: verdict.into(),
+            code: access.code(),
+            fields: access.fields(),
+            summary: access.summary(),
+            next_step: access.next_step().unwrap_or_default(),
+        }
+    }
+}
+
+impl crate::OutsideAccess {
+    /// The summary, and then the next step.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let text = format!("{} {}", self.summary, self.next_step);
+        text.trim_end().to_owned()
+    }
+}
+
 impl From<&problem::Problem> for Problem {
     fn from(problem: &problem::Problem) -> Self {
         let Description {

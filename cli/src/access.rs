@@ -10,14 +10,14 @@ use super::{text, value};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Set, add or remove the tags of a node or guest
+    /// Set, add or remove the tags of a machine or guest
     #[command(after_help = "Example:\n  \
             hopmesh tag nas server backup\n  \
             hopmesh tag nas --add media --remove backup\n  \
             hopmesh tag nas --clear")]
     Tag {
-        /// Name or mesh address of a node or guest, or ID prefix of a node
-        #[arg(value_name = "MACHINE", value_parser = value::node)]
+        /// Name or mesh address of a machine or guest, or ID prefix of a machine
+        #[arg(value_name = "MACHINE|GUEST", value_parser = value::node)]
         machine: String,
         /// All tags that the machine shall have, in place of those it had
         #[arg(value_name = "TAG", value_parser = value::tag)]
@@ -41,9 +41,9 @@ pub(super) enum Command {
             hopmesh can 'ana uid/1000' publish:garden/temperature\n\n\
             The exit status is 0 for yes and 1 for no.")]
     Can {
-        /// A node, a guest, an address or tag:NAME
+        /// A machine, a guest, an address or tag:NAME
         from: String,
-        /// The same, a service or exit:NODE; optionally with :443, :udp/53 or :ping. Or a resource,
+        /// The same, a service or exit:MACHINE; optionally with :443, :udp/53 or :ping. Or a resource,
         /// such as topic:FILTER
         #[arg(value_name = "TO[:PORT]")]
         to: String,
@@ -74,8 +74,8 @@ impl Command {
                 })?;
 
                 let line = match &reply.tags[..] {
-                    [] => format!("{} now has no tags", reply.machine),
-                    tags => format!("{} is now tagged {}", reply.machine, tags.join(", ")),
+                    [] => format!("{} now has no tags.", reply.machine),
+                    tags => format!("{} is now tagged {}.", reply.machine, tags.join(", ")),
                 };
                 context.print(&reply, text::with_warnings(line, &reply.warnings))
             }

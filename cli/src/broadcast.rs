@@ -32,7 +32,7 @@ impl Broadcast {
         } else {
             "off"
         };
-        let mut lines: Vec<Line> = vec![format!("broadcast and multicast are {state}").into()];
+        let mut lines: Vec<Line> = vec![format!("Broadcast and multicast are {state}.").into()];
 
         if !reply.older_machines.is_empty() {
             let machines = reply.older_machines.join(", ");

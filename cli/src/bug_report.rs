@@ -10,7 +10,7 @@ use cmdline::configuration::ConfigError;
 use cmdline::configuration::{ConfigFile, Configuration};
 use cmdline::{Context, Failure};
 use platform::advice::SUDO;
-use platform::file::create_private;
+use platform::file::{create_private, give_to_sudo_user};
 use serde_json::json;
 
 use super::text::clean;
@@ -61,8 +61,9 @@ impl BugReport {
 
         // Create the file last, so that an interrupted command leaves nothing behind.
         let written = create_private(&path).and_then(|mut file| {
-            file.write_all(text.as_bytes())
-                .and_then(|()| file.sync_all())
+            give_to_sudo_user(&file)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()
         });
         if let Err(error) = written {
             let exists = error.kind() == io::ErrorKind::AlreadyExists;
@@ -80,7 +81,7 @@ impl BugReport {
         let path = path.display().to_string();
         context.print(
             &json!({ "path": path, "bytes": text.len() }),
-            [format!("wrote {path}: read it before you send it")],
+            [format!("Wrote {path}: read it before you send it.")],
         )
     }
 }

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::client::{self, Daemon};
 use super::observe::{is_usable, path};
-use super::text::{self, Line, Screen, Table, Tone};
+use super::text::{self, Line, Screen, Table};
 use super::{access, value};
 
 /// Maximum number of addresses, names or anchors per line. The JSON output contains all of them.
@@ -22,20 +22,20 @@ const ATTEMPTS_SHOWN_MAX: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Show this machine's connectivity: NAT, addresses, anchors
+    /// Show whether machines outside can reach this network, and this machine's NAT and addresses
     #[command(after_help = "Example:\n  \
             hopmesh netcheck\n  \
             hopmesh netcheck --json | jq .nat\n\n\
-            The information comes from other nodes of the network. The command contacts no other \
+            The information comes from other machines of the network. The command contacts no other \
             servers.")]
     Netcheck,
-    /// Explain the path to a node, and how to make it direct
+    /// Explain the path to a machine, and how to make it direct
     #[command(
         after_help = "Example:\n  hopmesh why laptop\n  hopmesh why 10.7.0.2 --json | jq .advice"
     )]
     Why {
-        /// Name, mesh address or ID prefix of a node
-        #[arg(value_name = "NODE", value_parser = value::node)]
+        /// Name, mesh address or ID prefix of a machine
+        #[arg(value_name = "MACHINE", value_parser = value::node)]
         node: String,
     },
 }
@@ -48,7 +48,10 @@ impl Command {
                 let reply = client::call(context, async |client| {
                     client.diagnosis().netcheck(request).await
                 })?;
-                context.print(&reply, netcheck_lines(&reply, context.screen))
+                context.print(
+                    &reply,
+                    netcheck_lines(&reply, &context.program(), context.screen),
+                )
             }
             Self::Why { node } => {
                 let request = api::WhyRequest { node: node.clone() };
@@ -88,16 +91,14 @@ struct WhyWithAccess<'a> {
     access: &'a [api::AllowedReply],
 }
 
-fn netcheck_lines(reply: &NetcheckReply, screen: Screen) -> Vec<Line> {
-    let mut lines: Vec<Line> = reply
-        .problems
-        .iter()
-        .flat_map(|problem| text::problem(problem, screen))
-        .collect();
-    if lines.is_empty() {
-        lines.push(screen.line(Tone::Good, "No problems found."));
+fn netcheck_lines(reply: &NetcheckReply, program: &str, screen: Screen) -> Vec<Line> {
+    let mut lines = text::outside(reply.outside.as_ref(), program, screen);
+    for problem in &reply.problems {
+        lines.extend(text::problem(problem, screen));
     }
-    lines.push(Line::default());
+    if !lines.is_empty() {
+        lines.push(Line::default());
+    }
 
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
@@ -221,7 +222,7 @@ fn anchors(reply: &NetcheckReply) -> String {
         "none known",
     );
     if reply.is_anchor {
-        format!("this node is one; others: {known}")
+        format!("this machine is one; others: {known}")
     } else {
         known
     }

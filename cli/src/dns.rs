@@ -39,9 +39,10 @@ enum Command {
         /// An address, a name, or one line of text
         value: String,
     },
-    /// Remove the records of a name (admins only)
-    #[command(after_help = "Example:\n  hopmesh dns remove printer\n\n\
-        For a forwarded domain, use `hopmesh dns unforward`.")]
+    /// Remove the records of a name, or the forwarding of a domain (admins only)
+    #[command(after_help = "Example:\n  \
+            hopmesh dns remove printer\n  \
+            hopmesh dns remove --forward everything")]
     Remove {
         /// One label in the network's zone, or a full name with dots
         name: String,
@@ -50,6 +51,9 @@ enum Command {
         kind: Option<String>,
         /// Remove only the record with this value
         value: Option<String>,
+        /// Stop sending this domain, or `everything`, to name servers in the mesh
+        #[arg(long, conflicts_with = "kind")]
+        forward: bool,
     },
     /// Send a domain, or everything, to name servers in the mesh (admins only)
     #[command(after_help = "Example:\n  \
@@ -62,8 +66,8 @@ enum Command {
         #[arg(value_name = "SERVER", required = true)]
         servers: Vec<String>,
     },
-    /// Stop sending a domain to name servers in the mesh (admins only)
-    #[command(after_help = "Example:\n  hopmesh dns unforward everything")]
+    /// The former spelling of `remove --forward`
+    #[command(hide = true)]
     Unforward {
         /// A domain, or `everything`
         domain: String,
@@ -72,16 +76,21 @@ enum Command {
 
 impl Dns {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let command = self.command.unwrap_or(Command::List);
+        let command = match self.command {
+            Some(Command::Remove { name, forward, .. }) if forward => {
+                Command::Unforward { domain: name }
+            }
+            command => command.unwrap_or(Command::List),
+        };
 
         // The reply lists only the entries that the command concerns, so it may be empty after a
         // removal.
         let if_empty = match &command {
-            Command::Remove { name, .. } => format!("{name} no longer has records"),
-            Command::Unforward { domain } => format!("{domain} is no longer forwarded"),
+            Command::Remove { name, .. } => format!("{name} no longer has records."),
+            Command::Unforward { domain } => format!("{domain} is no longer forwarded."),
             Command::List | Command::Add { .. } | Command::Forward { .. } => {
                 format!(
-                    "no entries yet: see `{}`",
+                    "No entries yet: see `{}`.",
                     context.command_line("dns --help")
                 )
             }
@@ -95,7 +104,9 @@ impl Dns {
                     .add(api::AddDnsRecordRequest { name, kind, value })
                     .await
             }
-            Command::Remove { name, kind, value } => {
+            Command::Remove {
+                name, kind, value, ..
+            } => {
                 client
                     .dns()
                     .remove(api::RemoveDnsRecordsRequest { name, kind, value })

@@ -29,9 +29,17 @@ pub(super) enum Exit {
     /// Make this machine an exit for other members, now and after restarts
     #[command(after_help = "Example:\n  hopmesh exit offer")]
     Offer,
-    /// Stop being an exit
-    #[command(after_help = "Example:\n  hopmesh exit withdraw")]
-    Withdraw,
+    /// Stop being an exit; or take the approval from a machine (admins only)
+    #[command(after_help = "Example:\n  \
+        hopmesh exit remove\n  \
+        hopmesh exit remove home-server\n\n\
+        The first undoes `exit offer`, and the second `exit approve`. To stop using an exit, run \
+        `hopmesh exit use none`.")]
+    Remove {
+        /// Name, mesh address or ID prefix of an approved exit
+        #[arg(value_name = "MACHINE", value_parser = value::node)]
+        node: Option<String>,
+    },
     /// Route this machine's internet traffic through an exit, or through none
     #[command(after_help = "Example:\n  \
         hopmesh exit use home-server --allow-lan\n  \
@@ -51,8 +59,11 @@ pub(super) enum Exit {
     /// Approve a machine as an exit (admins only)
     #[command(after_help = "Example:\n  hopmesh exit approve home-server")]
     Approve(Target),
-    /// Revoke that approval (admins only)
-    #[command(after_help = "Example:\n  hopmesh exit reject home-server")]
+    /// The former spelling of `remove`
+    #[command(hide = true)]
+    Withdraw,
+    /// The former spelling of `remove MACHINE`
+    #[command(hide = true)]
     Reject(Target),
 }
 
@@ -60,7 +71,7 @@ pub(super) enum Exit {
 pub(super) struct Use {
     /// Names, mesh addresses or ID prefixes of exits, of which the first that works is used; `auto`
     /// for the fastest; or `none`
-    #[arg(value_name = "NODE|auto|none", value_parser = value::node, required = true)]
+    #[arg(value_name = "MACHINE|auto|none", value_parser = value::node, required = true)]
     nodes: Vec<String>,
     /// Keep local networks reachable, such as printers and the router, but not their name
     /// servers
@@ -79,8 +90,8 @@ pub(super) struct Use {
 
 #[derive(Debug, Args)]
 pub(super) struct Target {
-    /// Name, mesh address or ID prefix of a node
-    #[arg(value_name = "NODE", value_parser = value::node)]
+    /// Name, mesh address or ID prefix of a machine
+    #[arg(value_name = "MACHINE", value_parser = value::node)]
     node: String,
 }
 
@@ -94,12 +105,14 @@ impl Exit {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         match self {
             Self::Offer => offer(context, false),
-            Self::Withdraw => offer(context, true),
+            Self::Remove { node: None } | Self::Withdraw => offer(context, true),
             Self::Use(arguments) => arguments.run(context),
             Self::List => list(context),
             Self::Approval { setting } => set_approval(context, setting == Approval::Required),
             Self::Approve(Target { node }) => approve(context, node, false),
-            Self::Reject(Target { node }) => approve(context, node, true),
+            Self::Remove { node: Some(node) } | Self::Reject(Target { node }) => {
+                approve(context, node, true)
+            }
         }
     }
 }
@@ -154,15 +167,15 @@ fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
             .await
     })?;
     let line = if withdraw {
-        "this machine is no longer an exit".to_owned()
+        "This machine is no longer an exit.".to_owned()
     } else if reply.needs_approval {
         let command = context.command_line(&format!("exit approve {}", reply.node));
-        format!("this machine offers itself as an exit; an admin must approve it with `{command}`")
+        format!("This machine offers itself as an exit; an admin must approve it with `{command}`.")
     } else {
-        let command = context.command_line("exit use NODE");
+        let command = context.command_line("exit use MACHINE");
         format!(
-            "this machine is now an exit: to use it, run `{command}` on another machine, with the \
-             name of this one"
+            "This machine is now an exit: to use it, run `{command}` on another machine, with the \
+             name of this one."
         )
     };
     context.print(&json!({ "ok": true, "is_exit": !withdraw }), [line])
@@ -172,11 +185,11 @@ fn use_node(context: &mut Context<'_>, request: api::SelectExitRequest) -> Resul
     let reply = client::call(context, async |client| client.exits().select(request).await)?;
     let destinations = describe_split(&reply.only, &reply.except);
     let mut result = if reply.is_userspace {
-        format!("only the connections of the proxy, forward and nc{destinations} now go through")
+        format!("Only the connections of the proxy, forward and nc{destinations} now go through")
     } else if reply.only.is_empty() {
-        format!("all traffic of this machine{destinations} now goes through")
+        format!("All traffic of this machine{destinations} now goes through")
     } else {
-        format!("traffic{destinations} now goes through")
+        format!("Traffic{destinations} now goes through")
     };
 
     result += &format!(" {}", reply.node);
@@ -186,6 +199,7 @@ fn use_node(context: &mut Context<'_>, request: api::SelectExitRequest) -> Resul
     if reply.allow_lan {
         result += "; local networks remain reachable";
     }
+    result += ".";
     let problems = text::problems([&reply.problem], context);
     context.print(&reply, [Line::from(result)].into_iter().chain(problems))
 }
@@ -206,12 +220,12 @@ fn set_approval(context: &mut Context<'_>, is_required: bool) -> Result<(), Fail
         client.exits().require_approval(request).await
     })?;
     let line = match (is_required, &reply.unapproved[..]) {
-        (false, _) => "exits need no approval".to_owned(),
-        (true, []) => "exits now need an admin's approval".to_owned(),
+        (false, _) => "Exits need no approval.".to_owned(),
+        (true, []) => "Exits now need an admin's approval.".to_owned(),
         (true, unapproved) => format!(
-            "exits now need an admin's approval; nobody can use {} until you run `{}`",
+            "Exits now need an admin's approval; nobody can use {} until you run `{}`.",
             unapproved.join(", "),
-            context.command_line("exit approve NODE")
+            context.command_line("exit approve MACHINE")
         ),
     };
     context.print(&reply, text::with_warnings(line, &reply.warnings))
@@ -228,6 +242,7 @@ fn approve(context: &mut Context<'_>, node: String, reject: bool) -> Result<(), 
         let command = context.command_line("exit approval required");
         line += &format!("; that has no effect until you run `{command}`");
     }
+    line += ".";
     context.print(&reply, text::with_warnings(line, &reply.warnings))
 }
 
@@ -242,14 +257,18 @@ fn use_none(context: &mut Context<'_>) -> Result<(), Failure> {
         // Without state, no exit was selected.
         None => {}
     }
-    context.print(&json!({ "node": null }), ["this machine uses no exit"])
+    context.print(&json!({ "node": null }), ["This machine uses no exit."])
 }
 
 fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     let reply = client::call(context, async |client| {
         client.exits().list(api::ListExitsRequest {}).await
     })?;
-    let mut lines = Vec::from_iter(reply.is_exit.then(|| Line::from("this machine is an exit")));
+    let mut lines = Vec::from_iter(
+        reply
+            .is_exit
+            .then(|| Line::from("This machine is an exit.")),
+    );
     if !reply.exits.is_empty() {
         lines.extend(table(&reply).render(context.screen));
         for exit in &reply.exits {
@@ -264,11 +283,11 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
             context,
         ));
     } else if reply.is_exit {
-        lines.push("there are no other exits".into());
+        lines.push("There are no other exits.".into());
     } else {
         let command = context.command_line("exit offer");
         lines.push(
-            format!("no exits yet: run `{command}` on the machine that should become one").into(),
+            format!("No exits yet: run `{command}` on the machine that should become one.").into(),
         );
     }
     context.print(&reply, lines)

@@ -77,7 +77,7 @@ impl Guest {
                     client.guests().remove(request).await
                 })?;
                 let lines =
-                    text::with_warnings(format!("removed guest {}", reply.name), &reply.warnings);
+                    text::with_warnings(format!("Removed guest {}.", reply.name), &reply.warnings);
                 context.print_ok(&reply, &lines)
             }
         }
@@ -169,7 +169,7 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
         return context.print(
             &reply,
             [format!(
-                "no guests yet: `{add}` prints a configuration for the WireGuard app"
+                "No guests yet: `{add}` prints a configuration for the WireGuard app."
             )],
         );
     }

@@ -18,8 +18,9 @@ const DAILY: [Group; 2] = [
 ];
 
 /// All other commands. Only `--wide` shows their descriptions.
-const OTHERS: [Group; 10] = [
-    ("Stop", &["unpublish", "down", "leave"]),
+const OTHERS: [Group; 11] = [
+    ("Stop", &["down", "leave"]),
+    ("Settings", &["set", "get", "unset", "reload"]),
     (
         "Manage machines",
         &[
@@ -57,7 +58,7 @@ const OTHERS: [Group; 10] = [
     ),
     (
         "Set up this machine",
-        &["install", "uninstall", "reload", "completions", "version"],
+        &["install", "uninstall", "completions", "version"],
     ),
 ];
 

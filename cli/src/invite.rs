@@ -9,7 +9,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use cmdline::{Context, Failure};
 use platform::advice::privileged;
 
-use super::text::{self, Table, Tone};
+use super::text::{self, Line, Table, Tone};
 use super::{client, root_key, value};
 
 /// Characters of an id in the table: enough to tell the invites of a network apart.
@@ -21,17 +21,18 @@ const MACHINES_SHOWN_MAX: usize = 5;
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Example:\n  \
-        hopmesh invite --node-name laptop --expires 10m\n  \
+        hopmesh invite --machine-name laptop --expires 10m\n  \
         hopmesh invite --uses 5 --tag server\n  \
         hopmesh invite --reusable --ephemeral --expires 30d\n  \
-        hopmesh invite cancel k3vq7dma\n\n\
+        hopmesh invite remove k3vq7dma\n\n\
         Keep the invite secret: the machines that use it first become members. It also works \
         while this machine is off.")]
 pub(super) struct Invite {
     #[command(subcommand)]
     command: Option<Command>,
     /// Name of the new machine (default: it chooses one)
-    #[arg(long, value_name = "N", value_parser = value::label, allow_hyphen_values = true)]
+    #[arg(long = "machine-name", alias = "node-name", value_name = "NAME")]
+    #[arg(value_parser = value::label, allow_hyphen_values = true)]
     node_name: Option<String>,
     /// IPv4 mesh address of the new machine (default: a free one)
     #[arg(long, value_name = "A")]
@@ -57,7 +58,7 @@ pub(super) struct Invite {
     tag: Vec<String>,
     /// Machine to replace: the new one gets its name, addresses and role, and the old keys are
     /// revoked
-    #[arg(long, value_name = "NODE", value_parser = value::node, conflicts_with_all = ["node_name", "address", "role", "service", "tag"])]
+    #[arg(long, value_name = "MACHINE", value_parser = value::node, conflicts_with_all = ["node_name", "address", "role", "service", "tag"])]
     replace: Option<String>,
     /// Remove the new machine, with its name and address, some minutes after it was last seen
     #[arg(long, conflicts_with = "replace")]
@@ -80,9 +81,10 @@ enum Command {
         #[arg(long)]
         all: bool,
     },
-    /// Cancel an invite; machines that have joined with it stay (admins only)
-    #[command(after_help = "Example:\n  hopmesh invite cancel k3vq7dma")]
-    Cancel {
+    /// Remove an invite; machines that have joined with it stay (admins only)
+    #[command(after_help = "Example:\n  hopmesh invite remove k3vq7dma")]
+    #[command(alias = "cancel")]
+    Remove {
         /// ID from `hopmesh invite list`, or the invite itself
         #[arg(value_name = "ID")]
         invite: String,
@@ -108,7 +110,7 @@ impl Invite {
         match self.command {
             None => self.create(context, err),
             Some(Command::List { all }) => list(all, context),
-            Some(Command::Cancel { invite }) => cancel(invite, context),
+            Some(Command::Remove { invite }) => cancel(invite, context),
             Some(Command::Provisional { setting }) => provisional(setting, context),
         }
     }
@@ -144,7 +146,13 @@ impl Invite {
             );
         }
 
+        let outside = text::outside(reply.outside.as_ref(), &context.program(), context.screen);
         if !context.screen.is_terminal {
+            if !context.json() {
+                for line in outside {
+                    let _closed = writeln!(err, "{line}");
+                }
+            }
             return context.print(&reply, [&reply.invite]);
         }
 
@@ -157,23 +165,15 @@ impl Invite {
             "This invite is secret. It adds {uses} within {}:",
             text::duration(self.expires)
         );
-        let cancel = context.command_line(&format!("invite cancel {}", short_id(&reply.id)));
+        let cancel = context.command_line(&format!("invite remove {}", short_id(&reply.id)));
         let join = &format!(
             "On the new machine, run {} and paste it.",
             privileged("hopmesh join")
         );
 
-        context.print(
-            &reply,
-            [
-                &terms,
-                "",
-                &reply.invite,
-                "",
-                join,
-                &format!("To cancel it: `{cancel}`"),
-            ],
-        )
+        let cancel = format!("To cancel it, run `{cancel}`.");
+        let lines = [&terms, "", &reply.invite, "", join, &cancel, ""].map(Line::from);
+        context.print(&reply, lines.into_iter().chain(outside))
     }
 }
 
@@ -186,7 +186,7 @@ fn list(all: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     if reply.invites.is_empty() {
         let kind = if all { "invites" } else { "open invites" };
         let command = context.command_line("invite");
-        return context.print(&reply, [format!("no {kind}: `{command}` prints one")]);
+        return context.print(&reply, [format!("No {kind}: `{command}` prints one.")]);
     }
 
     let headings = [
@@ -261,22 +261,22 @@ fn cancel(invite: String, context: &mut Context<'_>) -> Result<(), Failure> {
     let invite = reply.invite.clone().unwrap_or_default();
     let id = short_id(&invite.id);
     let mut lines = vec![match invite.state() {
-        InviteState::Open | InviteState::Unspecified => format!("cancelled invite {id}"),
-        InviteState::Used => format!("invite {id} was already used"),
-        InviteState::Cancelled => format!("invite {id} was already cancelled"),
-        InviteState::Expired => format!("invite {id} had already expired"),
+        InviteState::Open | InviteState::Unspecified => format!("Cancelled invite {id}."),
+        InviteState::Used => format!("Invite {id} was already used."),
+        InviteState::Cancelled => format!("Invite {id} was already cancelled."),
+        InviteState::Expired => format!("Invite {id} had already expired."),
     }];
 
     if !invite.machines.is_empty() {
         let machines = text::abridged(invite.machines.into_iter(), MACHINES_SHOWN_MAX);
         lines.push(format!(
-            "joined with it: {machines}; `{}` removes one",
-            context.command_line("revoke NODE")
+            "Joined with it: {machines}; `{}` removes one.",
+            context.command_line("revoke MACHINE")
         ));
     }
     if reply.is_only_here {
         lines.push(
-            "no other machine is connected: the others accept it until this one reaches them"
+            "No other machine is connected: the others accept it until this one reaches them."
                 .to_owned(),
         );
     }
@@ -293,9 +293,9 @@ fn provisional(setting: Option<Setting>, context: &mut Context<'_>) -> Result<()
         client.membership().provisional_admission(request).await
     })?;
     let line = if reply.is_allowed {
-        "provisional admission is on: members admit machines while no admin is online"
+        "Provisional admission is on: members admit machines while no admin is online."
     } else {
-        "provisional admission is off: an invite works only while an admin is online"
+        "Provisional admission is off: an invite works only while an admin is online."
     };
     context.print(
         &reply,

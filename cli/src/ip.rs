@@ -20,8 +20,8 @@ use super::value;
         Prints exactly one address: IPv4 if there is one. For a service, it is that of the best \
         healthy instance. With --json, the output has all addresses.")]
 pub(super) struct Ip {
-    /// Name of a node, a guest or a service (default: this machine)
-    #[arg(value_name = "MACHINE|SERVICE", value_parser = value::node)]
+    /// Name of a machine, a guest or a service (default: this machine)
+    #[arg(value_name = "MACHINE|GUEST|SERVICE", value_parser = value::node)]
     name: Option<String>,
     /// Only IPv4
     #[arg(short = '4', conflicts_with = "ipv6")]

@@ -46,6 +46,7 @@ mod root_key;
 mod rotation;
 mod route;
 mod service;
+mod settings;
 mod shares;
 mod speedtest;
 mod status;
@@ -131,7 +132,6 @@ enum Command {
     Broadcast(broadcast::Broadcast),
     Dns(dns::Dns),
     Publish(publish::Publish),
-    Unpublish(publish::Unpublish),
     #[command(flatten)]
     Tunnel(tunnel::Command),
     Cert(cert::Cert),
@@ -144,6 +144,8 @@ enum Command {
     #[command(subcommand)]
     Record(record::Records),
     Web(web::Web),
+    #[command(flatten)]
+    Settings(settings::Command),
     #[command(flatten)]
     Maintenance(maintenance::Command),
     #[command(flatten)]
@@ -277,7 +279,6 @@ fn dispatch(
         Command::Broadcast(command) => command.run(context),
         Command::Dns(command) => command.run(context),
         Command::Publish(command) => command.run(context),
-        Command::Unpublish(command) => command.run(context),
         Command::Tunnel(command) => command.run(context, err),
         Command::Cert(command) => command.run(context),
         Command::Trust(command) => command.run(context),
@@ -286,6 +287,7 @@ fn dispatch(
         Command::Former(command) => command.run(context),
         Command::Record(command) => command.run(context),
         Command::Web(command) => command.run(context),
+        Command::Settings(command) => command.run(context),
         Command::Maintenance(command) => command.run(context),
         Command::Standalone(_) => Err(hopmeshd::replace_process(command_line)),
         Command::Installation(command) => command.run(context),

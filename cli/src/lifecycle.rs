@@ -8,24 +8,29 @@
 use std::ffi::OsString;
 use std::fs;
 use std::io::Write;
+use std::time::Duration;
 
 use clap::Subcommand;
 use cmdline::arguments::{JoinArguments, LeaveArguments, StartOptions, UpArguments};
 use cmdline::ready::{Change, Prepared, announce, require_membership};
 use cmdline::{Context, Failure};
 use platform::advice::privileged;
-use platform::{process, service};
+use platform::{clock, process, service};
 use serde_json::json;
 
 use super::client::Daemon;
 use super::{doctor, hopmeshd, invite, shares};
+
+/// A router that maps ports answers at once. It takes some seconds to find that none does.
+const ROUTER_TIMEOUT: Duration = Duration::from_secs(10);
+const ROUTER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Start this machine's node; create a network if it is in none
     #[command(after_help = "Example:\n  \
             hopmesh up\n  \
-            hopmesh --network lab up --node-name desk\n\n\
+            hopmesh --network lab up --machine-name desk\n\n\
             If the service is installed, it runs the node now and after each boot. Otherwise, or \
             with --foreground, --userspace, --state-dir or --config, the node runs in the \
             foreground until `hopmesh down`, SIGINT or SIGTERM. For a new network, the command \
@@ -128,6 +133,9 @@ fn start(
 
     let daemon = Daemon::reach(context)?;
     let mut status = daemon.status()?;
+    if first_invite_s.is_some() && context.screen.is_terminal {
+        status = await_router(&daemon, status)?;
+    }
     doctor::add_legacy_problems(&mut status);
     require_membership(context, &status)?;
 
@@ -174,6 +182,21 @@ fn start(
         "{} runs the node, now and after each boot.",
         service::name(&network)
     ))
+}
+
+/// Gives the router time to open a port, so that the first invite has the public address, and the
+/// user learns whether it works from outside.
+fn await_router(
+    daemon: &Daemon,
+    mut status: api::StatusReply,
+) -> Result<api::StatusReply, Failure> {
+    let deadline = clock::now() + ROUTER_TIMEOUT;
+    let is_asking = |outside: &api::OutsideAccess| outside.code == "asking-router";
+    while status.outside.as_ref().is_some_and(is_asking) && clock::now() < deadline {
+        std::thread::sleep(ROUTER_POLL_INTERVAL);
+        status = daemon.status()?;
+    }
+    Ok(status)
 }
 
 fn down(context: &mut Context<'_>) -> Result<(), Failure> {
@@ -246,12 +269,12 @@ fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
 fn done(context: &mut Context<'_>, what: &str) -> Result<(), Failure> {
     context.print(
         &json!({ "ok": true }),
-        [format!("network {}: {what}", context.network())],
+        [format!("Network {}: {what}.", context.network())],
     )
 }
 
 /// Whether the service manager can run the selected node.
-fn has_service(context: &Context<'_>) -> bool {
+pub(super) fn has_service(context: &Context<'_>) -> bool {
     let is_usual = context.state_dir().is_none() && context.global.config.is_none();
     is_usual && service::is_available()
 }

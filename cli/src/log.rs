@@ -20,7 +20,7 @@ const COUNT_DEFAULT: u32 = 20;
 )]
 pub(super) struct Log {
     /// Only events in which this machine acted or was affected, also if it is gone
-    #[arg(value_name = "NODE", value_parser = value::node)]
+    #[arg(value_name = "MACHINE", value_parser = value::node)]
     machine: Option<String>,
     /// Only events of the last 12h or 7d, or since a date such as 2026-12-01 (UTC)
     #[arg(long, value_name = "TIME", value_parser = since)]

@@ -14,7 +14,7 @@ const SPECIAL_ROLES: [&str; 3] = ["provisional", "ephemeral", "public"];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// List all nodes and guests, and when they were last online
+    /// List all machines and guests, and when they were last online
     #[command(after_help = "Example:\n  \
             hopmesh machines\n  \
             hopmesh machines --wide\n  \
@@ -26,8 +26,8 @@ pub(super) enum Command {
     /// Make a member an admin; needs the root key
     #[command(after_help = "Example:\n  hopmesh promote laptop")]
     Promote {
-        /// Name, mesh address or ID prefix of a node
-        #[arg(value_name = "NODE", value_parser = value::node)]
+        /// Name, mesh address or ID prefix of a machine
+        #[arg(value_name = "MACHINE", value_parser = value::node)]
         node: String,
     },
     /// Make an admin a member; needs the root key
@@ -35,8 +35,8 @@ pub(super) enum Command {
         The machines that it has admitted stay members, and its other decisions stay in force. Those \
         that this machine has not received become void, and `hopmesh status` reports them.")]
     Demote {
-        /// Name, mesh address or ID prefix of a node
-        #[arg(value_name = "NODE", value_parser = value::node)]
+        /// Name, mesh address or ID prefix of a machine
+        #[arg(value_name = "MACHINE", value_parser = value::node)]
         node: String,
     },
 }
@@ -46,8 +46,8 @@ pub(super) enum Machines {
     /// Show all details of one machine
     #[command(after_help = "Example:\n  hopmesh machines show nas")]
     Show {
-        /// Name, mesh address or ID prefix of a node or guest
-        #[arg(value_name = "MACHINE", value_parser = value::node)]
+        /// Name, mesh address or ID prefix of a machine or guest
+        #[arg(value_name = "MACHINE|GUEST", value_parser = value::node)]
         machine: String,
     },
 }
@@ -222,13 +222,13 @@ fn date(unix_s: u64) -> String {
 
 fn role_lines(reply: &api::RoleReply, role: &str) -> Vec<String> {
     let mut lines = vec![format!(
-        "{} is {} {role}",
+        "{} is {} {role}.",
         reply.node,
         if reply.is_changed { "now" } else { "already" }
     )];
     if !reply.kept_members.is_empty() {
         lines.push(format!(
-            "the machines that it has admitted stay members: {}",
+            "The machines that it has admitted stay members: {}.",
             reply.kept_members.join(", ")
         ));
     }

@@ -10,7 +10,7 @@ use super::invite::Setting;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Print this node's metrics in the Prometheus text format
+    /// Print this machine's metrics in the Prometheus text format
     #[command(after_help = "Example:\n  \
         hopmesh metrics | grep drops\n\n\
         To provide them over HTTP at a loopback port, set `listen` in [metrics] of the \
@@ -68,19 +68,19 @@ impl Command {
 
 fn sentences(reply: &api::ReloadReply) -> Vec<String> {
     let groups = [
-        ("applied: ", &reply.applied),
-        ("takes effect at the next start: ", &reply.at_start),
+        ("Applied: ", &reply.applied),
+        ("Takes effect at the next start: ", &reply.at_start),
         (
-            "takes effect only when a network is created or joined: ",
+            "Takes effect only when a network is created or joined: ",
             &reply.at_joining,
         ),
     ];
     let groups = groups.into_iter().filter(|(_, keys)| !keys.is_empty());
     let lines: Vec<String> = groups
-        .map(|(heading, keys)| format!("{heading}{}", keys.join(", ")))
+        .map(|(heading, keys)| format!("{heading}{}.", keys.join(", ")))
         .collect();
     if lines.is_empty() {
-        vec!["the configuration has not changed".to_owned()]
+        vec!["The configuration has not changed.".to_owned()]
     } else {
         lines
     }
@@ -93,14 +93,14 @@ mod tests {
     #[test]
     fn lists_applied_keys_and_keys_that_need_a_restart() {
         let mut reply = api::ReloadReply::default();
-        assert_eq!(sentences(&reply), ["the configuration has not changed"]);
+        assert_eq!(sentences(&reply), ["The configuration has not changed."]);
         reply.applied = vec!["log.level".to_owned(), "service".to_owned()];
         reply.at_start = vec!["listen.port".to_owned()];
         assert_eq!(
             sentences(&reply),
             [
-                "applied: log.level, service",
-                "takes effect at the next start: listen.port"
+                "Applied: log.level, service.",
+                "Takes effect at the next start: listen.port."
             ]
         );
     }

@@ -14,22 +14,22 @@ pub(super) enum Command {
     #[command(after_help = "Example:\n  hopmesh rename desk\n  hopmesh rename laptop travel")]
     #[command(allow_missing_positional = true)]
     Rename {
-        /// Name, mesh address or ID prefix of another node (admins only) or of a guest of this one
+        /// Name, mesh address or ID prefix of another machine (admins only) or of a guest of this one
         /// (default: this machine)
-        #[arg(value_name = "MACHINE", value_parser = value::node, conflicts_with = "node")]
+        #[arg(value_name = "MACHINE|GUEST", value_parser = value::node, conflicts_with = "node")]
         other: Option<String>,
         /// The new name
         #[arg(value_name = "NEW", value_parser = value::label, allow_hyphen_values = true)]
         name: String,
-        /// The same as the argument MACHINE
-        #[arg(long, value_name = "NODE", value_parser = value::node)]
+        /// The former spelling of the first argument
+        #[arg(long, hide = true, value_name = "MACHINE", value_parser = value::node)]
         node: Option<String>,
     },
     /// Assign a mesh address to a machine
     #[command(after_help = "Example:\n  hopmesh assign laptop 10.7.0.9")]
     Assign {
-        /// Name, mesh address or ID prefix of a node
-        #[arg(value_name = "NODE", value_parser = value::node)]
+        /// Name, mesh address or ID prefix of a machine
+        #[arg(value_name = "MACHINE", value_parser = value::node)]
         node: String,
         /// IPv4 address in the network's range
         #[arg(value_name = "ADDRESS")]
@@ -38,8 +38,8 @@ pub(super) enum Command {
     /// Reserve service names for a machine, in place of those reserved for it before
     #[command(after_help = "Example:\n  hopmesh delegate laptop web db\n  hopmesh delegate laptop")]
     Delegate {
-        /// Name, mesh address or ID prefix of a node
-        #[arg(value_name = "NODE", value_parser = value::node)]
+        /// Name, mesh address or ID prefix of a machine
+        #[arg(value_name = "MACHINE", value_parser = value::node)]
         node: String,
         /// All service names to reserve; none: release them
         #[arg(value_name = "NAME", value_parser = value::label)]
@@ -67,15 +67,15 @@ impl Command {
                     ..
                 } = &reply;
                 let line = if node == former_name {
-                    format!("{node} already has this name")
+                    format!("{node} already has this name.")
                 } else if id.is_empty() {
                     // A guest has no node ID.
                     format!(
-                        "renamed the guest {former_name} to {node}; the old name no longer works"
+                        "Renamed the guest {former_name} to {node}; the old name no longer works."
                     )
                 } else {
                     format!(
-                        "renamed {former_name} to {node}; the old name keeps working for 30 days"
+                        "Renamed {former_name} to {node}; the old name keeps working for 30 days."
                     )
                 };
                 context.print(&reply, text::with_warnings(line, warnings))
@@ -89,7 +89,7 @@ impl Command {
                     client.membership().assign(request.clone()).await
                 })?;
 
-                let line = format!("{} now has the address {}", reply.node, reply.address);
+                let line = format!("{} now has the address {}.", reply.node, reply.address);
                 context.print(&reply, text::with_warnings(line, &reply.warnings))
             }
             Self::Delegate { node, services } => {
@@ -99,8 +99,8 @@ impl Command {
                 })?;
 
                 let line = match &reply.services[..] {
-                    [] => format!("{} no longer has reserved service names", reply.node),
-                    names => format!("{} owns {}", reply.node, names.join(", ")),
+                    [] => format!("{} no longer has reserved service names.", reply.node),
+                    names => format!("{} owns {}.", reply.node, names.join(", ")),
                 };
                 context.print(&reply, text::with_warnings(line, &reply.warnings))
             }

@@ -24,7 +24,7 @@ const PROVISIONAL_SHOWN_MAX: usize = 3;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Show the state of this node on one screen, problems first
+    /// Show the state of this machine on one screen, problems first
     #[command(after_help = "Example:\n  \
             hopmesh status\n  \
             hopmesh status --wide\n  \
@@ -43,7 +43,7 @@ pub(super) enum Command {
         #[arg(long, conflicts_with = "watch")]
         check: bool,
     },
-    /// List the other nodes of the network and the paths to them
+    /// List the other machines of the network and the paths to them
     #[command(after_help = "Example:\n  hopmesh peers\n  hopmesh peers --all --wide")]
     Peers {
         /// Include machines that left the network or were revoked
@@ -55,7 +55,7 @@ pub(super) enum Command {
             hopmesh whois 10.7.0.2\n  \
             hopmesh whois 127.0.0.1:51724 --json\n\n\
             A server can identify its clients in this way: no other machine can use the address. \
-            If this node proxies a connection, give the address and port that the server sees. \
+            If this machine proxies a connection, give the address and port that the server sees. \
             Add --server and --protocol if you do not trust the other users of this machine: \
             their connections can have the same source.")]
     Whois {
@@ -144,7 +144,7 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
         .collect();
     if !provisional.is_empty() {
         let names = text::abridged(provisional.into_iter(), PROVISIONAL_SHOWN_MAX);
-        lines.push(format!("provisional until an admin is online: {names}").into());
+        lines.push(format!("Provisional until an admin is online: {names}.").into());
     }
 
     if omitted_members > 0 {
@@ -157,8 +157,9 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
         lines.extend(super::guest::table(&guests, context.screen));
     } else if peers.is_empty() && omitted_members == 0 {
         let invite = context.command_line("invite");
-        lines
-            .push(format!("no peers yet: `{invite}` prints an invite for the next machine").into());
+        lines.push(
+            format!("No peers yet: `{invite}` prints an invite for the next machine.").into(),
+        );
     }
 
     let listed = json!({ "peers": peers, "omitted_members": omitted_members, "guests": guests });

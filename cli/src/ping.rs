@@ -21,12 +21,12 @@ const PING_GRACE: Duration = Duration::from_secs(5);
 /// Time between a response and the next ping, in milliseconds.
 const PING_INTERVAL_MS: u64 = 1000;
 
-/// Measure the round-trip time to a node and show the path
+/// Measure the round-trip time to a machine and show the path
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh ping laptop\n  hopmesh ping 10.7.0.2 -c 1")]
 pub(super) struct Ping {
-    /// Name, mesh address or ID prefix of a node
-    #[arg(value_name = "NODE", value_parser = value::node)]
+    /// Name, mesh address or ID prefix of a machine
+    #[arg(value_name = "MACHINE", value_parser = value::node)]
     node: String,
     /// Number of pings
     #[arg(short, long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
@@ -103,7 +103,7 @@ impl Ping {
         let (name, addresses) = super::ip::find(Some(&self.node), daemon, context).ok()?;
         let address = addresses.first()?;
         Some(Failure::Failed(format!(
-            "{name} is a guest or a service, and only nodes answer this command: use \
+            "{name} is a guest or a service, and only members answer this command: use \
              `ping {address}`"
         )))
     }

@@ -270,6 +270,21 @@ fn effect_lines(effect: &api::PolicyEffect) -> Vec<String> {
         ));
     }
 
+    lines.extend(
+        effect
+            .kept
+            .iter()
+            .map(|it| access_line("Access stays allowed", it)),
+    );
+    if effect.kept_omitted > 0 {
+        lines.push(format!(
+            "Further access that stays allowed: {}.",
+            effect.kept_omitted
+        ));
+    } else if effect.kept.is_empty() && effect.changes.iter().any(|it| !it.is_gained) {
+        lines.push("No earlier access stays allowed.".to_owned());
+    }
+
     if !effect.failures.is_empty() {
         lines.push("The policy cannot be signed until all expectations hold.".to_owned());
     } else if effect.expectations > 0 {
@@ -281,11 +296,15 @@ fn effect_lines(effect: &api::PolicyEffect) -> Vec<String> {
 /// Example: `Access lost from b, c to nas: tcp/22`.
 fn access_change(change: &api::AccessChange) -> String {
     let verb = if change.is_gained { "gained" } else { "lost" };
+    access_line(&format!("Access {verb}"), change)
+}
+
+fn access_line(what: &str, change: &api::AccessChange) -> String {
     let sources = change.sources.join(", ");
     let destinations = change.destinations.join(", ");
     let colon = if change.ports.is_empty() { "" } else { ": " };
     format!(
-        "Access {verb} from {sources} to {destinations}{colon}{}",
+        "{what} from {sources} to {destinations}{colon}{}",
         change.ports
     )
 }

@@ -1,4 +1,4 @@
-//! `publish` and `unpublish`: manage the services of this machine.
+//! `publish` and `services remove`: manage the services of this machine.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const HTTPS_PORT: u16 = 443;
     hopmesh publish app --port 3000 --https --health http:/healthz\n  \
     hopmesh publish db --port 5432 --version 16 --allow-publisher laptop\n  \
     hopmesh publish printer --port 631 --to 192.168.1.9:631\n\n\
-    It stays published until `hopmesh unpublish`, even after a restart. The name resolves only \
+    It stays published until `hopmesh services remove`, even after a restart. The name resolves only \
     while a server listens on the port. If that listens only on 127.0.0.1 or ::1, this machine \
     proxies to it, and all callers look local to it. With --to, this machine proxies connections \
     to a host without Hopmesh, such as a printer. Health checks then go to that host, and other \
@@ -65,8 +65,8 @@ pub(super) struct Publish {
     /// How long others keep the service if this machine stops renewing it: 30s, 5m
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = value::ttl)]
     ttl: Duration,
-    /// Node that may also publish under this name if this machine owns it, or any; can be repeated
-    #[arg(long, value_name = "NODE|any", value_parser = value::node)]
+    /// Machine that may also publish under this name if this machine owns it, or any; can be repeated
+    #[arg(long, value_name = "MACHINE|any", value_parser = value::node)]
     allow_publisher: Vec<String>,
 }
 
@@ -86,9 +86,11 @@ impl From<Protocol> for api::Protocol {
     }
 }
 
-/// Withdraw a service of this machine
+/// Remove a service that this machine publishes
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh unpublish web\n  hopmesh unpublish db --version 16")]
+#[command(
+    after_help = "Example:\n  hopmesh services remove web\n  hopmesh services remove db --version 16"
+)]
 pub(super) struct Unpublish {
     /// Name of the service
     #[arg(value_name = "SERVICE", value_parser = value::label)]
@@ -206,11 +208,11 @@ impl Unpublish {
         } else {
             String::new()
         };
-        let mut lines = vec![format!("{name} is withdrawn{versions}")];
+        let mut lines = vec![format!("Removed the service {name}{versions}.")];
         if *is_configured {
             lines.push(
-                "it is also in the configuration: remove it there, or the next start publishes it \
-                 again"
+                "It is also in the configuration: remove it there, or the next start publishes it \
+                 again."
                     .to_owned(),
             );
         }
@@ -219,7 +221,8 @@ impl Unpublish {
     }
 }
 
-/// Example: `web version 2 is published at web.home.internal:80`.
+/// Example: `web version 2 is published at web.home.internal:80`. It has no full stop, because
+/// people copy the address at its end.
 fn published(reply: &api::PublishReply) -> String {
     let version = text::optional(" version ", &reply.version);
     let to = text::optional(", proxied to ", &reply.to);

@@ -30,7 +30,7 @@ const SHOWN_MAX: usize = 60;
         hopmesh record get notes/door\n  \
         hopmesh record list notes\n  \
         hopmesh record watch notes --json\n  \
-        hopmesh record delete notes/door\n\n\
+        hopmesh record remove notes/door\n\n\
         The name of a record is a namespace, a slash and a name. Each machine has its own record \
         for a name, and only that machine changes it. Name and value have at most 1040 bytes \
         together.")]
@@ -40,7 +40,7 @@ pub(super) enum Records {
         hopmesh record put notes/door open\n  \
         hopmesh record put notes/backup running --ttl 10m\n  \
         hopmesh record put notes/key < key.pub\n\n\
-        Without --ttl, the record stays until it is deleted, also after a restart.")]
+        Without --ttl, the record stays until it is removed, also after a restart.")]
     Put {
         /// Name of the record, such as notes/door
         #[arg(value_name = "NAME", value_parser = value::record)]
@@ -64,7 +64,7 @@ pub(super) enum Records {
         #[arg(value_name = "NAME", value_parser = value::record)]
         name: String,
         /// Machine that has put the record; needed if several machines have a record with this name
-        #[arg(long, value_name = "NODE", value_parser = value::label)]
+        #[arg(long, value_name = "MACHINE", value_parser = value::label)]
         owner: Option<String>,
     },
     /// List the records of all machines
@@ -86,9 +86,10 @@ pub(super) enum Records {
         #[arg(value_name = "NAME|NAMESPACE", value_parser = value::record_or_namespace)]
         name: Option<String>,
     },
-    /// Delete a record of this machine
-    #[command(after_help = "Example:\n  hopmesh record delete notes/door")]
-    Delete {
+    /// Remove a record of this machine
+    #[command(after_help = "Example:\n  hopmesh record remove notes/door")]
+    #[command(alias = "delete")]
+    Remove {
         /// Name of the record
         #[arg(value_name = "NAME", value_parser = value::record)]
         name: String,
@@ -110,20 +111,20 @@ impl Records {
                 daemon.call(async |client| client.records().put(request).await)?;
                 context.print(
                     &json!({ "ok": true, "name": name }),
-                    [format!("{name} is put")],
+                    [format!("Stored the record {name}.")],
                 )
             }
             Self::Get { name, owner } => get(&name, owner, context),
             Self::List { namespace } => list(namespace, context),
             Self::Watch { name } => watch(name, context),
-            Self::Delete { name } => {
+            Self::Remove { name } => {
                 let request = api::DeleteRecordRequest { name: name.clone() };
                 client::call(context, async |client| {
                     client.records().delete(request).await
                 })?;
                 context.print(
                     &json!({ "ok": true, "name": name }),
-                    [format!("{name} is deleted")],
+                    [format!("Removed the record {name}.")],
                 )
             }
         }
@@ -155,7 +156,8 @@ fn get(name: &str, owner: Option<String>, context: &mut Context<'_>) -> Result<(
         return context.print_json(&json!({ "name": name, "records": wanted }));
     }
     let [record] = wanted[..] else {
-        let message = format!("{owners} each have a record {name}: choose one with --owner NODE");
+        let message =
+            format!("{owners} each have a record {name}: choose one with --owner MACHINE");
         return Err(Failure::Failed(message));
     };
 
@@ -191,11 +193,12 @@ fn list(namespace: Option<String>, context: &mut Context<'_>) -> Result<(), Fail
     if !is_complete {
         let get = context.command_line("record get NAME");
         lines.push(
-            format!("this node holds only a part of all records: `{get}` finds the others").into(),
+            format!("This machine holds only a part of all records: `{get}` finds the others.")
+                .into(),
         );
     } else if records.is_empty() {
         let put = context.command_line("record put NAMESPACE/NAME VALUE");
-        lines.push(format!("no records yet: `{put}` makes one").into());
+        lines.push(format!("No records yet: `{put}` makes one.").into());
     }
 
     context.print(

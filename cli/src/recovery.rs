@@ -193,7 +193,7 @@ fn recover(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure
     };
     let reply = daemon.call(async |client| client.membership().use_recovery_key(request).await)?;
 
-    let revoke = context.command_line("revoke NODE");
+    let revoke = context.command_line("revoke MACHINE");
     let mut lines = vec![
         format!(
             "{} now holds the network's root key and is an admin.",

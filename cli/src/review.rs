@@ -18,8 +18,8 @@ pub(super) enum Command {
             It also accepts the name and address that a machine got after a conflict. \
             `hopmesh status` names the machines that wait.")]
     Approve {
-        /// Name, mesh address or ID prefix of each node
-        #[arg(value_name = "NODE", value_parser = value::node, required_unless_present = "entry")]
+        /// Name, mesh address or ID prefix of each machine
+        #[arg(value_name = "MACHINE", value_parser = value::node, required_unless_present = "entry")]
         nodes: Vec<String>,
         /// Instead, let this void entry of a former admin count, with its earlier ones; needs the
         /// root key
@@ -71,7 +71,7 @@ fn approve(
         })?;
 
         if !context.json() {
-            context.print_line(format!("approved {} (id {})", reply.node, reply.id))?;
+            context.print_line(format!("Approved {} (id {}).", reply.node, reply.id))?;
         }
         approved.push(reply);
     }
@@ -93,7 +93,7 @@ fn approve_entry(
 
     let line = match reply.count {
         1 => "1 void entry counts now".to_owned(),
-        count => format!("{count} void entries count now"),
+        count => format!("{count} void entries count now."),
     };
     context.print_ok(&reply, &text::with_warnings(line, &reply.warnings))
 }
@@ -109,9 +109,9 @@ fn dismiss(request: api::DismissRequest, context: &mut Context<'_>) -> Result<()
         ""
     };
     let line = match reply.count {
-        0 => "there is nothing to dismiss".to_owned(),
-        1 => format!("dismissed 1 decision{scope}"),
-        count => format!("dismissed {count} decisions{scope}"),
+        0 => "There is nothing to dismiss.".to_owned(),
+        1 => format!("Dismissed 1 decision{scope}."),
+        count => format!("Dismissed {count} decisions{scope}."),
     };
     context.print_ok(&reply, &[line])
 }

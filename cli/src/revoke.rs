@@ -15,11 +15,11 @@ use super::{invite, question, text, value};
 #[command(after_help = "Example:\n  \
     hopmesh revoke laptop\n  \
     hopmesh revoke runner-1 runner-2 phone --cancel-invites\n\n\
-    `hopmesh invite --replace NODE` gives the name and addresses of a revoked machine to a new \
-    one. `hopmesh approve NODE` lifts a revocation. Revoking an admin needs the root key.")]
+    `hopmesh invite --replace MACHINE` gives the name and addresses of a revoked machine to a new \
+    one. `hopmesh approve MACHINE` lifts a revocation. Revoking an admin needs the root key.")]
 pub(super) struct Revoke {
-    /// Name, mesh address or ID prefix of each node or guest
-    #[arg(value_name = "MACHINE", value_parser = value::node, required = true)]
+    /// Name, mesh address or ID prefix of each machine or guest
+    #[arg(value_name = "MACHINE|GUEST", value_parser = value::node, required = true)]
     machines: Vec<String>,
     /// Also cancel the open invites with which the machines could join again
     #[arg(long)]
@@ -115,7 +115,7 @@ fn lines(machines: &[RevokeReply], context: &Context<'_>) -> Vec<String> {
 
     let cancelled = machines.iter().flat_map(|it| &it.cancelled_invites);
     for id in invite_ids(cancelled) {
-        lines.push(format!("cancelled invite {id}"));
+        lines.push(format!("Cancelled invite {id}."));
     }
 
     let mut warnings: Vec<String> = vec![];
@@ -123,7 +123,7 @@ fn lines(machines: &[RevokeReply], context: &Context<'_>) -> Vec<String> {
         let has_it = |machine: &&RevokeReply| invite_ids(&machine.open_invites).contains(&id);
         let names = machines.iter().filter(has_it).map(|it| it.node.as_str());
         let names = Vec::from_iter(names).join(", ");
-        let cancel = context.command_line(&format!("invite cancel {id}"));
+        let cancel = context.command_line(&format!("invite remove {id}"));
         warnings.push(format!(
             "{names} can join again with the open invite {id}: `{cancel}` prevents that"
         ));
@@ -150,11 +150,11 @@ fn lines(machines: &[RevokeReply], context: &Context<'_>) -> Vec<String> {
 fn result(machine: &RevokeReply) -> String {
     let RevokeReply { node, id, host, .. } = machine;
     if !host.is_empty() {
-        format!("removed {node}, a guest of {host}")
+        format!("Removed {node}, a guest of {host}.")
     } else if machine.keeps_key {
-        format!("revoked {node} (id {id})")
+        format!("Revoked {node} (id {id}).")
     } else {
-        format!("revoked {node} (id {id}); rotating the network key")
+        format!("Revoked {node} (id {id}); rotating the network key.")
     }
 }
 

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[command(after_help = "Example:\n  \
     hopmesh rotate-key\n\n\
     An admin must approve the new keys, because a thief with the old ones could request them, \
-    too: run `hopmesh invite --replace NODE` on an admin's machine, and paste its output when \
+    too: run `hopmesh invite --replace MACHINE` on an admin's machine, and paste its output when \
     asked. A machine that holds the network's root key needs no invite, and neither does an \
     admin with --root-key FILE.")]
 pub(super) struct RotateKey {}
@@ -61,11 +61,11 @@ fn rotate_with_approval(
     lender: &mut Lender,
     err: &mut dyn Write,
 ) -> Result<api::RotateKeyReply, Failure> {
-    let prompt = "An admin must approve the new keys: run `hopmesh invite --replace NODE` on an \
+    let prompt = "An admin must approve the new keys: run `hopmesh invite --replace MACHINE` on an \
         admin's machine, and paste its output (on an admin, the root key works too)";
     let answer = ask_line(prompt, err)?;
     if answer.trim().is_empty() {
-        let advice = "an admin must approve the new keys: run `hopmesh invite --replace NODE` on \
+        let advice = "an admin must approve the new keys: run `hopmesh invite --replace MACHINE` on \
             an admin's machine, and pass its output to this command";
         return Err(Failure::Usage(advice.to_owned()));
     }

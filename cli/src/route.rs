@@ -35,19 +35,24 @@ pub(super) enum Route {
         #[arg(long)]
         no_snat: bool,
     },
-    /// Stop advertising a subnet
-    #[command(after_help = "Example:\n  hopmesh route withdraw 192.168.9.0/24")]
-    Withdraw {
+    /// Approve a machine as the router for a subnet that it advertises (admins only)
+    #[command(after_help = "Example:\n  hopmesh route approve office 192.168.9.0/24")]
+    Approve(Target),
+    /// Stop advertising a subnet; or take a route from a machine, or decline it (admins only)
+    #[command(after_help = "Example:\n  \
+        hopmesh route remove 192.168.9.0/24\n  \
+        hopmesh route remove office 192.168.9.0/24\n\n\
+        The first undoes `route advertise`. The second undoes `route approve`, or declines a route \
+        that waits for an approval.")]
+    #[command(allow_missing_positional = true, aliases = ["withdraw", "reject"])]
+    Remove {
+        /// Name, mesh address or ID prefix of the router
+        #[arg(value_name = "MACHINE", value_parser = value::node)]
+        node: Option<String>,
         /// The prefix of the subnet that others see
         #[arg(value_name = "PREFIX", value_parser = value::prefix)]
         prefix: IpNet,
     },
-    /// Approve a machine as the router for a subnet that it advertises (admins only)
-    #[command(after_help = "Example:\n  hopmesh route approve office 192.168.9.0/24")]
-    Approve(Target),
-    /// Revoke an approval (admins only)
-    #[command(after_help = "Example:\n  hopmesh route reject office 192.168.9.0/24")]
-    Reject(Target),
     /// Make all members prefer some routers of a subnet, instead of the nearest (admins only)
     #[command(after_help = "Example:\n  hopmesh route prefer 192.168.9.0/24 office spare")]
     Prefer {
@@ -55,7 +60,7 @@ pub(super) enum Route {
         #[arg(value_name = "PREFIX", value_parser = value::prefix)]
         prefix: IpNet,
         /// Approved routers, the best first; without any, each member uses the nearest again
-        #[arg(value_name = "NODE", value_parser = value::node)]
+        #[arg(value_name = "MACHINE", value_parser = value::node)]
         nodes: Vec<String>,
     },
     /// List all subnets, their routers, and whether this machine uses them
@@ -65,8 +70,8 @@ pub(super) enum Route {
 
 #[derive(Debug, Args)]
 pub(super) struct Target {
-    /// Name, mesh address or ID prefix of a node
-    #[arg(value_name = "NODE", value_parser = value::node)]
+    /// Name, mesh address or ID prefix of a machine
+    #[arg(value_name = "MACHINE", value_parser = value::node)]
     node: String,
     /// The prefix of the subnet that others see
     #[arg(value_name = "PREFIX", value_parser = value::prefix)]
@@ -94,7 +99,7 @@ impl Route {
                     context,
                 )
             }
-            Self::Withdraw { prefix } => {
+            Self::Remove { node: None, prefix } => {
                 let request = api::WithdrawRouteRequest {
                     prefix: prefix.to_string(),
                 };
@@ -102,7 +107,7 @@ impl Route {
                     client.routes().withdraw(request).await
                 })?;
                 let json = json!({ "ok": true, "prefix": prefix.to_string() });
-                context.print(&json, [format!("{prefix} is no longer advertised")])
+                context.print(&json, [format!("{prefix} is no longer advertised.")])
             }
             Self::Approve(Target { node, prefix }) => {
                 let request = api::ApproveRouteRequest {
@@ -113,14 +118,17 @@ impl Route {
                     client.routes().approve(request).await
                 })?;
 
-                let line = format!("{} is approved as a router for {prefix}", reply.node);
+                let line = format!("{} is approved as a router for {prefix}.", reply.node);
                 let json = json!({
                     "node": reply.node, "id": reply.id, "prefix": prefix.to_string(),
                     "warnings": reply.warnings, "warning_details": reply.warning_details,
                 });
                 context.print(&json, text::with_warnings(line, &reply.warnings))
             }
-            Self::Reject(Target { node, prefix }) => {
+            Self::Remove {
+                node: Some(node),
+                prefix,
+            } => {
                 let request = api::RejectRouteRequest {
                     node,
                     prefix: prefix.to_string(),
@@ -129,7 +137,7 @@ impl Route {
                     client.routes().reject(request).await
                 })?;
 
-                let line = format!("{} is no longer a router for {prefix}", reply.node);
+                let line = format!("{} is not a router for {prefix}.", reply.node);
                 let json = json!({
                     "node": reply.node, "id": reply.id, "prefix": prefix.to_string(),
                     "warnings": reply.warnings, "warning_details": reply.warning_details,
@@ -151,10 +159,10 @@ fn prefer(prefix: IpNet, nodes: Vec<String>, context: &mut Context<'_>) -> Resul
         client.routes().prefer(request).await
     })?;
     let line = if reply.nodes.is_empty() {
-        format!("each member uses the nearest router for {prefix}")
+        format!("Each member uses the nearest router for {prefix}.")
     } else {
         format!(
-            "members prefer {} for {prefix}",
+            "Members prefer {} for {prefix}.",
             reply.nodes.join(", then ")
         )
     };
@@ -174,13 +182,13 @@ fn advertise(
         is_approved,
     } = &reply;
     if *is_approved {
-        return context.print(&reply, [format!("{node} is a router for {prefix}")]);
+        return context.print(&reply, [format!("{node} is a router for {prefix}.")]);
     }
     let command = context.command_line(&format!("route approve {node} {prefix}"));
     context.print(
         &reply,
         [format!(
-            "{node} advertises {prefix}; an admin must approve it with `{command}`"
+            "{node} advertises {prefix}; an admin must approve it with `{command}`."
         )],
     )
 }
@@ -194,7 +202,7 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
         return context.print(
             &reply,
             [format!(
-                "no routes yet: run `{command}` on a machine in the subnet"
+                "No routes yet: run `{command}` on a machine in the subnet."
             )],
         );
     }
@@ -230,6 +238,8 @@ fn table(routes: &[api::Route]) -> Table<6> {
                 "APPROVED",
                 if router.is_approved {
                     Tone::Good
+                } else if router.is_declined {
+                    Tone::Plain
                 } else {
                     Tone::Warning
                 },
@@ -243,6 +253,7 @@ fn table(routes: &[api::Route]) -> Table<6> {
 fn here(route: &api::Route, router: &api::SubnetRouter) -> String {
     let is_covered = route.routers.iter().all(|router| router.node != route.via);
     match route.state() {
+        _ if router.is_declined => "declined by an admin".to_owned(),
         api::RouteState::Active if is_covered && router.is_approved && router.is_advertised => {
             format!("does not answer; {} stands in", route.via)
         }

@@ -5,11 +5,11 @@ use clap::{Args, Subcommand};
 use cmdline::{Context, Failure};
 
 use super::client::{self, Daemon};
-use super::publish::labels;
+use super::publish::{Unpublish, labels};
 use super::text::{self, Line, Table, Tone};
 use super::{installation, swarm, value};
 
-/// List the services, find their instances, or follow changes
+/// List, resolve, watch or remove services
 #[derive(Debug, Args)]
 #[command(alias = "service")]
 #[command(after_help = "Example:\n  \
@@ -31,6 +31,7 @@ enum Action {
     List,
     Resolve(Resolve),
     Watch(Watch),
+    Remove(Unpublish),
     /// `hopmesh install` was once `service install`.
     #[command(flatten)]
     Installation(installation::Command),
@@ -43,6 +44,8 @@ pub(super) enum Former {
     Resolve(Resolve),
     #[command(hide = true)]
     Watch(Watch),
+    #[command(hide = true)]
+    Unpublish(Unpublish),
     /// The same as `hopmesh services watch SERVICE --rtt`
     #[command(hide = true)]
     Swarm {
@@ -84,7 +87,7 @@ pub(super) struct Watch {
     /// Only this service (default: all)
     #[arg(value_name = "SERVICE", value_parser = value::label)]
     name: Option<String>,
-    /// Also measure the round-trip time to up to 64 of its nodes, every 10 seconds
+    /// Also measure the round-trip time to up to 64 of its machines, every 10 seconds
     #[arg(long, requires = "name")]
     rtt: bool,
 }
@@ -95,6 +98,7 @@ impl Services {
             Action::List => list(context),
             Action::Resolve(resolve) => resolve.run(context),
             Action::Watch(watch) => watch.run(context),
+            Action::Remove(service) => service.run(context),
             Action::Installation(command) => command.run(context),
         }
     }
@@ -105,6 +109,7 @@ impl Former {
         match self {
             Self::Resolve(resolve) => resolve.run(context),
             Self::Watch(watch) => watch.run(context),
+            Self::Unpublish(service) => service.run(context),
             Self::Swarm { name } => swarm::run(name, context),
         }
     }
@@ -155,7 +160,7 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
         let publish = context.command_line("publish NAME --port P");
         return context.print(
             &reply,
-            [format!("no services yet: publish one with `{publish}`")],
+            [format!("No services yet: publish one with `{publish}`.")],
         );
     }
     let mut lines = service_table(&reply.services).render(context.screen);
@@ -167,12 +172,12 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
 /// Explains that the list of services is incomplete.
 fn part_line(shards: u32) -> String {
     let what = match shards {
-        0 => "this node does not know the services yet".to_owned(),
+        0 => "This machine does not know the services yet".to_owned(),
         shards => {
-            format!("this node stores 1/{shards} of the services, and recently requested ones")
+            format!("This machine stores 1/{shards} of the services, and recently requested ones")
         }
     };
-    format!("{what}; `hopmesh services resolve NAME` also queries other nodes")
+    format!("{what}; `hopmesh services resolve NAME` also queries other machines.")
 }
 
 /// A table with one row per service and version.
@@ -260,7 +265,7 @@ fn target_lines(services: &[Service]) -> impl Iterator<Item = String> {
         let version = text::optional(" ", &instance.version);
         let to = text::target(instance.to.as_ref()?);
         Some(text::clean(&format!(
-            "{name}{version} on this machine is proxied to {to}"
+            "{name}{version} on this machine is proxied to {to}."
         )))
     })
 }

@@ -1,4 +1,4 @@
-//! `speedtest`: measures the rate to and from a node, and the round trip meanwhile.
+//! `speedtest`: measures the rate to and from a machine, and the round trip meanwhile.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -22,7 +22,7 @@ const PINGS_PENDING_MAX: usize = 8;
 /// Width of the progress bar in characters.
 const BAR_WIDTH: usize = 16;
 
-/// Measure the rate to and from a node, and the delay under load
+/// Measure the rate to and from a machine, and the delay under load
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
         hopmesh speedtest nas\n  \
@@ -31,8 +31,8 @@ const BAR_WIDTH: usize = 16;
         uses as much data as the link carries. The access policy and the other machine must allow \
         TCP port 41818.")]
 pub(super) struct Speedtest {
-    /// Name, mesh address or ID prefix of a node
-    #[arg(value_name = "NODE", value_parser = value::node)]
+    /// Name, mesh address or ID prefix of a machine
+    #[arg(value_name = "MACHINE", value_parser = value::node)]
     node: String,
     /// Duration of each direction
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=60))]

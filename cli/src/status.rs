@@ -142,7 +142,7 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
         } else {
             node.roles.join(" ")
         };
-        row("node", format!("{}  {roles}", node.name));
+        row("machine", format!("{}  {roles}", node.name));
         row("addresses", node.addresses.join("  "));
     }
 
@@ -205,6 +205,9 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
         );
     }
 
+    if let Some(outside) = &reply.outside {
+        row("outside", hint::adapt(&outside.text(), program));
+    }
     row("peers", peer_counts(reply));
     if !reply.guests.is_empty() {
         row("guests", guest_counts(&reply.guests));
@@ -235,7 +238,7 @@ fn add_internals(table: &mut Table<2>, reply: &StatusReply) {
         row(
             "ids",
             format!(
-                "network {}  node {}  epoch {}",
+                "network {}  machine {}  epoch {}",
                 short_id(&network.id),
                 short_id(&node.id),
                 network.epoch

@@ -162,6 +162,25 @@ pub(super) fn abridged(items: impl ExactSizeIterator<Item = String>, shown_max: 
         .join(", ")
 }
 
+/// Formats the verdict on reachability as a paragraph. An older daemon has none.
+pub(super) fn outside(
+    access: Option<&api::OutsideAccess>,
+    program: &str,
+    screen: Screen,
+) -> Vec<Line> {
+    let Some(access) = access else {
+        return vec![];
+    };
+    let tone = match access.verdict() {
+        api::OutsideVerdict::Reachable => Tone::Good,
+        api::OutsideVerdict::Unreachable => Tone::Warning,
+        api::OutsideVerdict::Unspecified => Tone::Plain,
+    };
+    let text = clean(&hint::adapt(&access.text(), program));
+    let lines = wrap(&text, screen.columns).into_iter();
+    lines.map(|line| screen.line(tone, &line)).collect()
+}
+
 /// Formats a problem for the screen: marked with `!`, wrapped, and in colour.
 pub(super) fn problem(problem: &str, screen: Screen) -> Vec<Line> {
     let room = if screen.is_wide {

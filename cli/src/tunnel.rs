@@ -47,7 +47,7 @@ pub(super) enum Command {
         sides have stopped sending; on a terminal, when the other side has.")]
     Nc {
         /// Name or address of the target
-        #[arg(value_name = "MACHINE")]
+        #[arg(value_name = "MACHINE|GUEST")]
         host: String,
         /// Its port
         #[arg(value_parser = clap::value_parser!(u16).range(1..))]
@@ -122,7 +122,7 @@ fn forward(
             request.listen.clone_from(&reply.listen);
             if reply.problem.is_empty() || context.json() {
                 let line = format!(
-                    "forwarding {} to {}; Ctrl-C stops it",
+                    "Forwarding {} to {}; Ctrl-C stops it.",
                     reply.listen, request.to
                 );
                 context.print(&reply, [line])?;

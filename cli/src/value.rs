@@ -26,7 +26,7 @@ pub(super) fn node(text: &str) -> Result<String, String> {
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"-.:".contains(&byte));
     if text.is_empty() || text.len() > NODE_TEXT_MAX || !names {
-        return Err("expected a node's name, mesh address or ID prefix".to_owned());
+        return Err("expected a machine's name, mesh address or ID prefix".to_owned());
     }
     Ok(text.to_owned())
 }

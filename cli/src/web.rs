@@ -15,6 +15,7 @@ mod files;
 pub mod fuzz;
 mod machines;
 mod serve;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -52,6 +53,7 @@ pub(super) struct Web {
 struct Selection {
     network: String,
     state_dir: Option<PathBuf>,
+    config: Option<PathBuf>,
     /// `hopmesh` with the options that select it.
     program: String,
 }
@@ -62,6 +64,7 @@ impl Selection {
         Self {
             network: context.network().to_owned(),
             state_dir,
+            config: context.global.config.clone(),
             program: context.program(),
         }
     }
@@ -70,8 +73,8 @@ impl Selection {
 impl Web {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let daemon = Daemon::reach(context)?;
-        // Only operators may make this call. For other users, the console would offer forms that
-        // all fail.
+        // Only operators and desktop users may make this call. For others, the first page would
+        // fail.
         daemon.call(async |client| client.diagnosis().mesh(api::MeshRequest {}).await)?;
 
         let (runtime, daemon) = daemon.into_reconnecting(context);

@@ -18,7 +18,7 @@ pub enum Effect {
 
 /// Tables that a running node can reload. The others affect sockets, threads and devices that are
 /// created at the start.
-const AT_ONCE: [&str; 17] = [
+const AT_ONCE: [&str; 18] = [
     "hop",
     "exit",
     "shaping",
@@ -35,6 +35,7 @@ const AT_ONCE: [&str; 17] = [
     "metrics",
     "proxy",
     "viewers",
+    "desktop",
     "service",
 ];
 const AT_JOINING: [&str; 2] = ["node", "network"];

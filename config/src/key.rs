@@ -199,6 +199,11 @@ pub const KEYS: &[Key] = &[
     ),
     key("viewers", "enabled", "true or false"),
     key(
+        "desktop",
+        "users",
+        "at most 64 names or IDs of users, like [\"ada\", \"1001\"]",
+    ),
+    key(
         LIST,
         "name",
         "one DNS label: 1 to 63 letters, digits and inner hyphens",
@@ -231,7 +236,7 @@ pub const KEYS: &[Key] = &[
     key(
         LIST,
         "with",
-        "at most 24 names or ids of nodes, like [\"laptop\"], or [\"any\"]",
+        "at most 24 names or IDs of machines, like [\"laptop\"], or [\"any\"]",
     ),
 ];
 
@@ -375,12 +380,15 @@ fn tables() -> impl Iterator<Item = &'static str> {
         .filter(move |table| std::mem::replace(&mut last, table) != *table)
 }
 
-/// The most similar known word. It may differ by two letters, or by a third of its length if it is
-/// long. Two swapped letters count as two.
+/// The most similar known word, if one is near.
 fn nearest(wanted: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     known
-        .map(|word| (strsim::levenshtein(wanted, word), word))
-        .filter(|(distance, word)| *distance <= (word.len() / 3).max(2))
-        .min_by_key(|(distance, _)| *distance)
-        .map(|(_, word)| word)
+        .filter(|word| is_near(wanted, word))
+        .min_by_key(|word| strsim::levenshtein(wanted, word))
+}
+
+/// A word may differ by two letters, or by a third of its length if it is long. Two swapped letters
+/// count as two.
+pub(crate) fn is_near(wanted: &str, word: &str) -> bool {
+    strsim::levenshtein(wanted, word) <= (word.len() / 3).max(2)
 }

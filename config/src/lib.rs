@@ -5,6 +5,7 @@
 //! default. This crate must never open a file, read the environment or depend on our other crates.
 
 mod changes;
+mod edit;
 mod error;
 mod key;
 mod program;
@@ -15,15 +16,16 @@ mod value;
 mod variables;
 
 pub use changes::{Effect, changes};
+pub use edit::EditError;
 pub use error::ConfigError;
 pub use key::{KEYS, Key};
 pub use program::{Permission, Program};
 pub use proxy::{ProxyUrl, ProxyUrlError};
 pub use service::{Protocol, Service};
 pub use settings::{
-    Addresses, Broadcast, Dht, Dns, DnsAccept, DnsHost, Hop, Https, Inbound, Interface, Listen,
-    Log, LogLevel, Metrics, Mode, NetworkSettings, Node, Proxy, Rate, Registry, Routes, Session,
-    Settings, Shaping, Stream, Stun, Switch, Uplinks,
+    Addresses, Broadcast, Desktop, Dht, Dns, DnsAccept, DnsHost, Hop, Https, Inbound, Interface,
+    Listen, Log, LogLevel, Metrics, Mode, NetworkSettings, Node, Proxy, Rate, Registry, Routes,
+    Session, Settings, Shaping, Stream, Stun, Switch, Uplinks,
 };
 pub use value::MTU_MIN;
 pub use variables::{VariableError, parse_with_variables};

@@ -70,6 +70,8 @@ pub struct Settings {
     pub proxy: Proxy,
     /// `[viewers]`: local users without root, who may look at the node
     pub viewers: Switch,
+    /// `[desktop]`
+    pub desktop: Desktop,
     /// `[[service]]`, one element per table
     pub service: Vec<Service>,
 }
@@ -569,6 +571,15 @@ pub struct Proxy {
 impl Proxy {
     /// The entry for all users.
     pub const EVERYONE: &str = "everyone";
+}
+
+/// `[desktop]`: the people who sit at this machine.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Desktop {
+    /// Names or IDs of the users who may choose an exit and open the console.
+    #[serde(deserialize_with = "value::users")]
+    pub users: Vec<String>,
 }
 
 #[cfg(test)]

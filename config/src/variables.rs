@@ -29,7 +29,8 @@ pub fn parse_with_variables(
     let mut changes = Vec::new();
     for (name, value) in variables.iter().filter(|(_, value)| !value.is_empty()) {
         if let Some(key) = key_of(name)? {
-            changes.push(as_configuration(key, value)?);
+            let line = as_line(key, value);
+            changes.push(line.map_err(|why| VariableError(format!("{name} {why}")))?);
         }
     }
     merge(text, &changes).map_err(|error| VariableError(error.message().to_owned()))
@@ -55,27 +56,28 @@ fn variable(key: &Key) -> String {
         .to_ascii_uppercase()
 }
 
-/// A valid configuration that sets only this key.
-fn as_configuration(key: &Key, value: &str) -> Result<String, VariableError> {
-    let name = variable(key);
+/// A valid configuration that sets only this key. The error continues a sentence about the key.
+pub(crate) fn as_line(key: &Key, value: &str) -> Result<String, String> {
+    // Anything after the value could set another key.
+    let is_toml = value.trim().parse::<toml_edit::Value>().is_ok();
+    let as_given = format!("{key} = {}", if is_toml { value.trim() } else { "" });
+
     if key.is_in_list() {
-        let line = format!("{key} = {value}");
         let example = "[{ name = \"web\", port = 80 }]";
-        parse(&line).map_err(|error| {
-            VariableError(format!("{name} must be a list like {example}: {error}"))
-        })?;
-        return Ok(line);
+        parse(&as_given).map_err(|error| format!("must be a list like {example}: {error}"))?;
+        return Ok(as_given);
     }
+
     // A string or a list of strings in JSON is also valid TOML.
     let text = serde_json::Value::from(value);
     let list: serde_json::Value = value.split(',').map(str::trim).collect();
     let lines = [
-        format!("{key} = {value}"),
+        as_given,
         format!("{key} = {text}"),
         format!("{key} = {list}"),
     ];
     let valid = lines.into_iter().find(|line| parse(line).is_ok());
-    valid.ok_or_else(|| VariableError(format!("{name} is invalid: expected {}", key.allowed)))
+    valid.ok_or_else(|| format!("is invalid: expected {}", key.allowed))
 }
 
 fn merge(text: &str, changes: &[String]) -> Result<Settings, toml::de::Error> {

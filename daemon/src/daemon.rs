@@ -87,9 +87,7 @@ pub(crate) async fn run(
         .listen(driver.settings().metrics.listen)
         .await;
     daemon.local_proxy.configure(&driver);
-    daemon
-        .viewers
-        .set_enabled(driver.settings().viewers.enabled);
+    daemon.viewers.configure(driver.settings());
     daemon.vwires.restore(inherited, &mut driver.node);
 
     let (stop_server, stopped) = oneshot::channel::<()>();
@@ -308,7 +306,7 @@ impl Extension for Daemon {
         self.reload
             .run(driver, &mut self.telemetry, &mut self.local_proxy)
             .await;
-        self.viewers.set_enabled(driver.settings().viewers.enabled);
+        self.viewers.configure(driver.settings());
     }
 
     fn handle_event(&mut self, event: Event, driver: &mut Driver) {

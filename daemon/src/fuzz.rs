@@ -30,7 +30,7 @@ pub async fn call(kind: u8, path: &str, root_key: &[u8], message: &[u8]) -> bool
     }
 
     let viewers = Viewers::default();
-    viewers.set_enabled(true);
+    viewers.configure(&config::Settings::default());
     let (jobs, mut queue) = mpsc::channel(REQUESTS_MAX);
     let services = grpc::services(jobs, viewers);
     let caller = Caller::of_kind(kind);

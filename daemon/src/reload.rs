@@ -30,6 +30,12 @@ impl Reload {
         }
     }
 
+    /// The absolute path of the configuration.
+    pub(crate) fn path(&self) -> String {
+        let absolute = std::path::absolute(&self.file.path);
+        absolute.unwrap_or_default().display().to_string()
+    }
+
     /// Requests a reload, which the control loop carries out.
     pub(crate) fn request(&mut self, reply: Option<ReplySender<api::ReloadReply>>) {
         self.callers.get_or_insert_default().extend(reply);

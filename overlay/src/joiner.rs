@@ -42,20 +42,11 @@ pub enum JoinError {
     #[error(transparent)]
     Refused(#[from] EnrolmentRefusal),
     /// There was no reply at any address.
-    #[error(
-        "no answer at any address in the invite, neither from the machine that created it nor \
-         from other members: check that the inviting machine is running and connected to a \
-         network, and that its UDP port or theirs is reachable from here; if the invite is old, \
-         create a new one"
-    )]
+    #[error("no answer at any address in the invite")]
     NoAnswer,
     /// There was no reply at any address, and the issuer did not reply to our rendezvous record in
     /// the DHT.
-    #[error(
-        "no answer at any address in the invite, nor through the DHT: check that the machine that \
-         created the invite is running, connected to the internet, and has `dht.enabled`; if the \
-         invite is old, create a new one"
-    )]
+    #[error("no answer at any address in the invite, nor through the DHT")]
     NoRendezvous,
     /// The reply is authentic but invalid.
     #[error(

@@ -5,7 +5,8 @@
 
 pub use crate::extras::service::{credential, is_after_service, journal, log, serve_resolver};
 pub use crate::system::service::{
-    disable, install, is_active, is_available, is_enabled, name, show_log, start, uninstall,
+    disable, install, is_active, is_available, is_enabled, name, restart, show_log, start,
+    uninstall,
 };
 
 /// Runs the daemon's main function, and returns its exit status. On Windows, it also reports to the

@@ -25,6 +25,37 @@ pub struct AccessChange {
 /// If the tables have different parties; see [`Table::compile`].
 #[must_use]
 pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
+    let differences =
+        |old: &Ports, new: &Ports| [(false, old.without(new)), (true, new.without(old))];
+    let mut changes = collect([before, after], Effects::affected, differences);
+    changes.extend(crate::grants::changes(before, after));
+
+    changes.sort_by(|one, other| {
+        (!one.is_gained, &one.sources).cmp(&(!other.is_gained, &other.sources))
+    });
+    changes
+}
+
+/// The access that both tables allow. Each entry counts as gained.
+///
+/// # Panics
+/// Like [`compare`].
+#[must_use]
+pub fn kept(before: &Table, after: &Table) -> Vec<AccessChange> {
+    let common = |old: &Ports, new: &Ports| [(true, old.without(&old.without(new)))];
+    let mut kept = collect([before, after], Effects::reached, common);
+    kept.extend(crate::grants::kept(before, after));
+    kept.sort_by(|one, other| one.sources.cmp(&other.sources));
+    kept
+}
+
+/// Lists the traffic that `select` takes from that before and after, for each source and those
+/// groups of destinations that are its `candidates`.
+fn collect<const N: usize>(
+    [before, after]: [&Table; 2],
+    candidates: fn(&Effects, [&Table; 2], usize) -> BTreeSet<usize>,
+    select: impl Fn(&Ports, &Ports) -> [(bool, Ports); N],
+) -> Vec<AccessChange> {
     assert_eq!(before.parties, after.parties);
 
     let parties = 0..after.parties.len();
@@ -45,12 +76,12 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     let mut changes = BTreeMap::<(bool, Ports, BTreeSet<usize>), BTreeSet<usize>>::new();
     for from in &sources {
         let mut of_source = BTreeMap::<(bool, Ports), BTreeSet<usize>>::new();
-        for group in effects.affected([before, after], from[0]) {
+        for group in candidates(&effects, [before, after], from[0]) {
             let to = &destinations[group];
             let old = before.ports(from[0], to[0]);
             let new = after.ports(from[0], to[0]);
-            let both = [(false, old.without(&new)), (true, new.without(&old))];
-            for change in both.into_iter().filter(|(_, ports)| !ports.is_empty()) {
+            let selected = select(&old, &new).into_iter();
+            for change in selected.filter(|(_, ports)| !ports.is_empty()) {
                 // A party's access to itself is no change, unless its group has other sources.
                 of_source
                     .entry(change)
@@ -81,13 +112,7 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
         destinations: labels(to),
         ports,
     };
-    let mut changes: Vec<AccessChange> = changes.into_iter().map(change).collect();
-    changes.extend(crate::grants::changes(before, after));
-
-    changes.sort_by(|one, other| {
-        (!one.is_gained, &one.sources).cmp(&(!other.is_gained, &other.sources))
-    });
-    changes
+    changes.into_iter().map(change).collect()
 }
 
 /// The access that the rows of two tables grant, independent of their row numbers.
@@ -125,6 +150,13 @@ impl Effects {
             destinations,
             of_rows,
         }
+    }
+
+    /// The groups of destinations to which a source has access after the change.
+    fn reached(&self, [_, after]: [&Table; 2], source: usize) -> BTreeSet<usize> {
+        let rows = after.as_source[source].iter();
+        let groups = rows.flat_map(|row| &self.destinations[self.of_rows[1][row]]);
+        groups.copied().collect()
     }
 
     /// The groups of destinations to which the access of a source may have changed. Without this

@@ -123,7 +123,7 @@ impl Table {
         if address.is_some() {
             return Err(format!(
                 "no machine or approved subnet has the address {text}: for the internet, write \
-                 exit:NODE"
+                 exit:MACHINE"
             ));
         }
 

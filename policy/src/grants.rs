@@ -290,6 +290,30 @@ impl Table {
 
 /// The resources that machines gain or lose.
 pub(crate) fn changes(before: &Table, after: &Table) -> impl Iterator<Item = AccessChange> {
+    collect(before, after, |old, new| {
+        [(false, without(old, new)), (true, without(new, old))]
+    })
+}
+
+/// The resources that machines may use both before and after a change.
+pub(crate) fn kept(before: &Table, after: &Table) -> impl Iterator<Item = AccessChange> {
+    let within = |grants: &BTreeSet<Grant>, others: &BTreeSet<Grant>| -> Vec<String> {
+        let is_covered = |grant: &&Grant| others.iter().any(|it| it.covers(grant));
+        let covered = grants.iter().filter(is_covered);
+        covered.map(Grant::to_string).collect()
+    };
+    collect(before, after, move |old, new| {
+        let both = BTreeSet::from_iter([within(old, new), within(new, old)].concat());
+        [(true, Vec::from_iter(both))]
+    })
+}
+
+/// Lists the resources that `select` takes from each machine's grants before and after.
+fn collect<const N: usize>(
+    before: &Table,
+    after: &Table,
+    select: impl Fn(&BTreeSet<Grant>, &BTreeSet<Grant>) -> [(bool, Vec<String>); N],
+) -> impl Iterator<Item = AccessChange> {
     let mut alike = BTreeMap::<_, Vec<usize>>::new();
     for machine in 0..after.inventory.machines.len() {
         alike
@@ -300,7 +324,7 @@ pub(crate) fn changes(before: &Table, after: &Table) -> impl Iterator<Item = Acc
 
     let mut changes = BTreeMap::<(bool, Vec<String>), BTreeSet<usize>>::new();
     for ((old, new), machines) in alike {
-        for change in [(false, without(&old, &new)), (true, without(&new, &old))] {
+        for change in select(&old, &new) {
             changes.entry(change).or_default().extend(&machines);
         }
     }

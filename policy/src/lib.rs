@@ -35,7 +35,7 @@ mod selector;
 mod table;
 
 pub use check::Findings;
-pub use compare::{AccessChange, compare};
+pub use compare::{AccessChange, compare, kept};
 pub use comparer::Comparer;
 pub use document::{Document, DocumentError};
 pub use explain::{Explanation, Question, Questions};

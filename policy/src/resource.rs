@@ -16,22 +16,27 @@ pub(crate) struct Links {
     pub(crate) port: u16,
     pub(crate) programs: &'static str,
     pub(crate) resources: &'static str,
+    /// The add-on with these programs, which is also the namespace of their records.
+    add_on: &'static str,
 }
 
 const HUBS: Links = Links {
     port: 7883,
     programs: "hubs",
     resources: "topics or channels",
+    add_on: "hub",
 };
 const MANAGERS: Links = Links {
     port: 7884,
     programs: "wire managers",
     resources: "network services",
+    add_on: "nsm",
 };
 pub(crate) const AGENTS: Links = Links {
     port: 7885,
     programs: "work agents",
     resources: "workloads",
+    add_on: "work",
 };
 
 /// The nodes whose programs must reach those of a grant's holder, and be reached by them.
@@ -151,6 +156,12 @@ impl Resource {
             pattern: self.pattern.clone(),
             uid,
         })
+    }
+
+    /// The add-on that serves the resource in a text such as `topic:garden/#`, if it is one.
+    #[must_use]
+    pub fn add_on_of(text: &str) -> Option<&'static str> {
+        Some(Kind::named(text.split_once(':')?.0)?.links.add_on)
     }
 
     pub(crate) fn is_privileged(&self) -> bool {

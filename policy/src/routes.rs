@@ -8,6 +8,7 @@
 //! | `routers of 192.168.9.0/24` | one machine on each line, the preferred one first |
 //! | `approval of exits` | `required` |
 //! | `approval of exit nas (ID)` | the machine; the rest of the name is only for the log |
+//! | `refusal of 192.168.9.0/24 via nas (ID)` | the machine, whose request no longer waits for an admin |
 //!
 //! A reader skips the files that it cannot parse.
 
@@ -21,6 +22,7 @@ use wire::{Name, NodeId};
 const ROUTERS: &str = "routers of ";
 const APPROVAL: &str = "approval of exits";
 const APPROVED: &str = "approval of exit ";
+const DECLINED: &str = "refusal of ";
 
 /// The decisions of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,6 +32,7 @@ pub struct Rules {
     /// Whether only approved exits may be used.
     pub requires_approval: bool,
     approved_exits: BTreeSet<String>,
+    declined_routes: BTreeSet<(IpNet, String)>,
 }
 
 /// An admin's change.
@@ -43,6 +46,8 @@ pub enum Change {
     Approve(NodeId, Name),
     /// Revokes that approval.
     Reject(NodeId),
+    /// Declines the request of the machine with this id and name to route a subnet.
+    Decline(IpNet, NodeId, Name),
 }
 
 impl Rules {
@@ -59,6 +64,12 @@ impl Rules {
                 rules.ranks.insert(prefix, ranked.collect());
             } else if name.starts_with(APPROVED) {
                 rules.approved_exits.insert(text.trim().to_owned());
+            } else if let Some(route) = name.strip_prefix(DECLINED)
+                && let Some(Ok(prefix)) = route.split(' ').next().map(str::parse)
+            {
+                rules
+                    .declined_routes
+                    .insert((prefix, text.trim().to_owned()));
             }
         }
         rules
@@ -69,6 +80,13 @@ impl Rules {
     pub fn rank(&self, prefix: &IpNet, machine: &NodeId) -> Option<usize> {
         let (ranked, id) = (self.ranks.get(prefix)?, machine.to_string());
         ranked.iter().position(|it| *it == id)
+    }
+
+    /// Whether an admin has declined a machine as a router. An approval takes precedence.
+    #[must_use]
+    pub fn is_declined(&self, prefix: IpNet, machine: &NodeId) -> bool {
+        self.declined_routes
+            .contains(&(prefix, machine.to_string()))
     }
 
     /// Whether members may use a machine as their exit.
@@ -100,6 +118,11 @@ impl Change {
                     &format!("{machine}\n"),
                 )
             }
+            Self::Decline(prefix, machine, name) => files::with(
+                files,
+                &format!("{DECLINED}{prefix} via {name} ({:.8})", machine.to_string()),
+                &format!("{machine}\n"),
+            ),
             Self::Reject(machine) => {
                 let (mut files, id) = (files.clone(), machine.to_string());
                 files.retain(|name, text| !name.starts_with(APPROVED) || text.trim() != id);

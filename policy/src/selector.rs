@@ -158,7 +158,7 @@ impl FromStr for Selector {
             }),
             Some(("guest", guest)) => {
                 let no_host =
-                    || format!("{text:?} does not name the guest's host: write {text}@NODE");
+                    || format!("{text:?} does not name the guest's host: write {text}@MACHINE");
                 let (guest, host) = guest.split_once('@').ok_or_else(no_host)?;
                 Ok(Self::Guest {
                     name: pattern(guest)?,
@@ -171,7 +171,7 @@ impl FromStr for Selector {
             Some(_) if Resource::has_kind(text) => text.parse().map(Self::Resource),
             Some(_) | None => Err(format!(
                 "{text:?} is not understood: write everyone, node:NAME, tag:NAME, work:NAME, \
-                 guest:NAME@NODE, net:PREFIX, service:NAME, exit:NODE or a resource ({})",
+                 guest:NAME@MACHINE, net:PREFIX, service:NAME, exit:MACHINE or a resource ({})",
                 Resource::forms()
             )),
         }

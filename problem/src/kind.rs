@@ -124,8 +124,8 @@ pub enum Problem {
     },
 
     // Connections.
-    /// No peer answers.
-    NoPeerAnswers,
+    /// These peers do not answer, and no other does. A server that waits for them has no problem.
+    NoPeerAnswers { machines: Vec<String> },
     /// The ML-KEM exchange with these machines fails, so they get no packets.
     PostQuantumBlocked { machines: Vec<String> },
     /// These machines are too old for ML-KEM, which this machine requires.
@@ -155,16 +155,12 @@ pub enum Problem {
     UplinkExcluded { interface: String },
 
     // Findings of netcheck.
-    /// Neither UDP nor TCP reaches another node.
-    UdpAndTcpBlocked,
-    /// This machine's network blocks UDP.
+    /// UDP reaches no peer, and TCP does.
     UdpBlocked { uses_tcp: bool },
     /// This machine has no address that others could dial.
     NoAddress,
-    /// The NAT uses a different port for every peer.
+    /// The NAT uses a different port for every peer, and a peer is relayed.
     HardNat,
-    /// No known node is reachable from outside.
-    NoAnchor,
     /// The DHT does not answer.
     DhtSilent,
 
@@ -225,10 +221,11 @@ pub enum Problem {
     PublicRouteRejected { prefix: String, accept: Vec<String> },
     /// A subnet around this machine is routed through the mesh, and no router answers.
     LocalSubnetUnreachable { prefix: String, accept: Vec<String> },
-    /// This machine uses a part of the network's range otherwise.
+    /// This machine uses a part of the network's range otherwise. `uses` has words for each use.
     RangeInOtherUse {
         range: String,
         part: String,
+        uses: Vec<String>,
         is_blocked: bool,
         accept: Vec<String>,
     },
@@ -336,8 +333,6 @@ pub enum Problem {
     KernelSettingRefused { loss: Loss, reason: String },
     /// The interface did not get its new addresses.
     AddressesNotAssigned { reason: String },
-    /// The interface has no IPv6 address.
-    Ipv6Off,
     /// The machine refuses to mark packets.
     MarksRefused,
     /// On Windows or macOS, another interface has a route for addresses of the mesh.
@@ -355,7 +350,7 @@ pub enum Problem {
     /// `hopmesh debug on` has raised the level of the log.
     DebugLogOn,
     /// The SOCKS5 and HTTP proxy cannot listen.
-    ProxyCannotListen { reason: String },
+    ProxyCannotListen { address: String, reason: String },
     /// The endpoint of the metrics cannot listen.
     MetricsCannotListen { address: String, reason: String },
     /// A file with the permissions of a program has an error.

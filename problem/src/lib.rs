@@ -11,6 +11,7 @@ mod detail;
 mod kind;
 mod ledger;
 mod limit;
+mod outside;
 mod path;
 mod phrases;
 mod role;
@@ -29,6 +30,7 @@ pub use detail::{
 };
 pub use kind::Problem;
 pub use limit::Limit;
+pub use outside::{OutsideAccess, Verdict};
 pub use path::{PathAdvice, PathReason};
 pub use phrases::{accept_setting, firewall_reason, firewall_remedy};
 pub use role::RoleReason;
@@ -170,8 +172,8 @@ mod tests {
         };
         assert_eq!(problem.fields()["cause"], "not-offered");
 
-        assert_eq!(Problem::Ipv6Off.code(), "ipv6-off");
-        assert!(Problem::Ipv6Off.fields().is_empty());
+        assert_eq!(Problem::NoExit.code(), "no-exit");
+        assert!(Problem::NoExit.fields().is_empty());
     }
 
     #[test]

@@ -56,9 +56,8 @@ pub(crate) fn credentials_rejected(machines: &[String], ahead_s: Option<i64>) ->
         Some(apart) => {
             format!("The clock there is {apart} this machine's: set the clock that is wrong.")
         }
-        None => {
-            "The clocks agree: start an admin's machine, which renews the credentials.".to_owned()
-        }
+        None => "Start an admin's machine, which renews the credentials, and compare the clocks."
+            .to_owned(),
     };
     error(format!(
         "{machines} {considers} this machine's credentials outdated, and {rejects} its sessions."
@@ -100,13 +99,29 @@ fn range([lowest, highest]: [u16; 2]) -> String {
     }
 }
 
-pub(crate) fn exit_absence(absence: ExitAbsence) -> &'static str {
-    match absence {
-        ExitAbsence::Silent => "does not answer",
-        ExitAbsence::NotOffered => "is no longer an exit",
-        ExitAbsence::Removed => "is no longer a member of the network",
-        ExitAbsence::NotApproved => "lacks an admin's approval",
-    }
+pub(crate) fn exit_unavailable(exit: &str, absence: ExitAbsence) -> Description {
+    let (cause, remedy) = match absence {
+        ExitAbsence::Silent => ("does not answer", format!("Check that {exit} is running.")),
+        ExitAbsence::NotOffered => (
+            "is no longer an exit",
+            format!("Run `hopmesh exit offer` on {exit}."),
+        ),
+        ExitAbsence::Removed => (
+            "is no longer a member of the network",
+            "Choose another with `hopmesh exit use MACHINE`.".to_owned(),
+        ),
+        ExitAbsence::NotApproved => (
+            "lacks an admin's approval",
+            format!("Run `hopmesh exit approve {exit}` on an admin's machine."),
+        ),
+    };
+    error(format!(
+        "This machine uses the exit {exit}, which {cause}, so all traffic to the internet is \
+         blocked."
+    ))
+    .remedy(format!(
+        "{remedy} `hopmesh exit use none` sends it without the mesh."
+    ))
 }
 
 pub(crate) fn exit_cannot_forward(
@@ -120,7 +135,7 @@ pub(crate) fn exit_cannot_forward(
 
     let mut remedy = format!("`hopmesh status` on {exit} shows the solution.");
     if is_chosen {
-        remedy += " Until then, choose another exit with `hopmesh exit use NODE`, or none with \
+        remedy += " Until then, choose another exit with `hopmesh exit use MACHINE`, or none with \
                    `hopmesh exit use none`.";
     }
     error(format!(

@@ -6,7 +6,7 @@ use wire::rough_time;
 use crate::ledger::{self, Decision};
 use crate::phrases::{
     accept_setting, agree, apart, certificate, credentials_rejected, dns_cannot_listen, error,
-    exit_absence, exit_cannot_forward, firewall_reason, firewall_remedy, forwarding_obstacle,
+    exit_cannot_forward, exit_unavailable, firewall_reason, firewall_remedy, forwarding_obstacle,
     listed, lost, no_common_revision, service_name_taken, warning,
 };
 use crate::{Description, Problem, Severity};
@@ -18,6 +18,9 @@ const APPROVE_OR_REJOIN: &str = "Ask an admin to run `hopmesh approve MACHINE` w
 const REVOKED_REMEDY: &str = "An invited machine returns when an admin runs `hopmesh approve` for \
     it, or with the root key and `hopmesh recovery use`. Otherwise run `hopmesh leave`, then `hopmesh \
     join` with a new invite.";
+
+const FIND_POLICY: &str = "Start the machine on which it was last changed. Only if that is lost, run \
+    `hopmesh policy set FILE` as an admin.";
 
 const RENEW_FILE: &str = "Renew it with its ACME client, such as `certbot renew`.";
 
@@ -35,8 +38,10 @@ impl Problem {
             Self::ReportedAsRevoked { machines } => {
                 let says = agree(machines, "says", "say");
                 let machines = listed(machines);
-                error(format!("{machines} {says} that this machine was revoked."))
-                    .remedy(REVOKED_REMEDY)
+                error(format!("{machines} {says} that this machine was revoked.")).remedy(
+                    "It has received no revocation. Start an admin's machine, and check `hopmesh \
+                     machines` there; `hopmesh approve` lets a machine return.",
+                )
             }
             Self::CredentialsRejected { machines, ahead_s } => {
                 credentials_rejected(machines, *ahead_s)
@@ -206,7 +211,7 @@ impl Problem {
                 warning(format!(
                     "This machine's clock is {early} before the date of its own credentials."
                 ))
-                .remedy("Set it with `timedatectl set-ntp true` or `date --set`.")
+                .remedy("If this clock is wrong, let the system set it automatically.")
             }
             Self::ClocksDiffer { machines, ahead_s } => {
                 let machines = listed(machines);
@@ -232,25 +237,28 @@ impl Problem {
                 listed(machines)
             ))
             .remedy(
-                "Something on the path drops UDP datagrams of 1,100 to 1,250 bytes, by mistake \
-                 or to weaken the encryption. Check the firewalls, or use another network.",
+                "If this lasts, something on the path drops UDP datagrams of 1,100 to 1,250 \
+                 bytes, by mistake or to weaken the encryption. Check the firewalls, or use another network.",
             ),
             Self::PostQuantumUnsupported { machines } => error(format!(
                 "No packets are sent to {}, whose version has no post-quantum key exchange.",
                 listed(machines)
             ))
             .remedy("Upgrade Hopmesh there, or set `session.require_post_quantum = false`."),
-            Self::NoPeerAnswers => error("No peer answers.").remedy(
-                "Check that this machine's network allows outgoing UDP; `hopmesh netcheck` \
-                 and `hopmesh why NODE` show details.",
-            ),
+            Self::NoPeerAnswers { machines } => {
+                warning(format!("No other machine answers ({}).", listed(machines))).remedy(
+                    "They may be asleep or switched off. If one is running, `hopmesh why MACHINE` \
+                     shows what was tried.",
+                )
+            }
             Self::DhtSilentWhileAlone => {
                 warning("The DHT, through which members find each other, does not answer either.")
                     .remedy("Allow UDP to the internet, or set `dht.bootstrap` to a DHT node.")
             }
-            Self::StreamFailed { reason } => {
-                error(format!("This machine {reason}.")).remedy("Check the URL and `stream.proxy`.")
-            }
+            Self::StreamFailed { reason } => error(format!("This machine {reason}.")).remedy(
+                "Check that it is online and that the server runs. Then check the URL and \
+                 `stream.proxy`.",
+            ),
             Self::StreamUrlNeedsInvite => warning(
                 "Other machines do not learn this machine's `stream.url`, because it has \
                  joined without an invite.",
@@ -287,15 +295,9 @@ impl Problem {
             .remedy("Connect another interface, or remove it from `uplinks.exclude`."),
 
             // Findings of netcheck.
-            Self::UdpAndTcpBlocked => error("Neither UDP nor TCP reaches another node.")
-                .remedy("Check this machine's network connection."),
-            Self::UdpBlocked { uses_tcp } => {
-                let effect = if *uses_tcp {
-                    ", so traffic uses TCP, which is slower"
-                } else {
-                    ""
-                };
-                warning(format!("This network blocks UDP{effect}.")).remedy("Allow outgoing UDP.")
+            Self::UdpBlocked { .. } => {
+                warning("UDP reaches no other machine, so traffic uses TCP, which is slower.")
+                    .remedy("Either this network or theirs blocks UDP. Allow it if you can.")
             }
             Self::NoAddress => error("This machine has no address at which others can reach it.")
                 .remedy("Check its network connection."),
@@ -304,12 +306,8 @@ impl Problem {
                  such NATs are relayed.",
             )
             .remedy(
-                "Turn on UPnP, PCP or NAT-PMP on the router, or forward a UDP port and add it \
-                 to `addresses.advertise`.",
-            ),
-            Self::NoAnchor => warning("No anchor is known.").remedy(
-                "Keep at least one node running that is reachable from outside, with a public \
-                 address or a forwarded UDP port.",
+                "If the router is yours, turn on UPnP, PCP or NAT-PMP, or forward a UDP port and \
+                 add it to `addresses.advertise`.",
             ),
             Self::DhtSilent => warning("The DHT does not answer.")
                 .remedy("Check that UDP to the internet is allowed, or set `dht.bootstrap`."),
@@ -319,12 +317,12 @@ impl Problem {
                 "This machine lacks the latest access policy and denies all traffic until \
                  another machine sends it.",
             )
-            .remedy("If no machine has it, run `hopmesh policy set FILE` as an admin."),
+            .remedy(FIND_POLICY),
             Self::PolicyOutdated => warning(
                 "This machine lacks the latest access policy and keeps its last rules until \
                  another machine sends it.",
             )
-            .remedy("If no machine has it, run `hopmesh policy set FILE` as an admin."),
+            .remedy(FIND_POLICY),
             Self::PolicyUnreadable { file, reason } => error(format!(
                 "This machine denies all traffic, because it cannot read the access policy \
                  ({file} {reason})."
@@ -360,17 +358,7 @@ impl Problem {
             }
 
             // Routes and exits.
-            Self::ExitUnavailable { exit, cause } => {
-                let cause = exit_absence(*cause);
-                error(format!(
-                    "This machine uses the exit {exit}, which {cause}, so all traffic to the \
-                     internet is blocked."
-                ))
-                .remedy(
-                    "Choose another exit with `hopmesh exit use NODE`, or none with \
-                     `hopmesh exit use none`.",
-                )
-            }
+            Self::ExitUnavailable { exit, cause } => exit_unavailable(exit, *cause),
             Self::ExitCannotForward {
                 exit,
                 is_ipv6,
@@ -381,7 +369,7 @@ impl Problem {
                 "The kill switch blocks all traffic outside the mesh, because exit.state is \
                  damaged or cannot be read.",
             )
-            .remedy("Run `hopmesh exit use NODE`, or `hopmesh exit use none`."),
+            .remedy("Run `hopmesh exit use MACHINE`, or `hopmesh exit use none`."),
             Self::NoExit => error(
                 "The kill switch blocks this machine's internet traffic, because the network has \
                  no exit.",
@@ -398,7 +386,7 @@ impl Problem {
             }
             Self::ExitWithoutRoute => {
                 error("This machine is an exit, but has no IPv4 route to the internet.")
-                    .remedy("Connect it, or run `hopmesh exit withdraw`.")
+                    .remedy("Connect it, or run `hopmesh exit remove`.")
             }
             Self::RouterCannotForward {
                 router,
@@ -415,7 +403,7 @@ impl Problem {
                 "This machine is a router for {subnet}, but has no route to it."
             ))
             .remedy(format!(
-                "Connect it to that subnet, or run `hopmesh route withdraw {prefix}`."
+                "Connect it to that subnet, or run `hopmesh route remove {prefix}`."
             )),
             Self::RouteNeedsTun { prefix } => error(format!(
                 "The route to {prefix} does not work with --userspace."
@@ -423,7 +411,9 @@ impl Problem {
             .remedy("Advertise it again without --no-snat."),
             Self::RouteRejected { prefix, reason } => {
                 warning(format!("The route to {prefix} is rejected: {reason}."))
-                    .remedy("Advertise the subnet under another prefix, or renumber it.")
+                    .remedy(format!(
+                    "To reach it, run `hopmesh route advertise {prefix} --as PREFIX` on its router."
+                ))
             }
             Self::PublicRouteRejected { prefix, accept } => {
                 let setting = accept_setting(accept);
@@ -448,19 +438,20 @@ impl Problem {
             }
             Self::RangeInOtherUse {
                 range,
-                part,
+                uses,
                 is_blocked,
                 accept,
+                ..
             } => {
+                let uses = listed(uses);
                 let effect = if *is_blocked {
-                    "those that members have are blocked"
+                    "the addresses that members have there are blocked"
                 } else {
-                    "this machine does not use them in the mesh"
+                    "this machine does not use these addresses in the mesh"
                 };
                 let setting = accept_setting(accept);
                 warning(format!(
-                    "The network's range {range} overlaps with addresses that this machine uses \
-                     otherwise, in {part}, so {effect}."
+                    "The network's range {range} overlaps with {uses}, so {effect}."
                 ))
                 .remedy(format!(
                     "To give them to the members, set {setting} and run `hopmesh reload`."
@@ -471,10 +462,7 @@ impl Problem {
                  connected, so machines there that have the address of a member are not \
                  reachable."
             ))
-            .remedy(format!(
-                "Renumber {local}, or create a new Hopmesh network with another \
-                 `network.ipv4_range`."
-            )),
+            .remedy("If you need such a machine, give the member another address with `hopmesh assign`."),
 
             // Services and names.
             Self::ServiceNameTaken { names, holder } => service_name_taken(names, holder),
@@ -500,19 +488,11 @@ impl Problem {
             .remedy("Free the port, or publish the service with another one."),
             Self::ServiceUnhealthy {
                 service,
-                version,
                 server,
                 reason,
-            } => {
-                let option = version
-                    .as_ref()
-                    .map(|version| format!(" --version {version}"))
-                    .unwrap_or_default();
-                warning(format!("Service {service} is unhealthy ({reason}).")).remedy(format!(
-                    "Start or repair its server at {server}, or run \
-                     `hopmesh unpublish {service}{option}`."
-                ))
-            }
+                ..
+            } => warning(format!("Service {service} is unhealthy ({reason})."))
+                .remedy(format!("If it should run, start its server at {server}.")),
             Self::RegistryFull => warning(
                 "More services are published than the machines of this network can store, so \
                  some cannot be found.",
@@ -652,16 +632,6 @@ impl Problem {
                 "Cannot assign the new addresses to the interface: {reason}."
             ))
             .remedy("Restart the node to try again."),
-            Self::Ipv6Off => {
-                let how = if cfg!(target_os = "linux") {
-                    "run `sysctl -w net.ipv6.conf.all.disable_ipv6=0`, and boot without \
-                     `ipv6.disable=1`"
-                } else {
-                    "switch IPv6 on"
-                };
-                warning("IPv6 is switched off, so this machine uses only IPv4 in the mesh.")
-                    .remedy(format!("To change that, {how}."))
-            }
             Self::MarksRefused => warning(
                 "Some peers may be unreachable, because this machine refuses to mark packets \
                  (SO_MARK), which exits and peers inside routed subnets need.",
@@ -716,9 +686,9 @@ impl Problem {
             }
             Self::DebugLogOn => warning("The node logs details, which can fill the disk.")
                 .remedy("When you have found the fault, run `hopmesh debug off`."),
-            Self::ProxyCannotListen { reason } => {
-                error(format!("The proxy cannot listen ({reason})."))
-                    .remedy("Change `proxy.listen`, and run `hopmesh reload`.")
+            Self::ProxyCannotListen { address, reason } => {
+                error(format!("The proxy cannot listen at {address}: {reason}."))
+                    .remedy("Choose another port with `hopmesh set proxy.listen 127.0.0.1:PORT`.")
             }
             Self::MetricsCannotListen { address, reason } => {
                 warning(format!("Cannot serve metrics at {address}: {reason}."))

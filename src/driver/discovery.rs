@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use overlay::{Carriers, DhtEvent, DhtRequest, DhtState, DhtView, Node, PeerState, PeerView, View};
+use overlay::{Carriers, DhtEvent, DhtRequest, DhtState, DhtView, Node, View};
 use problem::Problem;
 
 use super::state;
@@ -29,6 +29,10 @@ const RECEIVE_BUFFER_SIZE: usize = wire::datagram::SLOW_LENGTH_MAX + 1;
 /// Minimum time between two writes of DHT contacts, unless there are more of them than before.
 const CONTACTS_INTERVAL: Duration = Duration::from_secs(600);
 
+/// Time for the first answer of the DHT: several rounds of queries, after a slow lookup of its
+/// routers' names.
+const DHT_ENTRY_TIME: Duration = Duration::from_secs(15);
+
 /// The discovery mechanisms.
 pub(super) struct Discovery {
     underlay: Arc<dyn Underlay>,
@@ -37,6 +41,7 @@ pub(super) struct Discovery {
     dht: Option<Dht>,
     buffer: Box<[u8]>,
     state: DhtState,
+    started: Instant,
     /// The DHT contacts that were saved last, and when.
     saved: (Vec<SocketAddrV4>, Option<Instant>),
 }
@@ -79,6 +84,7 @@ impl Discovery {
             dht,
             buffer: vec![0; RECEIVE_BUFFER_SIZE].into(),
             state: DhtState::default(),
+            started: clock::now(),
             saved: (contacts, None),
         }
     }
@@ -244,6 +250,7 @@ impl Discovery {
             is_enabled: self.dht.is_some(),
             nodes: self.state.nodes,
             is_bootstrapped: self.state.is_entered,
+            is_silent: self.is_dht_silent(),
             last_published: node
                 .peering()
                 .last_published()
@@ -251,13 +258,17 @@ impl Discovery {
         }
     }
 
-    /// Reports a problem if the DHT does not answer while no peer is connected, because the Node
-    /// then has no other way to find peers.
+    fn is_dht_silent(&self) -> bool {
+        let has_had_time = clock::now() >= self.started + DHT_ENTRY_TIME;
+        self.dht.is_some() && !self.state.is_entered && has_had_time
+    }
+
+    /// Reports a problem if the DHT does not answer while the Node misses all peers, because it then
+    /// has no other way to find them.
     pub(super) fn dht_problem(&self, view: &View) -> Option<Problem> {
-        let is_connected = |peer: &PeerView| peer.state == PeerState::Connected;
-        let is_alone = !view.peers.is_empty() && !view.peers.iter().any(is_connected);
-        let waits = self.dht.is_some() && !self.state.is_entered && is_alone && !view.is_revoked;
-        waits.then_some(Problem::DhtSilentWhileAlone)
+        let is_alone = |problem: &Problem| matches!(problem, Problem::NoPeerAnswers { .. });
+        (self.is_dht_silent() && view.problems.iter().any(is_alone))
+            .then_some(Problem::DhtSilentWhileAlone)
     }
 }
 

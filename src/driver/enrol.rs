@@ -3,11 +3,12 @@
 
 mod names;
 mod rendezvous;
+mod silence;
 mod tcp;
 
 pub(super) use rendezvous::DhtParams;
+pub(crate) use silence::Unanswered;
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -62,15 +63,6 @@ pub(super) struct Joined {
     pub(super) by_tcp: bool,
     /// The URLs of the invite, starting with the one that has answered.
     pub(super) invite_urls: Vec<StreamUrl>,
-}
-
-/// No member has answered. The text gives the likely causes.
-#[derive(Debug, thiserror::Error)]
-#[error("{text}")]
-pub(crate) struct Unanswered {
-    text: String,
-    /// Whether the text ends with a firewall as the likely cause.
-    pub(crate) suspects_firewall: bool,
 }
 
 /// Joins a network with an invite and reports progress. Fails if the issuer does not answer within
@@ -152,13 +144,12 @@ pub(super) async fn enrol(
                     invite_urls: tcp.into_urls(),
                 });
             }
-            JoinOutput::Failed(error @ (JoinError::NoAnswer | JoinError::NoRendezvous)) => {
-                let hint = firewall_hint(joiner.addresses());
-                let suspects_firewall = !hint.is_empty();
-                bail!(Unanswered {
-                    text: tcp.explain(error.to_string()) + &hint,
-                    suspects_firewall
-                })
+            JoinOutput::Failed(JoinError::NoAnswer | JoinError::NoRendezvous) => {
+                let addresses = joiner.addresses().iter().map(Candidate::socket_address);
+                bail!(silence::explain(
+                    &Vec::from_iter(addresses),
+                    &tcp.findings()
+                ))
             }
             JoinOutput::Failed(error) => return Err(error.into()),
             JoinOutput::Wait(until) => {
@@ -195,23 +186,6 @@ pub(super) async fn enrol(
             }
         }
     }
-}
-
-/// The end of the message for a join without an answer.
-fn firewall_hint(addresses: &[Candidate]) -> String {
-    let ports: BTreeSet<u16> = addresses
-        .iter()
-        .map(|it| it.socket_address().port())
-        .collect();
-    if ports.is_empty() {
-        return String::new();
-    }
-    let ports = ports
-        .iter()
-        .map(u16::to_string)
-        .collect::<Vec<_>>()
-        .join(" or ");
-    format!(". A likely cause is a firewall that drops UDP port {ports}")
 }
 
 /// Waits until a datagram may have arrived, a stream, a lookup or the DHT has an event for the

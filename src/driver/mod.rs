@@ -27,6 +27,7 @@ mod lifecycle;
 mod lookup;
 mod offline;
 mod outputs;
+mod outside;
 mod pace;
 mod params;
 mod ping;

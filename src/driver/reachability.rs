@@ -146,13 +146,15 @@ impl Reachability {
         self.url_problem.is_some()
     }
 
-    /// The problems with streams. A failed dial only matters while the node is cut off.
+    /// The problems with streams. A failed dial only matters while no peer is connected.
     pub(super) fn stream_problems(&self, node: &Node) -> impl Iterator<Item = Problem> {
         let error = self.streams.as_ref().and_then(Streams::dial_error);
         let failure = match error {
-            Some(error) if node.peering().is_cut_off() => Some(Problem::StreamFailed {
-                reason: error.to_string(),
-            }),
+            Some(error) if node.peering().is_cut_off() && node.peering().is_isolated() => {
+                Some(Problem::StreamFailed {
+                    reason: error.to_string(),
+                })
+            }
             Some(_) | None => None,
         };
         failure.into_iter().chain(self.url_problem.clone())

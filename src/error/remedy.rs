@@ -22,8 +22,8 @@ pub(super) fn find(error: &(dyn Error + 'static)) -> Option<String> {
         for_enrolment(refusal)
     } else if error.is::<ExpiredInvite>() {
         Some("create a new one with `hopmesh invite`, or set the clock".to_owned())
-    } else if let Some(error) = error.downcast_ref() {
-        for_silence(error)
+    } else if error.is::<Unanswered>() {
+        Some("`hopmesh status` on the inviting machine shows what to do there".to_owned())
     } else {
         for_store(error.downcast_ref()?)
     }
@@ -68,7 +68,7 @@ fn for_command(error: &CommandError) -> Option<String> {
         ),
         CommandError::GuestElsewhere(_, host) => &format!("run this command on {host}"),
         CommandError::GuestNameInUse(name) => &format!(
-            "remove them with `hopmesh tag {name} --clear` or `hopmesh unpublish NAME`, and \
+            "remove them with `hopmesh tag {name} --clear` or `hopmesh services remove NAME`, and \
              add them again under the new name"
         ),
         CommandError::GuestKeyRemoved => {
@@ -95,7 +95,7 @@ fn for_command(error: &CommandError) -> Option<String> {
             "wait until it is connected to another machine, or replace the policy with \
              `hopmesh policy set FILE`"
         }
-        CommandError::NameInPolicy(name) => &format!("`hopmesh rename {name} --node NODE`"),
+        CommandError::NameInPolicy(name) => &format!("`hopmesh rename MACHINE {name}`"),
         CommandError::FormerNameInPolicy(..) => {
             "change that with `hopmesh policy edit` or `hopmesh dns forward` first"
         }
@@ -118,8 +118,8 @@ fn for_service(error: &PublishError) -> Option<String> {
     let remedy = match error {
         PublishError::Revoked => "`hopmesh status` says how it can return",
         PublishError::Taken { name, holder } => &format!(
-            "choose another, publish it on {holder} again with `--allow-publisher NODE`, or \
-             ask an admin to run `hopmesh delegate NODE {name}`"
+            "choose another, publish it on {holder} again with `--allow-publisher MACHINE`, or \
+             ask an admin to run `hopmesh delegate MACHINE {name}`"
         ),
         PublishError::NotShared(name) => {
             &format!("ask an admin to publish {name} with `--allow-publisher any`")
@@ -139,7 +139,7 @@ fn for_enrolment(error: &EnrolmentRefusal) -> Option<String> {
         EnrolmentRefusal::Used => "create another with `hopmesh invite`",
         EnrolmentRefusal::Expired => "create another with `hopmesh invite`",
         EnrolmentRefusal::NameTaken => {
-            "choose another with --node-name; a name that the access policy uses must be in \
+            "choose another with --machine-name; a name that the access policy uses must be in \
              the invite"
         }
         EnrolmentRefusal::AddressTaken => "create another invite with a different --address",
@@ -148,12 +148,6 @@ fn for_enrolment(error: &EnrolmentRefusal) -> Option<String> {
         _ => return None,
     };
     Some(remedy.to_owned())
-}
-
-fn for_silence(error: &Unanswered) -> Option<String> {
-    let remedy = "`hopmesh status` on the inviting machine shows the command that opens its own; \
-        a hosting provider may have another one";
-    error.suspects_firewall.then(|| remedy.to_owned())
 }
 
 #[expect(

@@ -44,7 +44,7 @@ pub enum RequestError {
     #[error("this machine uses an exit itself: run `hopmesh exit use none` first")]
     UsesExit,
     /// An exit cannot use another one.
-    #[error("this machine is an exit itself: run `hopmesh exit withdraw` first")]
+    #[error("this machine is an exit itself: run `hopmesh exit remove` first")]
     IsExit,
     /// The kill switch would cut a connection that has come in from outside the mesh.
     #[error(

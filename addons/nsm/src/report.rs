@@ -55,7 +55,7 @@ pub(crate) fn report(table: &Table, directory: &Directory, handlers: &Handlers) 
             let unit = permanent.unit();
             let text = format!(
                 "the permanent {kind} {id} of the service {service} is down: see \
-                 `journalctl -u {unit}`, or run `sudo hopmesh wire close {id}`"
+                 `journalctl -u {unit}`, or run `sudo hopmesh wire remove {id}`"
             );
             report
                 .problems

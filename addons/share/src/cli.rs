@@ -64,8 +64,9 @@ struct Lifetime(Option<u64>);
 enum Action {
     /// Show the shares of this machine and their visitors
     List,
-    /// End a share and disconnect its visitors
-    Stop {
+    /// Remove a share and disconnect its visitors
+    #[command(alias = "stop")]
+    Remove {
         /// Name of the service, or the ID of one of its links
         name: String,
     },
@@ -87,7 +88,7 @@ impl ShareCommand {
         let options = &self.options;
         ensure!(
             self.action.is_none() || self.create.name.is_none(),
-            "put the command first, as in `hopmesh share stop web`"
+            "put the command first, as in `hopmesh share remove web`"
         );
         let (json, text) = match self.action {
             Some(Action::Run(settings)) => return agent::run(options, settings).await,
@@ -110,7 +111,7 @@ impl ShareCommand {
                     text.unwrap_or_else(|| "Nothing is shared.".into()),
                 )
             }
-            Some(Action::Stop { name }) => {
+            Some(Action::Remove { name }) => {
                 let (ids, _): (Vec<String>, _) =
                     call(options, PROGRAM, &Request::Stop(name.clone())).await?;
                 (
@@ -198,7 +199,7 @@ fn describe_new(share: &Summary) -> String {
         ));
     }
     parts.push(format!(
-        "Anyone with this link can use the service. End it with `sudo hopmesh share stop {}`.",
+        "Anyone with this link can use the service. End it with `sudo hopmesh share remove {}`.",
         share.name
     ));
     parts.extend(

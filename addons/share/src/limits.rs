@@ -226,7 +226,7 @@ pub(crate) const RELAYED_HANDSHAKES_MAX: usize = 128;
 /// many.
 pub(crate) const FILES_MAX: u64 = 16_384;
 /// Sockets to services get 1/N of these files: in total, and for one subscriber at a share. The rest
-/// keeps `share stop` working.
+/// keeps `share remove` working.
 pub(crate) const FILE_DIVISORS: [u64; 2] = [2, 16];
 /// Connections from one IPv4 address or IPv6 /56: a school class behind one NAT.
 pub(crate) const SOURCE_CONNECTIONS_MAX: usize = 64;

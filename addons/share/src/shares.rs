@@ -203,11 +203,9 @@ impl Shares {
         let mut all = self.all();
         if all.len() >= SHARES_MAX {
             let ended = all.iter().position(|shared| shared.end().is_some());
-            all.remove(
-                ended.context(
-                    "this machine has too many shares: end one with `hopmesh share stop`",
-                )?,
-            );
+            all.remove(ended.context(
+                "this machine has too many shares: end one with `hopmesh share remove`",
+            )?);
         }
         all.push(shared.clone());
         let previous = self.all.replace(all);

@@ -69,22 +69,31 @@ impl ConfigFile {
     /// [`ConfigError`].
     pub fn read(&self) -> Result<Configuration, ConfigError> {
         let path = self.path.clone();
-        let text = match fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !self.is_required => {
-                String::new()
-            }
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                return Err(ConfigError::NotPermitted(path));
-            }
-            Err(error) => return Err(ConfigError::Unreadable(path, error.to_string())),
-        };
+        let text = self.text()?;
 
         // The file is parsed alone first, so that an error names the right source.
         config::parse(&text).map_err(|error| ConfigError::Invalid(path, error.to_string()))?;
         let settings = config::parse_with_variables(&text, &variables())
             .map_err(|error| ConfigError::InvalidVariable(error.to_string()))?;
         Ok(Configuration { text, settings })
+    }
+
+    /// Reads the file without parsing it. The network's own file is empty if it does not exist.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub fn text(&self) -> Result<String, ConfigError> {
+        let path = self.path.clone();
+        match fs::read_to_string(&path) {
+            Ok(text) => Ok(text),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !self.is_required => {
+                Ok(String::new())
+            }
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                Err(ConfigError::NotPermitted(path))
+            }
+            Err(error) => Err(ConfigError::Unreadable(path, error.to_string())),
+        }
     }
 }
 

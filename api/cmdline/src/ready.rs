@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use wire::Invite;
 
-use crate::{Context, Failure};
+use crate::{Context, Failure, hint};
 
 const EXPERIMENTAL: &str = "This mode is experimental on this system: it has been compiled, but \
     never tested on a real machine. Please report problems with `hopmesh bug-report`.";
@@ -85,6 +85,7 @@ pub fn announce(
             "changed": change != Change::Nothing,
             "is_new_member": change == Change::NewMember,
             "warnings": warnings,
+            "outside": status.outside,
         }));
     }
 
@@ -117,6 +118,18 @@ pub fn announce(
         context.print_line(format!(
             "This machine is in several networks: select this one with --network {name}."
         ))?;
+    }
+
+    // The warning about a firewall has the same commands.
+    if let Some(outside) = status.outside {
+        let text = if outside.code == "firewall-drops" {
+            outside.summary
+        } else {
+            outside.text()
+        };
+        let text = hint::adapt(&text, &context.program());
+        context.print_line("")?;
+        context.print_lines(sdk::wrap(&text, context.screen.columns))?;
     }
 
     for warning in warnings {
@@ -224,6 +237,7 @@ mod tests {
             "changed": true,
             "is_new_member": false,
             "warnings": [],
+            "outside": null,
         });
         assert_eq!(print(INVITE), golden);
         assert_eq!(print(None)["invite"], json!(null));

@@ -1,5 +1,5 @@
 //! Finds the words that can follow a partial command line. It reads the parser's definition, so a
-//! new command needs no code here: the placeholder of an argument, such as `NODE` or `SERVICE`,
+//! new command needs no code here: the placeholder of an argument, such as `MACHINE` or `SERVICE`,
 //! selects the names.
 //!
 //! clap_complete has such an engine too, but only as an unstable feature, and its static scripts
@@ -199,16 +199,16 @@ fn values(argument: &Arg, prefix: &str, names: impl Fn(Kind) -> Vec<String>) -> 
     for placeholder in placeholders.flat_map(|placeholder| placeholder.split('|')) {
         let kinds: &[Kind] = match placeholder {
             "FILE" | "DIR" => return Completion::Files,
-            "NODE" => &[Kind::Node],
+            "MACHINE" | "NODE" => &[Kind::Node],
             "GUEST" => &[Kind::Guest],
             "SERVICE" => &[Kind::Service],
-            "MACHINE" | "FROM" => &[Kind::Node, Kind::Guest],
+            "FROM" => &[Kind::Node, Kind::Guest],
             "TO[:PORT]" => &[Kind::Node, Kind::Guest, Kind::Service],
             _ => &[],
         };
         words.extend(kinds.iter().copied().flat_map(&names));
 
-        // As in `NODE|none`.
+        // As in `MACHINE|none`.
         if placeholder
             .bytes()
             .all(|letter| letter.is_ascii_lowercase())

@@ -123,6 +123,34 @@ pub struct Problem {
     #[serde(serialize_with = "crate::json::text")]
     pub remedy: ::prost::alloc::string::String,
 }
+/// Whether machines outside can reach the network. docs/reference/reachability.md lists all codes.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OutsideAccess {
+    /// The answer.
+    #[prost(enumeration = "OutsideVerdict", tag = "1")]
+    #[serde(serialize_with = "crate::json::name::<OutsideVerdict, _>")]
+    #[serde(deserialize_with = "crate::json::number::<OutsideVerdict, _>")]
+    pub verdict: i32,
+    /// Stable name of the fact that decides it, such as no-open-port.
+    #[prost(string, tag = "2")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub code: ::prost::alloc::string::String,
+    /// Its details, by name. A list is written as JSON.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub fields: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The answer and its reason, as one sentence. The words may change.
+    #[prost(string, tag = "4")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub summary: ::prost::alloc::string::String,
+    /// What to do, in whole sentences; empty if the network is reachable.
+    #[prost(string, tag = "5")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub next_step: ::prost::alloc::string::String,
+}
 /// A warning of a command, or a finding of Why. docs/reference/warnings.md lists them all.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -220,6 +248,39 @@ impl ExitState {
             "EXIT_STATE_REMOVED" => Some(Self::Removed),
             "EXIT_STATE_IDLE" => Some(Self::Idle),
             "EXIT_STATE_NOT_APPROVED" => Some(Self::NotApproved),
+            _ => None,
+        }
+    }
+}
+/// Whether a machine in another place can connect to the network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum OutsideVerdict {
+    /// Not known yet.
+    Unspecified = 0,
+    /// It can.
+    Reachable = 1,
+    /// It cannot.
+    Unreachable = 2,
+}
+impl OutsideVerdict {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "OUTSIDE_VERDICT_UNSPECIFIED",
+            Self::Reachable => "OUTSIDE_VERDICT_REACHABLE",
+            Self::Unreachable => "OUTSIDE_VERDICT_UNREACHABLE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OUTSIDE_VERDICT_UNSPECIFIED" => Some(Self::Unspecified),
+            "OUTSIDE_VERDICT_REACHABLE" => Some(Self::Reachable),
+            "OUTSIDE_VERDICT_UNREACHABLE" => Some(Self::Unreachable),
             _ => None,
         }
     }
@@ -1461,6 +1522,15 @@ pub struct StatusReply {
     /// The newest version that a member runs; absent unless it is newer than this daemon.
     #[prost(message, optional, tag = "28")]
     pub newer_version: ::core::option::Option<NewerVersion>,
+    /// Whether machines outside can reach the network; absent for a revoked node.
+    #[prost(message, optional, tag = "33")]
+    pub outside: ::core::option::Option<OutsideAccess>,
+    /// Path of the configuration that the node reads. Viewers do not get it.
+    #[prost(string, optional, tag = "31")]
+    pub config_file: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether the caller is a viewer or a desktop user, who may not manage the network.
+    #[prost(bool, tag = "32")]
+    pub is_viewer: bool,
 }
 /// A version of Hopmesh. Members report their versions themselves, so it need not exist.
 #[derive(serde::Serialize)]
@@ -1983,6 +2053,9 @@ pub struct NetcheckReply {
     /// Access from networks that allow only the web; absent in replies of older daemons.
     #[prost(message, optional, tag = "15")]
     pub web_access: ::core::option::Option<WebAccess>,
+    /// Whether machines outside can reach the network.
+    #[prost(message, optional, tag = "23")]
+    pub outside: ::core::option::Option<OutsideAccess>,
 }
 /// Access from networks that allow only the web.
 #[derive(serde::Serialize)]
@@ -2118,6 +2191,9 @@ pub struct Dht {
     /// The setting `dht.bootstrap`, each as HOST:PORT. Empty means BitTorrent's well-known nodes.
     #[prost(string, repeated, tag = "5")]
     pub bootstrap: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether it has had time to answer, and does not.
+    #[prost(bool, tag = "6")]
+    pub is_silent: bool,
 }
 /// Request to explain the path to a node.
 #[derive(serde::Serialize)]
@@ -6759,7 +6835,7 @@ pub struct InviteRequest {
 }
 /// An invite. It is a secret: the machines that use it first join the network.
 #[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InviteReply {
     /// One line of text for `hopmesh join`.
     #[prost(string, tag = "1")]
@@ -6775,6 +6851,9 @@ pub struct InviteReply {
     #[prost(string, tag = "4")]
     #[serde(serialize_with = "crate::json::text")]
     pub id: ::prost::alloc::string::String,
+    /// Whether machines outside can use it.
+    #[prost(message, optional, tag = "5")]
+    pub outside: ::core::option::Option<OutsideAccess>,
 }
 /// Request for the list of invites.
 #[derive(serde::Serialize)]
@@ -9083,7 +9162,8 @@ pub struct PolicyChange {
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PolicyEffect {
-    /// Access that machines gain or lose.
+    /// Access that machines gain or lose. It omits the resources of add-ons that the network does not use, unless a rule
+    /// grants them.
     #[prost(message, repeated, tag = "1")]
     pub changes: ::prost::alloc::vec::Vec<AccessChange>,
     /// Number of further changes that are not listed.
@@ -9112,6 +9192,12 @@ pub struct PolicyEffect {
     /// The first 1,000 warnings as data.
     #[prost(message, repeated, tag = "9")]
     pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+    /// Access that stays allowed, if any is lost. `is_gained` is set.
+    #[prost(message, repeated, tag = "10")]
+    pub kept: ::prost::alloc::vec::Vec<AccessChange>,
+    /// Number of further such entries that are not listed.
+    #[prost(uint32, tag = "11")]
+    pub kept_omitted: u32,
 }
 /// Each of the sources gains or loses the same access to each of the destinations.
 #[derive(serde::Serialize)]
@@ -11418,6 +11504,9 @@ pub struct SubnetRouter {
     /// Its place among the routers that admins prefer, starting with 1; absent if it has none.
     #[prost(uint32, optional, tag = "9")]
     pub rank: ::core::option::Option<u32>,
+    /// Whether an admin has declined to approve it.
+    #[prost(bool, tag = "10")]
+    pub is_declined: bool,
 }
 /// State of a route on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -11626,7 +11715,7 @@ pub mod routes_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Routes", "Approve"));
             self.inner.unary(req, path, codec).await
         }
-        /// Revokes the approval of a route. Requires an admin.
+        /// Revokes the approval of a route, or declines one that waits for it. Requires an admin.
         pub async fn reject(
             &mut self,
             request: impl tonic::IntoRequest<super::RejectRouteRequest>,
@@ -11731,7 +11820,7 @@ pub mod routes_server {
             tonic::Response<super::ApproveRouteReply>,
             tonic::Status,
         >;
-        /// Revokes the approval of a route. Requires an admin.
+        /// Revokes the approval of a route, or declines one that waits for it. Requires an admin.
         async fn reject(
             &self,
             request: tonic::Request<super::RejectRouteRequest>,
@@ -14751,6 +14840,15 @@ impl crate::Named for ExitState {
             Self::Removed => "removed",
             Self::Idle => "idle",
             Self::NotApproved => "not-approved",
+        }
+    }
+}
+impl crate::Named for OutsideVerdict {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unknown",
+            Self::Reachable => "reachable",
+            Self::Unreachable => "unreachable",
         }
     }
 }

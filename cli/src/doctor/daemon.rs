@@ -1,6 +1,8 @@
 //! Checks that the daemon is running, and repeats the problems that it reports, including those of
 //! the DHT.
 
+use api::OutsideVerdict;
+use cmdline::hint;
 use platform::service;
 
 use super::{Outcome, Reached};
@@ -25,7 +27,10 @@ pub(super) fn judge(reached: &Reached, network: &str, program: &str) -> Outcome 
         ),
         Reached::Up(answers) if answers.status.is_revoked => Outcome::failed(
             "this machine was revoked",
-            format!("run `{program} leave`, then `{program} join` with a new invite"),
+            format!(
+                "ask an admin to approve it again; otherwise run `{program} leave`, then \
+                 `{program} join` with a new invite"
+            ),
         ),
         // The daemon's messages already contain solutions.
         Reached::Up(answers) => {
@@ -64,6 +69,21 @@ pub(crate) fn repeat_problems(reporter: &str, problems: &[String], program: &str
     )
 }
 
+/// Repeats the verdict on reachability. A network that is used only at home needs none.
+pub(super) fn judge_outside(access: Option<&api::OutsideAccess>, program: &str) -> Outcome {
+    let Some(access) = access else {
+        return Outcome::skipped("the daemon is too old to tell");
+    };
+    let adapted = |text: &str| hint::adapt(text, program);
+    match access.verdict() {
+        OutsideVerdict::Reachable => Outcome::ok(&access.summary),
+        OutsideVerdict::Unreachable => {
+            Outcome::warning(&access.summary, adapted(&access.next_step))
+        }
+        OutsideVerdict::Unspecified => Outcome::skipped(adapted(&access.text())),
+    }
+}
+
 /// Members find each other through the DHT after all their addresses have changed.
 pub(super) fn judge_dht(dht: Option<&api::Dht>) -> Outcome {
     let Some(dht) = dht else {
@@ -71,6 +91,9 @@ pub(super) fn judge_dht(dht: Option<&api::Dht>) -> Outcome {
     };
     if !dht.enabled {
         return Outcome::ok("disabled in the configuration");
+    }
+    if !dht.bootstrapped && !dht.is_silent {
+        return Outcome::skipped("the node has just started");
     }
     if !dht.bootstrapped || dht.nodes == 0 {
         return Outcome::warning(

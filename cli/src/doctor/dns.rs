@@ -158,7 +158,7 @@ fn judge(facts: &DnsFacts) -> Outcome {
         Ok(answered) if answered.is_empty() || !answered.is_subset(own) => {
             return Outcome::failed(
                 format!(
-                    "the daemon's DNS server returns {} for {name}, but the node has {}",
+                    "the daemon's DNS server returns {} for {name}, but this machine has {}",
                     listed(answered),
                     listed(own)
                 ),
@@ -180,7 +180,7 @@ fn judge(facts: &DnsFacts) -> Outcome {
         ),
         Ok(found) => Outcome::failed(
             format!(
-                "programs get {} for {name}, but the node has {}",
+                "programs get {} for {name}, but this machine has {}",
                 listed(found),
                 listed(own)
             ),

@@ -15,10 +15,10 @@ pub(super) fn capabilities(inputs: &Inputs) -> Outcome {
 
 pub(super) fn routes(status: &api::StatusReply) -> Outcome {
     let network = status.network.clone().unwrap_or_default();
-    let ranges: Vec<IpNet> = [network.ipv4_range, network.ipv6_prefix]
-        .iter()
-        .filter_map(|text| text.parse().ok())
-        .collect();
+    // The node knows which of its ranges it uses. IPv6 may be switched off.
+    let both = vec![network.ipv4_range, network.ipv6_prefix];
+    let used = status.firewall.clone().map_or(both, |it| it.ranges);
+    let ranges: Vec<IpNet> = used.iter().filter_map(|text| text.parse().ok()).collect();
     doctor::check_routes(&ranges, &status.interface.clone().unwrap_or_default().name)
 }
 

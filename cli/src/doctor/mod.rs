@@ -235,6 +235,12 @@ fn run_checks(inputs: &Inputs) -> Vec<Finding> {
             with_tun(&|| with_answers(&|answers| dns::check(inputs, &answers.status))),
         ),
         (
+            "outside",
+            with_answers(&|answers| {
+                daemon::judge_outside(answers.status.outside.as_ref(), &inputs.program)
+            }),
+        ),
+        (
             "DHT",
             with_answers(&|answers| daemon::judge_dht(answers.netcheck.dht.as_ref())),
         ),

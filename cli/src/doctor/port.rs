@@ -20,6 +20,11 @@ struct PortFacts {
 }
 
 pub(super) fn check(inputs: &Inputs) -> Outcome {
+    // The daemon would look like another program.
+    if inputs.daemon.is_none() && matches!(inputs.reached, super::Reached::NotPermitted) {
+        return Outcome::skipped(format!("finding the daemon needs {PRIVILEGES}"));
+    }
+
     let reported = inputs
         .answers()
         .ok()

@@ -20,7 +20,8 @@ fn broadcast_names_the_machines_that_do_not_take_part() {
     let daemon = FakeDaemon::new().on(move |_: api::BroadcastRequest| Ok(reply.clone()));
     let out = daemon.run(&["broadcast", "on"]).out;
     assert!(
-        out.starts_with("broadcast and multicast are on\n") && out.contains("older Hopmesh on nas"),
+        out.starts_with("Broadcast and multicast are on.\n")
+            && out.contains("older Hopmesh on nas"),
         "{out}"
     );
 }

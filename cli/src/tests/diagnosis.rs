@@ -41,6 +41,7 @@ fn netcheck() -> api::NetcheckReply {
         path: Some(path(api::PathKind::Direct)),
     };
     api::NetcheckReply {
+        outside: None,
         nat: Some(hard_nat()),
         observed: vec![
             seen("198.51.100.1:3462", "d"),
@@ -66,6 +67,7 @@ fn netcheck() -> api::NetcheckReply {
         lighthouses: vec![],
         lan: Some(api::Lan { beacons: 2 }),
         dht: Some(api::Dht {
+            is_silent: false,
             enabled: true,
             nodes: 120,
             bootstrapped: true,

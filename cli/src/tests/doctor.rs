@@ -314,7 +314,7 @@ fn a_bug_report_has_sections_and_no_public_addresses() {
     assert_eq!((done.code, done.err.as_str()), (0, ""));
     assert_eq!(
         done.out,
-        format!("wrote {target}: read it before you send it\n")
+        format!("Wrote {target}: read it before you send it.\n")
     );
     assert_eq!(
         fs::metadata(&path).unwrap().permissions().mode() & 0o777,

@@ -75,7 +75,7 @@ office       reachable        -                  IPv4
     let alone = FakeDaemon::new().on(move |_: api::ListExitsRequest| Ok(offered()));
     assert_eq!(
         alone.run(&["exit", "list"]).out,
-        "this machine is an exit\nthere are no other exits\n"
+        "This machine is an exit.\nThere are no other exits.\n"
     );
 }
 
@@ -107,7 +107,7 @@ fn exit_use_selects_an_exit_or_none() {
     );
     assert_eq!(
         daemon.run(&["exit", "use", "none"]).out,
-        "this machine uses no exit\n"
+        "This machine uses no exit.\n"
     );
     assert_eq!(
         daemon.run(&["exit", "use", "none", "--json"]).json(),
@@ -154,7 +154,7 @@ fn exit_use_none_works_without_a_daemon() {
     let done = hopmesh(&[&words[..], &["none"]].concat());
     assert_eq!(
         (done.code, done.out.as_str()),
-        (0, "this machine uses no exit\n")
+        (0, "This machine uses no exit.\n")
     );
     assert!(!state.exists());
     let done = hopmesh(&[&words[..], &["b"]].concat());

@@ -249,7 +249,7 @@ fn guest_remove_succeeds_or_names_the_guests_host() {
     });
     assert_eq!(
         daemon.run(&["guest", "remove", "phone"]).out,
-        "removed guest phone\n"
+        "Removed guest phone.\n"
     );
     let json = daemon.run(&["guest", "remove", "phone", "--json"]).json();
     assert_eq!(

@@ -1,4 +1,4 @@
-//! `invite` with several uses, `invite list`, `invite cancel` and `invite provisional`.
+//! `invite` with several uses, `invite list`, `invite remove` and `invite provisional`.
 
 use api::{InviteState, InviteSummary};
 
@@ -134,7 +134,7 @@ fn a_cancellation_names_the_machines_that_stay() {
     });
     let out = daemon.run(&["invite", "cancel", "k3vq"]).out;
     assert!(
-        out.starts_with("cancelled invite k3vq7dma\njoined with it: web, web-2;"),
+        out.starts_with("Cancelled invite k3vq7dma.\njoined with it: web, web-2;"),
         "{out}"
     );
     assert!(out.contains("no other machine is connected"), "{out}");

@@ -138,11 +138,11 @@ fn changes_that_older_machines_ignore_print_a_warning() {
     }
     assert_eq!(
         daemon.run(&["demote", "b"]).out,
-        "b is now a member\nthe machines that it has admitted stay members: d, e\nWarning: \
+        "b is now a member\nThe machines that it has admitted stay members: d, e.\nWarning: \
          upgrade c\n"
     );
     assert_eq!(
         daemon.run(&["revoke", "phone"]).out,
-        "removed phone, a guest of c\nWarning: upgrade c\n"
+        "Removed phone, a guest of c.\nWarning: upgrade c\n"
     );
 }

@@ -119,6 +119,9 @@ pub(super) fn status() -> api::StatusReply {
         ..api::Path::default()
     };
     api::StatusReply {
+        outside: None,
+        config_file: None,
+        is_viewer: false,
         omitted_members: 0,
         newer_version: None,
         nat64_prefix: None,

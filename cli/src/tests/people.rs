@@ -86,21 +86,21 @@ fn an_admins_commands_answer_in_one_line() {
         (&["invite"][..], "hopmesh1x\n"),
         (
             &["assign", "b", "10.7.0.9"],
-            "b now has the address 10.7.0.9\n",
+            "b now has the address 10.7.0.9.\n",
         ),
         (&["delegate", "b", "web", "db"], "b owns web, db\n"),
         (
             &["delegate", "b"],
-            "b no longer has reserved service names\n",
+            "b no longer has reserved service names.\n",
         ),
         (
             &["revoke", "b"],
-            "revoked b (id b0); rotating the network key\n",
+            "Revoked b (id b0); rotating the network key.\n",
         ),
-        (&["down"], "network home: the node is down\n"),
+        (&["down"], "Network home: the node is down.\n"),
         (
             &["leave"],
-            "network home: this machine is no longer a member\n",
+            "Network home: this machine is no longer a member.\n",
         ),
     ] {
         let done = daemon.run(arguments);

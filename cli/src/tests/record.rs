@@ -147,7 +147,7 @@ fn get_prints_one_value() {
     for (words, sentence) in [
         (
             &["notes/door"][..],
-            "a and b each have a record notes/door: choose one with --owner NODE",
+            "a and b each have a record notes/door: choose one with --owner MACHINE",
         ),
         (
             &["notes/door", "--owner", "c"],

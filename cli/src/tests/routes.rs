@@ -127,7 +127,7 @@ fn route_commands_print_their_results() {
     }
     assert_eq!(
         daemon.run(&["route", "withdraw", "10.50.1.0/24"]).out,
-        "10.50.1.0/24 is no longer advertised\n"
+        "10.50.1.0/24 is no longer advertised.\n"
     );
 }
 

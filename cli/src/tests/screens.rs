@@ -91,7 +91,7 @@ fn troubled() -> api::StatusReply {
     reply.peers[0].name = "runner-".repeat(9);
     reply.problems = [
         "No peer answers: check that this machine's network allows outgoing UDP; \
-         `hopmesh netcheck` and `hopmesh why NODE` show details. After missing more than 16 \
+         `hopmesh netcheck` and `hopmesh why MACHINE` show details. After missing more than 16 \
          revocations, rejoin with `hopmesh leave` and a new invite.",
         "Cannot save a state file: no space is left to write /var/lib/hopmesh/home/records.state: \
          free some; the previous state is kept. The node retries every few seconds; until then, a \

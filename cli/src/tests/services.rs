@@ -113,7 +113,7 @@ fn only_our_own_instance_has_a_target() {
     let daemon = daemon(services);
     let out = daemon.run(&["services"]).out;
     assert!(
-        out.ends_with("  a\nweb 1 on this machine is proxied to printer:80\n"),
+        out.ends_with("  a\nweb 1 on this machine is proxied to printer:80.\n"),
         "{out}"
     );
     let services = daemon.run(&["services", "--json"]).json();
@@ -436,7 +436,7 @@ fn publish_prints_the_name_and_unpublish_confirms() {
     assert_eq!(
         daemon.run(&["unpublish", "web"]).out,
         "web is withdrawn (2 versions)\n\
-         it is also in the configuration: remove it there, or the next start publishes it again\n"
+         It is also in the configuration: remove it there, or the next start publishes it again.\n"
     );
     assert_eq!(
         daemon.run(&["unpublish", "web", "--json"]).json(),

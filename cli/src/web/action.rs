@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tonic::{Response, Status};
 
-use super::Selection;
 use super::add_ons::{self, List};
+use super::{Selection, settings};
 use crate::client::{self, Reconnecting};
 use crate::guest;
 
@@ -59,6 +59,8 @@ pub(super) enum Action {
     TestPolicy(Edit),
     SetPolicy(Edit),
     Log(api::LogRequest),
+    Settings {},
+    Set { key: String, value: Value },
     AddOns {},
     AddOn { list: List },
 }
@@ -147,6 +149,11 @@ impl Action {
             Self::TestPolicy(edit) => reply(client.policy().test(edit.change()).await),
             Self::SetPolicy(edit) => reply(client.policy().set(edit.change()).await),
             Self::Log(request) => reply(client.log().list(request).await),
+            Self::Settings {} => settings::list(selection).await.map_err(Status::aborted),
+            Self::Set { key, value } => {
+                let changed = settings::set(&key, &value, selection).await;
+                changed.map_err(Status::aborted)
+            }
             Self::AddOns {} => Ok(add_ons::overview(selection).await),
             Self::AddOn { list } => list
                 .read(selection.clone())

@@ -27,7 +27,9 @@ const FILES: &[(&str, &str)] = files![
     "assets/pages/phone.js",
     "assets/pages/policy.js",
     "assets/pages/routes.js",
+    "assets/pages/selection.js",
     "assets/pages/services.js",
+    "assets/pages/settings.js",
     "assets/router.js",
     "assets/server.js",
     "assets/style/base.css",
@@ -49,8 +51,8 @@ const FILES: &[(&str, &str)] = files![
 
 /// The first segments of the paths of pages. They share one file, whose script shows the page for
 /// the path.
-const PAGES: [&str; 9] = [
-    "", "machines", "add", "services", "dns", "routes", "access", "log", "add-ons",
+const PAGES: [&str; 10] = [
+    "", "machines", "add", "services", "dns", "routes", "access", "log", "settings", "add-ons",
 ];
 
 /// A file for the browser.

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::{Client, PathKind, PeerState};
+use api::{Client, ExitState, PathKind, PeerState};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tonic::{Response, Status};
@@ -24,6 +24,9 @@ pub(super) struct Listing {
     /// The IDs of subnet routers and exits.
     routers: BTreeSet<String>,
 }
+
+/// The roles `exit` and `router`, by the IDs of the machines that have any.
+type RoutingRoles = BTreeMap<String, BTreeSet<&'static str>>;
 
 #[derive(Serialize)]
 struct Row {
@@ -100,31 +103,17 @@ impl Listing {
         let routes = client.routes().list(api::ListRoutesRequest {}).await?;
 
         let status = status.into_inner();
-        let routers = routes
-            .into_inner()
-            .routes
-            .into_iter()
-            .flat_map(|it| it.routers);
-        let exits = client
-            .exits()
-            .list(api::ListExitsRequest {})
-            .await?
-            .into_inner()
-            .exits;
-        let ids = routers
-            .map(|it| it.id)
-            .chain(exits.into_iter().map(|it| it.id));
-        Ok(listed.map(|it| Self::new(status, it.machines, ids.collect())))
+        let exits = client.exits().list(api::ListExitsRequest {}).await?;
+        let routers = routing_roles(&status, routes.into_inner(), exits.into_inner());
+        Ok(listed.map(|it| Self::new(status, it.machines, routers)))
     }
 
-    fn new(
-        status: api::StatusReply,
-        machines: Vec<api::Machine>,
-        routers: BTreeSet<String>,
-    ) -> Self {
+    fn new(status: api::StatusReply, machines: Vec<api::Machine>, routers: RoutingRoles) -> Self {
         let peers = status.peers.into_iter().map(|it| (it.id.clone(), it));
         let mut peers: BTreeMap<String, api::Peer> = peers.collect();
-        let row = |machine: api::Machine| {
+        let row = |mut machine: api::Machine| {
+            let roles = routers.get(&machine.id).into_iter().flatten();
+            machine.roles.extend(roles.map(ToString::to_string));
             let peer = peers.remove(&machine.id).map(Box::new);
             Row {
                 reach: reach(&machine, peer.as_deref()),
@@ -137,7 +126,7 @@ impl Listing {
         Self {
             rows: machines.into_iter().map(row).collect(),
             domain: status.dns.map_or_else(usual, |dns| dns.domain),
-            routers,
+            routers: routers.into_keys().collect(),
         }
     }
 
@@ -195,6 +184,36 @@ impl Listing {
             .or_else(|| find(&|it| it.name == text));
         json!({ "machine": found })
     }
+}
+
+/// A machine has a role only while members can use it.
+fn routing_roles(
+    status: &api::StatusReply,
+    routes: api::ListRoutesReply,
+    exits: api::ListExitsReply,
+) -> RoutingRoles {
+    let mut roles = RoutingRoles::new();
+    for router in routes.routes.into_iter().flat_map(|it| it.routers) {
+        let is_active = router.is_approved && router.is_advertised;
+        roles
+            .entry(router.id)
+            .or_default()
+            .extend(is_active.then_some("router"));
+    }
+    for exit in exits.exits {
+        let is_usable = matches!(
+            exit.state(),
+            ExitState::Reachable | ExitState::Idle | ExitState::Unreachable
+        );
+        roles
+            .entry(exit.id)
+            .or_default()
+            .extend(is_usable.then_some("exit"));
+    }
+    if let Some(own) = status.node.as_ref().filter(|_| exits.is_exit) {
+        roles.entry(own.id.clone()).or_default().insert("exit");
+    }
+    roles
 }
 
 impl Row {
@@ -270,7 +289,7 @@ mod tests {
         Listing::new(
             api::StatusReply::default(),
             machines,
-            ["id7".to_owned()].into(),
+            [("id7".to_owned(), ["exit"].into())].into(),
         )
     }
 

@@ -30,6 +30,8 @@ pub(crate) enum Access {
     /// Every user, as a viewer. Operators, and programs with this permission, are not limited as
     /// viewers are. The method must change nothing, and return no secret.
     Viewer(Option<Permission>),
+    /// Operators, and the users in `desktop.users`. The method must not change the network.
+    Desktop,
 }
 
 /// The user of a connection, according to the kernel.
@@ -115,12 +117,13 @@ impl Caller {
         matches!(&self.rights, Rights::Program(Permissions { allow, .. }) if allow.is_empty())
     }
 
-    /// Like [`Caller::check`], as if there were no viewers.
+    /// Like [`Caller::check`], as if there were no viewers and no desktop users.
     pub(crate) fn check_own_rights(&self, access: Access) -> Result<(), Status> {
         match access {
             Access::Viewer(permission) => {
                 self.check(permission.map_or(Access::Operator, Access::Program))
             }
+            Access::Desktop => self.check(Access::Operator),
             Access::Owner | Access::Operator | Access::Program(_) => self.check(access),
         }
     }
@@ -129,7 +132,7 @@ impl Caller {
     /// this access.
     pub(super) fn check(&self, access: Access) -> Result<(), Status> {
         let refusal = match (&self.rights, access) {
-            (Rights::Owner, _) | (_, Access::Viewer(_)) => return Ok(()),
+            (Rights::Owner, _) | (_, Access::Viewer(_) | Access::Desktop) => return Ok(()),
             (Rights::Operator, Access::Operator | Access::Program(_)) => return Ok(()),
             (Rights::Program(Permissions { allow, .. }), Access::Program(needed))
                 if allow.contains(&needed) =>
@@ -194,6 +197,18 @@ impl Caller {
         self.uid
             .map_or_else(|| "an unknown user".to_owned(), |uid| format!("user {uid}"))
     }
+}
+
+/// Whether a list of names and IDs from the configuration has a user.
+pub(crate) fn is_listed(uid: u32, users: &[String]) -> bool {
+    if users.is_empty() {
+        return false;
+    }
+    let accounts = Accounts::read();
+    let names = accounts.names_of(uid);
+    users
+        .iter()
+        .any(|user| user.parse() == Ok(uid) || names.iter().any(|name| name == user))
 }
 
 /// Whether a name is short and plain enough for the log.

@@ -16,7 +16,7 @@ mod server;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use authorization::{Access, Caller};
+pub(crate) use authorization::{Access, Caller, is_listed};
 pub(crate) use programs::problems;
 pub(crate) use server::{GrpcFuture, serve};
 

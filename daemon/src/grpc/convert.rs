@@ -16,7 +16,9 @@ const NODE_TEXT_MAX: usize = 255;
 /// up.
 pub(super) fn parse_node(text: String) -> Result<String, Status> {
     if text.is_empty() || text.len() > NODE_TEXT_MAX || text.contains(char::is_control) {
-        return Err(invalid("expected a node's name, mesh address or ID prefix"));
+        return Err(invalid(
+            "expected a machine's name, mesh address or ID prefix",
+        ));
     }
     Ok(text)
 }

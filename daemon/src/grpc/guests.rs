@@ -137,7 +137,7 @@ fn add(driver: &mut Driver, request: GuestRequest, full_tunnel: bool) -> Result<
     if full_tunnel && !driver.report().routes_to_internet {
         return Err(Status::failed_precondition(
             "this machine cannot route a guest's internet traffic: run `hopmesh exit offer` to \
-             make it an exit, or `hopmesh exit use NODE` to use one; then add the guest again",
+             make it an exit, or `hopmesh exit use MACHINE` to use one; then add the guest again",
         ));
     }
     driver

@@ -55,6 +55,7 @@ use tonic::{Response, Status};
 
 use self::records::Records;
 use self::tunnels::TunnelService;
+use self::viewers::Cost;
 use self::vwires::VwireService;
 use crate::control::{Access, Caller, GrpcFuture};
 use crate::control_thread::{ControlThread, Job};
@@ -67,6 +68,9 @@ type Replies<T> = BoxStream<'static, Result<T, Status>>;
 /// The path of the method that sends a ping.
 const PING: &str = "/hopmesh.v1.Diagnosis/Ping";
 
+/// The path of the method that evaluates the access policy.
+const ALLOWED: &str = "/hopmesh.v1.Policy/Allowed";
+
 /// The access rule for the method at `path`. Viewers and programs can call only the methods that
 /// are named here.
 pub(crate) fn access(path: &str) -> Access {
@@ -74,15 +78,25 @@ pub(crate) fn access(path: &str) -> Access {
         "/hopmesh.v1.Membership/CreateRecoveryKey" | "/hopmesh.v1.Membership/EraseRootKey" => {
             return Access::Owner;
         }
-        "/hopmesh.v1.Diagnosis/Status" => return Access::Viewer(Some(Permission::Status)),
+        "/hopmesh.v1.Diagnosis/Status" | "/hopmesh.v1.Diagnosis/Netcheck" => {
+            return Access::Viewer(Some(Permission::Status));
+        }
         "/hopmesh.v1.Services/List" | "/hopmesh.v1.Services/Resolve" => {
             return Access::Viewer(Some(Permission::Services));
         }
-        PING | "/hopmesh.v1.Machines/List" => return Access::Viewer(None),
-        "/hopmesh.v1.Identity/WhoIs" => Permission::WhoIs,
-        "/hopmesh.v1.Policy/Allowed" | "/hopmesh.v1.Policy/Grants" | "/hopmesh.v1.Policy/Watch" => {
-            Permission::Allowed
-        }
+        "/hopmesh.v1.Identity/WhoIs" => return Access::Viewer(Some(Permission::WhoIs)),
+        ALLOWED => return Access::Viewer(Some(Permission::Allowed)),
+        PING
+        | "/hopmesh.v1.Diagnosis/Why"
+        | "/hopmesh.v1.Dns/List"
+        | "/hopmesh.v1.Exits/List"
+        | "/hopmesh.v1.Guests/List"
+        | "/hopmesh.v1.Machines/List"
+        | "/hopmesh.v1.Routes/List" => return Access::Viewer(None),
+        "/hopmesh.v1.Diagnosis/History"
+        | "/hopmesh.v1.Diagnosis/Mesh"
+        | "/hopmesh.v1.Exits/Select" => return Access::Desktop,
+        "/hopmesh.v1.Policy/Grants" | "/hopmesh.v1.Policy/Watch" => Permission::Allowed,
         "/hopmesh.v1.Services/Watch" => Permission::Watch,
         "/hopmesh.v1.Services/Publish" | "/hopmesh.v1.Services/Unpublish" => Permission::Publish,
         "/hopmesh.v1.Records/Put"
@@ -98,7 +112,6 @@ pub(crate) fn access(path: &str) -> Access {
         | "/hopmesh.v1.Wires/SetClusterNames"
         | "/hopmesh.v1.Wires/SetDnsView"
         | "/hopmesh.v1.Wires/Watch" => Permission::Wires,
-        "/hopmesh.v1.Diagnosis/Netcheck" => Permission::Status,
         "/hopmesh.v1.Diagnosis/Metrics" => Permission::Metrics,
         _ => return Access::Operator,
     };
@@ -120,8 +133,8 @@ pub(crate) fn services(
     }
 }
 
-/// The control thread for one call. A caller without a right of its own is a viewer, if the
-/// configuration admits these.
+/// The control thread for one call. A caller without a right of its own is a viewer or a
+/// desktop user, if the configuration admits these.
 fn admit(
     caller: &Caller,
     path: &str,
@@ -133,13 +146,30 @@ fn admit(
         return Ok(ControlThread::new(jobs, caller.is_root()));
     };
 
-    let is_for_viewers = matches!(access, Access::Viewer(_)) && viewers.is_enabled();
-    if !is_for_viewers {
+    let Some(uid) = caller.program() else {
         return Err(refusal);
+    };
+    let is_admitted = match access {
+        Access::Viewer(_) => viewers.is_enabled() || viewers.is_desktop_user(uid),
+        Access::Desktop => viewers.is_desktop_user(uid),
+        Access::Owner | Access::Operator | Access::Program(_) => false,
+    };
+    if !is_admitted {
+        return Err(match access {
+            Access::Desktop => Status::permission_denied(format!(
+                "{}; `hopmesh set desktop.users USER` allows only exits and the console",
+                refusal.message()
+            )),
+            Access::Owner | Access::Operator | Access::Program(_) | Access::Viewer(_) => refusal,
+        });
     }
-    let uid = caller.program().ok_or(refusal)?;
 
-    viewers.admit(uid, path == PING, platform::clock::now())?;
+    let cost = match path {
+        PING => Cost::Ping,
+        ALLOWED => Cost::Evaluation,
+        _ => Cost::Usual,
+    };
+    viewers.admit(uid, cost, platform::clock::now())?;
     Ok(ControlThread::for_viewer(jobs))
 }
 
@@ -150,7 +180,7 @@ fn with_metadata(
     caller: &Caller,
     request: &Request<Body>,
 ) -> Result<ControlThread, Status> {
-    if let Access::Program(_) | Access::Viewer(_) = access(request.uri().path()) {
+    if let Access::Program(_) | Access::Viewer(_) | Access::Desktop = access(request.uri().path()) {
         return Ok(thread);
     }
 
@@ -233,21 +263,35 @@ mod tests {
         assert_eq!(
             for_viewers,
             [
+                "Diagnosis/Netcheck",
                 "Diagnosis/Ping",
                 "Diagnosis/Status",
+                "Diagnosis/Why",
+                "Dns/List",
+                "Exits/List",
+                "Guests/List",
+                "Identity/WhoIs",
                 "Machines/List",
+                "Policy/Allowed",
+                "Routes/List",
                 "Services/List",
                 "Services/Resolve"
             ]
         );
+        assert_eq!(
+            of(Access::Desktop),
+            [
+                "/hopmesh.v1.Diagnosis/History",
+                "/hopmesh.v1.Diagnosis/Mesh",
+                "/hopmesh.v1.Exits/Select"
+            ]
+        );
         let programs = |permission| of(Access::Program(permission)).len();
         let counts = [
-            (Permission::WhoIs, 1),
-            (Permission::Allowed, 3),
+            (Permission::Allowed, 2),
             (Permission::Watch, 1),
             (Permission::Publish, 2),
             (Permission::Records, 5),
-            (Permission::Status, 1),
             (Permission::Metrics, 1),
             (Permission::Wires, 8),
         ];

@@ -187,6 +187,7 @@ fn router(view: &RouterView) -> api::SubnetRouter {
             .map(ToString::to_string)
             .unwrap_or_default(),
         problem_detail: view.problem.as_ref().map(Into::into),
+        is_declined: view.is_declined,
         rank: view.rank.map(|rank| rank as u32 + 1),
     }
 }

@@ -1,4 +1,5 @@
-//! Viewers: local users without any right, who may still look at the node.
+//! Viewers: local users without any right, who may still look at the node. Desktop users are
+//! viewers who may also choose an exit and open the console.
 //!
 //! `access` names the methods that they may call. This file limits their calls, and selects what
 //! they see.
@@ -14,6 +15,7 @@ use tonic::Status;
 use wire::Admission;
 use wire::limiter::{Rate, TokenBucket};
 
+use crate::control::is_listed;
 use crate::daemon::Daemon;
 
 /// Calls of one viewer: enough for a script that looks up every machine of an office.
@@ -24,6 +26,11 @@ const ALL_CALLS: Rate = Rate::per_second(40, 400);
 const USER_PINGS: Rate = Rate::per_second(5, 10);
 /// Pings of all viewers.
 const ALL_PINGS: Rate = Rate::per_second(10, 16);
+/// Questions of one viewer about the policy. Each compiles it, which takes up to a second in a large
+/// network.
+const USER_EVALUATIONS: Rate = Rate::per_second(1, 20);
+/// Those of all viewers.
+const ALL_EVALUATIONS: Rate = Rate::per_second(2, 40);
 /// Viewers can ping only while fewer pings than this are unanswered, so that they cannot lock out
 /// root. The rates do not ensure that: a call is counted when it begins, and a client can hold back
 /// its request.
@@ -38,8 +45,19 @@ pub(crate) struct Viewers(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     is_enabled: bool,
+    /// Names or IDs.
+    desktop_users: Vec<String>,
     calls: Budget,
     pings: Budget,
+    evaluations: Budget,
+}
+
+/// The budget that a call counts against.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Cost {
+    Usual,
+    Ping,
+    Evaluation,
 }
 
 /// A rate for each user, and one for all of them.
@@ -51,9 +69,16 @@ struct Budget {
 }
 
 impl Viewers {
-    /// Applies `viewers.enabled` of the configuration, also to open connections.
-    pub(crate) fn set_enabled(&self, is_enabled: bool) {
-        self.state().is_enabled = is_enabled;
+    /// Applies the configuration, also to open connections.
+    pub(crate) fn configure(&self, settings: &config::Settings) {
+        let mut state = self.state();
+        state.is_enabled = settings.viewers.enabled;
+        state.desktop_users.clone_from(&settings.desktop.users);
+    }
+
+    pub(super) fn is_desktop_user(&self, uid: u32) -> bool {
+        let users = self.state().desktop_users.clone();
+        is_listed(uid, &users)
     }
 
     pub(super) fn is_enabled(&self) -> bool {
@@ -61,15 +86,19 @@ impl Viewers {
     }
 
     /// Counts a call of a user. Returns `RESOURCE_EXHAUSTED` if it exceeds a limit.
-    pub(super) fn admit(&self, uid: u32, is_ping: bool, now: Instant) -> Result<(), Status> {
-        let mut state = self.state();
-        let (is_admitted, what) = match is_ping {
-            true => (state.pings.take(uid, USER_PINGS, ALL_PINGS, now), "pings"),
-            false => (
-                state.calls.take(uid, USER_CALLS, ALL_CALLS, now),
-                "requests",
+    pub(super) fn admit(&self, uid: u32, cost: Cost, now: Instant) -> Result<(), Status> {
+        let state = &mut *self.state();
+        let (budget, of_user, of_all, what) = match cost {
+            Cost::Usual => (&mut state.calls, USER_CALLS, ALL_CALLS, "requests"),
+            Cost::Ping => (&mut state.pings, USER_PINGS, ALL_PINGS, "pings"),
+            Cost::Evaluation => (
+                &mut state.evaluations,
+                USER_EVALUATIONS,
+                ALL_EVALUATIONS,
+                "questions",
             ),
         };
+        let is_admitted = budget.take(uid, of_user, of_all, now);
         if is_admitted {
             return Ok(());
         }
@@ -143,6 +172,8 @@ pub(super) fn visible_status(
         is_exit: full.is_exit,
         is_revoked: full.is_revoked,
         is_userspace: full.is_userspace,
+        outside: full.outside,
+        is_viewer: true,
         ..api::StatusReply::default()
     }
 }
@@ -157,12 +188,12 @@ mod tests {
         let now = platform::clock::now();
         let pings = |uid, now| {
             (0..100)
-                .filter(|_| viewers.admit(uid, true, now).is_ok())
+                .filter(|_| viewers.admit(uid, Cost::Ping, now).is_ok())
                 .count()
         };
         assert_eq!([pings(1, now), pings(2, now), pings(3, now)], [10, 6, 0]);
         assert!(
-            viewers.admit(1, false, now).is_ok(),
+            viewers.admit(1, Cost::Usual, now).is_ok(),
             "other calls must have their own limit"
         );
         assert_eq!(pings(1, now + Duration::from_secs(1)), 5);
@@ -173,7 +204,8 @@ mod tests {
         let viewers = Viewers::default();
         let start = platform::clock::now();
         for uid in 0..3000 {
-            let _admitted = viewers.admit(uid, true, start + Duration::from_millis(uid.into()));
+            let _admitted =
+                viewers.admit(uid, Cost::Ping, start + Duration::from_millis(uid.into()));
         }
         assert!(viewers.state().pings.users.len() < 100);
     }

@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use hopmesh::engine::Callers;
 use hopmesh::engine::Dialer;
 use hopmesh::engine::{Connection, Datagrams};
-use platform::accounts::Accounts;
 use platform::{listeners, process};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wire::service::Protocol;
@@ -141,17 +140,9 @@ impl Gate {
             {
                 Standing::Allowed
             }
-            Some(uid) if self.lists(uid) => Standing::Allowed,
+            Some(uid) if crate::control::is_listed(uid, &self.allow) => Standing::Allowed,
             Some(_) | None => Standing::Stranger,
         }
-    }
-
-    fn lists(&self, uid: u32) -> bool {
-        let accounts = Accounts::read();
-        let names = accounts.names_of(uid);
-        self.allow
-            .iter()
-            .any(|user| user.parse() == Ok(uid) || names.iter().any(|name| name == user))
     }
 
     /// Counts a client. Returns `None` if there are too many of its standing.

@@ -83,7 +83,9 @@ impl LocalProxy {
 
         let served = listener.and_then(|listener| self.serve(listener, driver));
         self.problem = served.err().map(|error| {
+            let address = driver.settings().proxy.listen.map(|it| it.to_string());
             let problem = Problem::ProxyCannotListen {
+                address: address.unwrap_or_else(|| "127.0.0.1".to_owned()),
                 reason: error.to_string(),
             };
             tracing::warn!("{problem}");

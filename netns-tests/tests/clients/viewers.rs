@@ -39,8 +39,22 @@ fn user_runs(machine: &Machine, words: &str) -> Done {
 #[test]
 fn any_user_may_look_until_the_owner_switches_that_off() {
     let lab = Lab::new();
-    let (a, _, _b, _) = lab.pair();
-    let looks = ["status", "peers", "services", "ping b -c 1"];
+    let (a, _, _b, b_up) = lab.pair();
+    let whois = format!("whois {}", b_up.v4);
+    let looks = [
+        "status",
+        "peers",
+        "services",
+        "ping b -c 1",
+        "exit list",
+        "route list",
+        "dns",
+        "guest list",
+        "netcheck",
+        "why b",
+        &whois,
+        "can a b",
+    ];
     for words in looks {
         let _ = user_runs(&a, words).ok();
     }

@@ -23,6 +23,7 @@ const PAGES = {
   "/access/table": ["exit:gateway"],
   "/access/history": ["by desk"],
   "/access/machines": ["Up to date"],
+  "/settings": ["Public address", "Port mapping"],
   "/log": ["Admitted laptop"],
   "/add-ons/shares": ["demo"],
   "/add-ons/topics": ["garden/temperature"],

@@ -18,6 +18,8 @@ await publishService();
 await changeDns();
 await approveRouteAndUseExit();
 await offerRouteAndExit();
+await changeSeveralMachines();
+await changeSetting();
 await changePolicy();
 await changeRego();
 await filterLog();
@@ -46,8 +48,8 @@ async function inviteComputer() {
   await tab.press("Create invite");
   await tab.confirm("Create invite");
   await tab.see("0 of 5");
-  await tab.press("Cancel invite", tab.row("ephemeral"));
-  await tab.confirm("Cancel invite");
+  await tab.press("Remove", tab.row("ephemeral"));
+  await tab.confirm("Remove");
   await tab.see("This invite is cancelled");
   assert(hopmesh("desk", "invite list").invites.every((invite) => !invite.is_ephemeral));
 }
@@ -117,8 +119,8 @@ async function publishService() {
   await tab.submit("Publish", { Name: "wiki", Port: "9090" });
   await tab.see("already publishes wiki");
   await page.keyboard.press("Escape");
-  await tab.press("Withdraw");
-  await tab.confirm("Withdraw");
+  await tab.press("Remove");
+  await tab.confirm("Remove");
   await eventually(() => assert.equal(dig("wiki.home.internal"), ""));
 }
 
@@ -163,17 +165,22 @@ async function offerRouteAndExit() {
   const router = () => hopmesh("desk", "route list").routes.find(({ prefix }) => prefix === Subnet)?.routers[0];
   await tab.press("Advertise a subnet");
   await tab.confirm("Advertise", { Subnet });
-  for (const verb of ["Approve", "Reject"]) {
-    await tab.press(verb, tab.row(Subnet));
-    await tab.confirm(verb);
-    assert.equal(router().is_approved, verb === "Approve");
-  }
+  await tab.press("Decline", tab.row(Subnet));
+  await tab.confirm("Decline");
+  await tab.see("Declined");
+  assert(router().is_declined);
+  await tab.press("Approve", tab.row(Subnet));
+  await tab.confirm("Approve");
+  assert(router().is_approved && !router().is_declined);
+  await tab.press("Remove approval", tab.row(Subnet));
+  await tab.confirm("Remove");
+  assert(!router().is_approved);
   await tab.press("Advertise a subnet");
   await tab.submit("Advertise", { Subnet });
   await tab.see("already advertises");
   await page.keyboard.press("Escape");
-  await tab.press("Withdraw", tab.row(Subnet));
-  await tab.confirm("Withdraw");
+  await tab.press("Remove", tab.row(Subnet));
+  await tab.confirm("Remove");
   await eventually(() => assert.equal(router(), undefined));
 
   await tab.press("Offer this machine");
@@ -183,6 +190,35 @@ async function offerRouteAndExit() {
   await tab.press("Stop being an exit");
   await tab.confirm("Stop");
   assert.equal(hopmesh("desk", "status").is_exit, false);
+}
+
+async function changeSeveralMachines() {
+  await tab.follow("Machines");
+  await tab.row("nas").getByText("exit").waitFor();
+  await tab.row("nas").getByText("router").waitFor();
+  for (const change of ["Add", "Remove"]) {
+    await tab.fill({ "Select desk": true, "Select nas": true });
+    await tab.see("2 machines selected");
+    await tab.inspect("machines-selected");
+    await tab.press("Edit tags");
+    await tab.confirm("Save", { [change]: "both" });
+    for (const name of ["desk", "nas"]) {
+      await eventually(() => assert.equal(machine(name).tags.includes("both"), change === "Add"));
+    }
+  }
+  assert.deepEqual(machine("nas").tags, ["backup", "server", "shared"]);
+}
+
+async function changeSetting() {
+  await tab.follow("Settings");
+  await tab.press("Change Public address");
+  await tab.submit("Save", { "Public address": "no port" });
+  await page.getByRole("dialog").getByRole("alert").waitFor();
+  await tab.confirm("Save", { "Public address": "203.0.113.9:4000" });
+  await tab.see("203.0.113.9:4000");
+  await tab.inspect("settings-changed");
+  assert.deepEqual(hopmesh("desk", "get addresses.advertise").value, ["203.0.113.9:4000"]);
+  hopmesh("desk", "unset addresses.advertise");
 }
 
 async function changePolicy() {

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod docker;
+mod first_hour;
 mod kubernetes;
 mod shares;
 

@@ -340,11 +340,7 @@ fn dns_omits_ipv6_addresses_that_a_machine_does_not_have() {
         asked("b.home.internal", "AAAA").is_empty().then_some(())
     });
     assert_eq!(asked("a.home.internal", "AAAA"), up.v6.to_string());
-    assert!(
-        b.status()["problems"]
-            .to_string()
-            .contains("IPv6 is switched off")
-    );
+    assert_eq!(b.status()["problems"], serde_json::json!([]));
 }
 
 #[test]

@@ -230,7 +230,7 @@ impl Node {
         self.replace_items(&claims, |_| false, vec![Item::Prefix(prefix)], now)
     }
 
-    /// Revokes the approval of [`Node::approve_route`].
+    /// Revokes the approval of [`Node::approve_route`], or declines a route that waits for it.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -246,6 +246,10 @@ impl Node {
             .members()
             .granted_items(&claims.node)
             .contains(&Item::Prefix(prefix));
+        if !is_approved && self.naming.is_advertised(&claims.node, &prefix) {
+            self.naming_mut().decline_route(&claims, prefix, now)?;
+            return Ok(Selected::from(&claims));
+        }
         if !is_approved || claims.is_of_network(&prefix) {
             return Err(CommandError::NoSuchRoute(claims.name, prefix));
         }

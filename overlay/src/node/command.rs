@@ -47,7 +47,7 @@ pub enum CommandError {
     #[error("several machines have a guest {0}: add the name of the host, as in {0}.{1}")]
     AmbiguousGuest(Name, Name),
     /// The command applies only to nodes. The second field names the guest's host.
-    #[error("{0} is a guest, and this command is only for nodes")]
+    #[error("{0} is a guest, and this command is only for members")]
     IsGuest(Name, Name),
     /// A guest cannot learn of a new address. The second field names its host.
     #[error("{0} is a guest, whose address is part of its configuration")]
@@ -65,7 +65,7 @@ pub enum CommandError {
     #[error("an admin has removed the guest with this key")]
     GuestKeyRemoved,
     /// Several ids begin with this prefix.
-    #[error("several node IDs begin with {0:?}: enter more characters")]
+    #[error("several machine IDs begin with {0:?}: enter more characters")]
     Ambiguous(String),
     /// Several machines have or had this name. The second field lists their ids and states.
     #[error("several machines are called {0}: enter one of the IDs {1}")]
@@ -101,7 +101,7 @@ pub enum CommandError {
     #[error("{0} cannot be routed, because it overlaps with this network's own addresses, {1}")]
     PrefixOfNetwork(IpNet, IpNet),
     /// The credential has no room for another prefix.
-    #[error("{0} already has the maximum number of routes: reject one first")]
+    #[error("{0} already has the maximum number of routes: remove one first")]
     TooManyRoutes(Name),
     /// The route to reject is not approved.
     #[error("{0} is not approved as a router for {1}")]

@@ -393,7 +393,6 @@ impl Reconciler {
         if let Some(link) = &self.link {
             problems.extend(link.problem.clone());
             problems.extend(link.forwarding.problems());
-            problems.extend(link.is_ipv4_only.then_some(Problem::Ipv6Off));
         }
 
         if self.lacks_marks

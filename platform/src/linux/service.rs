@@ -38,6 +38,14 @@ pub fn start(network: &str) -> Result<()> {
     manager().start(network)
 }
 
+/// Starts the running node of `network` again. Returns when its control socket answers.
+///
+/// # Errors
+/// A sentence with a solution.
+pub fn restart(network: &str) -> Result<()> {
+    manager().restart(network)
+}
+
 /// No longer starts the node of `network` at boot. The caller has asked it to stop.
 ///
 /// # Errors

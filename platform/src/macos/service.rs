@@ -32,6 +32,15 @@ pub fn is_active(network: &str) -> bool {
     launchd().is_active(network)
 }
 
+/// Stops the node of `network`, and starts it again.
+///
+/// # Errors
+/// A sentence with a solution.
+pub fn restart(network: &str) -> Result<()> {
+    disable(network)?;
+    start(network)
+}
+
 /// Runs the node of `network` now, after each boot and after a failure. Returns when its control
 /// socket exists.
 ///

@@ -137,14 +137,12 @@ impl Host for Portable {
             .is_some()
             .then_some(Problem::KillSwitchUnsupported);
         let saved_routes = (!refused_routes.is_empty()).then_some(Problem::ForwardingUnsupported);
-        let no_ipv6 = self.is_ipv4_only.then_some(Problem::Ipv6Off);
         let problems = [
             self.link_problem.clone(),
             self.leak_problem.clone(),
             self.dns_problem.clone(),
             saved_exit,
             saved_routes,
-            no_ipv6,
         ];
 
         HostStatus {

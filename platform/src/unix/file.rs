@@ -77,6 +77,38 @@ pub fn replace_secret(path: &Path) -> io::Result<Replacement> {
     Ok(replacement)
 }
 
+/// Replaces a configuration, also through a link. The file keeps its owner and its mode. All users
+/// may read a new one, because the service has its own user.
+///
+/// # Errors
+/// The system's.
+pub fn replace_configuration(path: &Path, text: &str) -> io::Result<()> {
+    let path = match path.canonicalize() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return super::durable::install(path, text);
+        }
+        real => real?,
+    };
+
+    let earlier = path.metadata()?;
+    let replacement = Replacement::begin(&path, earlier.mode() & 0o777)?;
+    std::os::unix::fs::fchown(replacement.file(), Some(earlier.uid()), Some(earlier.gid()))?;
+    io::Write::write_all(&mut replacement.file(), text.as_bytes())?;
+    replacement.commit().map(drop)
+}
+
+/// Under sudo, gives a new file to the user who has run the command.
+///
+/// # Errors
+/// The system's.
+pub fn give_to_sudo_user(file: &File) -> io::Result<()> {
+    let id = |variable| std::env::var(variable).ok()?.parse().ok();
+    if crate::process::effective_uid() != 0 {
+        return Ok(());
+    }
+    std::os::unix::fs::fchown(file, id("SUDO_UID"), id("SUDO_GID"))
+}
+
 /// Lets only its owner access a directory.
 ///
 /// # Errors

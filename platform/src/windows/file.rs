@@ -84,6 +84,25 @@ pub fn replace_secret(path: &Path) -> io::Result<Replacement> {
     Replacement::begin(path, PRIVATE)
 }
 
+/// Replaces a configuration. It stays private, like all files of the service.
+///
+/// # Errors
+/// The system's.
+pub fn replace_configuration(path: &Path, text: &str) -> io::Result<()> {
+    if let Some(folder) = path.parent() {
+        super::durable::create_directory(folder, 0o755)?;
+    }
+    super::durable::write(path, text.as_bytes(), PRIVATE)
+}
+
+/// Does nothing, because an elevated command runs as its own user.
+///
+/// # Errors
+/// None.
+pub fn give_to_sudo_user(_file: &File) -> io::Result<()> {
+    Ok(())
+}
+
 /// Lets only this user and administrators access a directory.
 ///
 /// # Errors

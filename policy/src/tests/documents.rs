@@ -44,7 +44,7 @@ fn a_mistake_is_reported_with_its_line() {
             3,
             "only destinations have ports",
         ),
-        (rule("guest:phone", "*"), 3, "guest:phone@NODE"),
+        (rule("guest:phone", "*"), 3, "guest:phone@MACHINE"),
         (rule("*", "node:nas 22"), 4, "tcp/443"),
         (rule("*", "node:nas tcp/90-80"), 4, "tcp/443"),
         (rule("*", "node:nas tcp/65536"), 4, "65535"),

@@ -124,26 +124,16 @@ impl Tcp {
         self.urls
     }
 
-    /// Adds what the streams can tell to the text of an enrolment's error, which begins with "no
-    /// answer".
-    pub(super) fn explain(&self, silence: String) -> String {
+    /// What the streams can tell about a join without an answer.
+    pub(super) fn findings(&self) -> super::silence::Streams {
         if !self.has_dialled || self.has_answered() {
-            return silence;
+            return super::silence::Streams::default();
         }
-        let mut text = match self.streams.dial_error() {
-            Some(failure) => format!("{failure}. There was {silence}"),
-            None => silence,
-        };
-        if !self.urls.iter().any(|url| url.server().port == STREAM_PORT) {
-            text += ". If this network allows only the web, a member must accept TLS on port 443, \
-                and the invite names none: set `stream.url` on a member that is reachable from \
-                outside, then create a new invite";
+        super::silence::Streams {
+            failure: self.streams.dial_error().map(|error| error.to_string()),
+            lacks_url: !self.urls.iter().any(|url| url.server().port == STREAM_PORT),
+            lacks_proxy: !self.has_proxy,
         }
-        if !self.has_proxy {
-            text += ". If this network needs an HTTP proxy, set HTTPS_PROXY";
-            text += platform::advice::KEEP_VARIABLE;
-        }
-        text
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Lifetime {
     /// Do not go into the background
     #[arg(long)]
     foreground: bool,
-    /// Return after each reboot and failure, until `hopmesh wire close`; needs root and systemd
+    /// Return after each reboot and failure, until `hopmesh wire remove`; needs root and systemd
     #[arg(long, conflicts_with = "foreground")]
     permanent: bool,
 }

@@ -1,4 +1,4 @@
-//! `hopmesh wire close`.
+//! `hopmesh wire remove`.
 
 use std::collections::BTreeMap;
 

@@ -66,7 +66,7 @@ impl Connect {
             Some(agent) if permanent::can_take_over(&agent) => agent.id,
             Some(Agent { id, .. }) => bail!(
                 "the wire {id} runs with other arguments, in the foreground or in a unit: \
-                 stop its unit, or run `hopmesh wire close {id}`"
+                 stop its unit, or run `hopmesh wire remove {id}`"
             ),
             None => crate::new_id(),
         };

@@ -214,10 +214,10 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
         "ROLE",
         "STATE",
         "INTERFACE",
-        "NODE",
+        "MACHINE",
         "ADDRESSES",
     ];
-    let wires = Table::with_headings(head).wide_only(&["ROLE", "NODE"]);
+    let wires = Table::with_headings(head).wide_only(&["ROLE", "MACHINE"]);
     print_table(
         options,
         wires,

@@ -40,8 +40,9 @@ enum Command {
     Connect(connect::Connect),
     /// Show this machine's wires and the network's services
     List,
-    /// End wires or offers on this machine, including permanent ones
-    Close {
+    /// Remove wires or offers of this machine, including permanent ones
+    #[command(alias = "close")]
+    Remove {
         /// The ID of a wire, an interface, the name of an endpoint, or a service
         name: String,
     },
@@ -66,7 +67,7 @@ fn main() -> ExitCode {
                 agent::run(&options, &connect.lifetime, connect.run(&options)).await
             }
             Command::List => list::list(&options).await,
-            Command::Close { name } => close::close(&options, &name).await,
+            Command::Remove { name } => close::close(&options, &name).await,
             Command::Watch => list::watch(&options).await,
         }
     })

@@ -205,7 +205,7 @@ impl Offer {
             && let Some(owner) = chain_owner(options, &self.service).await?
         {
             bail!(
-                "{0} requires hops: add --through, or run `hopmesh wire close {0}` as {owner}",
+                "{0} requires hops: add --through, or run `hopmesh wire remove {0}` as {owner}",
                 self.service
             );
         }
@@ -303,7 +303,7 @@ impl Offer {
         let lock = File::create(path.with_extension("lock"))?;
         ensure!(
             lock.try_lock().is_ok(),
-            "this machine already offers {0}: end that with `hopmesh wire close {0}`",
+            "this machine already offers {0}: end that with `hopmesh wire remove {0}`",
             self.service
         );
         Ok((path, lock))

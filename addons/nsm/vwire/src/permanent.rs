@@ -98,7 +98,7 @@ pub(crate) async fn create(options: &Options, agent: Agent, target: &Target) -> 
         Ok(()) => error,
         Err(second) => {
             anyhow!(
-                "{error:#}; its unit remains ({second:#}): run `hopmesh wire close {}`",
+                "{error:#}; its unit remains ({second:#}): run `hopmesh wire remove {}`",
                 new.id
             )
         }
@@ -108,7 +108,7 @@ pub(crate) async fn create(options: &Options, agent: Agent, target: &Target) -> 
         return Ok(());
     }
     print_line(format!(
-        "It returns after a reboot, until you run `hopmesh wire close {}`.",
+        "It returns after a reboot, until you run `hopmesh wire remove {}`.",
         new.id
     ))
 }
@@ -308,7 +308,7 @@ fn unit_file(permanent: &Permanent, program: &str, namespace: Option<&str>) -> R
     let description = serde_json::to_string(permanent)?;
     let pause_s = RESTART_PAUSE.as_secs();
     Ok(format!(
-        "# `hopmesh wire close {id}` removes this unit.
+        "# `hopmesh wire remove {id}` removes this unit.
 
 [Unit]
 Description=Hopmesh wire or offer {id} in the network {network}

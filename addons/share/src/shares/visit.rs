@@ -53,7 +53,7 @@ pub(crate) enum Refusal {
 }
 
 /// The sockets to services, grouped by share. Without a free file descriptor, the agent could
-/// neither accept nor store a `share stop`.
+/// neither accept nor store a `share remove`.
 pub(super) type Sockets = Slots;
 
 impl Shares {

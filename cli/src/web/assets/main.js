@@ -13,21 +13,23 @@ import { Machines } from "./pages/machines.js";
 import { Overview } from "./pages/overview.js";
 import { Routes } from "./pages/routes.js";
 import { Services } from "./pages/services.js";
+import { Settings } from "./pages/settings.js";
 import { useLocation } from "./router.js";
 import { hasKey, setPaused, SLOW_INTERVAL_MS, useQuery, useView } from "./server.js";
 import { capitalised } from "./text.js";
 import { Icon, Notice, Page, Waiting } from "./ui/elements.js";
 
-// web/files.rs lists these paths too.
+// web/files.rs lists these paths too. A desktop user gets no link to a page that `needsRights`.
 const PAGES = [
   { path: "/", title: "Overview", icon: icons.LayoutDashboard, Component: Overview },
   { path: "/machines", title: "Machines", icon: icons.Monitor, Component: Machines },
-  { path: "/add", title: "Add", icon: icons.Plus, Component: Add },
+  { path: "/add", title: "Add", icon: icons.Plus, Component: Add, needsRights: true },
   { path: "/services", title: "Services", icon: icons.Server, Component: Services },
   { path: "/dns", title: "DNS", icon: icons.Globe, Component: Dns },
   { path: "/routes", title: "Routes", icon: icons.Route, Component: Routes },
-  { path: "/access", title: "Access", icon: icons.ShieldCheck, Component: Access },
-  { path: "/log", title: "Log", icon: icons.ScrollText, Component: Log },
+  { path: "/access", title: "Access", icon: icons.ShieldCheck, Component: Access, needsRights: true },
+  { path: "/log", title: "Log", icon: icons.ScrollText, Component: Log, needsRights: true },
+  { path: "/settings", title: "Settings", icon: icons.Settings, Component: Settings, needsRights: true },
 ];
 
 function Console() {
@@ -84,7 +86,7 @@ function Sidebar({ network, pathname }) {
         </button>
       </div>
       <nav aria-label="Pages">
-        ${PAGES.map(link)}
+        ${PAGES.filter(({ needsRights }) => !(needsRights && network?.status.is_viewer)).map(link)}
         ${addOns.length > 0 && html`<small>Add-ons</small>`}
         ${addOns.map(link)}
       </nav>

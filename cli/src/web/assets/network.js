@@ -22,12 +22,14 @@ export function describeNetwork(status, summary) {
   const machines = summary.machines.map(describeMachine);
   const offline = new Set(summary.offline_routers);
   const isAdmin = status.node.roles.includes("admin") && !status.is_revoked;
-  const canAdminister = isAdmin && hasKey;
+  // A desktop user may only choose an exit.
+  const canChange = hasKey && !status.is_viewer;
+  const canAdminister = isAdmin && canChange;
   // Public members of an open network have no guests or routes of their own.
-  const canOffer = hasKey && !status.is_revoked && !status.node.roles.includes("public");
+  const canOffer = canChange && !status.is_revoked && !status.node.roles.includes("public");
   const hasRootKey = machines.some((machine) => machine.is_self && machine.has_root_key);
   const domain = status.dns?.domain ?? `${status.network.name}.internal`;
-  return { status, summary, machines, offline, domain, isAdmin, canAdminister, canOffer, hasRootKey };
+  return { status, summary, machines, offline, domain, isAdmin, canChange, canAdminister, canOffer, hasRootKey };
 }
 
 // Keeps the machine with this name or IPv6 address up to date. It is undefined while it loads, and null if there is none.

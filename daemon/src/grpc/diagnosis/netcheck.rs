@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hopmesh::engine::Reachability;
 use overlay::{MeshNode, MeshView, Netcheck, PortMappingView, Why, WhyAttempt, describe_nat};
-use problem::Problem;
+use problem::{OutsideAccess, Problem};
 use wire::{Dependence, HostPort, NatProfile, NodeId, Ports};
 
 use super::status::path;
@@ -17,10 +17,12 @@ pub(super) fn netcheck(
     view: &Netcheck,
     reachability: &Reachability,
     bootstrap: &[HostPort],
+    outside: &OutsideAccess,
 ) -> api::NetcheckReply {
     let problems = problems(view, reachability);
     api::NetcheckReply {
-        nat: Some(nat(&view.profile)),
+        outside: Some(outside.into()),
+        nat: Some(own_nat(&view.profile, view.public_ipv4.is_some())),
         observed: view
             .observed
             .iter()
@@ -51,6 +53,7 @@ pub(super) fn netcheck(
             enabled: dht.is_enabled,
             nodes: dht.nodes,
             bootstrapped: dht.is_bootstrapped,
+            is_silent: dht.is_silent,
             last_published_s: dht.last_published.map(|ago| ago.as_secs_f64()),
             bootstrap: texts(bootstrap),
         }),
@@ -65,42 +68,39 @@ pub(super) fn netcheck(
 
 /// The problems, the most severe first.
 fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<Problem> {
-    use overlay::Reach::{Blocked, Works};
-
     let mut problems = vec![];
-    match (view.udp, view.tcp) {
-        (Blocked, Blocked) => problems.push(Problem::UdpAndTcpBlocked),
-        (Blocked, tcp) => problems.push(Problem::UdpBlocked {
-            uses_tcp: tcp == Works,
-        }),
-        (_, _) if view.candidates.is_empty() => problems.push(Problem::NoAddress),
-        (_, _) => {}
+    if view.udp == overlay::Reach::Blocked {
+        problems.push(Problem::UdpBlocked { uses_tcp: true });
+    } else if view.candidates.is_empty() {
+        problems.push(Problem::NoAddress);
     }
 
     // A NAT that accepts packets from any source is no obstacle, however it maps ports.
     let profile = &view.profile;
     let is_mapped = matches!(reachability.port_mapping, PortMappingView::Mapped { .. });
-    let accepts_any_source = is_mapped || profile.filtering == Dependence::EndpointIndependent;
+    let accepts_any_source =
+        is_mapped || view.is_anchor || profile.filtering == Dependence::EndpointIndependent;
     let is_hard = matches!(
         profile.mapping,
         Dependence::AddressDependent | Dependence::AddressAndPortDependent
     );
-    if is_hard && !accepts_any_source {
+    if is_hard && !accepts_any_source && view.has_relayed_peer {
         problems.push(Problem::HardNat);
     }
 
-    let is_closed = profile.mapping != Dependence::Unknown && !accepts_any_source;
-    if is_closed && view.anchors.is_empty() && !view.is_anchor {
-        problems.push(Problem::NoAnchor);
-    }
-
-    if reachability
-        .dht
-        .is_some_and(|dht| dht.is_enabled && !dht.is_bootstrapped)
-    {
+    if reachability.dht.is_some_and(|dht| dht.is_silent) {
         problems.push(Problem::DhtSilent);
     }
     problems
+}
+
+/// Without an observer for IPv4, the profile is that of IPv6, and says nothing about a NAT.
+fn own_nat(profile: &NatProfile, has_public_ipv4: bool) -> api::NatProfile {
+    let mut nat = nat(profile);
+    if !profile.translates && profile.mapping != Dependence::Unknown && !has_public_ipv4 {
+        nat.summary += "; no machine outside has seen its IPv4 address";
+    }
+    nat
 }
 
 /// Explains the current path to a peer.

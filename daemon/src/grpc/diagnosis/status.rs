@@ -101,13 +101,7 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
             listen: texts(&dns.listen),
             host_resolver: dns.host,
         }),
-        registry: Some(api::RegistryStats {
-            records: view.held.records as u64,
-            sharded: view.held.sharded as u64,
-            full_replication_max: view.held.full_replication_max as u64,
-            shards: view.held.shards,
-            is_complete: view.held.is_complete,
-        }),
+        registry: Some(registry(&view)),
         proxied_services: driver
             .services
             .proxy()
@@ -120,12 +114,25 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
         nat64_prefix: report.reachability.nat64.map(|prefix| prefix.to_string()),
         is_root_key_only_here: view.is_root_key_only_here,
         is_revoked: view.is_revoked,
+        outside: (!view.is_revoked).then(|| (&driver.outside_access()).into()),
+        config_file: Some(daemon.reload.path()),
+        is_viewer: false,
         firewall,
         is_userspace: driver.is_userspace(),
         proxy: daemon
             .local_proxy
             .address()
             .map(|address| address.to_string()),
+    }
+}
+
+fn registry(view: &overlay::View) -> api::RegistryStats {
+    api::RegistryStats {
+        records: view.held.records as u64,
+        sharded: view.held.sharded as u64,
+        full_replication_max: view.held.full_replication_max as u64,
+        shards: view.held.shards,
+        is_complete: view.held.is_complete,
     }
 }
 

@@ -1,12 +1,15 @@
 //! Tests a change of the policy before it is signed, and lists the access that the current policy
 //! gives.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
+use overlay::AppRecords;
 use overlay::limits::REGO_PAIRS_MAX;
+use platform::paths::CALLER_FOLDERS;
 use policy::files::{self, RULES};
-use policy::{AccessChange, Document, Findings, Table, compare};
+use policy::{AccessChange, Document, Findings, Resource, Table, compare};
 use problem::Warning;
 use tonic::Status;
 use wire::ChunkId;
@@ -61,7 +64,13 @@ impl ControlThread {
             });
         }
 
-        let mut effect = compute(move || effect(&before, &after, warnings)).await?;
+        let add_ons = AddOns {
+            records: self
+                .run(|driver| Ok(driver.node.directory().app_records()))
+                .await?,
+            texts: files.values().cloned().collect(),
+        };
+        let mut effect = compute(move || effect(&before, &after, warnings, &add_ons)).await?;
         let parents = policy.history.heads();
         // The same files still need a new version if it merges several heads, or if this node lacks
         // the latest version.
@@ -165,7 +174,12 @@ fn rego_pairs(table: &Table) -> BTreeSet<(usize, usize)> {
         .collect()
 }
 
-fn effect(before: &Table, after: &Table, other_warnings: Vec<Warning>) -> api::PolicyEffect {
+fn effect(
+    before: &Table,
+    after: &Table,
+    other_warnings: Vec<Warning>,
+    add_ons: &AddOns,
+) -> api::PolicyEffect {
     let Findings {
         expectations,
         failures,
@@ -173,7 +187,15 @@ fn effect(before: &Table, after: &Table, other_warnings: Vec<Warning>) -> api::P
     } = after.check();
     warnings.extend(other_warnings);
 
-    let (changes, changes_omitted) = abridge(compare(before, after));
+    let changes = add_ons.without_unused(compare(before, after));
+    let kept = if changes.iter().any(|change| !change.is_gained) {
+        add_ons.without_unused(policy::kept(before, after))
+    } else {
+        vec![]
+    };
+
+    let (changes, changes_omitted) = abridge(changes);
+    let (kept, kept_omitted) = abridge(kept);
     let expectations = expectations as u32;
     api::PolicyEffect {
         expectations,
@@ -183,7 +205,49 @@ fn effect(before: &Table, after: &Table, other_warnings: Vec<Warning>) -> api::P
         warning_details: notices(warnings.iter().take(DETAILS_MAX)),
         changes,
         changes_omitted,
+        kept,
+        kept_omitted,
         ..Default::default()
+    }
+}
+
+/// The signs that an add-on matters to a change.
+struct AddOns {
+    records: Arc<AppRecords>,
+    /// The documents after the change.
+    texts: Vec<String>,
+}
+
+impl AddOns {
+    /// Omits the resources that only `default` grants, for an add-on that nobody runs.
+    fn without_unused(&self, mut changes: Vec<AccessChange>) -> Vec<AccessChange> {
+        let mut known = BTreeMap::new();
+        for change in &mut changes {
+            change.destinations.retain(|destination| {
+                Resource::add_on_of(destination)
+                    .is_none_or(|name| *known.entry(name).or_insert_with(|| self.is_used(name)))
+            });
+        }
+        changes.retain(|change| !change.destinations.is_empty());
+        changes
+    }
+
+    /// Whether an add-on is installed here, has records from any machine, or occurs in a rule.
+    fn is_used(&self, add_on: &str) -> bool {
+        let file = format!("hopmesh-{add_on}.toml");
+        let is_installed = CALLER_FOLDERS
+            .iter()
+            .any(|it| Path::new(it).join(&file).exists());
+        let may_have_records = !self.records.is_complete()
+            || !self.records.with_prefix(&format!("{add_on}/")).is_empty();
+
+        let mut words = self
+            .texts
+            .iter()
+            .flat_map(|text| text.split(['"', '\'', '`']));
+        is_installed
+            || may_have_records
+            || words.any(|word| Resource::add_on_of(word) == Some(add_on))
     }
 }
 

@@ -6,7 +6,7 @@ use super::{prose, row};
 
 const INTRODUCTION: &str = "# Commands
 
-This page has the same text as `hopmesh COMMAND --help`. `NODE` is a name, a mesh address or the beginning of a node ID.
+This page has the same text as `hopmesh COMMAND --help`. `MACHINE` is a name, a mesh address or the beginning of an ID.
 The exit code is 0 for success, 1 for failure and 2 for wrong usage. Scripts should use `--json`, because tables adapt to the terminal.
 Every command takes the global options, except that add-ons have no `--config`.
 ";

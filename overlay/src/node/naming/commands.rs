@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use wire::record::{AdvertisedRoute, ForwardingFault};
 use wire::service::Version;
-use wire::{Name, NodeId};
+use wire::{Claims, Name, NodeId};
 
 /// Services and names.
 impl NamingCommands<'_> {
@@ -265,6 +265,17 @@ impl NamingCommands<'_> {
         let machines = routers.iter().map(|it| members.ledger.machine_id(&it.node));
         self.change_rules(&Change::Rank(prefix, machines.collect()), now)?;
         Ok(routers)
+    }
+
+    /// Records that a node's route no longer waits for an approval.
+    pub(crate) fn decline_route(
+        &mut self,
+        router: &Claims,
+        prefix: IpNet,
+        now: Instant,
+    ) -> Result<(), CommandError> {
+        let machine = self.node.members().ledger.machine_id(&router.node);
+        self.change_rules(&Change::Decline(prefix, machine, router.name.clone()), now)
     }
 
     /// Sets whether only approved exits may be used.

@@ -97,6 +97,8 @@ pub struct RouterView {
     pub offer: Option<AdvertisedRoute>,
     /// Whether an admin has approved it.
     pub is_approved: bool,
+    /// Whether an admin has declined it, so that it no longer waits for an approval.
+    pub is_declined: bool,
     /// Its place among the routers that admins prefer, starting with 0.
     pub rank: Option<usize>,
     /// Why it cannot forward the prefix.
@@ -342,6 +344,11 @@ impl Naming {
         self.subnets.rules = rules;
     }
 
+    /// Whether a node advertises a route to a prefix.
+    pub(crate) fn is_advertised(&self, node: &NodeId, prefix: &IpNet) -> bool {
+        self.subnets.offer(node, prefix).is_some()
+    }
+
     pub(crate) fn route_rules(&self) -> &Rules {
         &self.subnets.rules
     }
@@ -475,11 +482,14 @@ impl Naming {
             // List offers that no admin has approved, and approvals that the node does not offer.
             let prefixes: BTreeSet<IpNet> = offered.chain(claims.routed_prefixes()).collect();
             for prefix in prefixes {
+                let is_approved = claims.prefixes.contains(&prefix);
+                let machine = members.ledger.machine_id(&claims.node);
                 views.entry(prefix).or_default().push(RouterView {
                     node: claims.node,
                     name: claims.name.clone(),
                     offer: self.subnets.offer(&claims.node, &prefix),
-                    is_approved: claims.prefixes.contains(&prefix),
+                    is_approved,
+                    is_declined: !is_approved && self.subnets.rules.is_declined(prefix, &machine),
                     rank: self.rank(&prefix, &claims.node, members),
                     problem: self.router_problem(&claims.node, &claims.name, &prefix),
                 });
@@ -554,6 +564,12 @@ impl Naming {
                         prefix: prefix.to_string(),
                         accept: self.subnets.consent.accepted_with(prefix),
                     })
+                }
+                // A laptop at home reaches the subnet of its server without the mesh.
+                RouteState::Rejected(RouteRefusal::Local(other))
+                    if self.subnets.consent.networks.local.contains(other) =>
+                {
+                    None
                 }
                 RouteState::Rejected(refusal) => Some(Problem::RouteRejected {
                     prefix: prefix.to_string(),

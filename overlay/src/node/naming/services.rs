@@ -68,7 +68,7 @@ pub enum PublishError {
     #[error("the name, version and labels are too long in total: shorten the labels")]
     TooLong,
     /// The quota of this node or of the network is exhausted.
-    #[error("there are too many services: withdraw some; they still count for two hours")]
+    #[error("there are too many services: remove some; they still count for two hours")]
     TooMany,
     /// This node does not publish a service with this name and version.
     #[error("this machine does not publish {0}")]

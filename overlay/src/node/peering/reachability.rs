@@ -47,6 +47,8 @@ pub(crate) struct Reachability {
     pub(in crate::node) advertised: Vec<Candidate>,
     /// Addresses of the machine's own interfaces.
     pub(super) local: Vec<Candidate>,
+    /// Those of them, with IPv4, that it had when a peer last answered.
+    local_at_contact: Vec<Candidate>,
     /// External addresses that a router forwards to us.
     pub(in crate::node) mapped: Vec<Candidate>,
 }
@@ -98,10 +100,27 @@ impl Reachability {
 
     /// Whether other nodes can probably dial us.
     pub(crate) fn may_be_dialled(&self) -> bool {
-        let is_public = |own: &Candidate| {
-            own.socket_address().is_ipv4() && is_internet(own.socket_address().ip())
-        };
-        self.is_anchor || self.local.iter().any(is_public)
+        self.is_anchor || self.public_ipv4().is_some()
+    }
+
+    /// An address of the machine's own interfaces that is routed on the internet.
+    pub(in crate::node) fn public_ipv4(&self) -> Option<IpAddr> {
+        let mut addresses = self.local.iter().map(|own| own.socket_address().ip());
+        addresses.find(|ip| ip.is_ipv4() && is_internet(*ip))
+    }
+
+    /// Notes that a peer has answered at the machine's present place.
+    fn note_contact(&mut self) {
+        // IPv6 addresses change every day.
+        let ipv4 = self.local.iter().filter(|it| it.socket_address().is_ipv4());
+        self.local_at_contact.clear();
+        self.local_at_contact.extend(ipv4);
+    }
+
+    /// Whether the machine has lost an address since a peer last answered.
+    pub(in crate::node) fn has_moved(&self) -> bool {
+        let mut earlier = self.local_at_contact.iter();
+        earlier.any(|address| !self.local.contains(address))
     }
 
     /// Whether an address is one of the host's own, with our main port.
@@ -113,7 +132,7 @@ impl Reachability {
 
     /// Whether a node is on our side of the NAT. It can reach us, but that says nothing about nodes
     /// outside.
-    fn is_neighbour(&self, ip: IpAddr) -> bool {
+    pub(in crate::node) fn is_neighbour(&self, ip: IpAddr) -> bool {
         self.local
             .iter()
             .any(|own| SEGMENT.block_of(own.socket_address().ip()) == SEGMENT.block_of(ip))

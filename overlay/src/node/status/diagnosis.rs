@@ -19,8 +19,9 @@ use nat::StreamChoice;
 use nat::{Diversion, PunchResult, Remote};
 use problem::{PathAdvice, PathReason};
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
+use wire::address::is_internet;
 use wire::{Candidate, Name, NatProfile, NodeId, Revision};
 
 /// How packets travel to a peer.
@@ -85,6 +86,18 @@ pub struct Netcheck {
     pub keepalive: Option<Duration>,
     /// The members that accept streams with TLS on port 443, including ourselves.
     pub web_members: Vec<Name>,
+    /// An address of the machine's own interfaces that is routed on the internet.
+    pub public_ipv4: Option<IpAddr>,
+    /// A connected peer that is beyond the local network, an anchor if possible.
+    pub outside_peer: Option<Name>,
+    /// Whether the path to any peer leads through a relay.
+    pub has_relayed_peer: bool,
+    /// The peers that do not answer, if no other is connected.
+    pub silent_peers: Vec<Name>,
+    /// Whether this machine is a server, for which that is normal.
+    pub waits_for_others: bool,
+    /// Whether we are an admin.
+    pub is_admin: bool,
 }
 
 /// Our address as seen by another node or server.
@@ -151,6 +164,8 @@ pub struct DhtView {
     pub nodes: u32,
     /// Whether the DHT has answered.
     pub is_bootstrapped: bool,
+    /// Whether it has had time to answer, and does not.
+    pub is_silent: bool,
     /// Time since we last published our address record.
     pub last_published: Option<Duration>,
 }
@@ -288,7 +303,53 @@ impl StatusQueries<'_> {
             beacons: self.node.peering.discovery.beacons_received(),
             keepalive: self.node.peering.roster.idle_interval(),
             web_members: self.web_members(),
+            public_ipv4: reachability.public_ipv4(),
+            outside_peer: self.outside_peer(),
+            has_relayed_peer: remotes.iter().any(|it| matches!(it, Remote::Circuit(_))),
+            silent_peers: self.silent_peers(now),
+            waits_for_others: self.waits_for_others(),
+            is_admin: self.node.claims().roles.admin,
         }
+    }
+
+    fn outside_peer(self) -> Option<Name> {
+        let reachability = self.node.peering.reachability();
+        let is_outside = |peer: &&Peer| match peer.paths.primary() {
+            Some(Remote::Udp { address, .. }) => {
+                is_internet(address.ip()) && !reachability.is_neighbour(address.ip())
+            }
+            // A neighbour needs neither.
+            Some(Remote::Stream(_) | Remote::Circuit(_)) => true,
+            None => false,
+        };
+        let topology = self.node.peering.link_states.topology();
+        let outside = self.node.transport.peers.connected().filter(is_outside);
+        let peer = outside.max_by_key(|peer| topology.is_anchor(&peer.node))?;
+        Some(self.node.name_of(&peer.node))
+    }
+
+    /// The peers that do not answer, if no other is connected.
+    pub(super) fn silent_peers(self, now: Instant) -> Vec<Name> {
+        let peers = &self.node.transport.peers;
+        if peers.connected().next().is_some() {
+            return vec![];
+        }
+        let silent = peers
+            .values()
+            .filter(|it| it.state(now) == PeerState::Offline);
+        let names: BTreeSet<Name> = silent.map(|it| self.node.name_of(&it.node)).collect();
+        names.into_iter().collect()
+    }
+
+    /// Whether this machine is a server that has stayed in its place. If nobody answers, the others
+    /// are then probably asleep or away.
+    pub(super) fn waits_for_others(self) -> bool {
+        let reachability = self.node.peering.reachability();
+        let is_server = self.node.claims().roles.admin
+            || reachability.may_be_dialled()
+            || !reachability.mapped.is_empty()
+            || self.node.naming().published_services().next().is_some();
+        is_server && !reachability.has_moved()
     }
 
     /// The invited members that have a URL on port 443, or listen there and are known to speak TLS.
@@ -508,7 +569,7 @@ fn punch_attempts(
 
 fn is_global_ipv6(candidate: &Candidate) -> bool {
     let ip = candidate.socket_address().ip();
-    ip.is_ipv6() && wire::address::is_internet(ip)
+    ip.is_ipv6() && is_internet(ip)
 }
 
 #[cfg(test)]

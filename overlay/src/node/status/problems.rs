@@ -27,8 +27,8 @@ impl StatusQueries<'_> {
 
         // Traffic that is blocked.
         problems.extend(node.access.problems());
-        problems.extend(node.naming.exit_problem(node.naming_context()));
-        problems.extend(silence(peers));
+        problems.extend(node.naming.exit_problem(node.naming_context(), now));
+        problems.extend(self.silence(now));
         problems.extend(self.missing_secrets(now));
         problems.extend(node.naming.fault_problems(node.naming_context()));
 
@@ -71,6 +71,14 @@ impl StatusQueries<'_> {
             .then_some(Problem::ClockBeforeCredentials { early_s })
     }
 
+    /// Reports that no peer answers, unless this machine is a server that waits for them.
+    fn silence(self, now: Instant) -> Option<Problem> {
+        let silent = self.silent_peers(now);
+        let machines: Vec<String> = silent.iter().map(ToString::to_string).collect();
+        (!machines.is_empty() && !self.waits_for_others())
+            .then_some(Problem::NoPeerAnswers { machines })
+    }
+
     /// Connected peers that get no packets, because their sessions are not post-quantum.
     fn missing_secrets(self, now: Instant) -> Vec<Problem> {
         let mut blocked = vec![];
@@ -82,7 +90,7 @@ impl StatusQueries<'_> {
             }
             if !peer.supports_ml_kem() {
                 too_old.push(self.name(peer));
-            } else if peer.secrecy.is_overdue(now) {
+            } else if peer.secrecy.is_overdue(now) && !peer.paths.is_overdue() {
                 blocked.push(self.name(peer));
             }
         }
@@ -237,12 +245,6 @@ fn clock_mismatches(peers: &[PeerView]) -> Option<Problem> {
     let ahead_s = affected.first()?.clock_ahead_s?;
     let machines = affected.iter().map(|peer| peer.name.to_string()).collect();
     Some(Problem::ClocksDiffer { machines, ahead_s })
-}
-
-/// Reports that no peer answers. A network with a single machine has no peers to miss.
-fn silence(peers: &[PeerView]) -> Option<Problem> {
-    let has = |state| peers.iter().any(|peer| peer.state == state);
-    (has(PeerState::Offline) && !has(PeerState::Connected)).then_some(Problem::NoPeerAnswers)
 }
 
 fn is_apart(ahead_s: i64) -> bool {

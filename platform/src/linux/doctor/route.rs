@@ -190,25 +190,13 @@ fn clash(route: &Route, prefix: IpNet, interface: &str) -> Option<Outcome> {
         return None;
     }
 
-    if prefix.contains(&to) {
-        // Our own table takes precedence, so no mesh packet leaves unencrypted. Another program may
-        // still need that route.
-        return Some(Outcome::failed(
-            format!("{to} is routed to {dev}, although it belongs to the network's range {prefix}"),
-            format!(
-                "remove this route (`ip route del {to} dev {dev}`), or renumber that network: the \
-                 mesh range cannot be changed"
-            ),
-        ));
-    }
-
-    to.contains(&prefix).then(|| {
+    // Our own table takes precedence, so no mesh packet leaves unencrypted. Hotels and VPNs claim
+    // wider networks, and use little of them.
+    prefix.contains(&to).then(|| {
         Outcome::warning(
-            format!(
-                "the network's range {prefix} is part of {to}, which is routed to {dev}, so \
-                machines there with mesh addresses are not reachable"
-            ),
-            "if you need any of these machines, renumber one of the two networks",
+            format!("{to} is routed to {dev}, although it belongs to the network's range {prefix}"),
+            "if a machine there has the address of a member, give the member another one with \
+             `hopmesh assign`",
         )
     })
 }
@@ -240,14 +228,14 @@ mod tests {
         assert_eq!(judged("").word(), "ok");
         for dst in ["10.77.0.0/16", "10.77.4.0/24", "10.77.0.9"] {
             let outcome = judged(&format!(r#",{{"dst":"{dst}","dev":"wlan0","flags":[]}}"#));
-            assert_eq!(outcome.word(), "failed", "{dst}");
+            assert_eq!(outcome.word(), "warning", "{dst}");
             assert!(
                 outcome.reason().contains(dst) && outcome.reason().contains("wlan0"),
                 "{outcome:?}"
             );
         }
         let wide = judged(r#",{"dst":"10.0.0.0/8","dev":"tun0","flags":[]}"#);
-        assert_eq!(wide.word(), "warning", "{wide:?}");
+        assert_eq!(wide.word(), "ok", "{wide:?}");
         assert_eq!(
             judged(r#",{"dst":"10.78.0.0/16","dev":"tun0","flags":[]}"#).word(),
             "ok"

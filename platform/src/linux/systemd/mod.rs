@@ -102,6 +102,17 @@ impl Systemd {
         bail!("{unit} did not start: see `journalctl --unit {unit} --lines 20`")
     }
 
+    /// Restarts the unit of `network`, and waits until it is running.
+    ///
+    /// # Errors
+    /// If `systemctl` fails.
+    pub(super) fn restart(&self, network: &str) -> Result<()> {
+        let unit = unit(network);
+        self.run("systemctl", &["restart", &unit]).map_err(|_| {
+            anyhow::anyhow!("{unit} did not start: see `journalctl --unit {unit} --lines 20`")
+        })
+    }
+
     /// Disables the unit of `network` at boot. A running unit keeps running.
     ///
     /// # Errors

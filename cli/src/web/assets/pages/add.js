@@ -169,7 +169,7 @@ function Invites({ invites }) {
     { title: "Used", cell: (it) => `${it.used} of ${it.uses ?? "any number"}` },
     { title: "Expires", cell: (it) => `in ${duration(it.left_s)}` },
     { title: "Created by", cell: (it) => it.created_by },
-    canAdminister && actionColumn((it) => html`<button onClick=${() => cancel(it)}>Cancel invite</button>`),
+    canAdminister && actionColumn((it) => html`<button onClick=${() => cancel(it)}>Remove</button>`),
   ];
   const open = invites.filter(({ state }) => state === "open");
   return html`<${Table} columns=${columns} rows=${open} id=${({ id }) => id} empty="There are no open invites." />`;
@@ -178,11 +178,11 @@ function Invites({ invites }) {
 function cancel({ id }) {
   const alone = "No other machine is connected. They accept the invite until this machine has reached one of them.";
   ask({
-    title: `Cancel the invite ${shortId(id)}?`,
+    title: `Remove the invite ${shortId(id)}?`,
     text: "No further machine can join with it. Machines that an admin has admitted or confirmed stay.",
-    verb: "Cancel invite",
+    verb: "Remove",
     isDangerous: true,
     submit: async () => ({ warning: (await act("cancel_invite", { invite: id })).is_only_here && alone }),
-    done: "Cancelled the invite",
+    done: "Removed the invite",
   });
 }

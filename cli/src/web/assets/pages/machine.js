@@ -24,6 +24,7 @@ const CHOICES = {
 
 export function Machine({ name }) {
   const machine = useFollowedMachine(name);
+  const { canChange } = useNetwork();
   if (machine === undefined) return html`<${Waiting} text="Loading" />`;
   if (!machine) {
     return html`
@@ -31,7 +32,7 @@ export function Machine({ name }) {
         <p><a href="/log?machine=${name}">Look for it in the log</a></p>
       <//>`;
   }
-  const actions = hasKey && html`<${MachineActions} machine=${machine} />`;
+  const actions = canChange && html`<${MachineActions} machine=${machine} />`;
   return html`
     <${Page} title=${machine.name} lead=${html`<${Presence} of=${machine} />`} actions=${actions}>
       <div class="columns">

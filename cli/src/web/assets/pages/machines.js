@@ -8,8 +8,15 @@ import { count } from "../text.js";
 import { Badges, Card, Copy, Icon, Loaded, Page, State } from "../ui/elements.js";
 import { Filter, optionsOf } from "../ui/form.js";
 import { Table } from "../ui/table.js";
+import { SelectionActions } from "./selection.js";
 
-const ROLES = { admin: "Admins", member: "Members", guest: "Phones and other guests" };
+const ROLES = {
+  admin: "Admins",
+  member: "Members",
+  guest: "Phones and other guests",
+  router: "Subnet routers",
+  exit: "Exits",
+};
 
 export function Machines() {
   const { summary, domain, canAdminister } = useNetwork();
@@ -23,8 +30,10 @@ export function Machines() {
   const [wanted, setWanted] = useState({});
   const listed = useView(`machine-list?${filters}&page=${wanted.filters === filters ? wanted.page : 0}`);
   const setPage = (page) => setWanted({ filters, page });
+  const [selected, setSelected] = useState(new Map());
+  const selection = canAdminister && { selected, setSelected };
   const table = ({ machines, total, page }) => html`
-    <${Table} columns=${columns(domain)} rows=${machines.map(describeMachine)} id=${({ ipv6 }) => ipv6}
+    <${Table} columns=${columns(domain, selection)} rows=${machines.map(describeMachine)} id=${({ ipv6 }) => ipv6}
       remote=${{ total, page, setPage }} order=${[order || "Name", setOrder]} empty="No machine matches." isCompact />`;
   const tags = optionsOf(summary.tags);
   const add = canAdminister && html`<a class="button primary" href="/add"><${Icon} of=${Plus} />Add a machine</a>`;
@@ -36,6 +45,7 @@ export function Machines() {
         <${Filter} label="Tag" all="All tags" options=${tags} state=${[tag, setTag]} />
         <${Filter} label="Path" all="All paths" options=${REACHES} state=${[path, setPath]} />
       </div>
+      ${selected.size > 0 && html`<${SelectionActions} ...${selection} />`}
       <${Card}><${Loaded} from=${listed}>${table}<//><//>
     <//>`;
 }
@@ -50,9 +60,21 @@ export function Presence({ of: machine }) {
   return html`<${State} tone=${machine.is_online ? "good" : ""} text=${describePresence(machine)} detail=${detail} />`;
 }
 
-function columns(domain) {
+function Checkbox({ machine, selected, setSelected }) {
+  const toggle = (old) => {
+    const changed = new Map(old);
+    if (!changed.delete(machine.ipv6)) changed.set(machine.ipv6, machine);
+    return changed;
+  };
+  return html`
+    <input type="checkbox" aria-label="Select ${machine.label}" checked=${selected.has(machine.ipv6)}
+      onChange=${() => setSelected(toggle)} />`;
+}
+
+function columns(domain, selection) {
   const name = (machine) => html`
     <span class="machine">
+      ${selection && html`<${Checkbox} machine=${machine} ...${selection} />`}
       <${Icon} of=${machine.icon} />
       <a href=${machine.url}>${machine.name}</a>
       <${Copy} text="${machine.name}.${domain}" what="the name of ${machine.name}" />

@@ -8,7 +8,7 @@ import { TrafficChart } from "../ui/chart.js";
 import { ask } from "../ui/dialog.js";
 import { Card, Copy, Loaded, Notice, Page, State } from "../ui/elements.js";
 import { MapLegend, PathMap } from "../ui/map.js";
-import { routersOf } from "./routes.js";
+import { isWaiting, routersOf } from "./routes.js";
 
 // As many as the problem names.
 const APPROVALS_SHOWN_MAX = 3;
@@ -34,13 +34,21 @@ export function Overview() {
     isAllKnown && problems.every(({ tone }) => tone === "info") && html`<${State} tone="good" text="No problems" />`;
   return html`
     <${Page} title="Overview" lead="The network ${status.network.name}, as ${status.node.name} sees it." actions=${health}>
-      <div class="stack" aria-live="polite">${problems.map(notice)}${step && notice({ tone: "info", ...step })}</div>
+      <div class="stack" aria-live="polite">${problems.map(notice)}${status.outside && notice(outside(network))}${step && notice({ tone: "info", ...step })}</div>
       <${Figures} services=${services} isPart=${listed?.shards > 1} />
       <${Card} title="Paths" actions=${html`<${MapLegend} />`}><${PathMap} /><//>
       <${Card} title="Traffic of ${status.node.name} in the last hour">
         <${Loaded} from=${history}>${({ samples }) => html`<${TrafficChart} samples=${samples} />`}<//>
       <//>
     <//>`;
+}
+
+// The verdict on reachability. It is no problem, because a network may be meant only for home.
+function outside({ status, canChange }) {
+  const { verdict, fields, summary, next_step } = status.outside;
+  const tone = { reachable: "good", unreachable: "warning" }[verdict] ?? "info";
+  const link = canChange && fields.port && { url: "/settings", action: "Set the address" };
+  return { tone, title: summary, text: next_step, ...link };
 }
 
 // A daemon of version 0.2 sends only sentences.
@@ -82,7 +90,7 @@ function settlements(code, fields, summary) {
 // Things that need attention, although this machine works.
 function findings({ status, isAdmin, offline }, services, routes) {
   const down = services.filter((service) => !isHealthy(service)).map(({ name }) => name);
-  const waiting = routersOf(routes).filter((router) => !router.is_approved);
+  const waiting = routersOf(routes).filter(isWaiting);
   const cutOff = routes.filter(({ routers }) => {
     const approved = routers.filter((router) => router.is_approved);
     return approved.length > 0 && approved.every(({ id }) => offline.has(id));
@@ -92,7 +100,7 @@ function findings({ status, isAdmin, offline }, services, routes) {
     down.length > 0 && {
       tone: "warning",
       title: `No healthy instance of ${abridged(down)}`,
-      text: "Start the program behind the service, or withdraw it.",
+      text: "If it should run, start the program behind the service.",
       url: "/services",
       action: "Show services",
     },
@@ -107,7 +115,7 @@ function findings({ status, isAdmin, offline }, services, routes) {
       waiting.length > 0 && {
         tone: "info",
         title: `Waiting for approval: ${abridged(waiting.map(({ route, node }) => `${route.prefix} via ${node}`))}`,
-        text: "Members use a route only after an admin has approved it. Only its router can withdraw the request.",
+        text: "Members use a route only after an admin has approved it.",
         url: "/routes",
         action: "Review routes",
       },

@@ -14,9 +14,9 @@ export const RULES = "access.toml";
 const EXAMPLES = { family: "Family", company: "Small company", servers: "Tiers of servers", open: "Allow everything" };
 const SELECTORS = {
   "tag:server": "Machines with this tag",
-  "node:nas": "One node",
-  "guest:phone@nas": "One guest of a node",
-  everyone: "All nodes and guests",
+  "node:nas": "One machine",
+  "guest:phone@nas": "One guest of a machine",
+  everyone: "All machines and guests",
   "service:wiki": "A published service",
   "net:10.2.0.0/16": "Hosts in a subnet",
   "exit:gateway": "The internet through it",
@@ -160,22 +160,24 @@ function withLines(tone, texts = [], details = []) {
   return texts.map((text, index) => ({ tone, text, line: Number(details[index]?.fields.line) || undefined }));
 }
 
-function Effect({ changes, changes_omitted, expectations, failures, is_unchanged }) {
+function Effect({ changes, changes_omitted, kept, kept_omitted, expectations, failures, is_unchanged }) {
   const [isComplete, setComplete] = useState(false);
   if (is_unchanged) return html`<p>The policy is unchanged, so there is nothing to sign.</p>`;
   const names = (all) => clean(isComplete ? all.join(", ") : abridged(all));
-  const item = ({ is_gained, sources, destinations, ports }) => html`
+  const item = (tone, word, { sources, destinations, ports }) => html`
     <li>
-      <span class="badge ${is_gained ? "good" : "bad"}">${is_gained ? "Gained" : "Lost"}</span>
+      <span class="badge ${tone}">${word}</span>
       <div>${names(sources)} → ${names(destinations)}<small>${ports}</small></div>
     </li>`;
+  const changed = (it) => (it.is_gained ? item("good", "Gained", it) : item("bad", "Lost", it));
+  const shown = (all) => (isComplete ? all : all.slice(0, CHANGES_MAX));
   const total = changes.length + changes_omitted;
   return html`
     ${total === 0 && html`<p>No machine gains or loses access.</p>`}
     ${
       total > 0 &&
       html`
-      <ul class="changes">${(isComplete ? changes : changes.slice(0, CHANGES_MAX)).map(item)}</ul>
+      <ul class="changes">${shown(changes).map(changed)}${shown(kept).map((it) => item("", "Stays", it))}</ul>
       <p>
         <button type="button" onClick=${() => setComplete(!isComplete)}>
           ${isComplete ? "Show less" : `Show ${count(changes.length, "change")} in full`}
@@ -183,6 +185,7 @@ function Effect({ changes, changes_omitted, expectations, failures, is_unchanged
       </p>`
     }
     ${changes_omitted > 0 && html`<p>Too many to list: ${count(changes_omitted, "further change")}.</p>`}
+    ${kept_omitted > 0 && html`<p>More access stays allowed than can be listed.</p>`}
     ${failures.length > 0 && html`<p>The policy cannot be signed until all expectations hold.</p>`}
     ${failures.length === 0 && expectations > 0 && html`<small>All expectations hold (${expectations}).</small>`}`;
 }

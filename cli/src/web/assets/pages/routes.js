@@ -26,13 +26,16 @@ export function routersOf(routes) {
   return routes.flatMap((route) => route.routers.map((router) => ({ ...router, route })));
 }
 
+export const isWaiting = (router) => !router.is_approved && !router.is_declined;
+
 export function RouteTable({ rows, empty }) {
   const network = useNetwork();
-  const { canAdminister, status } = network;
+  const { canAdminister, canChange, status } = network;
   const buttons = (it) => html`
     ${canAdminister && !it.is_approved && html`<button class="primary" onClick=${() => approve(it)}>Approve</button>`}
-    ${canAdminister && it.is_approved && html`<button onClick=${() => reject(it)}>Reject</button>`}
-    ${it.id === status.node.id && it.is_advertised && html`<button onClick=${() => withdraw(it)}>Withdraw</button>`}`;
+    ${canAdminister && isWaiting(it) && html`<button onClick=${() => decline(it)}>Decline</button>`}
+    ${canAdminister && it.is_approved && html`<button onClick=${() => reject(it)}>Remove approval</button>`}
+    ${it.id === status.node.id && it.is_advertised && html`<button onClick=${() => withdraw(it)}>Remove</button>`}`;
   const columns = [
     {
       title: "Subnet",
@@ -41,12 +44,13 @@ export function RouteTable({ rows, empty }) {
     },
     { title: "Router", cell: (it) => html`<${MachineLink} name=${it.node} />` },
     { title: "State", cell: (it) => html`<${State} ...${routerState(it, network)} />` },
-    hasKey && actionColumn(buttons),
+    canChange && actionColumn(buttons),
   ];
   return html`<${Table} columns=${columns} rows=${rows} id=${(it) => it.route.prefix + it.id} empty=${empty} />`;
 }
 
-function routerState({ id, node, route, is_approved, is_advertised, problem }, { status, offline }) {
+function routerState({ id, node, route, is_approved, is_declined, is_advertised, problem }, { status, offline }) {
+  if (is_declined) return { text: "Declined" };
   if (!is_approved) return { tone: "warning", text: "Needs approval" };
   if (offline.has(id)) return { tone: "bad", text: "Offline" };
   if (!is_advertised) return { text: "Approved, but not advertised", detail: route.reason };
@@ -101,7 +105,7 @@ function advertise(own) {
       // The daemon would replace that route, and so drop the settings that this form lacks.
       const isSame = (it) => it.id === own.id && it.is_advertised && it.route.prefix === canonical(prefix);
       if (routersOf((await view("routes")).routes).some(isSame)) {
-        throw new Error(`This machine already advertises ${prefix}. To change the route, withdraw it first.`);
+        throw new Error(`This machine already advertises ${prefix}. To change the route, remove it first.`);
       }
       return act("advertise_route", { prefix });
     },
@@ -126,25 +130,35 @@ function approve({ id, node, route: { prefix } }) {
   });
 }
 
+function decline({ id, node, route: { prefix } }) {
+  ask({
+    title: `Decline ${prefix} via ${node}?`,
+    text: "The route then no longer waits for an admin. You can still approve it later.",
+    verb: "Decline",
+    submit: () => act("reject_route", { node: id, prefix }),
+    done: "Declined the route",
+  });
+}
+
 function reject({ id, node, route: { prefix } }) {
   ask({
-    title: `Reject ${prefix} via ${node}?`,
+    title: `Remove the approval of ${prefix} via ${node}?`,
     text: `Members then no longer reach this subnet through ${node}.`,
-    verb: "Reject",
+    verb: "Remove",
     isDangerous: true,
     submit: () => act("reject_route", { node: id, prefix }),
-    done: "Rejected the route",
+    done: "Removed the approval",
   });
 }
 
 function withdraw({ route: { prefix } }) {
   ask({
-    title: `Withdraw ${prefix}?`,
+    title: `Remove ${prefix}?`,
     text: "Members then no longer reach this subnet through this machine.",
-    verb: "Withdraw",
+    verb: "Remove",
     isDangerous: true,
     submit: () => act("withdraw_route", { prefix }),
-    done: "Withdrew the route",
+    done: "Removed the route",
   });
 }
 

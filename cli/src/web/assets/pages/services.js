@@ -3,7 +3,7 @@
 import { html, Plus } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
 import { useParameter } from "../router.js";
-import { act, hasKey, useView, view } from "../server.js";
+import { act, useView, view } from "../server.js";
 import { matches } from "../text.js";
 import { ask } from "../ui/dialog.js";
 import { Card, Copy, Icon, Loaded, MachineLink, Notice, Page, State } from "../ui/elements.js";
@@ -15,7 +15,7 @@ const HTTPS_PORT = 443;
 const OTHER_PORTS = [21, 22, 25, 53, 139, 143, 445, 993, 1883, 2049, 3306, 3389, 5432, 5900, 6379, 25565, 27017];
 
 export function Services() {
-  const { status } = useNetwork();
+  const { status, canChange } = useNetwork();
   const [search, setSearch] = useParameter("search");
   const button = html`
     <button class="primary" onClick=${() => publish(status.node.name)}><${Icon} of=${Plus} />Publish a service</button>`;
@@ -24,7 +24,7 @@ export function Services() {
       rows=${instancesOf(services).filter((it) => matches(search, [it.name, it.node, it.port]))}
       empty=${search ? "No service matches." : "No services yet. Publish one to give a program a name of its own."} />`;
   return html`
-    <${Page} title="Services" lead="A service's name leads to its healthy instances." actions=${hasKey && button}>
+    <${Page} title="Services" lead="A service's name leads to its healthy instances." actions=${canChange && button}>
       <div class="filters"><${Filter} label="Search by name, machine or port" state=${[search, setSearch]} /></div>
       <${Card}><${Loaded} from=${useView("services")}>${list}<//><//>
     <//>`;
@@ -35,7 +35,7 @@ export function instancesOf(services) {
 }
 
 export function ServiceTable({ rows, shards, empty }) {
-  const { status, domain } = useNetwork();
+  const { status, domain, canChange } = useNetwork();
   // The agent of a workload publishes its replicas, and would do so again.
   const isOurs = (it) => it.id === status.node.id && !it.labels["hopmesh.guest"];
   const health = (it) => (it.is_healthy ? { tone: "good", text: "Healthy" } : { tone: "bad", text: "Unhealthy" });
@@ -51,7 +51,7 @@ export function ServiceTable({ rows, shards, empty }) {
       cell: (it) => html`<${MachineLink} name=${it.node} />${it.to && html`<small>Proxied to ${it.to}</small>`}`,
     },
     { title: "Port", cell: (it) => `${it.protocol}/${it.port}` },
-    hasKey && actionColumn((it) => isOurs(it) && html`<button onClick=${() => withdraw(it)}>Withdraw</button>`),
+    canChange && actionColumn((it) => isOurs(it) && html`<button onClick=${() => remove(it)}>Remove</button>`),
   ];
   const id = (it) => [it.name, it.version, it.addresses].join();
   const part =
@@ -92,23 +92,23 @@ async function submitService({ kind, ...values }, machine) {
   // The daemon would replace that instance, and so drop the settings that this form lacks.
   const isSame = (it) => it.name === values.name.toLowerCase() && it.node === machine && !it.version;
   if (instancesOf((await view("services")).services).some(isSame)) {
-    throw new Error(`This machine already publishes ${values.name}. Withdraw that first, or choose another name.`);
+    throw new Error(`This machine already publishes ${values.name}. Remove that first, or choose another name.`);
   }
   if (kind !== "https") return act("publish", { ...values, protocol: kind, proxy_loopback: true });
   const reply = await act("publish", { ...values, https_port: HTTPS_PORT });
   if (!reply.url)
-    throw new Error("The daemon is too old, and has published it without HTTPS. Withdraw it, and restart the daemon.");
+    throw new Error("The daemon is too old, and has published it without HTTPS. Remove it, and restart the daemon.");
   return { ...reply, warnings: ["On each machine that opens it, run `sudo hopmesh trust` once."] };
 }
 
-function withdraw({ name, version }) {
+function remove({ name, version }) {
   const configured = "It is also in the configuration: remove it there, or the next start publishes it again.";
   ask({
-    title: `Withdraw ${name}?`,
+    title: `Remove ${name}?`,
     text: `This machine stops publishing ${version ? `version ${version}` : "it, in all versions"}. The program keeps running.`,
-    verb: "Withdraw",
+    verb: "Remove",
     isDangerous: true,
     submit: async () => ({ warning: (await act("unpublish", { name, version })).is_configured && configured }),
-    done: `Withdrew ${name}`,
+    done: `Removed ${name}`,
   });
 }

@@ -53,6 +53,7 @@ fn view() -> Netcheck {
             round_trip: Some(Duration::from_millis(12)),
         }],
         beacons: Some(3),
+        has_relayed_peer: true,
         keepalive: Some(Duration::from_secs(25)),
         ..Netcheck::default()
     }
@@ -67,11 +68,12 @@ fn the_netcheck_reply_has_all_fields_of_the_view() {
             is_enabled: true,
             nodes: 120,
             is_bootstrapped: true,
+            is_silent: false,
             last_published: Some(Duration::from_mins(1)),
         }),
         streams: [(7, address("203.0.113.5:443").into())].into(),
     };
-    let reply = netcheck(&view(), &reachability, &[]);
+    let reply = netcheck(&view(), &reachability, &[], &OutsideAccess::Dialled);
     let nat = reply.nat.clone().unwrap();
     assert_eq!(
         (nat.ports(), nat.port_first, nat.port_last),
@@ -138,46 +140,29 @@ fn problems_are_reported_with_solutions() {
     let none = Reachability::default();
     let hard = said(&view(), &none);
     assert!(hard.len() == 1 && hard[0].contains("UPnP"), "{hard:?}");
-    let lonely = said(
+    for harmless in [
+        Netcheck {
+            has_relayed_peer: false,
+            ..view()
+        },
+        Netcheck {
+            is_anchor: true,
+            ..view()
+        },
+    ] {
+        assert_eq!(said(&harmless, &none), Vec::<String>::new());
+    }
+    let blocked = said(
         &Netcheck {
-            anchors: vec![],
+            udp: Reach::Blocked,
             ..view()
         },
         &none,
     );
     assert!(
-        lonely.len() == 2 && lonely[1].starts_with("No anchor"),
-        "{lonely:?}"
+        blocked[0].contains("uses TCP"),
+        "the worst problem must come first: {blocked:?}"
     );
-    assert_eq!(
-        said(
-            &Netcheck {
-                anchors: vec![],
-                is_anchor: true,
-                ..view()
-            },
-            &none
-        ),
-        hard
-    );
-    for (tcp, words) in [
-        (Reach::Works, "uses TCP"),
-        (Reach::Blocked, "Neither"),
-        (Reach::Unknown, "blocks UDP. Allow"),
-    ] {
-        let blocked = said(
-            &Netcheck {
-                udp: Reach::Blocked,
-                tcp,
-                ..view()
-            },
-            &none,
-        );
-        assert!(
-            blocked[0].contains(words),
-            "the worst problem must come first: {blocked:?}"
-        );
-    }
     let unplugged = said(&Netcheck::default(), &none);
     assert!(
         unplugged.len() == 1 && unplugged[0].contains("no address"),
@@ -186,6 +171,7 @@ fn problems_are_reported_with_solutions() {
     let silent = Reachability {
         dht: Some(DhtView {
             is_enabled: true,
+            is_silent: true,
             ..DhtView::default()
         }),
         ..Reachability::default()

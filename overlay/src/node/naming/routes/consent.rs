@@ -119,6 +119,38 @@ impl Consent {
         self.inherited = inherited;
     }
 
+    /// Words for each thing that has addresses in a range of the network, for this machine.
+    pub(super) fn other_uses(&self, range: &IpNet) -> Vec<String> {
+        let HostNetworks {
+            attached,
+            local,
+            routed,
+            name_servers,
+            ..
+        } = &self.networks;
+        let is_ceded =
+            |other: &&IpNet| overlap(range, other).is_some_and(|part| self.ceded.contains(&part));
+        let connected: BTreeSet<&IpNet> = attached.iter().chain(local).filter(is_ceded).collect();
+
+        let mut uses = Vec::from_iter(connected.iter().map(|other| {
+            if other.prefix_len() == other.max_prefix_len() {
+                format!("the router {}", other.addr())
+            } else {
+                format!("the connected network {other}")
+            }
+        }));
+        if self.is_public {
+            let routes = routed.iter().filter(is_ceded);
+            uses.extend(routes.map(|other| format!("the route to {other}")));
+            let servers = name_servers.iter().filter(|it| range.contains(*it));
+            uses.extend(servers.map(|server| format!("the name server {server}")));
+            if !is_private_range(range) {
+                uses.push("public addresses of the internet".to_owned());
+            }
+        }
+        uses
+    }
+
     /// Why this machine must not join with an invite, and how its owner can consent. A public
     /// member can always join, because it cedes whatever conflicts.
     #[must_use]
@@ -194,6 +226,6 @@ impl Consent {
     }
 }
 
-fn is_narrow(prefix: &IpNet) -> bool {
+pub(super) fn is_narrow(prefix: &IpNet) -> bool {
     prefix.prefix_len() >= NARROW_LENGTH_MIN[usize::from(prefix.addr().is_ipv6())]
 }

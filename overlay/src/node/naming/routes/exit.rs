@@ -9,11 +9,12 @@ use super::{Context, Naming};
 use crate::limits::EXITS_MAX;
 use crate::members::Members;
 use crate::node::Event;
-use crate::peer::Peer;
+use crate::peer::{Peer, PeerState};
 use crate::tables::{ByFamily, Routes};
 use problem::{ExitAbsence, Problem, RoleReason};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use std::time::Instant;
 use wire::record::AdvertisedRoute;
 use wire::{Name, NodeId};
 
@@ -236,7 +237,7 @@ impl Naming {
     }
 
     /// The reason why packets to the internet are being dropped: ours, or those of our users.
-    pub(crate) fn exit_problem(&self, context: Context<'_>) -> Option<Problem> {
+    pub(crate) fn exit_problem(&self, context: Context<'_>, now: Instant) -> Option<Problem> {
         let own = context.own();
         if self.subnets.own.iter().any(AdvertisedRoute::is_exit)
             && !self.is_approved_exit(&own.node, context.members)
@@ -247,6 +248,7 @@ impl Naming {
 
         self.subnets.exit_choice.as_ref()?;
         let Some(ExitView {
+            node,
             name,
             state,
             problem,
@@ -255,8 +257,13 @@ impl Naming {
         else {
             return Some(Problem::NoExit);
         };
+        let is_connecting = |peer: &Peer| peer.state(now) == PeerState::Connecting;
         let cause = match state {
             ExitState::Reached => return problem,
+            // Each start and each wake-up begins with a handshake.
+            ExitState::Silent if context.peers.get(&node).is_some_and(is_connecting) => {
+                return None;
+            }
             ExitState::Idle | ExitState::Silent => ExitAbsence::Silent,
             ExitState::NotOffered => ExitAbsence::NotOffered,
             ExitState::NotApproved => ExitAbsence::NotApproved,

@@ -7,6 +7,7 @@
 //! approved subnets without a route  ──▶ dropped
 //! ```
 
+use super::consent::is_narrow;
 use super::{Context, Naming, RouteRefusal, RouteState};
 use crate::members::Members;
 use ipnet::IpNet;
@@ -206,12 +207,18 @@ impl Naming {
             return Some(Problem::RangeInOtherUse {
                 range: range.to_string(),
                 part: part.to_string(),
+                uses: consent.other_uses(&range),
                 is_blocked: !consent.is_public,
                 accept: consent.accepted_with(&range),
             });
         }
 
-        let (range, other) = overlap_with(&consent.networks.attached)?;
+        // Hotels and VPNs claim wide networks, and use little of them.
+        let narrow = consent.networks.attached.iter().copied().filter(is_narrow);
+        let (range, other) = overlap_with(&Vec::from_iter(narrow))?;
+        if consent.accept.iter().flatten().any(|named| *named == range) {
+            return None;
+        }
         Some(Problem::RangeOverlapsLocalNetwork {
             range: range.to_string(),
             local: other.to_string(),

@@ -81,6 +81,7 @@ impl Prober {
         context: &mut Context<'_>,
         now: Instant,
     ) {
+        self.reachability.note_contact();
         let (Remote::Udp { socket, address }, Some(observed)) = (remote, observed) else {
             return;
         };

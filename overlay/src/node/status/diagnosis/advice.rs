@@ -124,14 +124,13 @@ pub fn describe_nat(profile: &NatProfile) -> &'static str {
         (Class::Unknown, true) => "a NAT whose behaviour is not known yet",
         (Class::Unknown, false) => "not known yet",
         (Class::Open, true) => "a NAT that accepts packets from any sender",
-        (Class::Open, false) => "none: any node can connect directly",
+        (Class::Open, false) => "none: any machine can connect directly",
         (Class::Lenient | Class::Steady, true) => {
             "a NAT with one port for all peers: direct paths are easy"
         }
-        (Class::Steady, false) if profile.filtering == Dependence::Unknown => {
-            "no NAT; a firewall is possible, but not known yet"
+        (Class::Lenient | Class::Steady, false) => {
+            "peers see this machine's own address: direct paths are easy"
         }
-        (Class::Lenient | Class::Steady, false) => "a firewall without NAT: direct paths are easy",
         (Class::Stepping, _) => {
             "a NAT with a different port for every peer, in sequence: direct paths need some \
              guessing"

@@ -1,0 +1,159 @@
+//! What a new user meets: the verdict on reachability, a join that fails, and the settings.
+
+use std::net::UdpSocket;
+use std::time::Duration;
+
+use netns_tests::{Internet, Machine, NatKind, Plan, refused, wait_until};
+use serde_json::{Value, json};
+
+use super::{Home, PATIENCE, await_health, await_output};
+
+/// The lab has no public DHT, and its routers map no ports.
+const WITHOUT_HELP: &str = "[dht]\nenabled = false\n[port_mapping]\nenabled = false\n";
+/// Longer than the time for which a join waits for an answer.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Waits for a verdict, and checks that the other commands agree.
+fn await_verdict(machine: &Machine, code: &str) -> Value {
+    let verdict = wait_until(code, 2 * PATIENCE, || {
+        let verdict = machine.status()["outside"].take();
+        (verdict["code"] == code).then_some(verdict)
+    });
+    assert_eq!(machine.json(&["netcheck"])["outside"], verdict);
+    let doctor = machine.hopmesh(&["doctor"]).stdout;
+    let summary = verdict["summary"].as_str().expect("it is text");
+    assert!(doctor.contains(summary), "{doctor}");
+    verdict
+}
+
+#[test]
+fn following_the_verdict_makes_a_server_behind_a_nat_reachable() {
+    let internet = Internet::new();
+    let router = internet.home(Plan::new(NatKind::PortRestricted).subnet(1));
+    let cafe = internet.home(Plan::new(NatKind::PortRestricted).subnet(2));
+    let (nas, laptop) = (router.machine("nas"), cafe.machine("laptop"));
+    nas.configure(WITHOUT_HELP);
+    laptop.configure(WITHOUT_HELP);
+    nas.up();
+
+    let verdict = await_verdict(&nas, "no-open-port");
+    let invite = nas.json(&["invite"]);
+    assert_eq!(invite["outside"], verdict);
+    assert_eq!(nas.problems(), Vec::<String>::new());
+
+    let join = ["join", invite["invite"].as_str().unwrap()];
+    let failed = laptop.launch(&[], &join, None).done(JOIN_TIMEOUT);
+    let reply: Value = serde_json::from_str(&failed.stdout).unwrap();
+    let error = reply["error"].as_str().unwrap();
+    assert!(error.contains("in a local network"), "{error}");
+    assert!(!error.contains("firewall"), "{error}");
+    assert!(error.len() <= 5 * 75, "{error}");
+
+    let port = verdict["fields"]["port"].as_str().unwrap();
+    router.forward_port("udp", port.parse().unwrap(), nas.underlay4().unwrap());
+    let address = format!("{}:{port}", router.wan4());
+    let set = nas.json(&["set", "addresses.advertise", &address]);
+    assert_eq!(set["applied"], "now");
+    await_verdict(&nas, "untested");
+
+    laptop.join(&nas.invite(&[]));
+    await_verdict(&nas, "connected");
+    await_verdict(&laptop, "connected");
+
+    // To the server, a laptop without a network looks like one that sleeps.
+    cafe.unplug();
+    await_verdict(&laptop, "nobody-answers");
+    await_verdict(&nas, "untested");
+    assert_eq!(nas.problems(), Vec::<String>::new());
+}
+
+#[test]
+fn a_setting_is_checked_and_applied_and_a_rejected_one_changes_nothing() {
+    let home = Home::new();
+    let nas = &home.nas;
+    let file = "/etc/hopmesh/home.toml";
+    nas.shell(&format!(
+        "printf '# Mine.\\n[lan]\\nenabled = true # why not\\n' >{file}"
+    ));
+
+    assert_eq!(
+        nas.shell("hopmesh set lan.enabled false").lines().count(),
+        1
+    );
+    assert_eq!(nas.shell("hopmesh get lan.enabled"), "false\n");
+    let text = nas.shell(&format!("cat {file}"));
+    assert_eq!(text, "# Mine.\n[lan]\nenabled = false # why not\n");
+    nas.shell("hopmesh unset lan.enabled");
+    assert_eq!(nas.shell("hopmesh get lan.enabled"), "true\n");
+
+    let restarted = nas.shell("hopmesh set listen.port 4000");
+    assert!(restarted.contains("has restarted"), "{restarted}");
+    await_output(nas, "ss -uln", ":4000 ");
+
+    let before = nas.shell(&format!("cat {file}"));
+    let _rival = home.machines[0]
+        .enter(|| UdpSocket::bind("0.0.0.0:4001"))
+        .unwrap();
+    let set = |key, value| nas.run(&["hopmesh", "set", key, value]);
+    refused(set("listen.port", "4001"), &["was not changed", "4001"]);
+    for (key, value) in [("listen.port", "many"), ("listen.prot", "1")] {
+        let done = set(key, value);
+        assert_eq!(done.code, Some(2), "{}", done.stderr);
+        assert!(done.stderr.contains("listen.port"), "{}", done.stderr);
+    }
+    assert_eq!(nas.shell(&format!("cat {file}")), before);
+    await_output(nas, "ss -uln", ":4000 ");
+    await_output(nas, "curl -sS -m 3 http://laptop:9000", "hello");
+    await_health(nas);
+}
+
+#[test]
+fn a_desktop_user_chooses_an_exit_but_cannot_change_the_network() {
+    let home = Home::new();
+    let nas = &home.nas;
+    nas.shell("useradd -m ada; hopmesh --network lab up; hopmesh --network lab down");
+    home.laptop.shell("hopmesh exit offer");
+    let ada = |line: &str| {
+        let line = format!("hopmesh --network home {line}");
+        nas.run(&["su", "-l", "ada", "-c", &line])
+    };
+
+    let listed: Value = serde_json::from_str(&ada("network list --json").ok()).unwrap();
+    let state = |at: usize| {
+        json!([
+            listed["networks"][at]["name"],
+            listed["networks"][at]["is_up"]
+        ])
+    };
+    assert_eq!(
+        [state(0), state(1)],
+        [json!(["home", true]), json!(["lab", false])]
+    );
+    let _ = ada("get").ok();
+
+    await_output(nas, "hopmesh --network home exit list", "laptop");
+    refused(ada("exit use laptop"), &["desktop.users"]);
+    nas.shell("hopmesh --network home set desktop.users ada");
+    let _ = ada("exit use laptop").ok();
+    let _ = ada("exit use none").ok();
+    for forbidden in [
+        "revoke laptop --yes",
+        "leave --yes",
+        "down",
+        "invite",
+        "exit offer",
+        "set viewers.enabled false",
+    ] {
+        refused(ada(forbidden), &["sudo"]);
+    }
+
+    nas.shell("systemd-run --uid ada --unit console hopmesh --network home web");
+    await_output(nas, "journalctl -u console", "http://");
+
+    // These are the variables that sudo sets.
+    nas.shell(
+        "cd /home/ada; SUDO_UID=$(id -u ada) SUDO_GID=$(id -g ada) \
+         hopmesh --network home bug-report --output report",
+    );
+    assert_eq!(nas.shell("stat -c '%U %a' /home/ada/report"), "ada 600\n");
+}

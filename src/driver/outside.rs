@@ -1,0 +1,159 @@
+//! Decides whether machines outside can reach the network, from what this machine knows.
+
+use overlay::{Netcheck, PortMappingView};
+use platform::clock;
+use problem::{OutsideAccess, Problem, Traffic};
+use wire::address::is_internet;
+
+use super::Driver;
+
+/// The facts that the Node lacks.
+#[derive(Debug, Default)]
+struct Surroundings {
+    is_offline: bool,
+    /// The commands that make the firewall accept datagrams, if it drops them.
+    firewall_commands: Option<Vec<String>>,
+    port_mapping: PortMappingView,
+    /// The first address or URL that the owner has advertised.
+    advertised: Option<String>,
+    /// Whether the DHT answers, or may still do so.
+    has_dht: bool,
+    port: u16,
+}
+
+impl Driver {
+    /// The verdict that all commands show.
+    #[must_use]
+    pub fn outside_access(&self) -> OutsideAccess {
+        let dht = self.discovery.dht_view(&self.node);
+        let address = self.settings.addresses.advertise.first();
+        let url = self.settings.stream.served_url();
+        let mut firewall = self.firewall().into_iter().flat_map(|view| view.problems);
+
+        let surroundings = Surroundings {
+            is_offline: self.is_offline(),
+            firewall_commands: firewall.find_map(commands_for_incoming),
+            port_mapping: self.reach.view(dht).port_mapping,
+            advertised: address
+                .map(ToString::to_string)
+                .or(url.map(ToString::to_string)),
+            has_dht: dht.is_enabled && !dht.is_silent,
+            port: self.shared.udp.port(),
+        };
+        judge(&self.node.status().netcheck(clock::now()), surroundings)
+    }
+}
+
+fn commands_for_incoming(problem: Problem) -> Option<Vec<String>> {
+    if let Problem::FirewallDrops {
+        traffic: Traffic::Incoming,
+        commands,
+        ..
+    } = problem
+    {
+        Some(commands)
+    } else {
+        None
+    }
+}
+
+/// Traffic proves most, and then this machine's own addresses. Only a machine that others have to
+/// dial can say that they cannot.
+fn judge(view: &Netcheck, surroundings: Surroundings) -> OutsideAccess {
+    let port = surroundings.port;
+    if surroundings.is_offline {
+        return OutsideAccess::Offline;
+    }
+    if let Some(machine) = &view.outside_peer {
+        let machine = machine.to_string();
+        return OutsideAccess::Connected { machine };
+    }
+    if let Some(commands) = surroundings.firewall_commands {
+        return OutsideAccess::FirewallDrops { commands };
+    }
+    if view.is_anchor {
+        return OutsideAccess::Dialled;
+    }
+
+    if !view.silent_peers.is_empty() && !view.waits_for_others {
+        let machines = view.silent_peers.iter().map(ToString::to_string).collect();
+        return OutsideAccess::NobodyAnswers { machines };
+    }
+    if let Some(address) = view.public_ipv4 {
+        let address = address.to_string();
+        return OutsideAccess::PublicAddress { address };
+    }
+
+    match (surroundings.port_mapping, surroundings.advertised) {
+        (PortMappingView::Mapped { external, .. }, _) if is_internet(external.ip()) => {
+            let address = external.to_string();
+            OutsideAccess::PortMapped { address }
+        }
+        (_, Some(address)) => OutsideAccess::Untested { address },
+        (_, None) if !view.is_admin => OutsideAccess::OnlyLocalPeers { port },
+        (PortMappingView::Mapped { external, .. }, None) => {
+            let address = external.ip().to_string();
+            OutsideAccess::SecondNat { address }
+        }
+        (PortMappingView::Asking, None) => OutsideAccess::AskingRouter,
+        (_, None) if surroundings.has_dht || view.ipv6.has_address => {
+            OutsideAccess::NoKnownPort { port }
+        }
+        (_, None) => OutsideAccess::NoOpenPort { port },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The verdict on an admin's machine behind a NAT, after a change.
+    fn code(change: impl FnOnce(&mut Netcheck, &mut Surroundings)) -> String {
+        let mut view = Netcheck {
+            is_admin: true,
+            waits_for_others: true,
+            ..Netcheck::default()
+        };
+        let mut surroundings = Surroundings::default();
+        change(&mut view, &mut surroundings);
+        judge(&view, surroundings).code()
+    }
+
+    fn mapped(external: &str) -> PortMappingView {
+        PortMappingView::Mapped {
+            protocol: "UPnP",
+            external: external.parse().unwrap(),
+        }
+    }
+
+    #[test]
+    fn a_network_is_unreachable_only_if_no_way_is_left() {
+        assert_eq!(code(|_, _| ()), "no-open-port");
+        assert_eq!(code(|_, it| it.has_dht = true), "no-known-port");
+        assert_eq!(code(|it, _| it.ipv6.has_address = true), "no-known-port");
+        assert_eq!(code(|it, _| it.is_admin = false), "only-local-peers");
+        assert_eq!(code(|_, it| it.advertised = Some("a:1".into())), "untested");
+        let asking = code(|_, it| it.port_mapping = PortMappingView::Asking);
+        assert_eq!(asking, "asking-router");
+    }
+
+    #[test]
+    fn a_mapped_port_counts_only_at_a_public_address() {
+        let with = |external| code(|_, it| it.port_mapping = mapped(external));
+        assert_eq!(with("203.0.113.5:7"), "port-mapped");
+        assert_eq!(with("100.64.0.5:7"), "second-nat");
+    }
+
+    #[test]
+    fn a_sleeping_laptop_does_not_change_the_verdict_of_its_server() {
+        let without_peers = |waits_for_others| {
+            code(|view, surroundings| {
+                view.silent_peers = vec!["b".parse().unwrap()];
+                view.waits_for_others = waits_for_others;
+                surroundings.port_mapping = mapped("203.0.113.5:7");
+            })
+        };
+        assert_eq!(without_peers(true), "port-mapped");
+        assert_eq!(without_peers(false), "nobody-answers");
+    }
+}
