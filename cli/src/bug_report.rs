@@ -61,7 +61,7 @@ impl BugReport {
 
         // Create the file last, so that an interrupted command leaves nothing behind.
         let written = create_private(&path).and_then(|mut file| {
-            give_to_sudo_user(&file)?;
+            give_to_sudo_user(&file, &path);
             file.write_all(text.as_bytes())?;
             file.sync_all()
         });

@@ -18,9 +18,11 @@ const DAILY: [Group; 2] = [
 ];
 
 /// All other commands. Only `--wide` shows their descriptions.
-const OTHERS: [Group; 11] = [
-    ("Stop", &["down", "leave"]),
-    ("Settings", &["set", "get", "unset", "reload"]),
+const OTHERS: [Group; 10] = [
+    (
+        "Configure or stop",
+        &["set", "get", "unset", "reload", "down", "leave"],
+    ),
     (
         "Manage machines",
         &[

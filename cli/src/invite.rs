@@ -17,7 +17,7 @@ const ID_SHOWN: usize = 8;
 /// Names of machines in one cell of the table.
 const MACHINES_SHOWN_MAX: usize = 5;
 
-/// Print an invite that adds machines; list or cancel invites
+/// Print an invite that adds machines; list or remove invites
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Example:\n  \

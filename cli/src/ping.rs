@@ -5,7 +5,6 @@ use std::time::Duration;
 use api::{PingReply, PingRequest};
 use clap::Args;
 use cmdline::{Context, Failure};
-use platform::advice::SUDO;
 use serde::Serialize;
 use serde_json::json;
 use tonic::Code;
@@ -64,12 +63,7 @@ impl Ping {
             .first()
             .map_or(&self.node, |first| &first.reply.node);
         let json = json!({ "node": node, "sent": self.count, "received": replies.len(), "replies": replies });
-        let sudo = if context.state_dir().is_none() {
-            SUDO
-        } else {
-            ""
-        };
-        let why = sudo.to_owned() + &context.command_line(&format!("why {node}"));
+        let why = context.command_line(&format!("why {node}"));
         context.print(&json, [summary(self.count, &replies, &why)])?;
 
         if replies.is_empty() {

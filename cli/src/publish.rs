@@ -128,11 +128,15 @@ impl Publish {
             .is_users_own()
             .then(|| format!(" On this one, that is `{}`.", context.sudo_line("trust")));
         let here = here.unwrap_or_default();
-        let hint = (is_https && !reply.is_own_domain).then(|| {
-            format!(
+        let hint = (is_https && !reply.is_own_domain).then(|| match &reply.name_without_record {
+            Some(name) => format!(
+                "To use your own certificate, run `{}` on an admin's machine.",
+                context.sudo_line(&format!("dns add {name} CNAME {}", reply.name))
+            ),
+            None => format!(
                 "On each machine that opens it, run {} once.{here}",
                 privileged(&trust)
-            )
+            ),
         });
 
         let warning = reply
@@ -178,7 +182,7 @@ impl Publish {
 }
 
 /// Parses the name or the ID of a user. `id` also knows the users of a directory service.
-fn user_id(user: &str) -> Result<u32, String> {
+pub(super) fn user_id(user: &str) -> Result<u32, String> {
     let look_up = || {
         let mut id = std::process::Command::new("id");
         let output = id.args(["-u", "--", user]).output().ok()?;

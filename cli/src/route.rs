@@ -44,7 +44,7 @@ pub(super) enum Route {
         hopmesh route remove office 192.168.9.0/24\n\n\
         The first undoes `route advertise`. The second undoes `route approve`, or declines a route \
         that waits for an approval.")]
-    #[command(allow_missing_positional = true, aliases = ["withdraw", "reject"])]
+    #[command(allow_missing_positional = true)]
     Remove {
         /// Name, mesh address or ID prefix of the router
         #[arg(value_name = "MACHINE", value_parser = value::node)]
@@ -53,6 +53,16 @@ pub(super) enum Route {
         #[arg(value_name = "PREFIX", value_parser = value::prefix)]
         prefix: IpNet,
     },
+    /// The former spelling of `remove PREFIX`
+    #[command(hide = true)]
+    Withdraw {
+        /// The prefix of the subnet that others see
+        #[arg(value_name = "PREFIX", value_parser = value::prefix)]
+        prefix: IpNet,
+    },
+    /// The former spelling of `remove MACHINE PREFIX`
+    #[command(hide = true)]
+    Reject(Target),
     /// Make all members prefer some routers of a subnet, instead of the nearest (admins only)
     #[command(after_help = "Example:\n  hopmesh route prefer 192.168.9.0/24 office spare")]
     Prefer {
@@ -99,7 +109,7 @@ impl Route {
                     context,
                 )
             }
-            Self::Remove { node: None, prefix } => {
+            Self::Remove { node: None, prefix } | Self::Withdraw { prefix } => {
                 let request = api::WithdrawRouteRequest {
                     prefix: prefix.to_string(),
                 };
@@ -128,7 +138,8 @@ impl Route {
             Self::Remove {
                 node: Some(node),
                 prefix,
-            } => {
+            }
+            | Self::Reject(Target { node, prefix }) => {
                 let request = api::RejectRouteRequest {
                     node,
                     prefix: prefix.to_string(),

@@ -12,9 +12,10 @@ use platform::service;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::client::Daemon;
+use super::client::{self, Daemon};
 use super::lifecycle::has_service;
-use super::text::{self, Table};
+use super::publish::user_id;
+use super::text::{self, Line, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -58,7 +59,7 @@ struct Setting {
 }
 
 /// When a change takes effect.
-#[derive(Clone, Copy, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum Applied {
     Now,
@@ -130,22 +131,35 @@ fn change(
 ) -> Result<(), Failure> {
     let file = ConfigFile::of(context);
     let daemon = Daemon::find(context)?;
-    if let Some(daemon) = &daemon {
-        require_same_file(daemon, &file.path)?;
-    }
+    let status = daemon.as_ref().map(Daemon::status).transpose()?;
+    let status = status.unwrap_or_default();
+    require_same_file(status.config_file, &file.path)?;
 
     let before = file.text().map_err(anyhow::Error::from)?;
     let after = edit(&before).map_err(usage)?;
+    check_users(&after, key)?;
     write(&file.path, &after)?;
 
-    let applied = match apply(key, daemon.as_ref(), context) {
-        Ok(applied) => applied,
-        Err(failure) => {
-            write(&file.path, &before)?;
-            let _first_failure_matters = apply(key, daemon.as_ref(), context);
-            return Err(Failure::Failed(format!("{key} was not changed: {failure}")));
+    let undo = |failure: String| -> Result<Failure, Failure> {
+        write(&file.path, &before)?;
+        Ok(Failure::Failed(format!("{key} was not changed: {failure}")))
+    };
+    let applied = match daemon.as_ref().map(|daemon| reload(key, daemon, context)) {
+        None => Applied::AtNextStart,
+        Some(Ok(applied)) => applied,
+        Some(Err(refusal)) => {
+            let failure = undo(client::describe(&refusal))?;
+            let _first_failure_matters = daemon.map(|daemon| reload(key, &daemon, context));
+            return Err(failure);
         }
     };
+    if applied == Applied::ByRestart
+        && let Err(error) = service::restart(context.network())
+    {
+        let failure = undo(error.to_string())?;
+        service::restart(context.network())?;
+        return Err(failure);
+    }
 
     let setting = Setting::of(key, &read(context)?);
     let value = match plain(&setting.value) {
@@ -159,16 +173,22 @@ fn change(
         Applied::AtNextStart => " That takes effect when the node starts.",
         Applied::AtJoining => " That takes effect only when a network is created or joined.",
     };
+
+    let problems = new_problems(&status.problems, context);
+    let result = Line::from(format!("{key} {value}.{effect}"));
+    let lines = [result]
+        .into_iter()
+        .chain(text::problems(&problems, context));
     context.print(
-        &json!({ "key": setting.key, "value": setting.value, "applied": applied }),
-        [format!("{key} {value}.{effect}")],
+        &json!({ "key": setting.key, "value": setting.value, "applied": applied, "problems": problems }),
+        lines,
     )
 }
 
 /// A change of another file than the node's would seem to work, and do nothing.
-fn require_same_file(daemon: &Daemon, ours: &Path) -> Result<(), Failure> {
+fn require_same_file(theirs: Option<String>, ours: &Path) -> Result<(), Failure> {
     let real = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path));
-    match daemon.status()?.config_file {
+    match theirs {
         Some(theirs) if real(Path::new(&theirs)).ok() != real(ours).ok() => Err(Failure::Failed(
             format!("the node reads another configuration: add `--config {theirs}`"),
         )),
@@ -176,29 +196,39 @@ fn require_same_file(daemon: &Daemon, ours: &Path) -> Result<(), Failure> {
     }
 }
 
-/// `daemon` is the node that was running before the change.
-fn apply(key: &Key, daemon: Option<&Daemon>, context: &Context<'_>) -> anyhow::Result<Applied> {
-    let Some(daemon) = daemon else {
-        return Ok(Applied::AtNextStart);
-    };
-    let reload = daemon.call(async |client| client.daemon().reload(api::ReloadRequest {}).await);
-    let is_service = has_service(context) && service::is_enabled(context.network());
+/// The parser of the configuration cannot know this machine's users.
+fn check_users(text: &str, key: &Key) -> Result<(), Failure> {
+    if cfg!(windows) || key.table != "desktop" {
+        return Ok(());
+    }
+    for user in config::parse(text).unwrap_or_default().desktop.users {
+        user_id(&user).map_err(|why| Failure::Usage(format!("{user}: {why}")))?;
+    }
+    Ok(())
+}
 
-    let needs_restart = match reload {
-        Ok(reply) => reply.at_start.contains(&key.to_string()),
-        // A rejected value has kept the service from starting.
-        Err(_) if is_service && key.effect() == Effect::AtStart => true,
-        Err(refusal) => anyhow::bail!("{}", refusal.message()),
-    };
-    Ok(match key.effect() {
-        Effect::AtJoining => Applied::AtJoining,
-        Effect::AtOnce | Effect::AtStart if !needs_restart => Applied::Now,
-        Effect::AtOnce | Effect::AtStart if is_service => {
-            service::restart(context.network())?;
-            Applied::ByRestart
-        }
-        Effect::AtOnce | Effect::AtStart => Applied::AtNextStart,
+/// Makes the node read the file. For [`Applied::ByRestart`], the caller has to restart it.
+fn reload(key: &Key, daemon: &Daemon, context: &Context<'_>) -> Result<Applied, tonic::Status> {
+    let reply = daemon.call(async |client| client.daemon().reload(api::ReloadRequest {}).await)?;
+    let is_service = has_service(context) && service::is_enabled(context.network());
+    Ok(if key.effect() == Effect::AtJoining {
+        Applied::AtJoining
+    } else if !reply.at_start.contains(&key.to_string()) {
+        Applied::Now
+    } else if is_service {
+        Applied::ByRestart
+    } else {
+        Applied::AtNextStart
     })
+}
+
+/// The problems that the node did not have before. A valid value may still not work.
+fn new_problems(before: &[String], context: &Context<'_>) -> Vec<String> {
+    let daemon = Daemon::find(context).ok().flatten();
+    let status = daemon.and_then(|daemon| daemon.status().ok());
+    let mut problems = status.unwrap_or_default().problems;
+    problems.retain(|problem| !before.contains(problem));
+    problems
 }
 
 fn read(context: &Context<'_>) -> Result<Settings, Failure> {
@@ -207,7 +237,14 @@ fn read(context: &Context<'_>) -> Result<Settings, Failure> {
 }
 
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
-    match platform::file::replace_configuration(path, text) {
+    let proxy = config::parse(text).ok().and_then(|it| it.stream.proxy);
+    let write = || {
+        if proxy.is_some_and(|proxy| proxy.credentials.is_some()) {
+            platform::file::hide_configuration(path)?;
+        }
+        platform::file::replace_configuration(path, text)
+    };
+    match write() {
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
             anyhow::bail!(
                 "this user may not change {}: {USE_PRIVILEGES}",

@@ -86,7 +86,7 @@ impl Speedtest {
             draw("");
         }
         let Some(results) = results? else {
-            let why = context.sudo_line(&format!("why {}", self.node));
+            let why = context.command_line(&format!("why {}", self.node));
             return Err(Failure::Failed(format!(
                 "{} does not answer: see `{why}`",
                 self.node

@@ -91,8 +91,7 @@ impl Key {
         checked(&target)
     }
 
-    /// Returns a configuration in which this key has its default. Its line becomes a comment, so
-    /// that the comments around it stay.
+    /// Returns a configuration in which this key has its default. The comments around it stay.
     ///
     /// # Errors
     /// If the text is invalid, apart from this key.
@@ -108,9 +107,12 @@ impl Key {
         let entry = table.and_then(|table| table.get_key_value(self.name));
         if let Some((key, value)) = entry.and_then(|(key, value)| key.span().zip(value.span())) {
             let start = text[..key.start].rfind('\n').map_or(0, |at| at + 1);
-            let lines = text[start..value.end].replace('\n', "\n#");
-            let (before, after) = (&text[..start], &text[value.end..]);
-            return checked(&document(&format!("{before}#{lines}{after}"))?);
+            let (before, rest) = (
+                &text[..start],
+                text[value.end..].trim_start_matches([' ', '\t', '\r']),
+            );
+            let after = rest.strip_prefix('\n').unwrap_or(rest);
+            return checked(&document(&format!("{before}{after}"))?);
         }
 
         // An inline table has no comments.
@@ -168,7 +170,7 @@ mod tests {
         );
         assert_eq!(
             key("log.level").unset(text).unwrap(),
-            text.replace("level", "#level")
+            text.replace("level = 'warn'  ", "")
         );
         assert_eq!(
             key("addresses.seeds")

@@ -80,10 +80,13 @@ pub fn append(headers: &mut HeaderMap, name: &'static str, value: impl AsRef<[u8
     }
 }
 
-/// The requested host, without the port.
+/// The requested host, without the port. `None` if anything else follows it, as in `a:1@b`, which
+/// an application may take for the host `b`.
 #[must_use]
 pub fn host(headers: &HeaderMap) -> Option<&str> {
-    headers.get(HOST)?.to_str().ok()?.split(':').next()
+    let authority = headers.get(HOST)?.to_str().ok()?;
+    let (host, port) = authority.split_once(':').unwrap_or((authority, ""));
+    port.bytes().all(|it| it.is_ascii_digit()).then_some(host)
 }
 
 /// Removes hop-by-hop headers, except for upgrades to WebSocket. After an upgrade to HTTP/2,

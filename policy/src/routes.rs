@@ -48,6 +48,8 @@ pub enum Change {
     Reject(NodeId),
     /// Declines the request of the machine with this id and name to route a subnet.
     Decline(IpNet, NodeId, Name),
+    /// Forgets that.
+    Reconsider(IpNet, NodeId),
 }
 
 impl Rules {
@@ -123,6 +125,12 @@ impl Change {
                 &format!("{DECLINED}{prefix} via {name} ({:.8})", machine.to_string()),
                 &format!("{machine}\n"),
             ),
+            Self::Reconsider(prefix, machine) => {
+                let (mut files, id) = (files.clone(), machine.to_string());
+                let start = format!("{DECLINED}{prefix} ");
+                files.retain(|name, text| !name.starts_with(&start) || text.trim() != id);
+                files
+            }
             Self::Reject(machine) => {
                 let (mut files, id) = (files.clone(), machine.to_string());
                 files.retain(|name, text| !name.starts_with(APPROVED) || text.trim() != id);

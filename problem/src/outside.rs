@@ -27,6 +27,8 @@ pub enum OutsideAccess {
     Dialled,
     /// This peer is connected over the internet.
     Connected { machine: String },
+    /// Members in two other networks have dialled this peer.
+    Anchor { machine: String },
     /// This machine has a public IPv4 address.
     PublicAddress { address: String },
     /// The router forwards this public address to this machine.
@@ -37,10 +39,17 @@ pub enum OutsideAccess {
     /// This machine's firewall drops the datagrams of others. `commands` allow them.
     FirewallDrops { commands: Vec<String> },
     /// The router has mapped a port, but is itself behind a NAT at this address.
-    SecondNat { address: String },
+    /// `has_other_way` says whether the DHT or IPv6 may do without a port.
+    SecondNat {
+        address: String,
+        port: u16,
+        has_other_way: bool,
+    },
     /// This machine is behind a NAT without an open port, and nothing can punch through that.
     NoOpenPort { port: u16 },
 
+    /// The node has just started, and is still looking for the others.
+    Connecting,
     /// The router has not answered the request for a port yet.
     AskingRouter,
     /// The owner has advertised this address, and nobody uses it at the moment.
@@ -72,13 +81,19 @@ impl OutsideAccess {
         match self {
             Self::Dialled
             | Self::Connected { .. }
+            | Self::Anchor { .. }
             | Self::PublicAddress { .. }
             | Self::PortMapped { .. } => Verdict::Reachable,
             Self::Offline
             | Self::FirewallDrops { .. }
-            | Self::SecondNat { .. }
+            | Self::SecondNat {
+                has_other_way: false,
+                ..
+            }
             | Self::NoOpenPort { .. } => Verdict::Unreachable,
-            Self::AskingRouter
+            Self::Connecting
+            | Self::SecondNat { .. }
+            | Self::AskingRouter
             | Self::Untested { .. }
             | Self::NoKnownPort { .. }
             | Self::NobodyAnswers { .. }
@@ -105,11 +120,13 @@ impl OutsideAccess {
         match self {
             Self::Dialled => "they have connected to this machine".to_owned(),
             Self::Connected { machine } => format!("{machine} is connected over the internet"),
+            Self::Anchor { machine } => format!("they have connected to {machine}"),
+            Self::Connecting => "this machine is still looking for the others".to_owned(),
             Self::PublicAddress { address } => format!("this machine has the address {address}"),
             Self::PortMapped { address } => format!("the router has opened {address}"),
             Self::Offline => "this machine has no network".to_owned(),
             Self::FirewallDrops { .. } => "this machine's firewall drops their packets".to_owned(),
-            Self::SecondNat { address } => {
+            Self::SecondNat { address, .. } => {
                 format!("the router's own address {address} is behind another NAT")
             }
             Self::NoOpenPort { .. } => "this machine has only private addresses".to_owned(),
@@ -128,26 +145,34 @@ impl OutsideAccess {
     /// The one thing to do, in whole sentences. `None` if the network is reachable.
     #[must_use]
     pub fn next_step(&self) -> Option<String> {
-        let forward = |port: &u16, machine: &str| {
+        let forward = |port: &u16, way: &str| {
             format!(
-                "UDP port {port} on the router to {machine} `hopmesh set addresses.advertise \
+                "UDP port {port} on {way} `hopmesh set addresses.advertise \
                  NAME:{port}` with your dynamic DNS name or public address."
             )
         };
         Some(match self {
             Self::Dialled
             | Self::Connected { .. }
+            | Self::Anchor { .. }
             | Self::PublicAddress { .. }
             | Self::PortMapped { .. } => return None,
             Self::Offline => "Connect it.".to_owned(),
             Self::FirewallDrops { commands } => format!("Run `{}`.", commands.join(" && ")),
-            Self::SecondNat { .. } => {
-                "Add a machine that has a public address, such as a rented server.".to_owned()
-            }
+            Self::SecondNat { address, port, .. } => format!(
+                "If that NAT is your provider's, add a machine with a public address. Otherwise, \
+                 forward {}",
+                forward(port, &format!("the outer router to {address}, and run"))
+            ),
             Self::NoOpenPort { port } | Self::NoKnownPort { port } => {
-                format!("Forward {}", forward(port, "this machine, and run"))
+                format!(
+                    "Forward {}",
+                    forward(port, "the router to this machine, and run")
+                )
             }
-            Self::AskingRouter => "Run `hopmesh netcheck` in ten seconds.".to_owned(),
+            Self::Connecting | Self::AskingRouter => {
+                "Run `hopmesh netcheck` in ten seconds.".to_owned()
+            }
             Self::Untested { .. } => {
                 "To test it, connect a member through a phone's hotspot.".to_owned()
             }
@@ -156,7 +181,7 @@ impl OutsideAccess {
             }
             Self::OnlyLocalPeers { port } => format!(
                 "If no machine is reachable yet, forward {}",
-                forward(port, "one that is always on, and there run")
+                forward(port, "the router to one that is always on, and there run")
             ),
         })
     }

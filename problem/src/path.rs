@@ -212,7 +212,7 @@ impl fmt::Display for PathAdvice {
                  machine that is reachable from outside.",
             ),
             Self::AddAnchor => f.write_str(
-                "Keep one node running that is reachable from outside, with a public address or a \
+                "Keep one machine running that is reachable from outside, with a public address or a \
                  forwarded UDP port: it automatically becomes an anchor that helps the others to \
                  connect.",
             ),

@@ -519,12 +519,15 @@ impl Problem {
             ),
             Self::CertificateFileUnusable { path, reason } => {
                 error(format!("The certificate {path} cannot be used: {reason}.")).remedy(
-                    "Let the node read it and its key. As a service, it runs as the user \
+                    "Check it and its key. The node must be able to read both. As a service, it runs as the user \
                      `hopmesh`, and sees neither /home nor /root.",
                 )
             }
             Self::CertificateFileExpires { path, days: 0 } => {
                 error(format!("The certificate {path} has expired.")).remedy(RENEW_FILE)
+            }
+            Self::CertificateFileExpires { path, days: 1 } => {
+                warning(format!("The certificate {path} expires within a day.")).remedy(RENEW_FILE)
             }
             Self::CertificateFileExpires { path, days } => {
                 warning(format!("The certificate {path} expires within {days} days."))

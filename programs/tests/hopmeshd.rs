@@ -119,7 +119,7 @@ fn the_daemon_changes_the_state_of_a_stopped_node() {
     );
     let opened = installation.run(&["exit", "use", "none"]);
     assert_eq!(opened.err, "--state-dir . open-exit\n");
-    assert_eq!(opened.out, "this machine uses no exit\n");
+    assert_eq!(opened.out, "This machine uses no exit.\n");
 }
 
 #[test]

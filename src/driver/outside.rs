@@ -1,6 +1,8 @@
 //! Decides whether machines outside can reach the network, from what this machine knows.
 
-use overlay::{Netcheck, PortMappingView};
+use std::collections::BTreeMap;
+
+use overlay::{Netcheck, PortMappingView, Remote, StreamAddress};
 use platform::clock;
 use problem::{OutsideAccess, Problem, Traffic};
 use wire::address::is_internet;
@@ -19,6 +21,8 @@ struct Surroundings {
     /// Whether the DHT answers, or may still do so.
     has_dht: bool,
     port: u16,
+    /// The other ends of the open streams, by their numbers.
+    streams: BTreeMap<u32, StreamAddress>,
 }
 
 impl Driver {
@@ -29,11 +33,13 @@ impl Driver {
         let address = self.settings.addresses.advertise.first();
         let url = self.settings.stream.served_url();
         let mut firewall = self.firewall().into_iter().flat_map(|view| view.problems);
+        let reachability = self.reach.view(dht);
 
         let surroundings = Surroundings {
             is_offline: self.is_offline(),
             firewall_commands: firewall.find_map(commands_for_incoming),
-            port_mapping: self.reach.view(dht).port_mapping,
+            port_mapping: reachability.port_mapping,
+            streams: reachability.streams,
             advertised: address
                 .map(ToString::to_string)
                 .or(url.map(ToString::to_string)),
@@ -41,6 +47,20 @@ impl Driver {
             port: self.shared.udp.port(),
         };
         judge(&self.node.status().netcheck(clock::now()), surroundings)
+    }
+}
+
+impl Surroundings {
+    fn is_outside(&self, remote: Remote) -> bool {
+        match remote {
+            Remote::Udp { address, .. } => is_internet(address.ip()),
+            Remote::Stream(number) => match self.streams.get(&number) {
+                Some(StreamAddress::Ip(address)) => is_internet(address.ip()),
+                Some(StreamAddress::Url(_)) => true,
+                None => false,
+            },
+            Remote::Circuit(_) => false,
+        }
     }
 }
 
@@ -64,9 +84,14 @@ fn judge(view: &Netcheck, surroundings: Surroundings) -> OutsideAccess {
     if surroundings.is_offline {
         return OutsideAccess::Offline;
     }
-    if let Some(machine) = &view.outside_peer {
+    let is_outside = |(_, remote): &&(_, Remote)| surroundings.is_outside(*remote);
+    if let Some((machine, _)) = view.distant_peers.iter().find(is_outside) {
         let machine = machine.to_string();
         return OutsideAccess::Connected { machine };
+    }
+    if let Some(anchor) = view.anchors.first() {
+        let machine = anchor.name.to_string();
+        return OutsideAccess::Anchor { machine };
     }
     if let Some(commands) = surroundings.firewall_commands {
         return OutsideAccess::FirewallDrops { commands };
@@ -75,8 +100,8 @@ fn judge(view: &Netcheck, surroundings: Surroundings) -> OutsideAccess {
         return OutsideAccess::Dialled;
     }
 
-    if !view.silent_peers.is_empty() && !view.waits_for_others {
-        let machines = view.silent_peers.iter().map(ToString::to_string).collect();
+    let machines: Vec<String> = view.silent_peers.iter().map(ToString::to_string).collect();
+    if !machines.is_empty() && !view.waits_for_others {
         return OutsideAccess::NobodyAnswers { machines };
     }
     if let Some(address) = view.public_ipv4 {
@@ -84,21 +109,26 @@ fn judge(view: &Netcheck, surroundings: Surroundings) -> OutsideAccess {
         return OutsideAccess::PublicAddress { address };
     }
 
+    let has_other_way = surroundings.has_dht || view.ipv6.has_address;
     match (surroundings.port_mapping, surroundings.advertised) {
         (PortMappingView::Mapped { external, .. }, _) if is_internet(external.ip()) => {
             let address = external.to_string();
             OutsideAccess::PortMapped { address }
         }
         (_, Some(address)) => OutsideAccess::Untested { address },
-        (_, None) if !view.is_admin => OutsideAccess::OnlyLocalPeers { port },
+        (_, None) if !view.is_entrance && view.has_peer => OutsideAccess::OnlyLocalPeers { port },
+        (_, None) if !view.is_entrance && machines.is_empty() => OutsideAccess::Connecting,
+        (_, None) if !view.is_entrance => OutsideAccess::NobodyAnswers { machines },
         (PortMappingView::Mapped { external, .. }, None) => {
             let address = external.ip().to_string();
-            OutsideAccess::SecondNat { address }
+            OutsideAccess::SecondNat {
+                address,
+                port,
+                has_other_way,
+            }
         }
         (PortMappingView::Asking, None) => OutsideAccess::AskingRouter,
-        (_, None) if surroundings.has_dht || view.ipv6.has_address => {
-            OutsideAccess::NoKnownPort { port }
-        }
+        (_, None) if has_other_way => OutsideAccess::NoKnownPort { port },
         (_, None) => OutsideAccess::NoOpenPort { port },
     }
 }
@@ -110,7 +140,7 @@ mod tests {
     /// The verdict on an admin's machine behind a NAT, after a change.
     fn code(change: impl FnOnce(&mut Netcheck, &mut Surroundings)) -> String {
         let mut view = Netcheck {
-            is_admin: true,
+            is_entrance: true,
             waits_for_others: true,
             ..Netcheck::default()
         };
@@ -131,10 +161,24 @@ mod tests {
         assert_eq!(code(|_, _| ()), "no-open-port");
         assert_eq!(code(|_, it| it.has_dht = true), "no-known-port");
         assert_eq!(code(|it, _| it.ipv6.has_address = true), "no-known-port");
-        assert_eq!(code(|it, _| it.is_admin = false), "only-local-peers");
+        assert_eq!(code(|it, _| it.is_entrance = false), "connecting");
+        let member = code(|it, _| (it.is_entrance, it.has_peer) = (false, true));
+        assert_eq!(member, "only-local-peers");
         assert_eq!(code(|_, it| it.advertised = Some("a:1".into())), "untested");
         let asking = code(|_, it| it.port_mapping = PortMappingView::Asking);
         assert_eq!(asking, "asking-router");
+    }
+
+    #[test]
+    fn a_stream_proves_nothing_within_a_local_network() {
+        let with = |address: &str| {
+            code(|view, surroundings| {
+                view.distant_peers = vec![("b".parse().unwrap(), Remote::Stream(1))];
+                surroundings.streams = [(1, StreamAddress::Ip(address.parse().unwrap()))].into();
+            })
+        };
+        assert_eq!(with("192.168.1.5:7"), "no-open-port");
+        assert_eq!(with("203.0.113.5:7"), "connected");
     }
 
     #[test]

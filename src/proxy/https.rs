@@ -10,6 +10,7 @@ mod exchange;
 mod files;
 mod names;
 pub(super) mod redirect;
+mod windows;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -38,6 +39,7 @@ use names::Certified;
 pub use exchange::prepare_for_fuzzer;
 pub(crate) use files::CertificateFiles;
 pub(crate) use names::Names;
+pub(super) use names::Origin;
 
 /// The port that a URL need not name.
 const HTTPS_PORT: u16 = 443;
@@ -127,10 +129,14 @@ impl Sites {
         }
     }
 
-    /// Whether the usual name of a service has a certificate from a file. `None` if it has no
-    /// certificate.
-    pub(super) fn is_from_file(&self, service: &Name) -> Option<bool> {
-        Some(lock(&self.names).find(service.as_str())?.is_from_file)
+    /// The origin of the usual name of a service. `None` if it has no certificate.
+    pub(super) fn origin(&self, service: &Name) -> Option<Origin> {
+        Some(lock(&self.names).find(service.as_str())?.origin)
+    }
+
+    /// A name of a service that has a certificate from a file, but no CNAME.
+    pub(super) fn namesake(&self, service: &Name) -> Option<String> {
+        lock(&self.names).namesake(service)
     }
 
     /// The URL for a full name or a short one, without a path.

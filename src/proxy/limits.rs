@@ -78,9 +78,17 @@ pub(super) const HEAD_LENGTH_MAX: usize = 64 << 10;
 /// Parallel requests on one HTTP/2 connection. A client queues further ones.
 pub(super) const STREAMS_MAX: u32 = 512;
 /// Bytes of one HTTP/2 body that may be under way: 160 Mbit/s at a round trip of 50 ms.
-pub(super) const STREAM_WINDOW: u32 = 1 << 20;
-/// The same for all bodies of a connection, so that a stalled one does not stop the others.
-pub(super) const CONNECTION_WINDOW: u32 = 4 * STREAM_WINDOW;
+pub(super) const STREAM_WINDOW_LARGE: u32 = 1 << 20;
+/// Connections of the whole process that have such windows, so that stalled bodies cannot fill the
+/// memory.
+pub(super) const LARGE_WINDOWS_MAX: usize = 32;
+/// The window of all other connections, which is the default of HTTP/2.
+pub(super) const STREAM_WINDOW_SMALL: u32 = 64 << 10;
+/// The window of a connection has room for this many bodies, so that a stalled one does not stop
+/// the others.
+pub(super) const WINDOWS_PER_CONNECTION: u32 = 3;
+/// The least time between two probes of an application that answers.
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for an application to react to each of the three probes for its protocol. A server rejects
 /// a foreign protocol at once, so silence means that it is only slow.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -90,6 +98,8 @@ pub(super) const CERTIFICATE_FILE_LENGTH_MAX: u64 = 256 << 10;
 /// ACME clients renew when a third of the lifetime is left, which is two weeks for a certificate of
 /// 45 days. With less than this, renewals have failed.
 pub(super) const RENEWAL_OVERDUE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// For a certificate that lasts only days, it is this fraction of the lifetime.
+pub(super) const RENEWAL_OVERDUE_DIVISOR: u64 = 6;
 
 /// How long a UDP client may be idle before it no longer receives responses (RFC 4787 REQ-5: at
 /// least two minutes).

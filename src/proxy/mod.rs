@@ -504,7 +504,7 @@ impl ServiceProxy {
             .running
             .values()
             .any(|proxied| proxied.problem.is_none() && proxied.is_for(published));
-        is_open && (!published.is_https() || self.sites.is_from_file(&published.name).is_some())
+        is_open && (!published.is_https() || self.sites.origin(&published.name).is_some())
     }
 
     /// Replaces the certificates of the HTTPS services. Open connections continue.
@@ -512,14 +512,19 @@ impl ServiceProxy {
         self.sites.set_names(names);
     }
 
-    /// The URL of an HTTPS service, if its usual name has a certificate from a file.
+    /// The URL of an HTTPS service, if it has a CNAME with a certificate from a file.
     #[must_use]
     pub fn url_in_own_domain(&self, service: &Name) -> Option<String> {
-        if self.sites.is_from_file(service)? {
-            self.sites.url(service.as_str())
-        } else {
-            None
+        match self.sites.origin(service)? {
+            https::Origin::Alias => self.sites.url(service.as_str()),
+            https::Origin::Authority | https::Origin::Namesake => None,
         }
+    }
+
+    /// A name of an HTTPS service that has a certificate from a file, but no CNAME.
+    #[must_use]
+    pub fn name_without_record(&self, service: &Name) -> Option<String> {
+        self.sites.namesake(service)
     }
 
     /// Takes the access policy and the owners of addresses from a new snapshot.

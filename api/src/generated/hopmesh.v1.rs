@@ -9329,7 +9329,7 @@ pub struct AllowedRequest {
     #[prost(string, tag = "1")]
     #[serde(serialize_with = "crate::json::text")]
     pub source: ::prost::alloc::string::String,
-    /// The same, the name of a service, exit:NODE, or a resource such as publish:garden/temperature.
+    /// The same, the name of a service, exit:MACHINE, or a resource such as publish:garden/temperature.
     #[prost(string, tag = "2")]
     #[serde(serialize_with = "crate::json::text")]
     pub destination: ::prost::alloc::string::String,
@@ -12333,6 +12333,9 @@ pub struct PublishReply {
     /// Whether the URL has a certificate of `https.certificates`, so that clients need not trust the network's CA.
     #[prost(bool, tag = "12")]
     pub is_own_domain: bool,
+    /// A name of the service that such a certificate covers, but that has no CNAME yet.
+    #[prost(string, optional, tag = "13")]
+    pub name_without_record: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Request to withdraw instances of a service from this node.
 #[derive(serde::Serialize)]

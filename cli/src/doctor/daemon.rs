@@ -169,6 +169,7 @@ mod tests {
         let dht = |enabled, bootstrapped, nodes| api::Dht {
             enabled,
             bootstrapped,
+            is_silent: !bootstrapped,
             nodes,
             ..<_>::default()
         };

@@ -167,9 +167,10 @@ fn netcheck_as_json() {
             "is_anchor": false,
             "lighthouses": [],
             "lan": { "beacons": 2 },
-            "dht": { "enabled": true, "nodes": 120, "bootstrapped": true, "last_published_s": 305.0, "bootstrap": [] },
+            "dht": { "enabled": true, "nodes": 120, "bootstrapped": true, "last_published_s": 305.0, "bootstrap": [], "is_silent": false },
             "keepalive_s": 25.0,
             "nat64_prefix": null,
+            "outside": null,
             "web_access": { "members": ["b"] },
             "problems": ["The NAT is hard: do something."],
         "problem_details": [],
@@ -240,8 +241,6 @@ keepalive     every 25 s
 fn netcheck_marks_unknown_values() {
     let daemon = FakeDaemon::new().on(|_: api::NetcheckRequest| Ok(api::NetcheckReply::default()));
     let golden = "\
-No problems found.
-
 NAT           not known yet
 UDP           unknown
 TCP           unknown
@@ -275,7 +274,7 @@ fn netcheck_shows_the_anchor_role_and_the_dht_state() {
         ..<_>::default()
     });
     assert!(
-        out.contains("anchors       this node is one; others: none known\n"),
+        out.contains("anchors       this machine is one; others: none known\n"),
         "{out}"
     );
     let out = said(api::NetcheckReply {

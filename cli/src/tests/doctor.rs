@@ -38,6 +38,7 @@ fn healthy() -> Vec<Finding> {
         ),
         ok("MTU", "hm-home has 1440, the widest path supports 1440"),
         ok("names", "programs can resolve a.home.internal"),
+        ok("outside", "Machines outside can reach this network."),
         ok("DHT", "answers, 120 nodes known"),
         ok(
             "version",
@@ -106,6 +107,7 @@ ok  routes        10.7.0.0/16 and fd12::/48 are routed to hm-home, and no other
                   route conflicts
 ok  MTU           hm-home has 1440, the widest path supports 1440
 ok  names         programs can resolve a.home.internal
+ok  outside       Machines outside can reach this network.
 ok  DHT           answers, 120 nodes known
 ok  version       daemon and command are both 0.1.0; peers' versions are unknown
 ";
@@ -115,7 +117,7 @@ ok  version       daemon and command are both 0.1.0; peers' versions are unknown
 #[test]
 fn the_worst_finding_comes_first_with_its_remedy() {
     let golden = "\
-1 failed, 1 warning; 1 of 12 could not be checked.
+1 failed, 1 warning; 1 of 13 could not be checked.
 
 failed   firewall      chain in of table inet mine drops packets to UDP port
                        41641 (IPv4 and IPv6)
@@ -148,7 +150,7 @@ fn checks_that_wait_for_the_daemon_share_a_line() {
         .chain(waiting)
         .collect();
     let golden = "\
-1 failed; 6 of 12 could not be checked.
+1 failed; 6 of 13 could not be checked.
 
 failed   daemon    no daemon is running for network home
          to do     start it with `hopmesh up`; on a machine that is not a member
@@ -169,7 +171,7 @@ fn the_headline_counts_failures_and_warnings() {
         (vec![], "No problems found."),
         (
             vec![("DHT", Outcome::Skipped(String::new()))],
-            "No problems found; 1 of 12 could not be checked.",
+            "No problems found; 1 of 13 could not be checked.",
         ),
         (vec![("DHT", two())], "1 warning."),
         (vec![("DHT", two()), ("port", two())], "2 warnings."),
@@ -205,6 +207,7 @@ fn json_has_the_counts_and_the_checks_in_order() {
             ok("routes", "10.7.0.0/16 and fd12::/48 are routed to hm-home, and no other route conflicts"),
             { "check": "MTU", "outcome": "skipped", "reason": "the daemon does not report it", "to_do": null },
             ok("names", "programs can resolve a.home.internal"),
+            ok("outside", "Machines outside can reach this network."),
             ok("DHT", "answers, 120 nodes known"),
             ok("version", "daemon and command are both 0.1.0; peers' versions are unknown"),
         ],

@@ -40,7 +40,7 @@ fn in_userspace_an_exit_is_said_to_cover_only_the_proxy() {
     let said = daemon.run(&["exit", "use", "b"]).out;
     assert_eq!(
         said,
-        "only the connections of the proxy, forward and nc now go through b\n"
+        "Only the connections of the proxy, forward and nc now go through b.\n"
     );
 }
 
@@ -67,7 +67,7 @@ office       reachable        -                  IPv4
     );
     let none = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(api::ListExitsReply::default()));
     let said = none.run(&["exit", "list"]).out;
-    assert!(said.starts_with("no exits yet: run `hopmesh"), "{said}");
+    assert!(said.starts_with("No exits yet: run `hopmesh"), "{said}");
     let offered = || api::ListExitsReply {
         is_exit: true,
         ..<_>::default()
@@ -97,7 +97,7 @@ fn exit_use_selects_an_exit_or_none() {
     let words = ["exit", "use", "b", "--allow-lan"];
     assert_eq!(
         daemon.run(&words).out,
-        "all traffic of this machine now goes through b; local networks remain reachable\n"
+        "All traffic of this machine now goes through b; local networks remain reachable.\n"
     );
     let json = daemon.run(&["exit", "use", "b", "--json"]).json();
     assert_eq!(
@@ -164,7 +164,7 @@ fn exit_use_none_works_without_a_daemon() {
 
 #[test]
 fn exit_arguments_reach_the_daemon() {
-    for (word, withdraw) in [("offer", false), ("withdraw", true)] {
+    for (word, withdraw) in [("offer", false), ("remove", true), ("withdraw", true)] {
         assert_sends::<_, api::OfferExitReply>(&["exit", word], api::OfferExitRequest { withdraw });
     }
     for (word, node) in [("b", Some("b".to_owned())), ("none", None)] {

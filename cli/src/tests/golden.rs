@@ -34,6 +34,9 @@ fn status_and_peers() {
         json!({
             "version": "0.1.0",
             "newer_version": null,
+            "outside": null,
+            "config_file": null,
+            "is_viewer": false,
             "network": { "name": "home", "id": "00112233445566778899aabbccddeeff",
                          "ipv4_range": "10.7.0.0/16", "ipv6_prefix": "fd12::/48", "epoch": 3, "admission": null,
                          "is_broadcast_on": false, "takes_part_in_broadcast": false },
@@ -192,7 +195,7 @@ fn invite_assign_revoke_down_leave() {
     for (arguments, golden) in [
         (
             &["invite"][..],
-            json!({ "invite": "hopmesh1x", "expires_unix": 1_800_000_000, "older_machines": [], "id": null }),
+            json!({ "invite": "hopmesh1x", "expires_unix": 1_800_000_000, "older_machines": [], "id": null, "outside": null }),
         ),
         (
             &["assign", "b", "10.7.0.9"],

@@ -77,7 +77,7 @@ fn only_a_terminal_gets_advice_with_the_invite() {
         "3 machines within 1 h",
         "\nhopmesh1abc\n",
         "hopmesh join`",
-        "invite cancel k3vq7dma`",
+        "invite remove k3vq7dma`",
     ] {
         assert!(out.contains(part), "{out}");
     }
@@ -134,8 +134,8 @@ fn a_cancellation_names_the_machines_that_stay() {
     });
     let out = daemon.run(&["invite", "cancel", "k3vq"]).out;
     assert!(
-        out.starts_with("Cancelled invite k3vq7dma.\njoined with it: web, web-2;"),
+        out.starts_with("Cancelled invite k3vq7dma.\nJoined with it: web, web-2;"),
         "{out}"
     );
-    assert!(out.contains("no other machine is connected"), "{out}");
+    assert!(out.contains("No other machine is connected"), "{out}");
 }

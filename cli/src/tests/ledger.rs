@@ -93,9 +93,12 @@ fn a_revocation_names_each_open_invite_and_each_warning_once() {
     let [first, second, invite, warning] = Vec::from_iter(out.lines())[..] else {
         panic!("{out}");
     };
-    assert_eq!([first, second], ["revoked b (id b0)", "revoked c (id c0)"]);
+    assert_eq!(
+        [first, second],
+        ["Revoked b (id b0).", "Revoked c (id c0)."]
+    );
     assert!(invite.starts_with("Warning: b, c can join again"), "{out}");
-    assert!(invite.contains(" invite cancel k3vq7dma`"), "{out}");
+    assert!(invite.contains(" invite remove k3vq7dma`"), "{out}");
     assert_eq!(warning, "Warning: upgrade d");
 }
 

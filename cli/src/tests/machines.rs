@@ -138,7 +138,7 @@ fn changes_that_older_machines_ignore_print_a_warning() {
     }
     assert_eq!(
         daemon.run(&["demote", "b"]).out,
-        "b is now a member\nThe machines that it has admitted stay members: d, e.\nWarning: \
+        "b is now a member.\nThe machines that it has admitted stay members: d, e.\nWarning: \
          upgrade c\n"
     );
     assert_eq!(

@@ -12,7 +12,7 @@ fn peers_without_any_advises_an_invite() {
         alone
             .run(&["peers"])
             .out
-            .starts_with("no peers yet: `hopmesh --state-dir ")
+            .starts_with("No peers yet: `hopmesh --state-dir ")
     );
 }
 
@@ -88,7 +88,7 @@ fn an_admins_commands_answer_in_one_line() {
             &["assign", "b", "10.7.0.9"],
             "b now has the address 10.7.0.9.\n",
         ),
-        (&["delegate", "b", "web", "db"], "b owns web, db\n"),
+        (&["delegate", "b", "web", "db"], "b owns web, db.\n"),
         (
             &["delegate", "b"],
             "b no longer has reserved service names.\n",

@@ -91,13 +91,13 @@ fn list_gives_advice_when_it_is_empty_or_incomplete() {
         .run(&["record", "list", "other"])
         .out;
     assert!(
-        out.starts_with("no records yet: `hopmesh --state-dir "),
+        out.starts_with("No records yet: `hopmesh --state-dir "),
         "{out}"
     );
     let done = daemon(records(), false).run(&["record", "list", "notes"]);
     let last = done.out.lines().last().unwrap();
     assert!(
-        last.starts_with("this node holds only a part of all records: `hopmesh "),
+        last.starts_with("This machine holds only a part of all records: `hopmesh "),
         "{last}"
     );
     assert_eq!(done.out.lines().count(), 6, "{}", done.out);
@@ -196,11 +196,11 @@ fn put_and_delete_print_a_confirmation() {
     for (words, said) in [
         (
             &["record", "put", "notes/door", "open"][..],
-            "notes/door is put\n",
+            "Stored the record notes/door.\n",
         ),
         (
-            &["record", "delete", "notes/door"],
-            "notes/door is deleted\n",
+            &["record", "remove", "notes/door"],
+            "Removed the record notes/door.\n",
         ),
     ] {
         assert_eq!(daemon.run(words).out, said);

@@ -84,11 +84,11 @@ fn route_commands_print_their_results() {
         json!({
             "prefix": "10.50.1.0/24", "state": "active", "via": "b", "reason": null,
             "routers": [
-                { "node": "b", "id": "b0b1", "is_approved": true, "is_advertised": true,
+                { "node": "b", "id": "b0b1", "is_declined": false, "is_approved": true, "is_advertised": true,
                   "behind": "192.168.1.0/24", "no_snat": true, "problem": null, "problem_detail": null, "rank": null },
-                { "node": "c", "id": "c0c1", "is_approved": true, "is_advertised": true, "behind": null, "no_snat": false,
+                { "node": "c", "id": "c0c1", "is_declined": false, "is_approved": true, "is_advertised": true, "behind": null, "no_snat": false,
                   "problem": null, "problem_detail": null, "rank": null },
-                { "node": "d", "id": "d0d1", "is_approved": false, "is_advertised": true, "behind": null, "no_snat": false,
+                { "node": "d", "id": "d0d1", "is_declined": false, "is_approved": false, "is_advertised": true, "behind": null, "no_snat": false,
                   "problem": null, "problem_detail": null, "rank": null },
             ],
         })
@@ -112,7 +112,8 @@ fn route_commands_print_their_results() {
     );
     for (word, is) in [
         ("approve", "is approved"),
-        ("reject", "is no longer a router"),
+        ("remove", "is not a router"),
+        ("reject", "is not a router"),
     ] {
         let arguments = ["route", word, "b", "10.50.1.0/24"];
         assert!(
@@ -147,7 +148,7 @@ PREFIX          ROUTER  ADVERTISED  APPROVED  MODE                             H
     assert!(
         none.run(&["route", "list"])
             .out
-            .starts_with("no routes yet: run `hopmesh --state-dir ")
+            .starts_with("No routes yet: run `hopmesh --state-dir ")
     );
 }
 

@@ -101,7 +101,7 @@ fn a_proxy_to_a_loopback_address_is_listed_with_a_warning() {
     services.services[1].instances[2].to = Some("[::1]:80".to_owned());
     let out = daemon(services).run(&["services"]).out;
     assert!(
-        out.ends_with("proxied to [::1]:80 (callers look local)\n"),
+        out.ends_with("proxied to [::1]:80 (callers look local).\n"),
         "{out}"
     );
 }
@@ -134,8 +134,8 @@ fn services_warns_when_the_list_is_incomplete() {
         })
     };
     let done = part(4).run(&["services"]);
-    let last = "this node stores 1/4 of the services, and recently requested ones; \
-        `hopmesh services resolve NAME` also queries other nodes\n";
+    let last = "This machine stores 1/4 of the services, and recently requested ones; \
+        `hopmesh services resolve NAME` also queries other machines.\n";
     assert!(
         done.out.ends_with(last) && done.out.contains("db "),
         "{}",
@@ -147,7 +147,7 @@ fn services_warns_when_the_list_is_incomplete() {
     );
     let out = part(0).run(&["services"]).out;
     assert!(
-        out.contains("this node does not know the services yet"),
+        out.contains("This machine does not know the services yet"),
         "{out}"
     );
 }
@@ -175,10 +175,10 @@ fn an_empty_list_suggests_publishing_a_service() {
     .run(&["services"])
     .out;
     assert!(
-        out.starts_with("no services yet: publish one with `hopmesh --state-dir "),
+        out.starts_with("No services yet: publish one with `hopmesh --state-dir "),
         "{out}"
     );
-    assert!(out.ends_with(" publish NAME --port P`\n"), "{out}");
+    assert!(out.ends_with(" publish NAME --port P`.\n"), "{out}");
 }
 
 #[test]
@@ -402,6 +402,7 @@ fn publish_prints_the_name_and_unpublish_confirms() {
         daemon.run(&[&publish[..], &["--json"]].concat()).json(),
         json!({ "name": "web", "version": "2", "addresses": ["10.7.0.1:80", "[fd12::1]:80"], "to": null,
             "dns_name": "web.home.internal", "port": 80, "warning": null, "url": null, "proxy_protocol": false, "server_uid": null,
+                "is_own_domain": false, "name_without_record": null,
             "warning_details": [] })
     );
     assert!(
@@ -431,11 +432,11 @@ fn publish_prints_the_name_and_unpublish_confirms() {
     }
     assert_eq!(
         daemon.run(&["unpublish", "web", "--version", "2"]).out,
-        "web is withdrawn\n"
+        "Removed the service web.\n"
     );
     assert_eq!(
-        daemon.run(&["unpublish", "web"]).out,
-        "web is withdrawn (2 versions)\n\
+        daemon.run(&["services", "remove", "web"]).out,
+        "Removed the service web (2 versions).\n\
          It is also in the configuration: remove it there, or the next start publishes it again.\n"
     );
     assert_eq!(

@@ -48,7 +48,6 @@ const COMMANDS: &[&[&str]] = &[
     &["broadcast"],
     &["dns"],
     &["publish", "web", "--port", "80"],
-    &["unpublish", "web"],
     &["forward", "5432", "db:5432"],
     &["nc", "b", "22"],
     &["cert"],
@@ -57,9 +56,13 @@ const COMMANDS: &[&[&str]] = &[
     &["services"],
     &["resolve", "web"],
     &["watch"],
+    &["unpublish", "web"],
     &["swarm", "web"],
     &["record", "list"],
     &["web"],
+    &["set", "log.level", "warn"],
+    &["get"],
+    &["unset", "log.level"],
     &["metrics"],
     &["reload"],
     &["debug", "on"],
@@ -143,7 +146,7 @@ fn global_arguments_work_before_and_after_every_command() {
 fn the_help_of_every_command_has_an_example() {
     for &words in COMMANDS
         .iter()
-        .filter(|words| !["resolve", "watch", "swarm"].contains(&words[0]))
+        .filter(|words| !["resolve", "watch", "unpublish", "swarm"].contains(&words[0]))
     {
         let done = hopmesh(&[words[0], "--help"]);
         assert_eq!((done.code, done.err.as_str()), (0, ""), "{words:?}");

@@ -123,6 +123,14 @@ impl api::policy_server::Policy for ControlThread {
     }
 
     async fn allowed(&self, call: Request<api::AllowedRequest>) -> Reply<api::AllowedReply> {
+        // Viewers take turns, so that they occupy at most one core.
+        static VIEWERS_TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let _turn = if self.is_viewer {
+            Some(VIEWERS_TURN.lock().await)
+        } else {
+            None
+        };
+
         // A destination such as `topic:garden/#` is a resource, which grants decide.
         if Resource::has_kind(&call.get_ref().destination) {
             return self.may_use(call.into_inner()).await.map(Response::new);

@@ -181,9 +181,11 @@ fn publish(
     };
     let warning_details = notices(&driver.services.warning(&definition));
     let in_zone = || format!("https://{dns_name}{port}");
-    let in_own_domain = driver.services.proxy().url_in_own_domain(&definition.name);
+    let proxy = driver.services.proxy();
+    let in_own_domain = proxy.url_in_own_domain(&definition.name);
     Ok(api::PublishReply {
         is_own_domain: in_own_domain.is_some(),
+        name_without_record: proxy.name_without_record(&definition.name),
         url: definition
             .is_https()
             .then(|| in_own_domain.unwrap_or_else(in_zone)),

@@ -48,7 +48,13 @@ fn an_own_domain_needs_no_private_ca_and_follows_renewals() {
     nas.shell(
         "hopmesh publish forge --port 3000 --https; hopmesh dns add git.example.net CNAME forge",
     );
-    nas.shell("hopmesh dns add photos.example.com CNAME photos");
+    let step = "hopmesh dns add photos.example.com CNAME photos";
+    let published = nas.shell("hopmesh publish photos --port 3000 --https");
+    assert!(
+        published.contains("https://photos.home.internal") && published.contains(step),
+        "{published}"
+    );
+    nas.shell(step);
     let published = nas.shell("hopmesh publish photos --port 3000 --https");
     assert!(
         published.contains("https://photos.example.com") && !published.contains("trust"),

@@ -104,9 +104,16 @@ fn a_docker_host_is_a_router_and_an_exit_without_further_commands() {
     nas.shell("iptables --flush FORWARD; systemctl restart docker");
     forwards();
 
-    // The owner's rules still decide first.
-    nas.shell("iptables -I DOCKER-USER -d 192.168.9.0/24 -j DROP");
+    // A neighbour must not borrow the address of a container, which Docker would masquerade.
+    let unmarked = nas.shell("iptables -S FORWARD | grep hm-home | grep -vc -e --mark || true");
+    assert_eq!(unmarked, "0\n");
+
+    // The owner's rules decide first, even if they were added later.
+    let rule = "FORWARD -d 192.168.9.0/24 -j DROP";
+    nas.shell(&format!("iptables -A {rule}"));
+    await_output(nas, "iptables -S FORWARD | tail -n 3 | head -n 1", "DROP");
     assert_eq!(laptop.run(&["sh", "-c", &print]).stdout, "");
+    nas.shell(&format!("iptables -D {rule}"));
 
     nas.shell("hopmesh down");
     assert_eq!(nas.shell("iptables -S FORWARD"), before);

@@ -86,6 +86,17 @@ fn a_setting_is_checked_and_applied_and_a_rejected_one_changes_nothing() {
     nas.shell("hopmesh unset lan.enabled");
     assert_eq!(nas.shell("hopmesh get lan.enabled"), "true\n");
 
+    nas.shell("hopmesh set stream.proxy http://ada:secret@proxy.example.org:3128");
+    assert_eq!(
+        nas.shell(&format!("stat -c '%G %a' {file}")),
+        "hopmesh 640\n"
+    );
+    nas.shell(&format!("hopmesh unset stream.proxy; ! grep secret {file}"));
+
+    let useless = nas.shell("hopmesh set https.certificates /etc/none.pem");
+    assert!(useless.contains("cannot be used"), "{useless}");
+    nas.shell("hopmesh unset https.certificates");
+
     let restarted = nas.shell("hopmesh set listen.port 4000");
     assert!(restarted.contains("has restarted"), "{restarted}");
     await_output(nas, "ss -uln", ":4000 ");

@@ -25,8 +25,7 @@ WantedBy=multi-user.target
 END
 cat >/etc/systemd/system/web.service <<END
 [Unit]
-Wants=network-online.target
-After=network-online.target
+After=hopmesh@home.service
 [Service]
 ExecStart=busybox httpd -f -p $(hopmesh ip):80 -h /www
 [Install]

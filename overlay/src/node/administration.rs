@@ -227,6 +227,7 @@ impl Node {
         if !claims.prefixes.contains(&prefix) && claims.prefixes.len() >= PREFIXES_MAX {
             return Err(CommandError::TooManyRoutes(claims.name));
         }
+        self.naming_mut().reconsider_route(&claims, prefix, now)?;
         self.replace_items(&claims, |_| false, vec![Item::Prefix(prefix)], now)
     }
 

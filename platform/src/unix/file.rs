@@ -5,10 +5,19 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
 use std::path::Path;
 
-use rustix::fs::{Access, FallocateFlags, OFlags, access, fallocate, statvfs};
+use rustix::fs::{
+    Access, FallocateFlags, OFlags, XattrFlags, access, fallocate, fsetxattr, getxattr, statvfs,
+};
 use rustix::io::Errno;
 
 use super::durable::{PRIVATE, Replacement};
+
+/// The extended attribute in which Linux keeps the access control list of a file.
+const ACL: &str = "system.posix_acl_access";
+/// Bytes of an extended attribute, as in `XATTR_SIZE_MAX`.
+const ATTRIBUTE_LENGTH_MAX: usize = 64 << 10;
+/// The group of the service's user.
+const SERVICE_GROUP: &str = "hopmesh";
 
 /// The user ID of the file's owner. This and the next functions take the path too, because Windows
 /// needs it.
@@ -77,7 +86,7 @@ pub fn replace_secret(path: &Path) -> io::Result<Replacement> {
     Ok(replacement)
 }
 
-/// Replaces a configuration, also through a link. The file keeps its owner and its mode. All users
+/// Replaces a configuration, also through a link. The file keeps its owner, mode and ACL. All users
 /// may read a new one, because the service has its own user.
 ///
 /// # Errors
@@ -93,20 +102,48 @@ pub fn replace_configuration(path: &Path, text: &str) -> io::Result<()> {
     let earlier = path.metadata()?;
     let replacement = Replacement::begin(&path, earlier.mode() & 0o777)?;
     std::os::unix::fs::fchown(replacement.file(), Some(earlier.uid()), Some(earlier.gid()))?;
+    let mut acl = vec![0; ATTRIBUTE_LENGTH_MAX];
+    if let Ok(length) = getxattr(&path, ACL, &mut acl[..]) {
+        fsetxattr(replacement.file(), ACL, &acl[..length], XattrFlags::empty())?;
+    }
     io::Write::write_all(&mut replacement.file(), text.as_bytes())?;
     replacement.commit().map(drop)
 }
 
-/// Under sudo, gives a new file to the user who has run the command.
+/// Prepares a configuration for a password. If all users may read it, only its owner and the
+/// service still may.
 ///
 /// # Errors
 /// The system's.
-pub fn give_to_sudo_user(file: &File) -> io::Result<()> {
-    let id = |variable| std::env::var(variable).ok()?.parse().ok();
-    if crate::process::effective_uid() != 0 {
+pub fn hide_configuration(path: &Path) -> io::Result<()> {
+    if !path.exists() {
+        super::durable::install(path, "")?;
+    }
+    let earlier = path.metadata()?;
+    if earlier.mode() & 0o004 == 0 {
         return Ok(());
     }
-    std::os::unix::fs::fchown(file, id("SUDO_UID"), id("SUDO_GID"))
+
+    let service = crate::accounts::Accounts::read().group_id(SERVICE_GROUP);
+    let mode = if service.is_some() && crate::process::effective_uid() == 0 {
+        std::os::unix::fs::chown(path, None, service)?;
+        PRIVATE | 0o040
+    } else {
+        PRIVATE
+    };
+    fs::set_permissions(path, Permissions::from_mode(mode))
+}
+
+/// Under sudo, gives a new file to the user who has run the command, if that user could have
+/// created it. Some file systems have no owners, so a failure is ignored.
+pub fn give_to_sudo_user(file: &File, path: &Path) {
+    let id = |variable| std::env::var(variable).ok()?.parse().ok();
+    let folder = std::path::absolute(path).and_then(|it| it.with_file_name(".").metadata());
+    let may_create =
+        |it: Metadata| Some(it.uid()) == id("SUDO_UID") || is_writable_by_all(path, &it);
+    if crate::process::effective_uid() == 0 && folder.is_ok_and(may_create) {
+        let _has_no_owners = std::os::unix::fs::fchown(file, id("SUDO_UID"), id("SUDO_GID"));
+    }
 }
 
 /// Lets only its owner access a directory.

@@ -95,13 +95,16 @@ pub fn replace_configuration(path: &Path, text: &str) -> io::Result<()> {
     super::durable::write(path, text.as_bytes(), PRIVATE)
 }
 
-/// Does nothing, because an elevated command runs as its own user.
+/// Does nothing, because a configuration is always private.
 ///
 /// # Errors
 /// None.
-pub fn give_to_sudo_user(_file: &File) -> io::Result<()> {
+pub fn hide_configuration(_path: &Path) -> io::Result<()> {
     Ok(())
 }
+
+/// Does nothing, because an elevated command runs as its own user.
+pub fn give_to_sudo_user(_file: &File, _path: &Path) {}
 
 /// Lets only this user and administrators access a directory.
 ///

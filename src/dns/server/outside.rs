@@ -80,7 +80,8 @@ impl Server {
         }
 
         if is_host && forwarding.uses_exit() && self.may_be_container(&question.name) {
-            // Docker passes unknown names to a server that the kill switch blocks.
+            // Docker passes unknown names to the host's server. The kill switch blocks that, unless
+            // Docker asks from the host's own namespace.
             let upstreams = Upstreams {
                 servers: vec![DOCKER_SERVER],
                 timeout: SHORT_NAME_TIMEOUT,

@@ -1,33 +1,36 @@
 //! Connects to the application behind an HTTPS service, in the protocol that it speaks.
 //!
 //! Nobody has to configure that protocol: a probe finds it before the first request, and again
-//! after a failure. The application's certificate is not verified, because it is usually
+//! after a sign of a change. The application's certificate is not verified, because it is usually
 //! self-signed. As with plain HTTP, the way to the target must be trusted.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http_body_util::combinators::MapFrame;
+use hyper::StatusCode;
 use hyper::body::{Bytes, Frame, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::Mutex;
-use tokio::time::timeout;
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_util::io::InspectReader;
 
-use crate::net::Connection;
+use super::windows::Windows;
 use crate::proxy::Upstream;
-use crate::proxy::callers::Entry;
+use crate::proxy::connection_limit::Permit;
 use crate::proxy::limits::{
-    CONNECTION_WINDOW, HANDSHAKE_TIMEOUT, HEAD_LENGTH_MAX, PROBE_TIMEOUT, REQUEST_TIMEOUT,
-    STREAM_WINDOW,
+    HANDSHAKE_TIMEOUT, HEAD_LENGTH_MAX, PROBE_INTERVAL, PROBE_TIMEOUT, REQUEST_TIMEOUT,
 };
 use crate::proxy::socket::Flow;
+use crate::sync::lock;
 use crate::tls::{self, HTTP_1, HTTP_2};
 
 /// The connection preface of HTTP/2, and an empty SETTINGS frame (RFC 9113 section 3.4).
@@ -38,11 +41,19 @@ const SETTINGS_FRAME: u8 = 4;
 /// The server of one HTTPS service.
 pub(super) struct Application {
     pub(super) upstream: Arc<Upstream>,
-    /// `None` until a probe has found it.
-    dialect: Mutex<Option<Dialect>>,
+    /// Empty until the first probe has ended.
+    finding: OnceCell<Mutex<Finding>>,
     /// Lets the application choose the version of HTTP.
     any_version: TlsConnector,
     only_http_1: TlsConnector,
+}
+
+/// The result of the latest probe.
+struct Finding {
+    dialect: Dialect,
+    probed: Instant,
+    /// Whether the next request probes again.
+    is_doubted: bool,
 }
 
 /// What an application speaks at its port.
@@ -78,8 +89,6 @@ pub(super) struct Link {
     pub(super) sender: Sender,
     /// Carries its messages, until the sender and all bodies are gone.
     pub(super) connection: BoxFuture<'static, hyper::Result<()>>,
-    /// `whois` names the client while this exists.
-    pub(super) entry: Entry,
 }
 
 impl std::fmt::Debug for Application {
@@ -93,52 +102,73 @@ impl Application {
         let connector = |protocols: &[&[u8]]| Arc::new(tls::unverified_client(protocols)).into();
         Self {
             upstream,
-            dialect: Mutex::default(),
+            finding: OnceCell::new(),
             any_version: connector(&[HTTP_2, HTTP_1]),
             only_http_1: connector(&[HTTP_1]),
         }
     }
 
-    /// Opens a connection for a client that has requested `domain`.
+    /// Opens a connection for a client that has requested `domain`. It keeps the permit.
     pub(super) async fn connect(
         &self,
         client: Flow,
         domain: &str,
         carrier: Carrier,
+        permit: Option<Permit>,
     ) -> Result<Link> {
         let dialect = timeout(REQUEST_TIMEOUT, self.dialect(client, domain)).await??;
         let (stream, entry) = self.upstream.connect(client).await?;
-        let stream = stream.into_inner();
+        let stream = keeping(stream.into_inner(), (entry, permit));
 
         if dialect != Dialect::Tls {
             // A server may speak gRPC and HTTP/1.1 at one port.
             let is_http_2 = dialect == Dialect::Http2 || carrier == Carrier::Http2;
-            return start_http(stream, is_http_2, entry).await;
+            return start_http(stream, is_http_2).await;
         }
 
         let starting = self.start_tls(stream, domain, carrier);
         let stream = timeout(HANDSHAKE_TIMEOUT, starting).await??;
         let is_http_2 = stream.get_ref().1.alpn_protocol() == Some(HTTP_2);
-        start_http(stream, is_http_2, entry).await
+        start_http(stream, is_http_2).await
     }
 
-    /// Makes the next request probe again, because the application may have changed.
-    pub(super) fn forget_dialect(&self) {
-        // Whoever holds the lock is probing already.
-        if let Ok(mut dialect) = self.dialect.try_lock() {
-            *dialect = None;
+    /// Notes that a request has failed. The application may return with another protocol.
+    pub(super) fn handle_failure(&self) {
+        self.doubt_after(Duration::ZERO);
+    }
+
+    /// Notes the status of a response.
+    pub(super) fn handle_status(&self, status: StatusCode) {
+        if may_ask_for_tls(status) {
+            self.doubt_after(PROBE_INTERVAL);
         }
     }
 
+    fn doubt_after(&self, age: Duration) {
+        if let Some(mut finding) = self.finding.get().map(lock) {
+            finding.is_doubted |= finding.probed.elapsed() >= age;
+        }
+    }
+
+    /// All requests wait for the first probe. A later one delays only one request.
     async fn dialect(&self, client: Flow, domain: &str) -> Result<Dialect> {
-        let mut known = self.dialect.lock().await;
-        if let Some(dialect) = *known {
-            return Ok(dialect);
+        let first_probe = async { self.examine(client, domain).await.map(Mutex::new) };
+        let finding = self.finding.get_or_try_init(|| first_probe).await?;
+        if std::mem::take(&mut lock(finding).is_doubted) {
+            let new = self.examine(client, domain).await?;
+            *lock(finding) = new;
         }
+        Ok(lock(finding).dialect)
+    }
 
+    async fn examine(&self, client: Flow, domain: &str) -> Result<Finding> {
         let dialect = self.probe(client, domain).await?;
         tracing::debug!(domain, ?dialect, "probed an application");
-        Ok(*known.insert(dialect))
+        Ok(Finding {
+            dialect,
+            probed: Instant::now(),
+            is_doubted: false,
+        })
     }
 
     /// Starts with a harmless request, so that the usual application sees nothing but valid HTTP.
@@ -147,10 +177,9 @@ impl Application {
         let reply = self.reply_to(request.as_bytes(), client).await?;
         let status = reply
             .strip_prefix(b"HTTP/1.")
-            .and_then(|rest| rest.get(2..5));
+            .and_then(|rest| StatusCode::from_bytes(rest.get(2..5)?).ok());
 
-        // Many TLS servers answer plain HTTP with "400 Bad Request", or with a redirect.
-        let may_be_tls = status.is_none_or(|status| status == b"400" || status.starts_with(b"3"));
+        let may_be_tls = status.is_none_or(may_ask_for_tls);
         if may_be_tls && self.speaks_tls(client, domain).await? {
             return Ok(Dialect::Tls);
         }
@@ -184,12 +213,12 @@ impl Application {
         Ok(reply)
     }
 
-    async fn start_tls(
+    async fn start_tls<S: Socket>(
         &self,
-        stream: Connection,
+        stream: S,
         domain: &str,
         carrier: Carrier,
-    ) -> Result<TlsStream<Connection>> {
+    ) -> Result<TlsStream<S>> {
         let connector = match carrier {
             Carrier::Http1 => &self.only_http_1,
             Carrier::Any | Carrier::Http2 => &self.any_version,
@@ -199,31 +228,42 @@ impl Application {
     }
 }
 
-async fn start_http(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    is_http_2: bool,
-    entry: Entry,
-) -> Result<Link> {
-    let stream = TokioIo::new(stream);
+/// A connection, with or without TLS.
+trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Socket for S {}
+
+/// Ties a value to a socket. hyper hands sockets to tasks of its own, so nothing else lasts exactly
+/// as long.
+fn keeping(socket: impl Socket, value: impl Send + 'static) -> impl Socket {
+    InspectReader::new(socket, move |_| {
+        let _kept = &value;
+    })
+}
+
+/// Many TLS servers answer plain HTTP with "400 Bad Request", or with a redirect.
+fn may_ask_for_tls(status: StatusCode) -> bool {
+    status == StatusCode::BAD_REQUEST
+        || (status.is_redirection() && status != StatusCode::NOT_MODIFIED)
+}
+
+async fn start_http(stream: impl Socket, is_http_2: bool) -> Result<Link> {
     let (sender, connection) = if is_http_2 {
+        let windows = Windows::take();
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
+            .initial_stream_window_size(windows.of_stream())
+            .initial_connection_window_size(windows.of_connection())
             .max_header_list_size(HEAD_LENGTH_MAX.try_into()?)
-            .handshake(stream)
+            .handshake(TokioIo::new(keeping(stream, windows)))
             .await?;
         (Sender::Http2(sender), connection.boxed())
     } else {
         let (sender, connection) = http1::Builder::new()
             .max_buf_size(HEAD_LENGTH_MAX)
             .title_case_headers(true)
-            .handshake(stream)
+            .handshake(TokioIo::new(stream))
             .await?;
         (Sender::Http1(sender), connection.with_upgrades().boxed())
     };
-    Ok(Link {
-        sender,
-        connection,
-        entry,
-    })
+    Ok(Link { sender, connection })
 }

@@ -5,10 +5,13 @@
 //! mistake an unread body for the next request. HTTP/2 has frames, so requests share a connection.
 
 use std::convert::Infallible;
+use std::io;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Result, ensure};
+use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Either, Full};
 use hyper::body::{Body, Bytes, Frame, Incoming};
 use hyper::client::conn::{http1, http2};
@@ -22,17 +25,17 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version, serv
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use platform::reverse_proxy::{self, append};
 use tokio::io::copy_bidirectional;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 
 use super::application::{Application, Carrier, Link, MappedBody, Sender};
 use super::caller::Caller;
+use super::windows::Windows;
 use crate::net::Connection;
-use crate::proxy::callers::Entry;
 use crate::proxy::connection_limit::Permit;
-use crate::proxy::limits::{
-    CONNECTION_WINDOW, HEAD_LENGTH_MAX, REQUEST_TIMEOUT, STREAM_WINDOW, STREAMS_MAX,
-};
+use crate::proxy::limits::{HEAD_LENGTH_MAX, REQUEST_TIMEOUT, STREAMS_MAX};
 use crate::proxy::socket::Flow;
 use crate::sync::lock;
 use crate::tls::HTTP_2;
@@ -56,8 +59,8 @@ pub(super) struct Exchange {
     connections: Mutex<JoinSet<()>>,
     /// The latest of them that speaks HTTP/2, with the kind of request that it was opened for.
     shared: Mutex<Option<(Carrier, http2::SendRequest<MappedBody>)>>,
-    /// Both ends of a WebSocket that the application has accepted, and its entry for `whois`.
-    upgrade: Mutex<Option<([OnUpgrade; 2], Arc<Entry>)>>,
+    /// Both ends of a WebSocket that the application has accepted.
+    upgrade: Mutex<Option<[OnUpgrade; 2]>>,
 }
 
 impl Exchange {
@@ -72,25 +75,52 @@ impl Exchange {
         }
     }
 
-    /// Answers requests, and then carries the WebSocket if there is one.
+    /// Serves the client until it closes the connection, or is idle.
     pub(super) async fn run(self, stream: TlsStream<Connection>) -> Result<()> {
-        let is_http_2 = stream.get_ref().1.alpn_protocol() == Some(HTTP_2);
-        let stream = TokioIo::new(stream);
         let exchange = Arc::new(self);
-        let shared = exchange.clone();
-        let service = service_fn(move |request| shared.clone().answer(request));
+        if stream.get_ref().1.alpn_protocol() == Some(HTTP_2) {
+            exchange.serve_http_2(TokioIo::new(stream)).await
+        } else {
+            exchange.serve_http_1(TokioIo::new(stream)).await
+        }
+    }
 
-        if is_http_2 {
+    async fn serve_http_2(self: Arc<Self>, stream: TokioIo<TlsStream<Connection>>) -> Result<()> {
+        // Each request holds a receiver until its response has ended.
+        let requests = watch::Sender::new(());
+        let service = service_fn(|request| {
+            requests.send_replace(());
+            let (exchange, open) = (self.clone(), requests.subscribe());
+            async move {
+                let reply = exchange.answer(request).await?;
+                Ok::<_, Infallible>(reply.map(|body| keeping(body, open)))
+            }
+        });
+
+        let windows = Windows::take();
+        let mut connection = pin!(
             server::conn::http2::Builder::new(TokioExecutor::new())
                 .max_concurrent_streams(STREAMS_MAX)
-                .initial_stream_window_size(STREAM_WINDOW)
-                .initial_connection_window_size(CONNECTION_WINDOW)
+                .initial_stream_window_size(windows.of_stream())
+                .initial_connection_window_size(windows.of_connection())
                 .max_header_list_size(HEAD_LENGTH_MAX.try_into()?)
                 .serve_connection(stream, service)
-                .await?;
-            return Ok(());
+        );
+        tokio::select! {
+            outcome = &mut connection => return Ok(outcome?),
+            () = await_idle(&requests) => connection.as_mut().graceful_shutdown(),
         }
 
+        // A request may have crossed our GOAWAY frame.
+        tokio::select! {
+            outcome = connection => Ok(outcome?),
+            () = await_idle(&requests) => Ok(()),
+        }
+    }
+
+    /// Answers requests, and then carries the WebSocket if there is one.
+    async fn serve_http_1(self: Arc<Self>, stream: TokioIo<TlsStream<Connection>>) -> Result<()> {
+        let service = service_fn(|request| self.clone().answer(request));
         server::conn::http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(REQUEST_TIMEOUT)
@@ -98,8 +128,8 @@ impl Exchange {
             .serve_connection(stream, service)
             .with_upgrades()
             .await?;
-        let upgrade = lock(&exchange.upgrade).take();
-        if let Some(([client, application], _entry)) = upgrade {
+        let upgrade = lock(&self.upgrade).take();
+        if let Some([client, application]) = upgrade {
             let mut client = TokioIo::new(client.await?);
             let mut application = TokioIo::new(application.await?);
             let _closed = copy_bidirectional(&mut client, &mut application).await;
@@ -128,17 +158,14 @@ impl Exchange {
         match self.forward(request, permit).await {
             Ok(mut response) => {
                 upstream.count(|counters| counters.passed += 1);
-                // An application that has switched to TLS answers plain HTTP in this way.
-                if response.status() == StatusCode::BAD_REQUEST {
-                    self.application.forget_dialect();
-                }
+                self.application.handle_status(response.status());
                 reverse_proxy::prepare_response(&mut response);
                 Ok(response.map(Either::Right))
             }
             Err(error) => {
                 tracing::debug!(domain = %self.domain, %error, "cannot proxy a request");
                 upstream.count(|counters| counters.unreached += 1);
-                self.application.forget_dialect();
+                self.application.handle_failure();
                 let text = "The application is not running, or does not answer in HTTP.";
                 Ok(page(StatusCode::BAD_GATEWAY, text))
             }
@@ -163,10 +190,11 @@ impl Exchange {
             return send_http_2(sender, request).await;
         }
 
-        let connecting = self.application.connect(self.client, &self.domain, carrier);
-        let (sender, entry) = self.start(connecting.await?, permit);
-        match sender {
-            Sender::Http1(sender) => self.send_http_1(sender, request, entry).await,
+        let connecting = self
+            .application
+            .connect(self.client, &self.domain, carrier, permit);
+        match self.start(connecting.await?) {
+            Sender::Http1(sender) => self.send_http_1(sender, request).await,
             Sender::Http2(sender) => {
                 *lock(&self.shared) = Some((carrier, sender.clone()));
                 send_http_2(sender, request).await
@@ -174,25 +202,20 @@ impl Exchange {
         }
     }
 
-    /// Drives a connection to the application. Its permit and its entry last as long as it does.
-    fn start(&self, link: Link, permit: Option<Permit>) -> (Sender, Arc<Entry>) {
-        let entry = Arc::new(link.entry);
-        let while_connected = (entry.clone(), permit);
-
+    /// Drives a connection to the application.
+    fn start(&self, link: Link) -> Sender {
         let mut connections = lock(&self.connections);
         while connections.try_join_next().is_some() {}
         connections.spawn(async move {
             let _closed = link.connection.await;
-            drop(while_connected);
         });
-        (link.sender, entry)
+        link.sender
     }
 
     async fn send_http_1(
         &self,
         mut sender: http1::SendRequest<Incoming>,
         mut request: Request<Incoming>,
-        entry: Arc<Entry>,
     ) -> Result<Response<Incoming>> {
         let client = upgrade::on(&mut request);
         let may_upgrade = request.headers().contains_key(UPGRADE);
@@ -204,9 +227,32 @@ impl Exchange {
                 may_upgrade,
                 "the application switched protocols without a request"
             );
-            *lock(&self.upgrade) = Some(([client, upgrade::on(&mut response)], entry));
+            *lock(&self.upgrade) = Some([client, upgrade::on(&mut response)]);
         }
         Ok(response)
+    }
+}
+
+/// Ties a receiver to the body of a response.
+fn keeping(
+    body: Either<Full<Bytes>, Incoming>,
+    open: watch::Receiver<()>,
+) -> BoxBody<Bytes, io::Error> {
+    let keep = move |error| {
+        let _kept = &open;
+        io::Error::other(error)
+    };
+    body.map_err(keep).boxed()
+}
+
+/// Returns when no request has been open for [`REQUEST_TIMEOUT`].
+async fn await_idle(requests: &watch::Sender<()>) {
+    loop {
+        requests.closed().await;
+        let mut next = requests.subscribe();
+        if timeout(REQUEST_TIMEOUT, next.changed()).await.is_err() {
+            return;
+        }
     }
 }
 

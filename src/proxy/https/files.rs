@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use webpki::{EndEntityCert, KeyUsage};
 use zeroize::Zeroizing;
 
-use crate::proxy::limits::{CERTIFICATE_FILE_LENGTH_MAX, RENEWAL_OVERDUE};
+use crate::proxy::limits::{CERTIFICATE_FILE_LENGTH_MAX, RENEWAL_OVERDUE, RENEWAL_OVERDUE_DIVISOR};
 
 const DAY_S: u64 = 24 * 60 * 60;
 
@@ -39,8 +40,8 @@ pub(super) struct OwnCertificate {
     /// The DNS names in it, in lower case. A wildcard starts with `*.`.
     pub(super) names: Vec<String>,
     pub(super) settings: Arc<ServerConfig>,
-    /// Its end, in seconds since 1970.
-    expires_s: u64,
+    /// Its start and its end, in seconds since 1970.
+    lifetime_s: Range<u64>,
     /// The SHA-256 of the chain's file.
     hash: Vec<u8>,
 }
@@ -91,11 +92,15 @@ impl CertificateFile {
             return Some(Problem::CertificateFileUnusable { path, reason });
         }
 
-        let left_s = self.certificate.as_ref()?.expires_s.saturating_sub(now_s);
-        (left_s < RENEWAL_OVERDUE.as_secs()).then_some(Problem::CertificateFileExpires {
-            path,
-            days: left_s.div_ceil(DAY_S),
-        })
+        let Range { start, end } = self.certificate.as_ref()?.lifetime_s;
+        let overdue_s = end.saturating_sub(start) / RENEWAL_OVERDUE_DIVISOR;
+        let left_s = end.saturating_sub(now_s);
+        (left_s < overdue_s.min(RENEWAL_OVERDUE.as_secs())).then_some(
+            Problem::CertificateFileExpires {
+                path,
+                days: left_s.div_ceil(DAY_S),
+            },
+        )
     }
 }
 
@@ -126,7 +131,7 @@ fn read_if_changed(path: &Path, known: Option<&OwnCertificate>) -> Result<Option
     let names = leaf.valid_dns_names().map(str::to_ascii_lowercase);
     let names: Vec<String> = names.collect();
     ensure!(!names.is_empty(), "its first certificate has no DNS name");
-    let expires_s = expiry_s(&leaf).context("its first certificate has no valid lifetime")?;
+    let lifetime_s = lifetime_s(&leaf).context("its first certificate has no valid lifetime")?;
 
     let key_path = key_path(path);
     let key = PrivateKeyDer::from_pem_slice(&read(&key_path)?)
@@ -137,7 +142,7 @@ fn read_if_changed(path: &Path, known: Option<&OwnCertificate>) -> Result<Option
     Ok(Some(OwnCertificate {
         names,
         settings,
-        expires_s,
+        lifetime_s,
         hash,
     }))
 }
@@ -170,12 +175,19 @@ fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>> {
     Ok(text)
 }
 
-/// webpki reveals the end of a certificate only in the error for a later time.
-fn expiry_s(certificate: &EndEntityCert<'_>) -> Option<u64> {
-    let end_of_time = UnixTime::since_unix_epoch(Duration::MAX);
-    let usage = KeyUsage::server_auth();
-    match certificate.verify_for_usage(&[], &[], &[], end_of_time, usage, None, None) {
-        Err(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
+/// webpki reveals the lifetime of a certificate only in the errors for times outside it.
+fn lifetime_s(certificate: &EndEntityCert<'_>) -> Option<Range<u64>> {
+    let verify_at = |time| {
+        let (time, usage) = (UnixTime::since_unix_epoch(time), KeyUsage::server_auth());
+        let path = certificate.verify_for_usage(&[], &[], &[], time, usage, None, None);
+        path.err()
+    };
+    let start_s = match verify_at(Duration::ZERO) {
+        Some(webpki::Error::CertNotValidYet { not_before, .. }) => not_before.as_secs(),
+        _ => 0,
+    };
+    match verify_at(Duration::MAX) {
+        Some(webpki::Error::CertExpired { not_after, .. }) => Some(start_s..not_after.as_secs()),
         _ => None,
     }
 }
@@ -246,6 +258,16 @@ pub(super) mod tests {
             assert!(files.certificates().any(|it| it.covers("new.example")));
             assert!(codes(&files, 0).is_empty());
         }
+    }
+
+    #[test]
+    fn a_certificate_for_six_days_is_reported_only_on_its_last() {
+        let mut files = files_for(&["a.example"]);
+        let certificate = files.0[0].certificate.as_mut().unwrap();
+        assert!(certificate.lifetime_s.start > 0);
+        certificate.lifetime_s.start = END_S - 6 * DAY_S;
+        assert!(codes(&files, END_S - 2 * DAY_S).is_empty());
+        assert_eq!(codes(&files, END_S - 1), ["certificate-file-expires"]);
     }
 
     #[test]

@@ -32,8 +32,18 @@ pub(super) struct Certified {
     pub(super) domain: String,
     pub(super) service: Name,
     pub(super) settings: Arc<ServerConfig>,
-    /// Whether the certificate comes from a file, and not from the network's CA.
-    pub(super) is_from_file: bool,
+    pub(super) origin: Origin,
+}
+
+/// The reason why a service has a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::proxy) enum Origin {
+    /// It is in the zone, and the network's CA has certified it.
+    Authority,
+    /// A file covers it, and it starts with the service's name. It may not resolve.
+    Namesake,
+    /// A file covers it, and it is a CNAME of the service.
+    Alias,
 }
 
 impl Names {
@@ -46,7 +56,7 @@ impl Names {
                 domain: certificate.domain,
                 service: service.clone(),
                 settings,
-                is_from_file: false,
+                origin: Origin::Authority,
             }),
             Err(error) => tracing::warn!(%service, %error, "cannot use a certificate"),
         }
@@ -55,11 +65,11 @@ impl Names {
     /// Adds the names of a service that the files cover. They replace those of the network's CA.
     pub(crate) fn add_files(&mut self, service: &Name, files: &CertificateFiles, dns: &Entries) {
         for certificate in files.certificates() {
-            let certified = |domain| Certified {
+            let certified = |domain, origin| Certified {
                 domain,
                 service: service.clone(),
                 settings: certificate.settings.clone(),
-                is_from_file: true,
+                origin,
             };
 
             let parents = certificate.names.iter().filter_map(|it| it.split_once('.'));
@@ -67,14 +77,14 @@ impl Names {
             // An admin's CNAME may give such a name to another service.
             let is_free = |name: &String| aliases(dns).all(|(alias, _)| alias != *name);
             for name in namesakes.filter(|name| certificate.covers(name) && is_free(name)) {
-                self.insert(certified(name));
+                self.insert(certified(name, Origin::Namesake));
             }
 
             for (alias, target) in aliases(dns) {
                 if target == service.as_str() && certificate.covers(&alias) {
                     // It is known to resolve, and its users need not trust the network's CA.
                     self.usual.insert(service.clone(), alias.clone());
-                    self.insert(certified(alias));
+                    self.insert(certified(alias, Origin::Alias));
                 }
             }
         }
@@ -85,6 +95,11 @@ impl Names {
         let usual = self.usual.entry(certified.service.clone());
         usual.or_insert_with(|| domain.clone());
         self.by_domain.insert(domain, certified);
+    }
+
+    pub(super) fn namesake(&self, service: &Name) -> Option<String> {
+        let is_wanted = |it: &&Certified| it.service == *service && it.origin == Origin::Namesake;
+        Some(self.by_domain.values().find(is_wanted)?.domain.clone())
     }
 
     /// Looks up a full name, or the short name of a service.

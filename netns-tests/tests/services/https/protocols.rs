@@ -58,6 +58,10 @@ fn any_client_reaches_any_kind_of_application() {
         }
     }
 
+    let disguised = "--http1.1 -H 'Host: plain.home.internal:1@h2.home.internal'";
+    let page = desktop.curl(&format!("{disguised} https://plain.home.internal/"));
+    assert!(!page.stdout.contains("hopmesh-caller"), "{}", page.stdout);
+
     for name in ["grpc.home.internal", "grpcs.home.internal"] {
         let authority = "/etc/ssl/certs/ca-certificates.crt";
         let client = ["env", "GRPC_DNS_RESOLVER=native", &python, "-c"];

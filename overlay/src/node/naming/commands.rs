@@ -278,6 +278,20 @@ impl NamingCommands<'_> {
         self.change_rules(&Change::Decline(prefix, machine, router.name.clone()), now)
     }
 
+    /// Undoes [`Self::decline_route`], if necessary.
+    pub(crate) fn reconsider_route(
+        &mut self,
+        router: &Claims,
+        prefix: IpNet,
+        now: Instant,
+    ) -> Result<(), CommandError> {
+        let machine = self.node.members().ledger.machine_id(&router.node);
+        if !self.node.naming.route_rules().is_declined(prefix, &machine) {
+            return Ok(());
+        }
+        self.change_rules(&Change::Reconsider(prefix, machine), now)
+    }
+
     /// Sets whether only approved exits may be used.
     ///
     /// # Errors

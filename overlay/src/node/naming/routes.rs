@@ -550,7 +550,7 @@ impl Naming {
     }
 
     /// One problem for each approved prefix that is rejected, unless the owner does not want it.
-    pub(crate) fn refused_routes(&self) -> impl Iterator<Item = Problem> {
+    pub(crate) fn refused_routes(&self, context: Context<'_>) -> Vec<Problem> {
         self.subnets
             .states
             .iter()
@@ -567,7 +567,8 @@ impl Naming {
                 }
                 // A laptop at home reaches the subnet of its server without the mesh.
                 RouteState::Rejected(RouteRefusal::Local(other))
-                    if self.subnets.consent.networks.local.contains(other) =>
+                    if self.subnets.consent.networks.local.contains(other)
+                        && !self.is_router_elsewhere(prefix, context) =>
                 {
                     None
                 }
@@ -576,5 +577,24 @@ impl Naming {
                     reason: refusal.to_string(),
                 }),
             })
+            .collect()
+    }
+
+    /// Whether the router of a prefix is connected, and not in one of this machine's local networks.
+    fn is_router_elsewhere(&self, prefix: &IpNet, context: Context<'_>) -> bool {
+        let router = self.best_router(prefix, None, context);
+        let peer = router.and_then(|router| context.peers.get(&router));
+        let local = &self.subnets.consent.networks.local;
+        let is_local = |ip| local.iter().any(|network| network.contains(&ip));
+        match peer
+            .filter(|it| it.is_connected())
+            .and_then(|it| it.paths.primary())
+        {
+            Some(nat::Remote::Udp { address, .. }) => {
+                wire::address::is_internet(address.ip()) && !is_local(address.ip())
+            }
+            Some(nat::Remote::Circuit(_)) => true,
+            Some(nat::Remote::Stream(_)) | None => false,
+        }
     }
 }

@@ -88,16 +88,19 @@ pub struct Netcheck {
     pub web_members: Vec<Name>,
     /// An address of the machine's own interfaces that is routed on the internet.
     pub public_ipv4: Option<IpAddr>,
-    /// A connected peer that is beyond the local network, an anchor if possible.
-    pub outside_peer: Option<Name>,
+    /// The connected peers that are no neighbours, each with the remote of its first hop. Anchors
+    /// come first.
+    pub distant_peers: Vec<(Name, Remote)>,
+    /// Whether any peer is connected.
+    pub has_peer: bool,
     /// Whether the path to any peer leads through a relay.
     pub has_relayed_peer: bool,
     /// The peers that do not answer, if no other is connected.
     pub silent_peers: Vec<Name>,
     /// Whether this machine is a server, for which that is normal.
     pub waits_for_others: bool,
-    /// Whether we are an admin.
-    pub is_admin: bool,
+    /// Whether the others depend on dialling us: we are an admin, and none of them has a DNS name.
+    pub is_entrance: bool,
 }
 
 /// Our address as seen by another node or server.
@@ -304,28 +307,40 @@ impl StatusQueries<'_> {
             keepalive: self.node.peering.roster.idle_interval(),
             web_members: self.web_members(),
             public_ipv4: reachability.public_ipv4(),
-            outside_peer: self.outside_peer(),
+            distant_peers: self.distant_peers(),
+            has_peer: !remotes.is_empty(),
             has_relayed_peer: remotes.iter().any(|it| matches!(it, Remote::Circuit(_))),
             silent_peers: self.silent_peers(now),
             waits_for_others: self.waits_for_others(),
-            is_admin: self.node.claims().roles.admin,
+            is_entrance: self.is_entrance(),
         }
     }
 
-    fn outside_peer(self) -> Option<Name> {
+    fn distant_peers(self) -> Vec<(Name, Remote)> {
+        let transport = &self.node.transport;
         let reachability = self.node.peering.reachability();
-        let is_outside = |peer: &&Peer| match peer.paths.primary() {
-            Some(Remote::Udp { address, .. }) => {
-                is_internet(address.ip()) && !reachability.is_neighbour(address.ip())
+        let first_hop = |peer: &Peer| match peer.paths.primary()? {
+            Remote::Circuit(label) => {
+                let (hop, _) = transport.circuits.first_hop(label)?;
+                transport.peers.direct_remote(&hop)
             }
-            // A neighbour needs neither.
-            Some(Remote::Stream(_) | Remote::Circuit(_)) => true,
-            None => false,
+            direct @ (Remote::Udp { .. } | Remote::Stream(_)) => Some(direct),
         };
+        let is_neighbour = |address: SocketAddr| reachability.is_neighbour(address.ip());
+
+        let connected = transport.peers.connected();
+        let mut distant: Vec<(NodeId, Remote)> = connected
+            .filter_map(|peer| Some((peer.node, first_hop(peer)?)))
+            .filter(|(_, remote)| !remote.address().is_some_and(is_neighbour))
+            .collect();
         let topology = self.node.peering.link_states.topology();
-        let outside = self.node.transport.peers.connected().filter(is_outside);
-        let peer = outside.max_by_key(|peer| topology.is_anchor(&peer.node))?;
-        Some(self.node.name_of(&peer.node))
+        distant.sort_by_key(|(node, _)| !topology.is_anchor(node));
+        let named = |(node, remote)| (self.node.name_of(&node), remote);
+        distant.into_iter().map(named).collect()
+    }
+
+    fn is_entrance(self) -> bool {
+        self.node.claims().roles.admin && self.node.peering().endpoints().next().is_none()
     }
 
     /// The peers that do not answer, if no other is connected.
@@ -345,7 +360,7 @@ impl StatusQueries<'_> {
     /// are then probably asleep or away.
     pub(super) fn waits_for_others(self) -> bool {
         let reachability = self.node.peering.reachability();
-        let is_server = self.node.claims().roles.admin
+        let is_server = self.is_entrance()
             || reachability.may_be_dialled()
             || !reachability.mapped.is_empty()
             || self.node.naming().published_services().next().is_some();

@@ -51,7 +51,7 @@ impl StatusQueries<'_> {
         }
         problems.extend(self.names_of_others());
         problems.extend(node.peering().url_problem());
-        problems.extend(node.naming.refused_routes());
+        problems.extend(node.naming.refused_routes(node.naming_context()));
         problems.extend(node.naming.lost_surroundings(node.naming_context()));
         problems.extend(node.naming.range_problem(node.members()));
 

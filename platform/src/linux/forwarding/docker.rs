@@ -1,12 +1,14 @@
 //! Lets a router or an exit forward on a Docker host.
 //!
 //! Docker sets the policy of the chain `FORWARD` of iptables to `DROP`, and no rule in another table
-//! can overrule that. So we append two rules for the mesh interface. They come after all rules of
-//! Docker and of the owner, which still decide first. Our own table limits what is forwarded.
+//! can overrule that. So we append two rules for the mesh interface, and keep them last: all rules
+//! of Docker and of the owner decide first. They accept only what our own table has marked, so they
+//! open nothing else, even if they outlast the node.
 //!
 //! This is the only change that we make to the rules of another program.
 
 use super::ForwardingPlan;
+use crate::mark::MARK;
 use crate::subprocess;
 
 /// The programs for both address families.
@@ -34,13 +36,33 @@ pub(super) async fn open(interface: &str) {
         }
 
         for side in ["-i", "-o"] {
-            if change(program, "-C", side, interface).await.is_err()
-                && let Err(error) = change(program, "-A", side, interface).await
-            {
+            if let Err(error) = keep_last(program, &listing, side, interface).await {
                 tracing::debug!(%error, "cannot let the mesh pass Docker's policy");
             }
         }
     }
+}
+
+async fn keep_last(
+    program: &str,
+    listing: &str,
+    side: &str,
+    interface: &str,
+) -> Result<(), String> {
+    let is_of_hopmesh = |line: &str| line.contains(&format!("--comment {COMMENT} "));
+    let is_ours =
+        |line: &str| is_of_hopmesh(line) && line.contains(&format!("{side} {interface} "));
+    let mut at_end = listing.lines().rev().take_while(|line| is_of_hopmesh(line));
+    if at_end.any(is_ours) {
+        return Ok(());
+    }
+
+    change(program, "-A", side, interface).await?;
+    if listing.lines().any(is_ours) {
+        // This deletes the first of the two.
+        change(program, "-D", side, interface).await?;
+    }
+    Ok(())
 }
 
 /// Removes the rules for an interface, if there are any.
@@ -53,10 +75,11 @@ pub(super) async fn close(interface: &str) {
 }
 
 async fn change(program: &str, action: &str, side: &str, interface: &str) -> Result<(), String> {
-    let comment = ["-m", "comment", "--comment", COMMENT];
-    let rule = [
+    let mark = format!("{MARK:#x}");
+    let rule: [&[&str]; 4] = [
         &[action, CHAIN, side, interface],
-        &comment[..],
+        &["-m", "mark", "--mark", &mark],
+        &["-m", "comment", "--comment", COMMENT],
         &["-j", "ACCEPT"],
     ];
     iptables(program, &rule.concat()).await.map(drop)

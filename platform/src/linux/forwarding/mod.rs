@@ -381,7 +381,6 @@ impl Forwarding {
             self.applied = None;
         }
 
-        // These rules must not outlast ours, which limit them.
         if !docker::may_block(plan) {
             self.undo.close_docker().await;
         }

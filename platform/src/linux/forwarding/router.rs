@@ -80,7 +80,8 @@ fn forward(plan: &ForwardingPlan) -> String {
         )
     }));
 
-    chain("forward", "filter hook forward priority filter", rules)
+    // The rules of `docker` need the mark, so this chain precedes that of iptables.
+    chain("forward", "filter hook forward priority filter - 1", rules)
 }
 
 /// Drops the packets that would not be forwarded if we had not turned on forwarding.

@@ -195,7 +195,7 @@ table inet hopmesh-home {
 		iifname != { "lo", "hm-home" } ip6 daddr fd77::1 drop
 	}
 	chain forward {
-		type filter hook forward priority filter; policy accept;
+		type filter hook forward priority filter - 1; policy accept;
 		iifname "hm-home" oifname != "hm-home" ip daddr 192.168.9.0/24 meta mark set 0x484d accept
 		iifname != "hm-home" oifname "hm-home" ip saddr 192.168.9.0/24 ct state established,related meta mark set 0x484d accept
 		iifname != "hm-home" oifname "hm-home" ct state related meta mark set 0x484d accept
