@@ -171,7 +171,7 @@ impl Invite {
             privileged("hopmesh join")
         );
 
-        let cancel = format!("To cancel it, run `{cancel}`.");
+        let cancel = format!("To remove it, run `{cancel}`.");
         let lines = [&terms, "", &reply.invite, "", join, &cancel, ""].map(Line::from);
         context.print(&reply, lines.into_iter().chain(outside))
     }

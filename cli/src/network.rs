@@ -80,7 +80,9 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     if !context.lacks_membership() {
         names.push(selected);
     }
+    names.extend(platform::paths::unreadable_networks());
     names.sort();
+    names.dedup();
 
     let mut networks = vec![];
     for name in names {

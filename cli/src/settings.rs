@@ -7,6 +7,7 @@ use clap::Subcommand;
 use cmdline::configuration::ConfigFile;
 use cmdline::{Context, Failure};
 use config::{EditError, Effect, Key, Settings};
+use platform::accounts::Accounts;
 use platform::advice::USE_PRIVILEGES;
 use platform::service;
 use serde::Serialize;
@@ -25,7 +26,8 @@ pub(super) enum Command {
         hopmesh set dht.enabled false\n  \
         hopmesh set inbound.allow ping tcp/22\n\n\
         The command changes the configuration file, and keeps its comments. If the setting needs \
-        a restart, it restarts the service. If the node rejects it, the file stays as it was.")]
+        a restart, it restarts the service. If the node rejects it, the file stays as it was. \
+        With a password in it, only root and the service can read it.")]
     Set {
         /// Name of the setting, as `hopmesh get` lists it
         key: String,
@@ -138,10 +140,14 @@ fn change(
     let before = file.text().map_err(anyhow::Error::from)?;
     let after = edit(&before).map_err(usage)?;
     check_users(&after, key)?;
+    let permissions = file.path.metadata().map(|it| it.permissions()).ok();
     write(&file.path, &after)?;
 
     let undo = |failure: String| -> Result<Failure, Failure> {
         write(&file.path, &before)?;
+        if let Some(permissions) = permissions.clone() {
+            std::fs::set_permissions(&file.path, permissions).map_err(anyhow::Error::from)?;
+        }
         Ok(Failure::Failed(format!("{key} was not changed: {failure}")))
     };
     let applied = match daemon.as_ref().map(|daemon| reload(key, daemon, context)) {
@@ -202,7 +208,13 @@ fn check_users(text: &str, key: &Key) -> Result<(), Failure> {
         return Ok(());
     }
     for user in config::parse(text).unwrap_or_default().desktop.users {
-        user_id(&user).map_err(|why| Failure::Usage(format!("{user}: {why}")))?;
+        let uid = user_id(&user).map_err(|why| Failure::Usage(format!("{user}: {why}")))?;
+        let is_local = Accounts::read().names_of(uid).iter().any(|it| *it == user);
+        if !is_local && user != uid.to_string() {
+            return Err(Failure::Usage(format!(
+                "the node cannot look up {user} in a directory service: use the ID {uid}"
+            )));
+        }
     }
     Ok(())
 }

@@ -29,6 +29,23 @@ pub fn networks() -> Vec<String> {
     networks_in(&state_root(), &run_root())
 }
 
+/// The networks that have a state directory into which this user may not look. [`networks`] omits
+/// the stopped ones while another runs.
+#[must_use]
+pub fn unreadable_networks() -> Vec<String> {
+    let entries = state_root().read_dir().into_iter().flatten().flatten();
+    let is_unreadable = |entry: &std::fs::DirEntry| {
+        let membership = entry.path().join(MEMBERSHIP_NAME).metadata();
+        membership.is_err_and(|error| error.kind() == PermissionDenied)
+    };
+    let names = entries
+        .filter(is_unreadable)
+        .filter_map(|entry| entry.file_name().into_string().ok());
+    names
+        .filter(|name| name.parse::<wire::Name>().is_ok())
+        .collect()
+}
+
 /// The network that a command uses if none is named, on a machine in these networks.
 #[must_use]
 pub fn default_network(networks: &[String]) -> &str {

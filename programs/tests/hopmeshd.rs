@@ -115,7 +115,7 @@ fn the_daemon_changes_the_state_of_a_stopped_node() {
     assert_eq!(left.err, "--state-dir . leave --force\n");
     assert_eq!(
         left.out,
-        "network home: this machine is no longer a member\n"
+        "Network home: this machine is no longer a member.\n"
     );
     let opened = installation.run(&["exit", "use", "none"]);
     assert_eq!(opened.err, "--state-dir . open-exit\n");

@@ -104,7 +104,8 @@ fn judge(view: &Netcheck, surroundings: Surroundings) -> OutsideAccess {
     if !machines.is_empty() && !view.waits_for_others {
         return OutsideAccess::NobodyAnswers { machines };
     }
-    if let Some(address) = view.public_ipv4 {
+    // The Node takes an advertised address for one of its own.
+    if let (Some(address), None) = (view.public_ipv4, &surroundings.advertised) {
         let address = address.to_string();
         return OutsideAccess::PublicAddress { address };
     }

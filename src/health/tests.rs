@@ -292,7 +292,7 @@ async fn an_unhealthy_replica_is_no_problem_of_the_node() {
         .map(|problem| problem.to_string())
         .collect();
     assert!(
-        matches!(&problems[..], [only] if only.contains("unpublish db")),
+        matches!(&problems[..], [only] if only.contains("Service db is unhealthy")),
         "{problems:?}"
     );
 }

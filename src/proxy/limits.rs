@@ -73,20 +73,24 @@ pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the head of each HTTPS request. It also ends idle connections, which count against the
 /// limits above.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time for a slow client to read the buffered responses of an idle HTTP/2 connection.
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_mins(10);
 /// Bytes of the head of a request or response. Common servers allow half of this.
 pub(super) const HEAD_LENGTH_MAX: usize = 64 << 10;
 /// Parallel requests on one HTTP/2 connection. A client queues further ones.
 pub(super) const STREAMS_MAX: u32 = 512;
 /// Bytes of one HTTP/2 body that may be under way: 160 Mbit/s at a round trip of 50 ms.
 pub(super) const STREAM_WINDOW_LARGE: u32 = 1 << 20;
-/// Connections of the whole process that have such windows, so that stalled bodies cannot fill the
+/// Clients of the whole process that have such windows, so that stalled bodies cannot fill the
 /// memory.
 pub(super) const LARGE_WINDOWS_MAX: usize = 32;
 /// The window of all other connections, which is the default of HTTP/2.
 pub(super) const STREAM_WINDOW_SMALL: u32 = 64 << 10;
 /// The window of a connection has room for this many bodies, so that a stalled one does not stop
 /// the others.
-pub(super) const WINDOWS_PER_CONNECTION: u32 = 3;
+pub(super) const WINDOWS_PER_CONNECTION: u32 = 4;
+/// The same towards an application. It is near, so small windows are fast enough.
+pub(super) const WINDOWS_PER_APPLICATION: u32 = 16;
 /// The least time between two probes of an application that answers.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for an application to react to each of the three probes for its protocol. A server rejects

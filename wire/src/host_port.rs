@@ -12,12 +12,18 @@ use crate::{Name, NameError};
 const NAME_LENGTH_MAX: usize = 253;
 
 /// The address of a remote host: `host.example:41820`, `192.0.2.1:41820` or `[2001:db8::1]:41820`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
     /// A DNS name, or an IP address without brackets.
     pub host: String,
     /// The port; never 0.
     pub port: u16,
+}
+
+impl serde::Serialize for HostPort {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
 }
 
 /// The text is not a host with a port.

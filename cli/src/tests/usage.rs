@@ -82,6 +82,9 @@ const COMMANDS: &[&[&str]] = &[
 /// Commands that start a daemon or need none. These tests do not run them, because some of them,
 /// such as `install`, change the machine.
 const WITHOUT_DAEMON: &[&str] = &[
+    "set",
+    "get",
+    "unset",
     "doctor",
     "bug-report",
     "up",

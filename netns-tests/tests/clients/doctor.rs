@@ -120,7 +120,11 @@ fn the_doctor_reports_each_fault_and_none_on_a_healthy_pair() {
     a.ip(&format!(
         "link add lan0 type bridge\nlink set lan0 up\nroute add {part} dev lan0"
     ));
-    names(&a, "routes", &[&part, "lan0"]);
+    let warned = faults(&examined(&a).0);
+    let names_route = |(check, why): &(String, String)| {
+        check == "routes" && why.contains(&part) && why.contains("lan0")
+    };
+    assert!(warned.iter().any(names_route), "{warned:?}");
     a.ip("link del lan0");
     is_healthy(&a);
 

@@ -187,7 +187,8 @@ export class Tab {
 }
 
 function commandOf(machine) {
-  return [lab.hopmesh, "--state-dir", lab.machines[machine].stateDir, "--json"];
+  const { stateDir, config } = lab.machines[machine];
+  return [lab.hopmesh, "--state-dir", stateDir, "--config", config, "--json"];
 }
 
 // Runs in the page.

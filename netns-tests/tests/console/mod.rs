@@ -242,7 +242,7 @@ fn start_script(name: &str, machines: &[&Machine]) -> Process {
     let describe = |it: &&Machine| {
         (
             it.name().to_owned(),
-            json!({ "namespace": it.namespace(), "stateDir": it.state_dir() }),
+            json!({ "namespace": it.namespace(), "stateDir": it.state_dir(), "config": it.folder().join("hopmesh.toml") }),
         )
     };
     let lab = json!({

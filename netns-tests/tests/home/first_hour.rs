@@ -73,7 +73,7 @@ fn a_setting_is_checked_and_applied_and_a_rejected_one_changes_nothing() {
     let nas = &home.nas;
     let file = "/etc/hopmesh/home.toml";
     nas.shell(&format!(
-        "printf '# Mine.\\n[lan]\\nenabled = true # why not\\n' >{file}"
+        "mkdir /etc/hopmesh; printf '# Mine.\\n[lan]\\nenabled = true # why not\\n' >{file}"
     ));
 
     assert_eq!(
@@ -103,10 +103,13 @@ fn a_setting_is_checked_and_applied_and_a_rejected_one_changes_nothing() {
 
     let before = nas.shell(&format!("cat {file}"));
     let _rival = home.machines[0]
-        .enter(|| UdpSocket::bind("0.0.0.0:4001"))
+        .enter(|| UdpSocket::bind("0.0.0.0:5000"))
         .unwrap();
-    let set = |key, value| nas.run(&["hopmesh", "set", key, value]);
-    refused(set("listen.port", "4001"), &["was not changed", "4001"]);
+    let set = |key, value| nas.run(&["hopmesh", "--json", "set", key, value]);
+    refused(
+        set("listen.port", "5000"),
+        &["was not changed", "did not start"],
+    );
     for (key, value) in [("listen.port", "many"), ("listen.prot", "1")] {
         let done = set(key, value);
         assert_eq!(done.code, Some(2), "{}", done.stderr);
@@ -122,14 +125,14 @@ fn a_setting_is_checked_and_applied_and_a_rejected_one_changes_nothing() {
 fn a_desktop_user_chooses_an_exit_but_cannot_change_the_network() {
     let home = Home::new();
     let nas = &home.nas;
-    nas.shell("useradd -m ada; hopmesh --network lab up; hopmesh --network lab down");
+    nas.shell("useradd -m ada && hopmesh --network lab up && hopmesh --network lab down");
     home.laptop.shell("hopmesh exit offer");
     let ada = |line: &str| {
-        let line = format!("hopmesh --network home {line}");
+        let line = format!("hopmesh --network home --json {line}");
         nas.run(&["su", "-l", "ada", "-c", &line])
     };
 
-    let listed: Value = serde_json::from_str(&ada("network list --json").ok()).unwrap();
+    let listed: Value = serde_json::from_str(&ada("network list").ok()).unwrap();
     let state = |at: usize| {
         json!([
             listed["networks"][at]["name"],
@@ -149,7 +152,7 @@ fn a_desktop_user_chooses_an_exit_but_cannot_change_the_network() {
     let _ = ada("exit use none").ok();
     for forbidden in [
         "revoke laptop --yes",
-        "leave --yes",
+        "leave",
         "down",
         "invite",
         "exit offer",

@@ -62,8 +62,9 @@ impl Home {
             booted.await_boot();
             booted.put(&package, "root/hopmesh.deb");
             install(booted, "hopmesh.deb");
+            // With LLMNR, short names would lead past the mesh.
             booted.shell(&format!(
-                "echo DNS={name_server} >>/etc/systemd/resolved.conf
+                "printf 'DNS={name_server}\\nLLMNR=no\\n' >>/etc/systemd/resolved.conf
                 systemctl restart systemd-resolved"
             ));
         }

@@ -141,7 +141,7 @@ fn an_unreachable_issuer_is_reported() {
     a.stop();
     b.refused(
         &["join", &invite],
-        &["answer|reach", "192.0.2.1|2001:db8::1|run|up"],
+        &["answer|reach", "the inviting machine is off"],
     );
     // The invite was not used, so it is still valid.
     a.up();

@@ -393,11 +393,7 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
         [None, None],
         "nothing may leak after the exit is lost"
     );
-    let problems = user.status()["problems"].to_string();
-    assert!(
-        problems.contains("uses the exit e, which does not answer"),
-        "{problems}"
-    );
+    user.await_problem("uses the exit e, which does not answer");
     user.json(&["exit", "use", "f"]);
     ground.await_way(&site, &Fixture::by(second));
     assert!(ground.resolves("again.example.org"));
@@ -655,7 +651,7 @@ fn allowed_local_networks_stay_reachable_except_their_name_servers() {
     assert!(both.stdout.contains("exit use none"), "{}", both.stdout);
     other.json(&["exit", "offer"]);
     let both = other.hopmesh(&["exit", "use", "e"]);
-    assert!(both.stdout.contains("exit withdraw"), "{}", both.stdout);
+    assert!(both.stdout.contains("exit remove"), "{}", both.stdout);
     // The private networks of the exit do not belong to the internet.
     let office = exit.run(&["ip", "addr", "add", "192.168.77.1/24", "dev", "lo"]);
     assert_eq!(office.code, Some(0));

@@ -364,6 +364,28 @@ fn a_member_in_one_vlan_of_an_approved_subnet_reaches_the_others_and_answers_the
 }
 
 #[test]
+fn a_local_network_with_the_addresses_of_a_subnet_is_a_problem_only_far_from_its_router() {
+    let fixture = ground();
+    let Fixture {
+        founder,
+        router,
+        member,
+        ..
+    } = &fixture;
+    serve(founder, router, &[(OFFICE, &[OFFICE])]);
+    await_state(member, OFFICE, "active");
+
+    member.ip("link add home type bridge\nlink set home up\naddr add 192.168.9.200/24 dev home");
+    await_state(member, OFFICE, "rejected");
+    wait_until("it seems to be in the office", DEADLINE, || {
+        member.problems().is_empty().then_some(())
+    });
+
+    member.roam();
+    member.await_problem(OFFICE);
+}
+
+#[test]
 fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
     let Fixture {
         founder,
@@ -388,8 +410,6 @@ fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
             .is_some_and(|why| why.contains("is connected")),
         "{refused}"
     );
-    let problems = member.status()["problems"].to_string();
-    assert!(problems.contains(OFFICE), "{problems}");
     let leads = |words: &[&str]| member.run(&[&["ip", "route", "get"], words].concat());
     assert!(leads(&["192.168.9.10"]).ok().contains("dev home"));
     member.ip("link del home");

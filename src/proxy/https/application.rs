@@ -5,7 +5,6 @@
 //! self-signed. As with plain HTTP, the way to the target must be trusted.
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::FutureExt;
@@ -23,11 +22,11 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_util::io::InspectReader;
 
-use super::windows::Windows;
 use crate::proxy::Upstream;
 use crate::proxy::connection_limit::Permit;
 use crate::proxy::limits::{
     HANDSHAKE_TIMEOUT, HEAD_LENGTH_MAX, PROBE_INTERVAL, PROBE_TIMEOUT, REQUEST_TIMEOUT,
+    STREAM_WINDOW_SMALL, WINDOWS_PER_APPLICATION,
 };
 use crate::proxy::socket::Flow;
 use crate::sync::lock;
@@ -134,19 +133,19 @@ impl Application {
 
     /// Notes that a request has failed. The application may return with another protocol.
     pub(super) fn handle_failure(&self) {
-        self.doubt_after(Duration::ZERO);
+        if let Some(mut finding) = self.finding.get().map(lock) {
+            finding.is_doubted = true;
+        }
     }
 
     /// Notes the status of a response.
     pub(super) fn handle_status(&self, status: StatusCode) {
-        if may_ask_for_tls(status) {
-            self.doubt_after(PROBE_INTERVAL);
-        }
-    }
-
-    fn doubt_after(&self, age: Duration) {
-        if let Some(mut finding) = self.finding.get().map(lock) {
-            finding.is_doubted |= finding.probed.elapsed() >= age;
+        if may_ask_for_tls(status)
+            && let Some(mut finding) = self.finding.get().map(lock)
+            && finding.dialect == Dialect::Http1
+            && finding.probed.elapsed() >= PROBE_INTERVAL
+        {
+            finding.is_doubted = true;
         }
     }
 
@@ -249,12 +248,11 @@ fn may_ask_for_tls(status: StatusCode) -> bool {
 
 async fn start_http(stream: impl Socket, is_http_2: bool) -> Result<Link> {
     let (sender, connection) = if is_http_2 {
-        let windows = Windows::take();
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-            .initial_stream_window_size(windows.of_stream())
-            .initial_connection_window_size(windows.of_connection())
+            .initial_stream_window_size(STREAM_WINDOW_SMALL)
+            .initial_connection_window_size(WINDOWS_PER_APPLICATION * STREAM_WINDOW_SMALL)
             .max_header_list_size(HEAD_LENGTH_MAX.try_into()?)
-            .handshake(TokioIo::new(keeping(stream, windows)))
+            .handshake(TokioIo::new(stream))
             .await?;
         (Sender::Http2(sender), connection.boxed())
     } else {

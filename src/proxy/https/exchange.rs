@@ -9,6 +9,7 @@ use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use http_body_util::combinators::BoxBody;
@@ -35,7 +36,9 @@ use super::caller::Caller;
 use super::windows::Windows;
 use crate::net::Connection;
 use crate::proxy::connection_limit::Permit;
-use crate::proxy::limits::{HEAD_LENGTH_MAX, REQUEST_TIMEOUT, STREAMS_MAX};
+use crate::proxy::limits::{
+    DRAIN_TIMEOUT, HEAD_LENGTH_MAX, REQUEST_TIMEOUT, STREAM_WINDOW_SMALL, STREAMS_MAX,
+};
 use crate::proxy::socket::Flow;
 use crate::sync::lock;
 use crate::tls::HTTP_2;
@@ -101,6 +104,7 @@ impl Exchange {
         let mut connection = pin!(
             server::conn::http2::Builder::new(TokioExecutor::new())
                 .max_concurrent_streams(STREAMS_MAX)
+                .max_send_buf_size(STREAM_WINDOW_SMALL.try_into()?)
                 .initial_stream_window_size(windows.of_stream())
                 .initial_connection_window_size(windows.of_connection())
                 .max_header_list_size(HEAD_LENGTH_MAX.try_into()?)
@@ -108,13 +112,13 @@ impl Exchange {
         );
         tokio::select! {
             outcome = &mut connection => return Ok(outcome?),
-            () = await_idle(&requests) => connection.as_mut().graceful_shutdown(),
+            () = await_idle(&requests, REQUEST_TIMEOUT) => connection.as_mut().graceful_shutdown(),
         }
 
-        // A request may have crossed our GOAWAY frame.
+        // A request may have crossed our GOAWAY frame, and responses may still be buffered.
         tokio::select! {
             outcome = connection => Ok(outcome?),
-            () = await_idle(&requests) => Ok(()),
+            () = await_idle(&requests, DRAIN_TIMEOUT) => Ok(()),
         }
     }
 
@@ -245,12 +249,12 @@ fn keeping(
     body.map_err(keep).boxed()
 }
 
-/// Returns when no request has been open for [`REQUEST_TIMEOUT`].
-async fn await_idle(requests: &watch::Sender<()>) {
+/// Returns when no request has been open for a time.
+async fn await_idle(requests: &watch::Sender<()>, time: Duration) {
     loop {
         requests.closed().await;
         let mut next = requests.subscribe();
-        if timeout(REQUEST_TIMEOUT, next.changed()).await.is_err() {
+        if timeout(time, next.changed()).await.is_err() {
             return;
         }
     }

@@ -87,6 +87,15 @@ impl<'a> PeeringQueries<'a> {
         })
     }
 
+    /// Whether this node has a DNS name or a URL.
+    pub(crate) fn has_endpoints(self) -> bool {
+        self.node
+            .peering
+            .own_endpoints
+            .iter()
+            .any(|it| !it.is_empty())
+    }
+
     /// The DNS names to resolve now: those of the members that we need and do not reach. An
     /// isolated node needs any.
     #[must_use]

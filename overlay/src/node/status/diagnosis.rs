@@ -99,7 +99,8 @@ pub struct Netcheck {
     pub silent_peers: Vec<Name>,
     /// Whether this machine is a server, for which that is normal.
     pub waits_for_others: bool,
-    /// Whether the others depend on dialling us: we are an admin, and none of them has a DNS name.
+    /// Whether the others depend on dialling us: we are an admin, none of them has a DNS name, and
+    /// no connected one has a public address.
     pub is_entrance: bool,
 }
 
@@ -340,7 +341,18 @@ impl StatusQueries<'_> {
     }
 
     fn is_entrance(self) -> bool {
-        self.node.claims().roles.admin && self.node.peering().endpoints().next().is_none()
+        let is_public =
+            |it: &Candidate| it.socket_address().is_ipv4() && is_internet(it.socket_address().ip());
+        let has_public_address =
+            |peer: &Peer| peer.paths.candidates.targets().iter().any(is_public);
+        self.node.claims().roles.admin
+            && self.node.peering().endpoints().next().is_none()
+            && !self
+                .node
+                .transport
+                .peers
+                .connected()
+                .any(has_public_address)
     }
 
     /// The peers that do not answer, if no other is connected.
@@ -361,6 +373,7 @@ impl StatusQueries<'_> {
     pub(super) fn waits_for_others(self) -> bool {
         let reachability = self.node.peering.reachability();
         let is_server = self.is_entrance()
+            || self.node.peering().has_endpoints()
             || reachability.may_be_dialled()
             || !reachability.mapped.is_empty()
             || self.node.naming().published_services().next().is_some();

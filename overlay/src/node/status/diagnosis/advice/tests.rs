@@ -184,7 +184,7 @@ fn a_port_mapping_or_ipv6_on_both_sides_makes_a_direct_path_easy() {
 #[test]
 fn every_nat_kind_has_a_description_of_its_difficulty() {
     for (kind, part) in [
-        ("open", "any node can connect"),
+        ("open", "any machine can connect"),
         ("firewall", "a firewall without NAT"),
         ("full_cone", "accepts packets from any sender"),
         ("port_restricted", "direct paths are easy"),
