@@ -39,7 +39,9 @@ ExecStart=busybox httpd -f -p [$(hopmesh ip -6)]:80 -h /www
 [Install]
 WantedBy=multi-user.target
 END
-systemctl enable backup web web6"#;
+systemctl enable backup web web6
+# Unlike the kernel, rclone can outlive its mount, and then waits for the server.
+echo DefaultTimeoutStopSec=5 >>/etc/systemd/system.conf"#;
 
 #[test]
 fn shares_and_servers_start_after_the_node_and_stop_before_it() {

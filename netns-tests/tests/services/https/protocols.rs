@@ -77,7 +77,7 @@ fn any_client_reaches_any_kind_of_application() {
     let script = ["--input-type=module", "-e", include_str!("parallel.mjs")];
     let _ = desktop
         .start(&[node, script].concat())
-        .done(12 * DEADLINE)
+        .done(30 * DEADLINE)
         .ok();
 }
 

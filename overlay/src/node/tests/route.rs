@@ -490,7 +490,7 @@ fn members_keep_their_addresses_when_a_local_network_overlaps_the_mesh() {
         ("10.0.0.0/8", "10.7.0.0/24"),
     ] {
         // Only a wide network needs no consent.
-        let accept = (attached != "10.0.0.0/8").then(|| vec![net("10.7.0.0/16")]);
+        let accept = (attached != "10.0.0.0/8").then(|| vec![range]);
         lab.command(2, |node, _| {
             node.naming_mut()
                 .handle_host_networks(lans(&[attached]), accept)
@@ -505,13 +505,7 @@ fn members_keep_their_addresses_when_a_local_network_overlaps_the_mesh() {
                 host.members
             );
         }
-        assert_eq!(
-            lab.problems(2)
-                .iter()
-                .any(|problem| problem.contains(attached)),
-            attached != "10.0.0.0/8",
-            "{attached}"
-        );
+        assert_eq!(lab.problems(2), Vec::<String>::new(), "{attached}");
     }
     lab.command(2, |node, _| {
         node.naming_mut().handle_host_networks(lans(&[]), None)

@@ -185,7 +185,7 @@ fn a_port_mapping_or_ipv6_on_both_sides_makes_a_direct_path_easy() {
 fn every_nat_kind_has_a_description_of_its_difficulty() {
     for (kind, part) in [
         ("open", "any machine can connect"),
-        ("firewall", "a firewall without NAT"),
+        ("firewall", "this machine's own address"),
         ("full_cone", "accepts packets from any sender"),
         ("port_restricted", "direct paths are easy"),
         ("sym_seq", "some guessing"),
@@ -208,7 +208,7 @@ fn every_nat_kind_has_a_description_of_its_difficulty() {
         mapping: EIM,
         ..NatProfile::default()
     };
-    assert!(describe_nat(&half).contains("a firewall is possible"));
+    assert!(!describe_nat(&half).contains("NAT"));
 }
 
 #[test]
