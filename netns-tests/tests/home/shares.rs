@@ -7,10 +7,19 @@ printf '[files]\npath = /srv/files\nguest ok = yes\nread only = no\n' >>/etc/sam
 systemctl start smbd";
 
 /// The mount tries only once, as those of the kernel do. systemd orders these after
-/// `remote-fs-pre.target` by their type, but does not know rclone. A service writes to the share when it
-/// starts and when it stops. Another one needs the mesh address.
+/// `remote-fs-pre.target` by their type, but takes a running rclone for a local disk, so a drop-in
+/// gives it the same order. A service writes to the share when it starts and when it stops. Another
+/// one needs the mesh address.
 const CLIENT: &str = r#"ln -s /usr/bin/rclone /sbin/mount.rclone
-echo ':smb:files /mnt rclone _netdev,x-systemd.after=remote-fs-pre.target,smb_host=nas,smb_user=guest,low_level_retries=1,config=/dev/null 0 0' >>/etc/fstab
+echo ':smb:files /mnt rclone _netdev,smb_host=nas,smb_user=guest,low_level_retries=1,config=/dev/null 0 0' >>/etc/fstab
+mkdir /etc/systemd/system/mnt.mount.d
+cat >/etc/systemd/system/mnt.mount.d/network.conf <<END
+[Unit]
+DefaultDependencies=no
+After=remote-fs-pre.target
+Before=remote-fs.target umount.target
+Conflicts=umount.target
+END
 cat >/etc/systemd/system/backup.service <<END
 [Unit]
 RequiresMountsFor=/mnt
@@ -39,9 +48,7 @@ ExecStart=busybox httpd -f -p [$(hopmesh ip -6)]:80 -h /www
 [Install]
 WantedBy=multi-user.target
 END
-systemctl enable backup web web6
-# Unlike the kernel, rclone can outlive its mount, and then waits for the server.
-echo DefaultTimeoutStopSec=5 >>/etc/systemd/system.conf"#;
+systemctl enable backup web web6"#;
 
 #[test]
 fn shares_and_servers_start_after_the_node_and_stop_before_it() {
@@ -58,6 +65,14 @@ fn shares_and_servers_start_after_the_node_and_stop_before_it() {
             "hello",
         );
     }
+
+    let order = home
+        .laptop
+        .shell("systemctl show --property Before mnt.mount");
+    assert!(
+        !order.contains("local-fs"),
+        "that would be a cycle: {order}"
+    );
 
     home.laptop.reboot();
     assert_eq!(home.nas.shell("ls /srv/files"), "started\nstopped\n");
