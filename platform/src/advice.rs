@@ -50,13 +50,6 @@ pub const SEE_KERNEL_LOG: &str = if cfg!(windows) {
     "; check `dmesg` for the reason"
 };
 
-/// The end of the advice to set an environment variable.
-pub const KEEP_VARIABLE: &str = if cfg!(windows) {
-    ""
-} else {
-    "; sudo removes it unless you use `sudo -E`"
-};
-
 /// The environment variable that names the directory of a user's state.
 pub const STATE_VARIABLE: &str = if cfg!(windows) {
     "LOCALAPPDATA"

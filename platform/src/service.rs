@@ -9,6 +9,9 @@ pub use crate::system::service::{
     uninstall,
 };
 
+/// The group of the service's user on Unix. Its members may control nodes without being root.
+pub const GROUP: &str = "hopmesh";
+
 /// Runs the daemon's main function, and returns its exit status. On Windows, it also reports to the
 /// service manager.
 pub fn host(main: fn() -> u8) -> u8 {

@@ -40,7 +40,7 @@ pub(super) enum Entrance {
     Bridge { name: String, index: u32 },
 }
 
-/// What a socket does with its clients.
+/// The way in which a socket serves its clients.
 #[derive(Debug, Clone)]
 pub(super) enum Server {
     /// Forwards their bytes or datagrams.

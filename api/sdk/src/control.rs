@@ -143,7 +143,7 @@ pub fn is_operator(uid: u32, gid: u32) -> bool {
     }
     let accounts = Accounts::read();
     accounts
-        .group_id("hopmesh")
+        .group_id(platform::service::GROUP)
         .is_some_and(|group| group == gid || accounts.groups_of(uid).contains(&group))
 }
 

@@ -7,10 +7,10 @@ use config::Permission;
 use platform::accounts::Accounts;
 use platform::advice::{BECOME_OPERATOR, ROOT, WITH_PRIVILEGES};
 use platform::paths::CALLER_FOLDERS;
+use platform::service::GROUP;
 use platform::socket::{Connection, Credentials};
 use tonic::Status;
 
-use super::GROUP;
 use super::programs::{Permissions, permissions_of};
 
 /// Maximum length of an account's name in the log, in bytes: that of `useradd`.

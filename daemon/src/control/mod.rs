@@ -19,6 +19,3 @@ mod tests;
 pub(crate) use authorization::{Access, Caller, is_listed};
 pub(crate) use programs::problems;
 pub(crate) use server::{GrpcFuture, serve};
-
-/// Members of this group may control daemons without being root.
-const GROUP: &str = "hopmesh";

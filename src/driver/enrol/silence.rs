@@ -15,7 +15,7 @@ const SEGMENT: BlockSize = BlockSize::new(24, 64);
 #[error("{0}")]
 pub(crate) struct Unanswered(String);
 
-/// What the attempts over TCP have shown.
+/// The result of the attempts over TCP.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
     /// Why a URL or the proxy has failed.

@@ -124,7 +124,7 @@ impl Tcp {
         self.urls
     }
 
-    /// What the streams can tell about a join without an answer.
+    /// The result of the attempts so far. It helps to explain a join without an answer.
     pub(super) fn findings(&self) -> super::silence::Streams {
         if !self.has_dialled || self.has_answered() {
             return super::silence::Streams::default();

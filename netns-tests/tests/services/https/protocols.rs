@@ -1,4 +1,4 @@
-//! What the reverse proxy carries: HTTP/2 and gRPC, TLS to the application, large and many requests.
+//! The reverse proxy with HTTP/2, gRPC, TLS to the application, and large or many requests.
 
 use std::net::TcpListener;
 
