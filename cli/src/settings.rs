@@ -1,14 +1,16 @@
 //! `set`, `get` and `unset`: change the configuration file, and apply the change.
 
+use std::io;
 use std::path::Path;
 
-use anyhow::Context as _;
+use anyhow::anyhow;
 use clap::Subcommand;
 use cmdline::configuration::ConfigFile;
 use cmdline::{Context, Failure};
 use config::{EditError, Effect, Key, Settings};
 use platform::accounts::Accounts;
 use platform::advice::USE_PRIVILEGES;
+use platform::lock::EditLock;
 use platform::service;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -132,21 +134,26 @@ fn change(
     context: &mut Context<'_>,
 ) -> Result<(), Failure> {
     let file = ConfigFile::of(context);
+    // Another change must wait until this one is applied or undone.
+    let lock = EditLock::acquire(&file.path);
+
     let daemon = Daemon::find(context)?;
     let status = daemon.as_ref().map(Daemon::status).transpose()?;
     let status = status.unwrap_or_default();
     require_same_file(status.config_file, &file.path)?;
+    let _lock = lock.map_err(|error| cannot_write(&file.path, error))?;
 
     let before = file.text().map_err(anyhow::Error::from)?;
     let after = edit(&before).map_err(usage)?;
     check_users(&after, key)?;
-    let permissions = file.path.metadata().map(|it| it.permissions()).ok();
+    let metadata = file.path.metadata().ok();
     write(&file.path, &after)?;
 
     let undo = |failure: String| -> Result<Failure, Failure> {
         write(&file.path, &before)?;
-        if let Some(permissions) = permissions.clone() {
-            std::fs::set_permissions(&file.path, permissions).map_err(anyhow::Error::from)?;
+        if let Some(earlier) = &metadata {
+            platform::file::unhide_configuration(&file.path, earlier)
+                .map_err(|error| cannot_write(&file.path, error))?;
         }
         Ok(Failure::Failed(format!("{key} was not changed: {failure}")))
     };
@@ -256,14 +263,15 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
         }
         platform::file::replace_configuration(path, text)
     };
-    match write() {
-        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
-            anyhow::bail!(
-                "this user may not change {}: {USE_PRIVILEGES}",
-                path.display()
-            )
-        }
-        written => written.with_context(|| format!("cannot write {}", path.display())),
+    write().map_err(|error| cannot_write(path, error))
+}
+
+fn cannot_write(path: &Path, error: io::Error) -> anyhow::Error {
+    let path = path.display();
+    if error.kind() == io::ErrorKind::PermissionDenied {
+        anyhow!("this user may not change {path}: {USE_PRIVILEGES}")
+    } else {
+        anyhow::Error::new(error).context(format!("cannot write {path}"))
     }
 }
 

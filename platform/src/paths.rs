@@ -33,17 +33,10 @@ pub fn networks() -> Vec<String> {
 /// the stopped ones while another runs.
 #[must_use]
 pub fn unreadable_networks() -> Vec<String> {
-    let entries = state_root().read_dir().into_iter().flatten().flatten();
-    let is_unreadable = |entry: &std::fs::DirEntry| {
-        let membership = entry.path().join(MEMBERSHIP_NAME).metadata();
-        membership.is_err_and(|error| error.kind() == PermissionDenied)
-    };
-    let names = entries
-        .filter(is_unreadable)
-        .filter_map(|entry| entry.file_name().into_string().ok());
-    names
-        .filter(|name| name.parse::<wire::Name>().is_ok())
-        .collect()
+    let root = state_root();
+    let is_unreadable = |name: &String| membership_error(&root, name) == Some(PermissionDenied);
+    let valid = file_names(&root).filter(|name| is_network_name(name));
+    valid.filter(is_unreadable).collect()
 }
 
 /// The network that a command uses if none is named, on a machine in these networks.
@@ -59,29 +52,37 @@ pub fn default_network(networks: &[String]) -> &str {
 /// does.
 pub fn create_state_root() {
     // If the node needs the directory, it reports the error itself.
-    let _reported_later = durable::create_directory(&state_root(), 0o755);
+    let _reported_later = durable::create_public_directory(&state_root());
 }
 
 fn networks_in(state_root: &Path, run_root: &Path) -> Vec<String> {
-    let names = |folder: &Path| {
-        let entries = folder.read_dir().into_iter().flatten().flatten();
-        entries.filter_map(|entry| entry.file_name().into_string().ok())
-    };
-    let running: BTreeSet<String> = names(run_root)
+    let running: BTreeSet<String> = file_names(run_root)
         .filter_map(|name| Some(name.strip_suffix(".sock")?.to_owned()))
         .collect();
-    let has_membership = |name: &String| {
-        let found = state_root.join(name).join(MEMBERSHIP_NAME).metadata();
-        is_member(name, found.err().map(|error| error.kind()), &running)
-    };
+
     // Earlier versions created `state_root` so that only root can list it.
-    let all = names(state_root).chain(running.iter().cloned());
-    let valid = all.filter(|name| name.parse::<wire::Name>().is_ok());
-    valid
-        .filter(has_membership)
-        .collect::<BTreeSet<_>>()
-        .into_iter()
+    let mut all = running.clone();
+    all.extend(file_names(state_root));
+    all.into_iter()
+        .filter(|name| is_network_name(name))
+        .filter(|name| is_member(name, membership_error(state_root, name), &running))
         .collect()
+}
+
+/// The names in a folder; none if it cannot be listed.
+fn file_names(folder: &Path) -> impl Iterator<Item = String> {
+    let entries = folder.read_dir().into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().into_string().ok())
+}
+
+fn is_network_name(name: &str) -> bool {
+    name.parse::<wire::Name>().is_ok()
+}
+
+/// The error from looking for the membership in a network; `None` if it exists.
+fn membership_error(state_root: &Path, network: &str) -> Option<io::ErrorKind> {
+    let found = state_root.join(network).join(MEMBERSHIP_NAME).metadata();
+    found.err().map(|error| error.kind())
 }
 
 /// Whether this machine is in a network, given the `error` from looking for its membership. Other

@@ -101,7 +101,7 @@ fn record_consent(network: &str, is_given: bool) -> io::Result<()> {
 }
 
 fn write(file: &Path, text: &str) -> io::Result<()> {
-    durable::create_directory(&folder(), 0o755)?;
+    durable::create_public_directory(&folder())?;
     durable::write(file, text.as_bytes(), durable::PUBLIC)
 }
 

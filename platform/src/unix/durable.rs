@@ -22,6 +22,8 @@ use crate::entropy;
 pub const PRIVATE: u32 = 0o600;
 /// The mode of a file that all users may read.
 pub const PUBLIC: u32 = 0o644;
+/// The mode of a directory that all users may list.
+const PUBLIC_DIRECTORY: u32 = 0o755;
 /// A temporary file is called `.NAME.tmp-NUMBER`. Programs that read whole directories, like
 /// dnsmasq, skip such names.
 pub const TEMPORARY: &str = ".tmp-";
@@ -68,7 +70,7 @@ fn zero_unlinked(mut file: File) -> io::Result<()> {
 /// Writes a file of the system's configuration, which all users may read, and creates its directory
 /// if necessary.
 pub(crate) fn install(path: &Path, text: &str) -> io::Result<()> {
-    create_directory(directory_of(path), 0o755)?;
+    create_public_directory(directory_of(path))?;
     write(path, text.as_bytes(), PUBLIC)
 }
 
@@ -194,12 +196,33 @@ pub fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
 /// # Errors
 /// The system's; [`ErrorKind::AlreadyExists`] if the path is a file.
 pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
-    let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.is_dir();
-    let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
+    let missing = missing_directories(path);
     DirBuilder::new().recursive(true).mode(mode).create(path)?;
     missing
         .into_iter()
         .try_for_each(|created| sync_directory(directory_of(created)))
+}
+
+/// Like [`create_directory`], for a directory of the system that all users may list, whatever the
+/// umask is. The service has its own user, and must reach its configuration.
+///
+/// # Errors
+/// The same.
+pub fn create_public_directory(path: &Path) -> io::Result<()> {
+    let missing = missing_directories(path);
+    create_directory(path, PUBLIC_DIRECTORY)?;
+    for created in missing {
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let directory = File::from(rustix::fs::open(created, flags, Mode::empty())?);
+        let _has_no_modes = directory.set_permissions(Permissions::from_mode(PUBLIC_DIRECTORY));
+    }
+    Ok(())
+}
+
+/// The path and those of its parents that do not exist yet.
+fn missing_directories(path: &Path) -> Vec<&Path> {
+    let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.is_dir();
+    path.ancestors().take_while(is_missing).collect()
 }
 
 /// Makes the creation or removal of files in `directory` survive a power failure.

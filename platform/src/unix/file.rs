@@ -16,8 +16,6 @@ use super::durable::{PRIVATE, Replacement};
 const ACL: &str = "system.posix_acl_access";
 /// Bytes of an extended attribute, as in `XATTR_SIZE_MAX`.
 const ATTRIBUTE_LENGTH_MAX: usize = 64 << 10;
-/// The group of the service's user.
-const SERVICE_GROUP: &str = "hopmesh";
 
 /// The user ID of the file's owner. This and the next functions take the path too, because Windows
 /// needs it.
@@ -124,7 +122,7 @@ pub fn hide_configuration(path: &Path) -> io::Result<()> {
         return Ok(());
     }
 
-    let service = crate::accounts::Accounts::read().group_id(SERVICE_GROUP);
+    let service = crate::accounts::Accounts::read().group_id(crate::service::GROUP);
     let mode = if service.is_some() && crate::process::effective_uid() == 0 {
         std::os::unix::fs::chown(path, None, service)?;
         PRIVATE | 0o040
@@ -132,6 +130,15 @@ pub fn hide_configuration(path: &Path) -> io::Result<()> {
         PRIVATE
     };
     fs::set_permissions(path, Permissions::from_mode(mode))
+}
+
+/// Undoes [`hide_configuration`]: gives the file its `earlier` group and mode.
+///
+/// # Errors
+/// The system's.
+pub fn unhide_configuration(path: &Path, earlier: &Metadata) -> io::Result<()> {
+    std::os::unix::fs::chown(path, None, Some(earlier.gid()))?;
+    fs::set_permissions(path, earlier.permissions())
 }
 
 /// Under sudo, gives a new file to the user who has run the command, if that user could have

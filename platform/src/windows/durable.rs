@@ -174,6 +174,14 @@ pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
     Ok(())
 }
 
+/// Like [`create_directory`], for a directory of the system that all users may list.
+///
+/// # Errors
+/// The same.
+pub fn create_public_directory(path: &Path) -> io::Result<()> {
+    create_directory(path, 0o755)
+}
+
 /// Makes the creation or removal of files in `directory` survive a power failure.
 ///
 /// # Errors

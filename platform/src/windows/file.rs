@@ -90,7 +90,7 @@ pub fn replace_secret(path: &Path) -> io::Result<Replacement> {
 /// The system's.
 pub fn replace_configuration(path: &Path, text: &str) -> io::Result<()> {
     if let Some(folder) = path.parent() {
-        super::durable::create_directory(folder, 0o755)?;
+        super::durable::create_public_directory(folder)?;
     }
     super::durable::write(path, text.as_bytes(), PRIVATE)
 }
@@ -100,6 +100,14 @@ pub fn replace_configuration(path: &Path, text: &str) -> io::Result<()> {
 /// # Errors
 /// None.
 pub fn hide_configuration(_path: &Path) -> io::Result<()> {
+    Ok(())
+}
+
+/// Does nothing, like [`hide_configuration`].
+///
+/// # Errors
+/// None.
+pub fn unhide_configuration(_path: &Path, _earlier: &Metadata) -> io::Result<()> {
     Ok(())
 }
 

@@ -55,7 +55,7 @@ fn add(copy: &Path, pem: &str) -> Result<(), String> {
     if copy.exists() && !is_same {
         delete(copy)?;
     }
-    durable::create_directory(&folder(), 0o755)
+    durable::create_public_directory(&folder())
         .and_then(|()| durable::write(copy, pem.as_bytes(), durable::PUBLIC))
         .map_err(|error| format!("cannot write {}: {error}", copy.display()))?;
     let added = roots::add(copy, &der).map_err(|error| error.to_string());
