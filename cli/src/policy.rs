@@ -438,3 +438,36 @@ impl Draft {
             .with_context(|| format!("cannot remove {}", self.folder.display()))?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn access(is_gained: bool, ports: &str) -> api::AccessChange {
+        api::AccessChange {
+            is_gained,
+            sources: vec!["laptop".to_owned()],
+            destinations: vec!["nas".to_owned()],
+            ports: ports.to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_preview_that_removes_access_says_what_stays_allowed() {
+        let mut effect = api::PolicyEffect {
+            changes: vec![access(false, "tcp/22")],
+            kept: vec![access(true, "tcp/443")],
+            ..<_>::default()
+        };
+        assert_eq!(
+            effect_lines(&effect),
+            [
+                "Access lost from laptop to nas: tcp/22",
+                "Access stays allowed from laptop to nas: tcp/443"
+            ]
+        );
+
+        effect.kept.clear();
+        assert_eq!(effect_lines(&effect)[1], "No earlier access stays allowed.");
+    }
+}

@@ -1,7 +1,7 @@
 // A network with 1,000 machines. The browser gets only those that it shows.
 
 import assert from "node:assert/strict";
-import { eventually, finish, Tab } from "./browser.mjs";
+import { eventually, finish, hopmesh, Tab } from "./browser.mjs";
 
 // Far less than the list of all machines, which has about 500 kB.
 const VIEW_BYTES_MAX = 60_000;
@@ -35,6 +35,22 @@ await tab.load("/log", "Admitted");
 await tab.fill({ Machine: "web-fra-990" });
 await page.keyboard.press("Enter");
 await eventually(async () => assert.match(await page.locator("tbody").innerText(), /^\s*Admitted web-fra-990/));
+
+// A selection outlasts the search that has found a machine.
+const revoked = ["web-fra-970", "web-fra-950"];
+await tab.follow("Machines");
+for (const name of revoked) {
+  await tab.fill({ "Search by name, address, tag or system": name });
+  await eventually(async () => assert.deepEqual(await page.locator("tbody a").allInnerTexts(), [name]));
+  await tab.fill({ [`Select ${name}`]: true });
+}
+await tab.see("2 machines selected");
+await tab.press("Revoke");
+await tab.see(revoked.join(", "));
+await tab.confirm("Revoke");
+const members = hopmesh("desk", "machines").machines.map(({ name }) => name);
+assert.equal(members.length, 998);
+assert(revoked.every((name) => !members.includes(name)));
 
 assert(sizes.length > 0 && sizes.every((size) => size < VIEW_BYTES_MAX), `${sizes}`);
 await finish();

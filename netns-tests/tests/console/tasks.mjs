@@ -30,6 +30,10 @@ await finish();
 
 async function inviteComputer() {
   await tab.see("Next step: add a second machine");
+  await eventually(async () => {
+    const { summary } = hopmesh("desk", "status").outside;
+    assert(await page.getByText(summary).isVisible(), summary);
+  });
   await tab.inspect("overview-new");
   await tab.follow("Add a machine");
   await tab.fill({ Name: "box", Tags: "server", "Expires after": "1 day" });

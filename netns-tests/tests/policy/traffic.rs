@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use netns_tests::{DEADLINE, Guest, Lab, Machine, Process, Python, hashed_transfer, wait_until};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const PAGE: &str = include_str!("../../../docs/guide/policy.md");
 /// The traffic that is tried for each cell of the table.
@@ -608,4 +608,30 @@ fn a_program_follows_the_grants_of_a_machine() {
     });
     a.json(&["revoke", "b"]);
     shows(&by_id, "NOT_FOUND");
+}
+
+#[test]
+fn a_preview_lists_what_stays_allowed_and_only_the_add_ons_in_use() {
+    let lab = Lab::new();
+    let (a, ..) = lab.pair();
+    let preview = |rules: &[(&str, &str)]| {
+        let policy = file(&a, "access.toml", &deny_except(rules));
+        a.json(&["policy", "test", &policy])
+    };
+
+    let effect = preview(&[("node:b", "node:a tcp/22")]);
+    let ssh = json!({ "is_gained": true, "sources": ["b"], "destinations": ["a"], "ports": "ping tcp/22" });
+    assert_eq!(effect["kept"], json!([ssh]));
+    let lost = effect["changes"].to_string();
+    assert!(
+        !lost.contains("publish:") && !lost.contains("wire:"),
+        "{lost}"
+    );
+
+    let effect = preview(&[("node:b", "topic:garden/#")]);
+    let lost = effect["changes"].to_string();
+    assert!(
+        lost.contains("publish:") && !lost.contains("wire:"),
+        "{lost}"
+    );
 }

@@ -1,8 +1,8 @@
 //! Connects to the application behind an HTTPS service, in the protocol that it speaks.
 //!
-//! Nobody has to configure that protocol: a probe finds it before the first request, and again
-//! after a sign of a change. The application's certificate is not verified, because it is usually
-//! self-signed. As with plain HTTP, the way to the target must be trusted.
+//! A probe finds that protocol before the first request, and again after a sign of a change. The
+//! application's certificate is not verified, because it is usually self-signed. As with plain
+//! HTTP, the way to the target must be trusted.
 
 use std::sync::{Arc, Mutex};
 
@@ -55,7 +55,7 @@ struct Finding {
     is_doubted: bool,
 }
 
-/// What an application speaks at its port.
+/// The protocol that an application speaks at its port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Dialect {
     Http1,
@@ -117,7 +117,7 @@ impl Application {
     ) -> Result<Link> {
         let dialect = timeout(REQUEST_TIMEOUT, self.dialect(client, domain)).await??;
         let (stream, entry) = self.upstream.connect(client).await?;
-        let stream = keeping(stream.into_inner(), (entry, permit));
+        let stream = tie_to_socket(stream.into_inner(), (entry, permit));
 
         if dialect != Dialect::Tls {
             // A server may speak gRPC and HTTP/1.1 at one port.
@@ -234,7 +234,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Socket for S {}
 
 /// Ties a value to a socket. hyper hands sockets to tasks of its own, so nothing else lasts exactly
 /// as long.
-fn keeping(socket: impl Socket, value: impl Send + 'static) -> impl Socket {
+fn tie_to_socket(socket: impl Socket, value: impl Send + 'static) -> impl Socket {
     InspectReader::new(socket, move |_| {
         let _kept = &value;
     })

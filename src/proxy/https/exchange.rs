@@ -96,7 +96,7 @@ impl Exchange {
             let (exchange, open) = (self.clone(), requests.subscribe());
             async move {
                 let reply = exchange.answer(request).await?;
-                Ok::<_, Infallible>(reply.map(|body| keeping(body, open)))
+                Ok::<_, Infallible>(reply.map(|body| tie_to_body(body, open)))
             }
         });
 
@@ -238,7 +238,7 @@ impl Exchange {
 }
 
 /// Ties a receiver to the body of a response.
-fn keeping(
+fn tie_to_body(
     body: Either<Full<Bytes>, Incoming>,
     open: watch::Receiver<()>,
 ) -> BoxBody<Bytes, io::Error> {
@@ -396,4 +396,21 @@ pub(super) fn page(status: StatusCode, text: &str) -> Reply {
         "text/plain; charset=utf-8",
     );
     reply
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_is_idle_only_after_the_body_of_its_last_response_has_ended() {
+        let time = Duration::from_millis(10);
+        let requests = watch::Sender::new(());
+        let body = tie_to_body(Either::Left(Full::default()), requests.subscribe());
+        let mut idle = pin!(await_idle(&requests, time));
+        assert!(timeout(5 * time, &mut idle).await.is_err());
+
+        drop(body);
+        idle.await;
+    }
 }

@@ -34,3 +34,18 @@ impl Windows {
         WINDOWS_PER_CONNECTION * self.of_stream()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_limited_number_of_connections_have_large_windows() {
+        let mut open: Vec<Windows> = (0..LARGE_WINDOWS_MAX).map(|_| Windows::take()).collect();
+        assert!(open.iter().all(|it| it.of_stream() == STREAM_WINDOW_LARGE));
+        assert_eq!(Windows::take().of_stream(), STREAM_WINDOW_SMALL);
+
+        open.pop();
+        assert_eq!(Windows::take().of_stream(), STREAM_WINDOW_LARGE);
+    }
+}
