@@ -42,6 +42,26 @@ impl crate::OutsideAccess {
     }
 }
 
+impl crate::StatusReply {
+    /// Whether machines outside can reach the network, if the firewall has these problems. For a
+    /// client that has read the rules itself: the node's result lags behind a change of the rules,
+    /// and lacks those of iptables-legacy.
+    #[must_use]
+    pub fn outside_with_firewall(
+        &self,
+        problems: &[problem::Problem],
+    ) -> Option<crate::OutsideAccess> {
+        let reported = self.outside.as_ref()?;
+        let firewall = self.firewall.as_ref();
+        let Some(open) = firewall.and_then(|it| it.outside_if_open.as_ref()) else {
+            return Some(reported.clone());
+        };
+
+        let dropped = problem::OutsideAccess::of_firewall(problems);
+        Some(dropped.as_ref().map_or_else(|| open.clone(), Into::into))
+    }
+}
+
 impl From<&problem::Problem> for Problem {
     fn from(problem: &problem::Problem) -> Self {
         let Description {
@@ -61,5 +81,54 @@ impl From<&problem::Problem> for Problem {
             summary,
             remedy,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use problem::{OutsideAccess, Problem, Traffic};
+
+    fn drops(traffic: Traffic, is_tcp_only: bool) -> Problem {
+        Problem::FirewallDrops {
+            traffic,
+            target: "UDP port 41820".to_owned(),
+            culprit: "ufw".to_owned(),
+            commands: vec!["ufw allow 41820/udp".to_owned()],
+            is_permanent: true,
+            is_optional: false,
+            is_tcp_only,
+        }
+    }
+
+    fn code(
+        reported: &OutsideAccess,
+        if_open: Option<&OutsideAccess>,
+        found: &[Problem],
+    ) -> String {
+        let status = crate::StatusReply {
+            outside: Some(reported.into()),
+            firewall: Some(crate::Firewall {
+                outside_if_open: if_open.map(Into::into),
+                ..<_>::default()
+            }),
+            ..<_>::default()
+        };
+        status.outside_with_firewall(found).unwrap().code
+    }
+
+    #[test]
+    fn the_verdict_follows_the_rules_that_the_client_has_read() {
+        let open = OutsideAccess::Dialled;
+        let closed = OutsideAccess::FirewallDrops { commands: vec![] };
+        let incoming = [drops(Traffic::Incoming, false)];
+
+        assert_eq!(code(&closed, Some(&open), &[]), "dialled");
+        assert_eq!(code(&open, Some(&open), &incoming), "firewall-drops");
+        let harmless = [
+            drops(Traffic::FromMembers, false),
+            drops(Traffic::Incoming, true),
+        ];
+        assert_eq!(code(&open, Some(&open), &harmless), "dialled");
+        assert_eq!(code(&OutsideAccess::Offline, None, &incoming), "offline");
     }
 }

@@ -156,7 +156,7 @@ pub enum Problem {
 
     // Findings of netcheck.
     /// UDP reaches no peer, and TCP does.
-    UdpBlocked { uses_tcp: bool },
+    UdpBlocked,
     /// This machine has no address that others could dial.
     NoAddress,
     /// The NAT uses a different port for every peer, and a peer is relayed.
@@ -278,7 +278,7 @@ pub enum Problem {
     },
     /// A file in `https.certificates`, or its key, cannot be used.
     CertificateFileUnusable { path: String, reason: String },
-    /// Nobody has renewed a file in `https.certificates`. It has expired if `days` is 0.
+    /// A file in `https.certificates` has not been renewed. It has expired if `days` is 0.
     CertificateFileExpires { path: String, days: u64 },
     /// More than half of this admin's intermediate certificate has passed.
     IntermediateExpiresSoon { days: u32 },
@@ -308,7 +308,8 @@ pub enum Problem {
 
     // This machine.
     /// A firewall drops traffic of a port or an interface. `commands` allow it, for good if
-    /// `is_permanent`. If `is_optional`, a stricter rule is enough.
+    /// `is_permanent`. If `is_optional`, a stricter rule is enough. If `is_tcp_only`, other
+    /// machines still reach the node over UDP.
     FirewallDrops {
         traffic: Traffic,
         target: String,
@@ -316,6 +317,7 @@ pub enum Problem {
         commands: Vec<String>,
         is_permanent: bool,
         is_optional: bool,
+        is_tcp_only: bool,
     },
     /// A setting of this machine cannot be changed.
     HostNotConfigured { part: HostPart, reason: String },

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::phrases::listed;
+use crate::{Problem, Traffic};
 
 /// Whether a machine in another place can connect to the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +18,7 @@ pub enum Verdict {
     Unknown,
 }
 
-/// The fact that decides the [`Verdict`]. Like a [`Problem`](crate::Problem), it has a stable code
+/// The fact that decides the [`Verdict`]. Like a [`Problem`], it has a stable code
 /// and fields. `port` is this machine's UDP port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "code", content = "fields", rename_all = "kebab-case")]
@@ -63,6 +64,34 @@ pub enum OutsideAccess {
 }
 
 impl OutsideAccess {
+    /// [`Self::FirewallDrops`], if one of these problems keeps other machines from the UDP port.
+    #[must_use]
+    pub fn of_firewall(problems: &[Problem]) -> Option<Self> {
+        problems.iter().find_map(|problem| {
+            if let Problem::FirewallDrops {
+                traffic: Traffic::Incoming,
+                is_tcp_only: false,
+                commands,
+                ..
+            } = problem
+            {
+                let commands = commands.clone();
+                Some(Self::FirewallDrops { commands })
+            } else {
+                None
+            }
+        })
+    }
+
+    /// Whether a closed firewall overrides this fact.
+    #[must_use]
+    pub fn depends_on_firewall(&self) -> bool {
+        !matches!(
+            self,
+            Self::Offline | Self::Connected { .. } | Self::Anchor { .. }
+        )
+    }
+
     /// The stable name of this kind of fact, such as `no-open-port`.
     #[must_use]
     pub fn code(&self) -> String {
@@ -75,7 +104,7 @@ impl OutsideAccess {
         crate::fields(self)
     }
 
-    /// What follows from the fact.
+    /// The verdict that follows from this fact.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         match self {

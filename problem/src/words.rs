@@ -295,7 +295,7 @@ impl Problem {
             .remedy("Connect another interface, or remove it from `uplinks.exclude`."),
 
             // Findings of netcheck.
-            Self::UdpBlocked { .. } => {
+            Self::UdpBlocked => {
                 warning("UDP reaches no other machine, so traffic uses TCP, which is slower.")
                     .remedy("Either this network or theirs blocks UDP. Allow it if you can.")
             }
@@ -593,6 +593,7 @@ impl Problem {
                 commands,
                 is_permanent,
                 is_optional,
+                is_tcp_only: _,
             } => {
                 let reason = firewall_reason(*traffic, target, culprit);
                 let to_do = firewall_remedy(commands, *is_permanent, *is_optional);

@@ -55,6 +55,7 @@ pub use lifecycle::{Closed, Shutdown};
 pub use lookup::Lookups;
 pub(crate) use offline::{check_member_of, leave_offline};
 pub use offline::{is_member, was_userspace};
+pub use outside::OutsideView;
 pub use ping::{Pings, Pong};
 pub use progress::Progress;
 pub use report::{Reachability, Report};

@@ -4,40 +4,67 @@ use std::collections::BTreeMap;
 
 use overlay::{Netcheck, PortMappingView, Remote, StreamAddress};
 use platform::clock;
-use problem::{OutsideAccess, Problem, Traffic};
+use problem::OutsideAccess;
 use wire::address::is_internet;
 
 use super::Driver;
+
+/// Whether machines outside can reach the network.
+#[derive(Debug, Clone)]
+pub struct OutsideView {
+    /// The verdict that all commands show.
+    pub access: OutsideAccess,
+    /// The verdict if this machine's firewall drops nothing. `None` if the firewall does not
+    /// matter.
+    pub access_if_open: Option<OutsideAccess>,
+}
 
 /// The facts that the Node lacks.
 #[derive(Debug, Default)]
 struct Surroundings {
     is_offline: bool,
-    /// The commands that make the firewall accept datagrams, if it drops them.
-    firewall_commands: Option<Vec<String>>,
     port_mapping: PortMappingView,
     /// The first address or URL that the owner has advertised.
     advertised: Option<String>,
     /// Whether the DHT answers, or may still do so.
     has_dht: bool,
     port: u16,
-    /// The other ends of the open streams, by their numbers.
+    /// The other ends of the open streams, by their numbers; without those of neighbours.
     streams: BTreeMap<u32, StreamAddress>,
 }
 
 impl Driver {
-    /// The verdict that all commands show.
+    /// Judges by the traffic, the addresses, the router and the latest inspection of the firewall.
     #[must_use]
-    pub fn outside_access(&self) -> OutsideAccess {
+    pub fn outside(&self) -> OutsideView {
+        let open = self.access_if_open();
+        if !open.depends_on_firewall() {
+            return OutsideView {
+                access: open,
+                access_if_open: None,
+            };
+        }
+
+        let firewall = self.firewall();
+        let dropped = firewall.and_then(|view| OutsideAccess::of_firewall(&view.problems));
+        OutsideView {
+            access: dropped.unwrap_or_else(|| open.clone()),
+            access_if_open: Some(open),
+        }
+    }
+
+    fn access_if_open(&self) -> OutsideAccess {
         let dht = self.discovery.dht_view(&self.node);
         let address = self.settings.addresses.advertise.first();
         let url = self.settings.stream.served_url();
-        let mut firewall = self.firewall().into_iter().flat_map(|view| view.problems);
-        let reachability = self.reach.view(dht);
+        let mut reachability = self.reach.view(dht);
+        reachability.streams.retain(|_, other_end| match other_end {
+            StreamAddress::Ip(address) => !self.node.peering().is_neighbour(address.ip()),
+            StreamAddress::Url(_) => true,
+        });
 
         let surroundings = Surroundings {
             is_offline: self.is_offline(),
-            firewall_commands: firewall.find_map(commands_for_incoming),
             port_mapping: reachability.port_mapping,
             streams: reachability.streams,
             advertised: address
@@ -64,19 +91,6 @@ impl Surroundings {
     }
 }
 
-fn commands_for_incoming(problem: Problem) -> Option<Vec<String>> {
-    if let Problem::FirewallDrops {
-        traffic: Traffic::Incoming,
-        commands,
-        ..
-    } = problem
-    {
-        Some(commands)
-    } else {
-        None
-    }
-}
-
 /// Traffic proves most, and then this machine's own addresses. Only a machine that others have to
 /// dial can say that they cannot.
 fn judge(view: &Netcheck, surroundings: Surroundings) -> OutsideAccess {
@@ -93,9 +107,6 @@ fn judge(view: &Netcheck, surroundings: Surroundings) -> OutsideAccess {
         let machine = anchor.name.to_string();
         return OutsideAccess::Anchor { machine };
     }
-    if let Some(commands) = surroundings.firewall_commands {
-        return OutsideAccess::FirewallDrops { commands };
-    }
     if view.is_anchor {
         return OutsideAccess::Dialled;
     }
@@ -104,7 +115,7 @@ fn judge(view: &Netcheck, surroundings: Surroundings) -> OutsideAccess {
     if !machines.is_empty() && !view.waits_for_others {
         return OutsideAccess::NobodyAnswers { machines };
     }
-    // The Node takes an advertised address for one of its own.
+    // An advertised address may be the router's, and then needs a port forward.
     if let (Some(address), None) = (view.public_ipv4, &surroundings.advertised) {
         let address = address.to_string();
         return OutsideAccess::PublicAddress { address };

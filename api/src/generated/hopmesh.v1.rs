@@ -146,7 +146,7 @@ pub struct OutsideAccess {
     #[prost(string, tag = "4")]
     #[serde(serialize_with = "crate::json::text")]
     pub summary: ::prost::alloc::string::String,
-    /// What to do, in whole sentences; empty if the network is reachable.
+    /// The next step, in whole sentences; empty if the network is reachable.
     #[prost(string, tag = "5")]
     #[serde(serialize_with = "crate::json::text")]
     pub next_step: ::prost::alloc::string::String,
@@ -1572,6 +1572,10 @@ pub struct Firewall {
     /// Those of these prefixes whose hosts may open connections to members.
     #[prost(string, repeated, tag = "7")]
     pub two_way: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether machines outside can reach the network if the firewall drops nothing; absent if the firewall does not
+    /// matter for that. It serves a client that reads the rules itself.
+    #[prost(message, optional, tag = "8")]
+    pub outside_if_open: ::core::option::Option<OutsideAccess>,
 }
 /// The ends of wires that have the same service, role and peer.
 #[derive(serde::Serialize)]

@@ -8,17 +8,36 @@ use super::{Outcome, port};
 /// The code of the problems that a firewall causes.
 const FIREWALL_CODE: &str = "firewall-drops";
 
+/// Everything that follows from one reading of the rules.
+pub(super) struct Reading {
+    pub(super) outcome: Outcome,
+    /// Whether machines outside can reach the network.
+    pub(super) outside: Option<api::OutsideAccess>,
+}
+
 /// Evaluates the rules as they are now. A user who may not read them gets the daemon's result.
-pub(super) fn check(status: &api::StatusReply) -> Outcome {
-    let outcome = inspect(status).map_or_else(Outcome::skipped, |(found, audience)| {
-        found.outcome(audience)
-    });
-    match (&outcome, &status.firewall) {
-        (Outcome::Skipped(_), Some(reported)) if !reported.problems.is_empty() => Outcome::warning(
+pub(super) fn check(status: &api::StatusReply) -> Reading {
+    let (outcome, problems) = match inspect(status) {
+        Ok((found, audience)) => (found.outcome(audience), found.problems(audience)),
+        Err(why) => (Outcome::skipped(why), vec![]),
+    };
+    if !matches!(outcome, Outcome::Skipped(_)) {
+        return Reading {
+            outcome,
+            outside: status.outside_with_firewall(&problems),
+        };
+    }
+
+    let outcome = match &status.firewall {
+        Some(reported) if !reported.problems.is_empty() => Outcome::warning(
             reported.problems.join(" "),
             "follow the advice in the message",
         ),
-        _ => outcome,
+        Some(_) | None => outcome,
+    };
+    Reading {
+        outcome,
+        outside: status.outside.clone(),
     }
 }
 
@@ -43,6 +62,8 @@ pub(crate) fn add_legacy_problems(status: &mut api::StatusReply) {
         status
             .problem_details
             .splice(..0, found.iter().map(api::Problem::from));
+
+        status.outside = status.outside_with_firewall(&found);
     }
 }
 

@@ -208,6 +208,15 @@ fn run_checks(inputs: &Inputs) -> Vec<Finding> {
         }
     };
 
+    let (firewall, outside) = match inputs.answers() {
+        Ok(answers) => {
+            let firewall::Reading { outcome, outside } = firewall::check(&answers.status);
+            let outside = daemon::judge_outside(outside.as_ref(), &inputs.program);
+            (outcome, outside)
+        }
+        Err(skipped) => (skipped.clone(), skipped),
+    };
+
     let outcomes = [
         (
             "daemon",
@@ -218,10 +227,7 @@ fn run_checks(inputs: &Inputs) -> Vec<Finding> {
         ("clock", clock::check(inputs)),
         ("state", host::state(inputs)),
         ("port", port::check(inputs)),
-        (
-            "firewall",
-            with_answers(&|answers| firewall::check(&answers.status)),
-        ),
+        ("firewall", firewall),
         (
             "routes",
             with_tun(&|| with_answers(&|answers| host::routes(&answers.status))),
@@ -234,12 +240,7 @@ fn run_checks(inputs: &Inputs) -> Vec<Finding> {
             "names",
             with_tun(&|| with_answers(&|answers| dns::check(inputs, &answers.status))),
         ),
-        (
-            "outside",
-            with_answers(&|answers| {
-                daemon::judge_outside(answers.status.outside.as_ref(), &inputs.program)
-            }),
-        ),
+        ("outside", outside),
         (
             "DHT",
             with_answers(&|answers| daemon::judge_dht(answers.netcheck.dht.as_ref())),

@@ -70,7 +70,7 @@ fn status_and_peers() {
             "add_ons": [],
             "problems": ["UDP is blocked: open port 41641"],
             "problem_details": [{
-                "code": "udp-blocked", "severity": "warning", "fields": { "uses_tcp": "false" },
+                "code": "udp-blocked", "severity": "warning", "fields": {},
                 "summary": "UDP is blocked.", "remedy": "Open port 41641.",
             }],
         })

@@ -187,7 +187,7 @@ pub(super) fn status() -> api::StatusReply {
         problem_details: vec![api::Problem {
             code: text("udp-blocked"),
             severity: api::Severity::Warning.into(),
-            fields: [(text("uses_tcp"), text("false"))].into(),
+            fields: [].into(),
             summary: text("UDP is blocked."),
             remedy: text("Open port 41641."),
         }],

@@ -74,7 +74,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
                 &driver.node.status().netcheck(clock::now()),
                 &driver.report().reachability,
                 bootstrap.unwrap_or_default(),
-                &driver.outside_access(),
+                &driver.outside().access,
             ))
         });
         reply.await.map(Response::new)

@@ -34,7 +34,7 @@ impl api::membership_server::Membership for ControlThread {
                 expires_unix: invite.expires_s,
                 older_machines: texts(driver.node.old_machines()),
                 id: invite.id.to_string(),
-                outside: Some((&driver.outside_access()).into()),
+                outside: Some((&driver.outside().access).into()),
             })
         });
         reply.await.map(Response::new)

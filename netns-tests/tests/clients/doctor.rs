@@ -103,7 +103,11 @@ fn the_doctor_reports_each_fault_and_none_on_a_healthy_pair() {
     nft("add table inet mine");
     nft("add chain inet mine in { type filter hook input priority 0 ; policy accept ; }");
     nft(&format!("add rule inet mine in udp dport {port} drop"));
+    names(&a, "outside", &["firewall"]);
     names(&a, "firewall", &["chain in", "table inet mine", &port]);
+    a.await_problem("table inet mine");
+
+    // The daemon still reports the problem for a moment after this.
     nft("delete table inet mine");
     is_healthy(&a);
 

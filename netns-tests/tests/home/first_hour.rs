@@ -1,9 +1,9 @@
-//! What a new user meets: the verdict on reachability, a join that fails, and the settings.
+//! A new user's first hour: the verdict on reachability, a join that fails, and the settings.
 
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use netns_tests::{Internet, Machine, NatKind, Plan, refused, wait_until};
+use netns_tests::{Internet, Lab, Machine, NatKind, Plan, refused, wait_until};
 use serde_json::{Value, json};
 
 use super::{Home, PATIENCE, await_health, await_output};
@@ -34,9 +34,10 @@ fn following_the_verdict_makes_a_server_behind_a_nat_reachable() {
     let (nas, laptop) = (router.machine("nas"), cafe.machine("laptop"));
     nas.configure(WITHOUT_HELP);
     laptop.configure(WITHOUT_HELP);
-    nas.up();
+    let up = nas.up();
 
     let verdict = await_verdict(&nas, "no-open-port");
+    assert_eq!(up.json["outside"], verdict);
     let invite = nas.json(&["invite"]);
     assert_eq!(invite["outside"], verdict);
     assert_eq!(nas.problems(), Vec::<String>::new());
@@ -72,8 +73,10 @@ fn a_setting_is_checked_and_applied_and_a_rejected_one_changes_nothing() {
     let home = Home::new();
     let nas = &home.nas;
     let file = "/etc/hopmesh/home.toml";
+    // The service must be able to read what a strict umask would hide.
+    nas.shell("umask 077; hopmesh set log.level info");
     nas.shell(&format!(
-        "mkdir /etc/hopmesh; printf '# Mine.\\n[lan]\\nenabled = true # why not\\n' >{file}"
+        "printf '# Mine.\\n[lan]\\nenabled = true # why not\\n' >{file}"
     ));
 
     assert_eq!(
@@ -85,6 +88,15 @@ fn a_setting_is_checked_and_applied_and_a_rejected_one_changes_nothing() {
     assert_eq!(text, "# Mine.\n[lan]\nenabled = false # why not\n");
     nas.shell("hopmesh unset lan.enabled");
     assert_eq!(nas.shell("hopmesh get lan.enabled"), "true\n");
+
+    let keys = "lan.enabled hop.enabled dht.enabled";
+    nas.shell(&format!(
+        "for key in {keys}; do hopmesh set $key false & done; wait"
+    ));
+    let values = nas.shell(&format!(
+        "for key in {keys}; do hopmesh get $key; hopmesh unset $key >/dev/null; done"
+    ));
+    assert_eq!(values, "false\n".repeat(3), "no change may be lost");
 
     nas.shell("hopmesh set stream.proxy http://ada:secret@proxy.example.org:3128");
     assert_eq!(
@@ -170,4 +182,21 @@ fn a_desktop_user_chooses_an_exit_but_cannot_change_the_network() {
          hopmesh --network home bug-report --output report",
     );
     assert_eq!(nas.shell("stat -c '%U %a' /home/ada/report"), "ada 600\n");
+}
+
+#[test]
+fn a_neighbour_that_is_connected_over_tcp_does_not_count_as_outside() {
+    let lab = Lab::new();
+    let (a, _, b, joined) = lab.pair();
+    b.shell(
+        "nft 'table inet mine {
+            chain in { type filter hook input priority 0; udp dport 41820 drop; }
+        }'",
+    );
+
+    a.await_ping(joined.v4.into(), 2 * PATIENCE);
+    wait_until("the machines use TCP", 2 * PATIENCE, || {
+        (a.json(&["netcheck"])["tcp"] == "works").then_some(())
+    });
+    assert_ne!(a.status()["outside"]["code"], "connected");
 }

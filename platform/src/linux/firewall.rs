@@ -322,6 +322,7 @@ impl Inspection<'_> {
                 denial.is_specific && matches!(urgency, Urgency::IfServer | Urgency::IfExpected);
             found.push(Obstacle {
                 traffic,
+                protocol: packet.protocol,
                 target: packet.target(),
                 urgency: if is_wanted { Urgency::Never } else { urgency },
                 remedy: remedy::remedy(&denial, packet),

@@ -70,7 +70,7 @@ pub(super) fn netcheck(
 fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<Problem> {
     let mut problems = vec![];
     if view.udp == overlay::Reach::Blocked {
-        problems.push(Problem::UdpBlocked { uses_tcp: true });
+        problems.push(Problem::UdpBlocked);
     } else if view.candidates.is_empty() {
         problems.push(Problem::NoAddress);
     }

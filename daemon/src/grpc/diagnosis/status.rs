@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hopmesh::engine::Driver;
 use hopmesh::engine::ProxiedServiceView;
-use hopmesh::engine::{FirewallView, Reachability};
+use hopmesh::engine::{FirewallView, OutsideView, Reachability};
 use overlay::{
     Diversion, PathView, PeerState, PeerView, Presence, Remote, ShapingState, ShapingView,
 };
@@ -43,7 +43,8 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
         is_exit,
         ..
     } = exits(&driver.node, &report);
-    let firewall = driver.firewall().map(firewall);
+    let outside = driver.outside();
+    let firewall = driver.firewall().map(|view| firewall(view, &outside));
     let problems = daemon.problems(driver, &view);
 
     let members = view
@@ -114,7 +115,7 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
         nat64_prefix: report.reachability.nat64.map(|prefix| prefix.to_string()),
         is_root_key_only_here: view.is_root_key_only_here,
         is_revoked: view.is_revoked,
-        outside: (!view.is_revoked).then(|| (&driver.outside_access()).into()),
+        outside: (!view.is_revoked).then(|| (&outside.access).into()),
         config_file: Some(daemon.reload.path()),
         is_viewer: false,
         firewall,
@@ -174,9 +175,11 @@ fn firewall(
         audience,
         problems,
     }: FirewallView,
+    outside: &OutsideView,
 ) -> api::Firewall {
     api::Firewall {
         problems: texts(&problems),
+        outside_if_open: outside.access_if_open.as_ref().map(Into::into),
         is_dialled: audience.is_dialled,
         is_server: audience.is_server,
         stream_port: needs.stream_port.map(u32::from),

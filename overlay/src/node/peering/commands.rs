@@ -127,6 +127,12 @@ impl PeeringQueries<'_> {
         self.node.peering.reachability().outside(now)
     }
 
+    /// Whether an address is in the same local network as one of this machine's.
+    #[must_use]
+    pub fn is_neighbour(self, ip: IpAddr) -> bool {
+        self.node.peering.reachability().is_neighbour(ip)
+    }
+
     /// Whether other machines depend on sending to our port first: this node is alone, has a public
     /// address, has an open invite, or has guests. Other nodes work behind a closed firewall, as
     /// they do behind a NAT.

@@ -45,7 +45,7 @@ pub(crate) struct Reachability {
     pub(in crate::node) is_ipv4_only: bool,
     /// Addresses that we advertise.
     pub(in crate::node) advertised: Vec<Candidate>,
-    /// Addresses of the machine's own interfaces.
+    /// Addresses of the machine's own interfaces, and those from its configuration.
     pub(super) local: Vec<Candidate>,
     /// Those of them, with IPv4, that it had when a peer last answered.
     local_at_contact: Vec<Candidate>,
@@ -103,7 +103,7 @@ impl Reachability {
         self.is_anchor || self.public_ipv4().is_some()
     }
 
-    /// An address of the machine's own interfaces that is routed on the internet.
+    /// An address that is routed on the internet, of an interface or from the configuration.
     pub(in crate::node) fn public_ipv4(&self) -> Option<IpAddr> {
         let mut addresses = self.local.iter().map(|own| own.socket_address().ip());
         addresses.find(|ip| ip.is_ipv4() && is_internet(*ip))

@@ -86,7 +86,7 @@ pub struct Netcheck {
     pub keepalive: Option<Duration>,
     /// The members that accept streams with TLS on port 443, including ourselves.
     pub web_members: Vec<Name>,
-    /// An address of the machine's own interfaces that is routed on the internet.
+    /// An address that is routed on the internet, of an interface or from the configuration.
     pub public_ipv4: Option<IpAddr>,
     /// The connected peers that are no neighbours, each with the remote of its first hop. Anchors
     /// come first.

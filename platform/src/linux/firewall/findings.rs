@@ -2,6 +2,7 @@
 
 use problem::{Problem, firewall_reason, firewall_remedy};
 use wire::record::ForwardingFault;
+use wire::service::Protocol;
 
 pub(super) use problem::Traffic;
 
@@ -25,6 +26,7 @@ pub struct Findings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Obstacle {
     pub(super) traffic: Traffic,
+    pub(super) protocol: Protocol,
     /// The port or the interface.
     pub(super) target: String,
     pub(super) urgency: Urgency,
@@ -125,6 +127,7 @@ struct Blockade {
     commands: Vec<String>,
     is_permanent: bool,
     is_optional: bool,
+    is_tcp_only: bool,
 }
 
 impl Blockade {
@@ -143,6 +146,8 @@ impl Blockade {
             commands: distinct(changes.chain(finishes)),
             is_permanent: remedies().all(|remedy| remedy.is_permanent),
             is_optional: is_to_servers && group.iter().all(|it| it.urgency != Urgency::Always),
+            is_tcp_only: traffic == Traffic::Incoming
+                && group.iter().all(|it| it.protocol == Protocol::Tcp),
         }
     }
 
@@ -166,6 +171,7 @@ impl From<Blockade> for Problem {
             commands,
             is_permanent,
             is_optional,
+            is_tcp_only,
         } = blockade;
         Self::FirewallDrops {
             traffic,
@@ -174,6 +180,7 @@ impl From<Blockade> for Problem {
             commands,
             is_permanent,
             is_optional,
+            is_tcp_only,
         }
     }
 }

@@ -96,6 +96,22 @@ fn is_open(lines: &[&str]) -> bool {
 }
 
 #[test]
+fn only_a_closed_udp_port_keeps_machines_outside_away() {
+    let keeps_away = |lines: &[&str]| {
+        let mut findings = inspected(&saved(lines), &[]);
+        // A stream port that the owner has chosen is this urgent.
+        for obstacle in &mut findings.obstacles {
+            obstacle.urgency = Urgency::IfDialled;
+        }
+        let problems = findings.problems(SERVER);
+        assert_eq!(problems.len(), 1);
+        problem::OutsideAccess::of_firewall(&problems).is_some()
+    };
+    assert!(keeps_away(&[CLOSED, MESH]));
+    assert!(!keeps_away(&[CLOSED, MESH, PORT]));
+}
+
+#[test]
 fn a_closed_port_is_a_problem_only_if_others_must_dial_it() {
     let findings = inspected(&saved(&[CLOSED, MESH]), &[]);
     let both = "iptables -I INPUT -p udp --dport 41820 -j ACCEPT && iptables -I INPUT -p tcp \
