@@ -1,5 +1,6 @@
 //! `set`, `get` and `unset`: change the configuration file, and apply the change.
 
+use std::fs::{self, Metadata};
 use std::io;
 use std::path::Path;
 
@@ -134,6 +135,8 @@ fn change(
     context: &mut Context<'_>,
 ) -> Result<(), Failure> {
     let file = ConfigFile::of(context);
+    // A mistyped path must fail before the lock creates its folders.
+    file.text().map_err(anyhow::Error::from)?;
     // Another change must wait until this one is applied or undone.
     let lock = EditLock::acquire(&file.path);
 
@@ -150,11 +153,7 @@ fn change(
     write(&file.path, &after)?;
 
     let undo = |failure: String| -> Result<Failure, Failure> {
-        write(&file.path, &before)?;
-        if let Some(earlier) = &metadata {
-            platform::file::unhide_configuration(&file.path, earlier)
-                .map_err(|error| cannot_write(&file.path, error))?;
-        }
+        restore(&file.path, &before, metadata.as_ref())?;
         Ok(Failure::Failed(format!("{key} was not changed: {failure}")))
     };
     let applied = match daemon.as_ref().map(|daemon| reload(key, daemon, context)) {
@@ -264,6 +263,18 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
         platform::file::replace_configuration(path, text)
     };
     write().map_err(|error| cannot_write(path, error))
+}
+
+/// Returns the file to its earlier state. Without `metadata`, it did not exist.
+fn restore(path: &Path, text: &str, metadata: Option<&Metadata>) -> anyhow::Result<()> {
+    let restored = match metadata {
+        Some(earlier) => {
+            write(path, text)?;
+            platform::file::unhide_configuration(path, earlier)
+        }
+        None => fs::remove_file(path),
+    };
+    restored.map_err(|error| cannot_write(path, error))
 }
 
 fn cannot_write(path: &Path, error: io::Error) -> anyhow::Error {

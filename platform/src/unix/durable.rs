@@ -209,12 +209,17 @@ pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
 /// # Errors
 /// The same.
 pub fn create_public_directory(path: &Path) -> io::Result<()> {
-    let missing = missing_directories(path);
-    create_directory(path, PUBLIC_DIRECTORY)?;
-    for created in missing {
+    for missing in missing_directories(path).into_iter().rev() {
+        match DirBuilder::new().mode(PUBLIC_DIRECTORY).create(missing) {
+            // Another process was faster, or the path ends in `..`.
+            Err(error) if error.kind() == ErrorKind::AlreadyExists && missing.is_dir() => continue,
+            created => created?,
+        }
+
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let directory = File::from(rustix::fs::open(created, flags, Mode::empty())?);
+        let directory = File::from(rustix::fs::open(missing, flags, Mode::empty())?);
         let _has_no_modes = directory.set_permissions(Permissions::from_mode(PUBLIC_DIRECTORY));
+        sync_directory(directory_of(missing))?;
     }
     Ok(())
 }
@@ -264,6 +269,16 @@ mod tests {
 
     fn count(directory: &Path) -> usize {
         fs::read_dir(directory).unwrap().count()
+    }
+
+    #[test]
+    fn only_a_new_directory_becomes_public() {
+        let directory = tempfile::tempdir().unwrap();
+        let mode = |name| directory.path().join(name).metadata().unwrap().mode() & 0o777;
+        fs::set_permissions(&directory, Permissions::from_mode(0o700)).unwrap();
+
+        create_public_directory(&directory.path().join("typo/../new")).unwrap();
+        assert_eq!([mode("."), mode("new")], [0o700, 0o755]);
     }
 
     #[test]

@@ -177,8 +177,12 @@ pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
 /// Like [`create_directory`], for a directory of the system that all users may list.
 ///
 /// # Errors
-/// The same.
+/// The same; or if other users can change the service's folders.
 pub fn create_public_directory(path: &Path) -> io::Result<()> {
+    // The service refuses folders that have inherited the users' right to write.
+    if OWN.is_administrator && path.starts_with(folders::root()) {
+        folders::secure()?;
+    }
     create_directory(path, 0o755)
 }
 

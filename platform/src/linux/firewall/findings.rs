@@ -138,6 +138,8 @@ impl Blockade {
         let changes = remedies().map(|remedy| remedy.command.clone());
         let finishes = remedies().filter_map(|remedy| remedy.finish.map(str::to_owned));
         let is_to_servers = matches!(traffic, Traffic::FromMembers | Traffic::FromSubnet);
+        let spares_udp =
+            |it: &&Obstacle| it.protocol == Protocol::Tcp || it.urgency == Urgency::Never;
 
         Self {
             traffic,
@@ -146,8 +148,7 @@ impl Blockade {
             commands: distinct(changes.chain(finishes)),
             is_permanent: remedies().all(|remedy| remedy.is_permanent),
             is_optional: is_to_servers && group.iter().all(|it| it.urgency != Urgency::Always),
-            is_tcp_only: traffic == Traffic::Incoming
-                && group.iter().all(|it| it.protocol == Protocol::Tcp),
+            is_tcp_only: traffic == Traffic::Incoming && group.iter().all(spares_udp),
         }
     }
 
