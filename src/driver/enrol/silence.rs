@@ -1,11 +1,10 @@
 //! Explains a join that nobody has answered: the likeliest cause first, in at most five lines.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 
+use platform::mark::source_towards;
 use wire::address::{BlockSize, is_internet};
-
-use crate::socket::unspecified;
 
 /// Hosts in the same block are probably on the same network segment.
 const SEGMENT: BlockSize = BlockSize::new(24, 64);
@@ -28,6 +27,7 @@ pub(super) struct Streams {
 
 /// Explains the silence at these addresses.
 pub(super) fn explain(addresses: &[SocketAddr], streams: &Streams) -> Unanswered {
+    let source_for = |remote: SocketAddr| source_towards(remote.ip());
     Unanswered(describe(addresses, streams, source_for))
 }
 
@@ -87,13 +87,6 @@ const WEB_WITH_URL_AND_PROXY: &str = ". If this network allows only the web, a m
     `stream.url`, and this machine may need HTTPS_PROXY";
 const WEB_WITH_URL: &str = ". If this network allows only the web, a member needs `stream.url`";
 const WEB_WITH_PROXY: &str = ". If this network needs an HTTP proxy, set HTTPS_PROXY";
-
-/// Connecting a UDP socket selects a route, and sends nothing.
-fn source_for(remote: SocketAddr) -> Option<IpAddr> {
-    let socket = UdpSocket::bind((unspecified(remote), 0)).ok()?;
-    socket.connect(remote).ok()?;
-    Some(socket.local_addr().ok()?.ip())
-}
 
 #[cfg(test)]
 mod tests {
