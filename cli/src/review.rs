@@ -92,7 +92,7 @@ fn approve_entry(
     })?;
 
     let line = match reply.count {
-        1 => "1 void entry counts now".to_owned(),
+        1 => "1 void entry counts now.".to_owned(),
         count => format!("{count} void entries count now."),
     };
     context.print_ok(&reply, &text::with_warnings(line, &reply.warnings))
