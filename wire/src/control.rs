@@ -2,6 +2,7 @@
 
 use crate::certificate::CertificateMessage;
 use crate::datagram::{OVERHEAD, SLOW_LENGTH_MAX};
+use crate::device::DeviceMessage;
 use crate::epoch::EpochMessage;
 use crate::gossip::GossipMessage;
 use crate::ledger::LedgerMessage;
@@ -430,6 +431,9 @@ pub enum Message {
         #[n(1)]
         sequences: [u64; 2],
     },
+    /// A message about the devices of a user. Since [`crate::Revision::NINTH`].
+    #[n(35)]
+    Device(#[n(0)] Box<DeviceMessage>),
 }
 
 /// Why a node wants a stream to a peer although UDP may work.

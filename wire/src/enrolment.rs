@@ -258,6 +258,10 @@ pub enum EnrolmentRefusal {
          created the invite, then join again"
     )]
     NeedsAdmin,
+    /// The user of the invite is suspended.
+    #[n(11)]
+    #[error("the user of this invite is suspended: ask an admin")]
+    Suspended,
 }
 
 #[cfg(test)]

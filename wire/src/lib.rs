@@ -20,6 +20,7 @@ pub mod checksum;
 pub mod control;
 pub mod credential;
 pub mod datagram;
+pub mod device;
 pub mod endpoint;
 pub mod enrolment;
 pub mod epoch;

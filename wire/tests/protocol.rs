@@ -475,6 +475,7 @@ fn invite_labels(label: &dyn Fn(&str) -> &'static str) {
         epoch: Some(1),
         commitment: Some(Commitment([1; 32])),
         policy_number: None,
+        owner: None,
     };
     let node = chain().claims().node;
     let name = "b".parse().unwrap();

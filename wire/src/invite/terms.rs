@@ -69,6 +69,9 @@ pub struct Terms {
     /// The number of the access policy's version at that time, if there was one.
     #[n(13)]
     pub policy_number: Option<u64>,
+    /// The user to whom its machines belong. They are permanent, and have no tags.
+    #[n(14)]
+    pub owner: Option<Name>,
 }
 
 impl Terms {
@@ -106,10 +109,12 @@ impl Terms {
 
     fn is_valid(&self) -> bool {
         let is_for_one = self.name.is_some() || self.ipv4.is_some() || !self.may_be_provisional();
+        let may_have_owner = self.tags.is_empty() && !self.is_ephemeral && self.needs_ledger();
         let uses_max = if is_for_one { 1 } else { USES_MAX };
         self.uses
             .map_or(!is_for_one, |uses| (1..=uses_max).contains(&uses))
             && self.role != InviteRole::Public
+            && (self.owner.is_none() || may_have_owner)
             && self.tags.len() <= TAGS_MAX
             && self.services.len() <= SERVICES_MAX
     }

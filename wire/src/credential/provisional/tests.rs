@@ -66,6 +66,7 @@ fn setup() -> Setup {
         epoch: Some(1),
         commitment: Some(Commitment([6; 32])),
         policy_number: Some(3),
+        owner: None,
     };
     let place = Place {
         node: NodeId(joiner.verifying_key().to_bytes()),
