@@ -4,6 +4,7 @@
 //! its keys are replaced. A *node* is one set of keys.
 
 mod kind;
+mod user;
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -15,6 +16,7 @@ use wire::record::RemovedGuest;
 use wire::{Chain, ChunkId, Claims, Commitment, EntryId, KeyBinding, Name, NodeId, NoisePublicKey};
 
 pub(crate) use self::kind::Kind;
+pub use self::user::{Device, UserChange};
 use crate::Setback;
 
 /// A decision, and how it came about. Nodes store a statement that they cannot parse, and ignore
@@ -57,6 +59,16 @@ pub enum Cause {
         /// The IPv4 address that it has lost.
         #[n(1)]
         ipv4: Option<Ipv4Addr>,
+    },
+    /// A user, about one of the user's own devices.
+    #[n(4)]
+    User {
+        /// The user.
+        #[n(0)]
+        user: Name,
+        /// The node from which the user has asked.
+        #[n(1)]
+        node: NodeId,
     },
 }
 
@@ -199,6 +211,26 @@ pub enum Decision {
     /// Replaces the certificate authority for HTTPS, or lets admins certify for longer.
     #[n(18)]
     Authority(#[n(0)] AuthorityTerms),
+    /// Adds, changes or removes a user.
+    #[n(19)]
+    User {
+        /// The user.
+        #[n(0)]
+        user: Name,
+        /// The change.
+        #[n(1)]
+        change: UserChange,
+    },
+    /// Gives a device to a user, or takes it away.
+    #[n(20)]
+    Own {
+        /// The device.
+        #[n(0)]
+        device: Device,
+        /// Its user from now on.
+        #[n(1)]
+        owner: Option<Name>,
+    },
 }
 
 /// The terms of the certificate authority (CA) for HTTPS. Of all that the root key has signed, the
@@ -267,6 +299,9 @@ pub struct Admission {
     /// The machine, if these are not its first keys.
     #[n(7)]
     pub successor_of: Option<NodeId>,
+    /// The user to whom it gives the machine. `None` changes nothing.
+    #[n(8)]
+    pub owner: Option<Name>,
 }
 
 impl Admission {
@@ -286,6 +321,7 @@ impl Admission {
             is_approved: true,
             invite: None,
             successor_of: None,
+            owner: None,
         }
     }
 
@@ -321,6 +357,7 @@ impl Item {
 }
 
 /// A fact from the records of version 0.2. It lies before all entries.
+#[expect(clippy::large_enum_variant, reason = "most facts are machines")]
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Inherited {
     /// A machine.
@@ -434,7 +471,21 @@ impl Decision {
             | Self::Assign { machine, .. }
             | Self::Add { machine, .. }
             | Self::Remove { machine, .. }
-            | Self::Revoke { machine, .. } => Some(*machine),
+            | Self::Revoke { machine, .. }
+            | Self::Own {
+                device: Device::Machine(machine),
+                ..
+            } => Some(*machine),
+            _ => None,
+        }
+    }
+
+    /// The device that it gives to a user, and that user.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others give none")]
+    pub(crate) fn ownership(&self) -> Option<(Device, &Name)> {
+        match self {
+            Self::Admit(it) => Some((Device::Machine(it.machine()), it.owner.as_ref()?)),
+            Self::Own { device, owner } => Some((*device, owner.as_ref()?)),
             _ => None,
         }
     }

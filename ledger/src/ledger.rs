@@ -3,6 +3,7 @@
 mod holds;
 mod queries;
 mod storing;
+mod users;
 mod writing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +69,8 @@ pub struct Changes {
     pub invites: bool,
     /// The removed guests.
     pub guests: bool,
+    /// The users, or the owners of guests.
+    pub users: bool,
     /// The versions of the policy.
     pub versions: bool,
     /// The terms of the CA.

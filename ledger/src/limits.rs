@@ -24,6 +24,10 @@ pub const VOID_ENTRIES_MAX: usize = 1024;
 /// Entries of a member that was never an admin. It reports its upgrade, and it leaves.
 pub const MEMBER_ENTRIES_MAX: usize = 4;
 
+/// Devices that a user may have without a command of an admin, unless an admin sets another limit:
+/// more than most people have.
+pub const DEVICES_PER_USER: u16 = 10;
+
 /// A full list grows by this fraction of its length. That bounds the waste, and each item is still
 /// copied only so many times on average.
 pub(crate) const GROWTH_DIVISOR: usize = 16;

@@ -21,6 +21,9 @@ pub enum Standing<'a> {
     /// The entries that would make it a member may be on their way, or its revocation is held. It
     /// may exchange entries, but no packets.
     Undecided,
+    /// Its user is suspended or removed. It may exchange entries, so that it learns of that and of
+    /// its return, but no packets.
+    Suspended,
     /// It is not a member.
     Refused,
 }
@@ -31,6 +34,7 @@ impl Ledger {
     pub fn standing(&self, node: &NodeId, credential: Option<&Chain>) -> Standing<'_> {
         let standing = match credential {
             _ if self.is_removed(node) => Standing::Refused,
+            _ if self.is_suspended(node) => Standing::Suspended,
             _ if self.has_machine(node) => Standing::Member,
             Some(credential) => self.standing_by(credential),
             None => Standing::Undecided,
@@ -89,6 +93,7 @@ impl Ledger {
         if let Some(terms) = credential.terms() {
             let mut invites = self.invites_with(&terms.id);
             return match invites.find(|it| it.maker == guarantor && it.terms().key == terms.key) {
+                Some(invite) if self.is_for_inactive_user(invite) => Standing::Refused,
                 Some(invite) => Standing::Pending(invite),
                 None if terms.needs_ledger() => Standing::Undecided,
                 None if self.verdict().is_upgraded => Standing::Refused,

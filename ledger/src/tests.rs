@@ -8,6 +8,7 @@ mod long;
 mod places;
 mod rules;
 mod storing;
+mod users;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -20,8 +21,8 @@ use wire::secret::sha256;
 use wire::{ChunkId, EntryId, InviteId, InviteKey, KeyBinding, Name, NodeId, NoisePublicKey};
 
 use crate::{
-    Admission, Cause, Decision, Entry, Item, Keys, Ledger, Machine, MachineState, Reason, Refusal,
-    Scope, Setback, Standing, Statement,
+    Admission, Cause, Decision, Device, Entry, Item, Keys, Ledger, Machine, MachineState, Reason,
+    Refusal, Scope, Setback, Standing, Statement, UserChange,
 };
 
 const NOW_S: u64 = 1_800_000_000;
@@ -85,6 +86,7 @@ fn admission(machine: &str) -> Admission {
         is_approved: true,
         invite: None,
         successor_of: None,
+        owner: None,
     }
 }
 
@@ -115,6 +117,7 @@ fn terms(number: u64, uses: Option<u32>) -> Terms {
         epoch: None,
         commitment: None,
         policy_number: None,
+        owner: None,
     }
 }
 
@@ -272,6 +275,25 @@ impl View {
     fn untag(&mut self, signer: &str, machine: &str, text: &str) -> EntryId {
         let (machine, items) = (id(machine), tag(text));
         self.decide(signer, Decision::Remove { machine, items })
+    }
+
+    fn change_user(&mut self, signer: &str, user: &str, change: UserChange) -> EntryId {
+        let user = name(user);
+        self.decide(signer, Decision::User { user, change })
+    }
+
+    fn give(&mut self, signer: &str, machine: &str, user: &str) -> EntryId {
+        let (device, owner) = (Device::Machine(id(machine)), Some(name(user)));
+        self.decide(signer, Decision::Own { device, owner })
+    }
+
+    fn invite_user(&mut self, signer: &str, user: &str) -> EntryId {
+        let terms = Terms {
+            owner: Some(name(user)),
+            ..terms(self.clock_s, Some(1))
+        };
+        let terms = terms.sign(&scope().network(), key(signer));
+        self.decide(signer, Decision::Invite(terms.bytes().to_vec().into()))
     }
 
     fn set_policy(&mut self, signer: &str, parent: Option<EntryId>) -> EntryId {

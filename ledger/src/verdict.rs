@@ -5,8 +5,9 @@
 //! result has changed marks the subjects that depend on it:
 //!
 //! ```text
-//! offices ─▶ invites ─▶ machines ─▶ keys ─▶ names and addresses
-//!        └─▶ versions of the policy, removed guests, dismissals
+//! offices ─▶ users ─▶ invites ─▶ machines ─▶ keys ─▶ names and addresses
+//!        │        └─▶ guests
+//!        └─▶ versions of the policy, dismissals
 //! ```
 //!
 //! Judging from scratch is the same code with all subjects marked. Only the results are kept: a
@@ -15,6 +16,7 @@
 mod claims;
 mod displaced;
 mod fields;
+mod guests;
 mod index;
 mod invites;
 mod latest;
@@ -23,6 +25,7 @@ mod offices;
 mod outcomes;
 mod places;
 mod setback;
+mod users;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +34,7 @@ use std::sync::Arc;
 
 use wire::policy::PolicyVersion;
 use wire::record::RemovedGuest;
-use wire::{ChunkId, Commitment, EntryId, GuestKey, NodeId};
+use wire::{ChunkId, Commitment, EntryId, GuestKey, Name, NodeId};
 
 use self::claims::Claimants;
 use self::displaced::Lost;
@@ -44,9 +47,11 @@ use self::offices::Term;
 use self::outcomes::Outcome;
 pub(crate) use self::outcomes::Summary;
 pub use self::setback::{Reason, Setback};
+use self::users::Succession;
+pub use self::users::{Ownership, User};
 use crate::decision::Kind;
 use crate::graph::{Graph, Position};
-use crate::{AuthorityTerms, Changes, Decision, Scope};
+use crate::{AuthorityTerms, Changes, Decision, Device, Scope};
 
 /// Everything that the entries decide, except for [`crate::Ledger::machines`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,6 +66,10 @@ pub struct Verdict {
     pub invites: BTreeMap<EntryId, Invite>,
     /// The removed guests, by the IPv6 address of their host and their key.
     pub removed_guests: BTreeMap<(Ipv6Addr, GuestKey), RemovedGuest>,
+    /// The users, by their names.
+    pub users: BTreeMap<Name, User>,
+    /// The devices that belong to a user, including those that were removed.
+    pub owners: BTreeMap<Device, Ownership>,
     /// The versions of the policy.
     pub versions: BTreeMap<ChunkId, Arc<PolicyVersion>>,
     /// The terms of the CA, once the root key has changed them.
@@ -84,6 +93,8 @@ pub struct NetworkKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Office(NodeId),
+    /// The users of one name, by its number in the index.
+    User(usize),
     Invite(Position),
     Machine(NodeId),
     /// The machine to which these keys belong, if an entry gives them to one as later keys.
@@ -93,6 +104,15 @@ enum Subject {
     Guest(Ipv6Addr, GuestKey),
     Version(Position),
     Dismissals,
+}
+
+impl Subject {
+    fn of_device(device: Device) -> Self {
+        match device {
+            Device::Machine(machine) => Self::Machine(machine),
+            Device::Guest(host, key) => Self::Guest(host, key),
+        }
+    }
 }
 
 /// The entries and their verdict.
@@ -105,6 +125,7 @@ pub(crate) struct Judge {
     /// The present and former members, by their numbers in the index.
     outcomes: Vec<Outcome>,
     terms: BTreeMap<NodeId, Vec<Term>>,
+    successions: BTreeMap<Name, Succession>,
     /// For each invite, the entries that end it, and the admissions beyond its limit.
     limits: BTreeMap<Position, invites::Limits>,
     /// The users of each invite that has uses left.
@@ -145,6 +166,7 @@ impl Judge {
             verdict: Verdict::default(),
             outcomes: vec![],
             terms: BTreeMap::new(),
+            successions: BTreeMap::new(),
             limits: BTreeMap::new(),
             tallies: BTreeMap::new(),
             unspent: BTreeSet::new(),
@@ -173,6 +195,7 @@ impl Judge {
             self.contests.remove(&subject);
             let setbacks = match subject {
                 Subject::Office(node) => self.judge_office(node),
+                Subject::User(number) => self.judge_user(number),
                 Subject::Invite(invite) => self.judge_invite(invite),
                 Subject::Machine(machine) => self.judge_machine(machine),
                 Subject::Keys(node) => self.judge_keys(node),
@@ -239,26 +262,6 @@ impl Judge {
         self.dismissed = lists.flatten().collect();
         self.changes.setbacks = true;
         vec![]
-    }
-
-    fn judge_guest(&mut self, guest: (Ipv6Addr, GuestKey)) -> Vec<Setback> {
-        let entries = self.index.guests.get(&guest).into_iter().flatten().copied();
-        let (counting, void): (Vec<_>, Vec<_>) = entries.partition(|entry| self.counts(*entry));
-
-        let latest = counting.into_iter().max_by_key(|it| self.graph.date(*it));
-        let removed = match latest.and_then(|entry| self.graph.decision(entry)) {
-            Some(Decision::RemoveGuest(removed)) => Some(removed),
-            _ => self.index.inherited.guest(&guest).cloned(),
-        };
-        self.changes.guests = true;
-
-        if let Some(removed) = removed {
-            self.verdict.removed_guests.insert(guest, removed);
-            return vec![];
-        }
-        self.verdict.removed_guests.remove(&guest);
-        let setback = |entry| self.setback(entry, None, Reason::SignerNotAdmin);
-        void.into_iter().map(setback).collect()
     }
 
     /// The latest network key. Between concurrent ones, the higher epoch wins, and then the lower

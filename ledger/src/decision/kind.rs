@@ -23,6 +23,11 @@ pub(crate) enum Kind {
     Dismiss,
     Inherit,
     Authority,
+    /// A change of a user that takes access away.
+    RestrictUser,
+    /// Any other change of a user.
+    ChangeUser,
+    Own,
     /// [`Note::Upgraded`].
     Upgraded,
     /// Any other note.
@@ -50,6 +55,9 @@ impl Decision {
             Self::Dismiss(_) => Kind::Dismiss,
             Self::Inherit(_) => Kind::Inherit,
             Self::Authority(_) => Kind::Authority,
+            Self::User { change, .. } if change.is_removal() => Kind::RestrictUser,
+            Self::User { .. } => Kind::ChangeUser,
+            Self::Own { .. } => Kind::Own,
             Self::Note(Note::Upgraded) => Kind::Upgraded,
             Self::Note(_) => Kind::Note,
         }
@@ -82,7 +90,12 @@ impl Kind {
     pub(crate) fn is_removal(self) -> bool {
         matches!(
             self,
-            Self::Revoke | Self::Remove | Self::Cancel | Self::RemoveGuest | Self::Policy
+            Self::Revoke
+                | Self::Remove
+                | Self::Cancel
+                | Self::RemoveGuest
+                | Self::Policy
+                | Self::RestrictUser
         )
     }
 }

@@ -32,6 +32,9 @@ impl Ledger {
             let Some(decision) = self.decision(entry) else {
                 continue;
             };
+            if let Decision::User { user, .. } = &decision {
+                self.judge.report_user(user);
+            }
             let id = decision.machine();
             if self.holds.0.remove(entry).is_none() {
                 self.holds.0.insert(*entry, decision);
@@ -68,7 +71,7 @@ impl Ledger {
         self.holds.0.contains_key(entry)
     }
 
-    fn held(&self) -> impl Iterator<Item = &Decision> {
+    pub(super) fn held(&self) -> impl Iterator<Item = &Decision> {
         self.holds.0.values()
     }
 

@@ -140,7 +140,10 @@ impl Ledger {
         self.invites_at(expiries.map(|(_, entry)| *entry))
     }
 
-    fn invites_at(&self, entries: impl Iterator<Item = Position>) -> impl Iterator<Item = &Invite> {
+    pub(super) fn invites_at(
+        &self,
+        entries: impl Iterator<Item = Position>,
+    ) -> impl Iterator<Item = &Invite> {
         entries.filter_map(|entry| self.verdict().invites.get(&self.graph().id(entry)))
     }
 

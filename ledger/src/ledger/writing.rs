@@ -188,6 +188,7 @@ impl Ledger {
             offices: true,
             invites: true,
             guests: true,
+            users: true,
             versions: true,
             authority: true,
             network_key: true,

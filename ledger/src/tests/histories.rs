@@ -114,11 +114,12 @@ impl History {
 
         // The root key ends an admin before it revokes its keys.
         let spares = signer == ROOT && view.verdict().offices.contains_key(&machine);
-        let decision = match (self.random.below(24), invite) {
+        let decision = match (self.random.below(30), invite) {
             (0..5, Some(invite)) => Decision::Admit(Box::new(Admission {
                 keys: admission(&newcomer).keys,
                 is_approved: false,
                 invite: Some(invite),
+                owner: view.terms_in(&invite).and_then(|it| it.owner.clone()),
                 ..admission(self.pick(&[place, &newcomer]))
             })),
             (5, Some(invite)) => Decision::Cancel(invite),
@@ -149,6 +150,11 @@ impl History {
                 view.set_policy(signer, parent);
                 return;
             }
+            (24..29, _) => self.decision_about_user(machine, view),
+            (29, _) => {
+                view.invite_user(signer, "ana");
+                return;
+            }
             (21, _) => self.rare_decision(view),
             _ => {
                 view.invite(signer, self.pick(&[Some(1), Some(2), None]));
@@ -156,6 +162,27 @@ impl History {
             }
         };
         view.decide(signer, decision);
+    }
+
+    fn decision_about_user(&mut self, machine: NodeId, view: &View) -> Decision {
+        let user = name(self.pick(&["ana", "ana", "bob"]));
+        let change = match self.random.below(12) {
+            0..3 => UserChange::Add,
+            3 => UserChange::Remove,
+            4 => UserChange::Suspend,
+            5 => UserChange::Resume,
+            6 => UserChange::Limit(self.pick(&[1, 2])),
+            7 => UserChange::JoinGroup(name("ops")),
+            8 => UserChange::LeaveGroup(name("ops")),
+            _ => {
+                let phone = Device::Guest(view.machine("a").ipv6, GuestKey([1; 32]));
+                return Decision::Own {
+                    device: self.pick(&[Device::Machine(machine), Device::Machine(machine), phone]),
+                    owner: self.pick(&[true, true, false]).then_some(user),
+                };
+            }
+        };
+        Decision::User { user, change }
     }
 
     fn rare_decision(&mut self, view: &View) -> Decision {

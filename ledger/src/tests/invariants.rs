@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use wire::SplitMix64;
 
 use super::*;
-use crate::InviteEnd;
+use crate::{InviteEnd, User};
 
 pub(super) fn check(view: &View) {
     equals_a_restart(view);
@@ -13,6 +13,7 @@ pub(super) fn check(view: &View) {
     decisions_are_accounted_for(view);
     invites_keep_their_limits(view);
     removals_win(view);
+    suspensions_and_removals_of_users_win(view);
     only_the_root_key_changes_admins(view);
 }
 
@@ -33,7 +34,12 @@ pub(super) fn equals_another_order(view: &View, random: &mut SplitMix64) {
 
 /// Most machines are read from their entries again, so they could change without being judged.
 fn receive_and_report(view: &mut View, entry: &Entry) {
-    let before: Vec<_> = view.machines().collect();
+    let with_user = |view: &View, machine: Machine| {
+        let owner = view.owner_of(&Device::Machine(machine.id));
+        let is_suspended = view.has_inactive_owner(&Device::Machine(machine.id));
+        (machine, owner, is_suspended)
+    };
+    let before: Vec<_> = view.machines().map(|it| with_user(view, it)).collect();
     view.receive(entry);
 
     let reported = view.ledger.take_changes().nodes;
@@ -41,7 +47,8 @@ fn receive_and_report(view: &mut View, entry: &Entry) {
         let summary = view.judge.summary(&machine.id).unwrap();
         assert_eq!((summary.state, summary.ipv4), (machine.state, machine.ipv4));
         assert!(
-            before.contains(&machine) || reported.contains(&machine.keys.node),
+            before.contains(&with_user(view, machine.clone()))
+                || reported.contains(&machine.keys.node),
             "a change of {machine:?} is not reported"
         );
     }
@@ -128,11 +135,46 @@ fn holds(view: &View, entry: EntryId, decision: &Decision) -> bool {
         Decision::RemoveGuest(it) => verdict.removed_guests.contains_key(&(it.host, it.key)),
         Decision::Authority(terms) => verdict.authority >= Some(*terms),
         Decision::Policy { .. } => view.has_version(&entry),
+        Decision::User { user, change } => holds_for_user(verdict.users.get(user), change),
+        Decision::Own { device, owner } => {
+            let is_gone = matches!(device, Device::Machine(_)) && member.is_none();
+            is_gone || view.ownership(device).map(|it| &it.user) == owner.as_ref()
+        }
         Decision::Close(_)
         | Decision::NetworkKey { .. }
         | Decision::Dismiss(_)
         | Decision::Inherit(_)
         | Decision::Note(_) => true,
+    }
+}
+
+fn holds_for_user(user: Option<&User>, change: &UserChange) -> bool {
+    let Some(user) = user else {
+        return *change != UserChange::Add;
+    };
+    match change {
+        UserChange::Add => true,
+        UserChange::Remove => false,
+        UserChange::Suspend => user.is_suspended,
+        UserChange::Resume => !user.is_suspended,
+        UserChange::Limit(limit) => user.limit == *limit,
+        UserChange::JoinGroup(group) => user.groups.contains(group),
+        UserChange::LeaveGroup(group) => !user.groups.contains(group),
+    }
+}
+
+/// Whether a valid change of a user ends the effect of another one.
+fn replaces_for_user(is_later: bool, other: &UserChange, change: &UserChange) -> bool {
+    use UserChange::{Add, JoinGroup, LeaveGroup, Limit, Remove, Resume, Suspend};
+
+    match (change, other) {
+        (Add | Remove, Add | Remove)
+        | (Suspend | Resume, Suspend | Resume)
+        | (Limit(_), Limit(_))
+        | (JoinGroup(_) | LeaveGroup(_), JoinGroup(_) | LeaveGroup(_)) => is_later,
+        // The change may be about a user who is gone.
+        (Suspend | Resume | Limit(_) | JoinGroup(_) | LeaveGroup(_), Remove) => true,
+        _ => false,
     }
 }
 
@@ -170,6 +212,16 @@ fn replaces(view: &View, other: &Taken, taken: &Taken) -> bool {
         (Admit(it), Revoke { node, .. } | Leave { machine: node }) => {
             let is_approval = it.is_approved && taken.is_valid;
             it.keys.node == *node && (is_later || !is_approval)
+        }
+        (
+            Decision::User { user, change },
+            Decision::User {
+                user: it,
+                change: other_change,
+            },
+        ) => other.is_valid && user == it && replaces_for_user(is_later, other_change, change),
+        (Decision::Own { device, .. }, Decision::Own { device: it, .. }) => {
+            overrides && device == it
         }
         // The uses of a void invite have the setbacks.
         (Decision::Invite(_), Admit(it)) => it.invite == Some(taken.entry),
@@ -231,6 +283,41 @@ fn removals_win(view: &View) {
         assert!(
             is_removed || valid.iter().any(renews),
             "a removed tag is back"
+        );
+    }
+}
+
+/// A device has its user's access only if some entry has given it to that user after each removal,
+/// and each suspension has ended.
+fn suspensions_and_removals_of_users_win(view: &View) {
+    let mut valid = decisions(view);
+    valid.retain(|it| it.is_valid);
+    let entries_with = |user: &Name, change: UserChange| {
+        let user = user.clone();
+        let decision = Decision::User { user, change };
+        let matching = valid.iter().filter(|it| it.decision == decision);
+        Vec::from_iter(matching.map(|it| it.entry))
+    };
+    let is_followed =
+        |entry: &EntryId, by: &[EntryId]| by.iter().any(|it| view.precedes(entry, it));
+
+    for device in view.verdict().owners.keys() {
+        let Some(user) = view.owner_of(device).map(|owner| owner.user) else {
+            continue;
+        };
+        let gives_it = |it: &&Taken| it.decision.ownership() == Some((*device, &user));
+        let gifts = Vec::from_iter(valid.iter().filter(gives_it).map(|it| it.entry));
+        let removals = entries_with(&user, UserChange::Remove);
+        assert!(
+            removals.iter().all(|it| is_followed(it, &gifts)),
+            "a new user has a device of a removed one"
+        );
+
+        let resumptions = entries_with(&user, UserChange::Resume);
+        let suspensions = entries_with(&user, UserChange::Suspend);
+        assert!(
+            !removals.is_empty() || suspensions.iter().all(|it| is_followed(it, &resumptions)),
+            "a suspended user has access"
         );
     }
 }

@@ -32,6 +32,7 @@ pub(super) struct Fields<'a> {
     pub(super) departures: Field<NodeId>,
     pub(super) names: Field<&'a Name>,
     pub(super) addresses: Field<Ipv4Addr>,
+    pub(super) owners: Field<Option<&'a Name>>,
     /// For each item, whether a change adds it.
     pub(super) items: BTreeMap<&'a Item, Field<bool>>,
 }
@@ -43,7 +44,7 @@ impl<T> Default for Field<T> {
 }
 
 impl<T: Copy> Field<T> {
-    fn push(&mut self, entry: Position, value: T, void: Option<Reason>) {
+    pub(super) fn push(&mut self, entry: Position, value: T, void: Option<Reason>) {
         self.0.push(Change { entry, value, void });
     }
 
@@ -91,7 +92,17 @@ impl<'a> Fields<'a> {
             self.names.push(entry, &admission.name, None);
             self.addresses.push(entry, admission.ipv4, None);
             self.change_items(entry, &admission.items, true, None);
+            if let Some(owner) = &admission.owner {
+                self.owners.push(entry, Some(owner), None);
+            }
         }
+    }
+
+    /// Whether the machine has an item. One that belongs to a user has no tags.
+    pub(super) fn has_item(&self, item: &Item, graph: &Graph) -> bool {
+        let has_owner = || self.owners.current(graph).and_then(|it| it.value).is_some();
+        let is_excluded = matches!(item, Item::Tag(_)) && has_owner();
+        !is_excluded && self.items[item].addition(graph).is_some()
     }
 
     fn change_items(
@@ -139,6 +150,7 @@ impl Judge {
                 }
                 Decision::Rename { name, .. } => fields.names.push(entry, name, void),
                 Decision::Assign { ipv4, .. } => fields.addresses.push(entry, *ipv4, void),
+                Decision::Own { owner, .. } => fields.owners.push(entry, owner.as_ref(), void),
                 Decision::Add { items, .. } => fields.change_items(entry, items, true, void),
                 Decision::Remove { items, .. } => {
                     fields.change_items(entry, items, false, void);
@@ -147,6 +159,21 @@ impl Judge {
             }
         }
         fields
+    }
+
+    /// The changes to another value than the present one, which no valid change has replaced.
+    pub(super) fn lost_changes<T: Copy + PartialEq>(
+        &self,
+        field: &Field<T>,
+        present: Option<T>,
+    ) -> Vec<(Position, Reason)> {
+        let latest = self.graph.latest(field.valid().map(|change| change.entry));
+        let is_replaced = |entry| latest.iter().any(|it| self.graph.precedes(entry, *it));
+        let others = field.0.iter().filter(|it| Some(it.value) != present);
+        others
+            .filter(|change| !is_replaced(change.entry))
+            .map(|change| (change.entry, change.void.unwrap_or(Reason::Overruled)))
+            .collect()
     }
 
     /// Why an entry is void; `None` if it is valid.

@@ -8,12 +8,12 @@ use smallvec::SmallVec;
 use wire::invite::SignedTerms;
 use wire::policy::PolicyVersion;
 use wire::record::RemovedGuest;
-use wire::{ChunkId, EntryId, GuestKey, InviteId, NodeId};
+use wire::{ChunkId, EntryId, GuestKey, InviteId, Name, NodeId};
 
 use super::{Judge, Subject};
 use crate::graph::Position;
 use crate::growth::{Grow, NumberedMap};
-use crate::{Decision, Entry, Inherited, InheritedMachine, Note, Statement};
+use crate::{Cause, Decision, Device, Entry, Inherited, InheritedMachine, Note, Statement};
 
 /// The positions of entries, each list in ascending order.
 #[derive(Clone, Default)]
@@ -31,7 +31,9 @@ pub(crate) struct Index {
     pub(crate) invite_ids: BTreeMap<InviteId, Vec<Position>>,
     /// The invites by their expiry, in seconds since 1970.
     pub(crate) expiries: BTreeSet<(u64, Position)>,
+    /// The entries that remove each guest, or change its owner.
     pub(super) guests: BTreeMap<(Ipv6Addr, GuestKey), Vec<Position>>,
+    pub(crate) users: NumberedMap<Name, UserEntries>,
     pub(super) versions: Vec<Position>,
     pub(super) network_keys: Vec<Position>,
     /// The entries after which the network needs a new key.
@@ -47,6 +49,17 @@ pub(crate) struct InviteEntries {
     /// The entries that cancel or close it.
     pub(super) ends: Vec<Position>,
     pub(super) admissions: Vec<Position>,
+}
+
+/// Everything that names a user.
+#[derive(Clone, Default)]
+pub(crate) struct UserEntries {
+    pub(super) changes: Vec<Position>,
+    pub(crate) invites: Vec<Position>,
+    /// The devices that any entry gives to the user.
+    pub(super) devices: BTreeSet<Device>,
+    /// The entries that the user has asked for.
+    pub(crate) requests: Vec<Position>,
 }
 
 /// The facts from version 0.2.
@@ -75,10 +88,21 @@ impl Index {
         self.machines.get(machine).map_or(&[], SmallVec::as_slice)
     }
 
+    /// The devices that any entry gives to a user, whether it holds or not.
+    pub(crate) fn devices_of(&self, user: &Name) -> impl Iterator<Item = Device> + use<'_> {
+        let entries = self.users.get(user).into_iter();
+        entries.flat_map(|it| it.devices.iter().copied())
+    }
+
+    fn of_user(&mut self, user: &Name) -> &mut UserEntries {
+        self.users.entry(user.clone()).or_default()
+    }
+
     /// The entries of a subject that may be removals.
     pub(super) fn removal_candidates<'a>(&'a self, subject: &'a Subject) -> &'a [Position] {
         match subject {
             Subject::Machine(machine) => self.about_machine(machine),
+            Subject::User(number) => &self.users[*number].changes,
             Subject::Invite(invite) => &self.invites[invite].ends,
             Subject::Guest(host, key) => self.guests.get(&(*host, *key)).map_or(&[], Vec::as_slice),
             Subject::Version(version) => std::slice::from_ref(version),
@@ -155,6 +179,9 @@ impl Judge {
             self.file(position, signer, decision);
             self.mark_subjects_of(position, decision);
         }
+        if let Some(Cause::User { user, .. }) = statement.map(|it| &it.cause) {
+            self.index.of_user(user).requests.push(position);
+        }
         if is_of_root {
             // The root key may be the first to see one of two rival claims.
             self.marked.extend(&self.contests);
@@ -164,7 +191,14 @@ impl Judge {
 
     /// Enters a decision in the lists of its subjects.
     fn file(&mut self, entry: Position, signer: NodeId, decision: &Decision) {
-        let invite = self.invite_named_by(entry, decision);
+        self.file_under_machine(entry, decision);
+        if let Some((device, user)) = decision.ownership() {
+            self.index.of_user(user).devices.insert(device);
+        }
+        self.file_under_other_subject(entry, signer, decision);
+    }
+
+    fn file_under_machine(&mut self, entry: Position, decision: &Decision) {
         let index = &mut self.index;
         if let Some(machine) = decision.machine() {
             index.machines.grow_for(1);
@@ -182,7 +216,11 @@ impl Judge {
             }
             index.successors.entry(node).or_default().insert(machine);
         }
+    }
 
+    fn file_under_other_subject(&mut self, entry: Position, signer: NodeId, decision: &Decision) {
+        let invite = self.invite_named_by(entry, decision);
+        let index = &mut self.index;
         match decision {
             Decision::Grant { node, .. } => index.offices.entry(*node).or_default().push(entry),
             Decision::End { node, .. } => {
@@ -215,6 +253,11 @@ impl Judge {
                 let entries = index.guests.entry((guest.host, guest.key)).or_default();
                 entries.push(entry);
             }
+            Decision::Own {
+                device: Device::Guest(host, key),
+                ..
+            } => index.guests.entry((*host, *key)).or_default().push(entry),
+            Decision::User { user, .. } => index.of_user(user).changes.push(entry),
             Decision::Policy { .. } => index.versions.push(entry),
             Decision::NetworkKey { .. } => index.network_keys.push(entry),
             Decision::Dismiss(_) => index.dismissals.push(entry),
@@ -231,6 +274,7 @@ impl Judge {
             | Decision::Assign { .. }
             | Decision::Add { .. }
             | Decision::Remove { .. }
+            | Decision::Own { .. }
             | Decision::Note(Note::Upgraded) => {}
             Decision::Note(_) => index.notes.push(entry),
         }
@@ -243,6 +287,9 @@ impl Judge {
         let with_id = self.index.invite_ids.entry(terms.terms().id).or_default();
         with_id.push(entry);
         self.index.expiries.insert((terms.terms().expires_s, entry));
+        if let Some(user) = &terms.terms().owner {
+            self.index.of_user(user).invites.push(entry);
+        }
 
         let entries = InviteEntries {
             terms: Arc::new(terms),
@@ -277,6 +324,8 @@ impl Judge {
             | Decision::Revoke { node, .. } => Some(Subject::Office(*node)),
             Decision::Leave { .. } => Some(Subject::Office(self.graph.signer(entry))),
             Decision::RemoveGuest(guest) => Some(Subject::Guest(guest.host, guest.key)),
+            Decision::Own { device, .. } => Some(Subject::of_device(*device)),
+            Decision::User { user, .. } => self.index.users.get_index_of(user).map(Subject::User),
             Decision::Policy { .. } => Some(Subject::Version(entry)),
             Decision::Dismiss(_) => Some(Subject::Dismissals),
             Decision::Invite(_) | Decision::Cancel(_) | Decision::Close(_) | Decision::Admit(_) => {

@@ -46,7 +46,7 @@ impl Invite {
 pub enum InviteEnd {
     /// An admin has closed it after its expiry. Its leases stay valid.
     Closed,
-    /// An admin has cancelled it, or its maker is no longer an admin.
+    /// An admin has cancelled it or removed its user, or its maker is no longer an admin.
     Cancelled,
 }
 
@@ -108,8 +108,11 @@ impl Judge {
         let entries = &self.index.invites[&entry];
         let signed = entries.terms.clone();
         let ends = entries.ends.iter().filter(|end| self.counts(**end));
-        let (cancellations, closings): (Vec<Position>, Vec<Position>) =
+        let (mut cancellations, closings): (Vec<Position>, Vec<Position>) =
             ends.partition(|end| self.is_cancellation(**end));
+        if let Some(user) = &signed.terms().owner {
+            cancellations.extend(self.removals_of_user(user, entry));
+        }
         let maker_end = self.end_of_maker(entry);
         let end = if maker_end.is_some() || !cancellations.is_empty() {
             Some(InviteEnd::Cancelled)

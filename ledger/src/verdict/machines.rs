@@ -11,7 +11,7 @@ use super::fields::{Change, Field, Fields};
 use super::{Judge, Reason, Setback};
 use crate::graph::Position;
 use crate::limits::FORMER_NAME_LIFE_S;
-use crate::{Admission, Cause, Item, Keys};
+use crate::{Admission, Cause, Device, Item, Keys};
 
 /// A present or former member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,11 +84,15 @@ impl Judge {
 
         let keys = fields.admissions.0.iter().map(|it| it.value.keys.node);
         let keys: Vec<NodeId> = keys.chain([id]).collect();
+        let ownership = self.ownership(&fields.owners);
 
         if is_revoked && draft.is_none() {
             self.verdict.revoked_keys.insert(id);
         } else {
             self.verdict.revoked_keys.remove(&id);
+        }
+        if self.set_ownership(Device::Machine(id), ownership) {
+            self.changes.nodes.extend(&keys);
         }
         self.changes.nodes.insert(id);
         self.replace_key_claims(id, &keys, draft.as_ref());
@@ -132,8 +136,8 @@ impl Judge {
         let signer = self
             .signer(admission.entry)
             .or(inherited.map(|it| it.signer));
-        let present = fields.items.iter();
-        let present = present.filter(|(_, field)| field.addition(&self.graph).is_some());
+        let items = fields.items.keys().copied();
+        let items = items.filter(|item| fields.has_item(item, &self.graph));
         let derived_ipv6 = wire::address::ipv6_address(&self.scope.network(), &id);
         Some(Machine {
             id,
@@ -145,7 +149,7 @@ impl Judge {
             ipv6: inherited
                 .and_then(|it| it.kept_ipv6)
                 .unwrap_or(derived_ipv6),
-            items: present.map(|(item, _)| (*item).clone()).collect(),
+            items: items.cloned().collect(),
             is_ephemeral,
             joined_s,
             serial: inherited.map_or(joined_s << SERIAL_BITS, |it| it.serial),
@@ -326,15 +330,17 @@ impl Judge {
             && !fields.admissions.is_replaced(revocation.entry, &self.graph)
     }
 
-    /// The changes of a member's name, address and items that do not hold.
+    /// The changes of a member's name, address, owner and items that do not hold.
     fn field_setbacks(&self, id: NodeId, fields: &Fields<'_>) -> Vec<Setback> {
         let name = fields.names.current(&self.graph);
         let address = fields.addresses.current(&self.graph);
 
         let mut lost = self.lost_changes(&fields.names, name.map(|it| it.value));
         lost.extend(self.lost_changes(&fields.addresses, address.map(|it| it.value)));
-        for field in fields.items.values() {
-            let is_present = field.addition(&self.graph).is_some();
+        let owner = fields.owners.current(&self.graph).and_then(|it| it.value);
+        lost.extend(self.lost_changes(&fields.owners, Some(owner)));
+        for (item, field) in &fields.items {
+            let is_present = fields.has_item(item, &self.graph);
             lost.extend(self.lost_changes(field, Some(is_present)));
         }
 
@@ -353,20 +359,5 @@ impl Judge {
 
         let setback = |(entry, reason)| self.setback(entry, Some(id), reason);
         lost.into_iter().map(setback).collect()
-    }
-
-    /// The changes to another value than the present one, which no valid change has replaced.
-    fn lost_changes<T: Copy + PartialEq>(
-        &self,
-        field: &Field<T>,
-        present: Option<T>,
-    ) -> Vec<(Position, Reason)> {
-        let latest = self.graph.latest(field.valid().map(|change| change.entry));
-        let is_replaced = |entry| latest.iter().any(|it| self.graph.precedes(entry, *it));
-        let others = field.0.iter().filter(|it| Some(it.value) != present);
-        others
-            .filter(|change| !is_replaced(change.entry))
-            .map(|change| (change.entry, change.void.unwrap_or(Reason::Overruled)))
-            .collect()
     }
 }
