@@ -44,6 +44,7 @@ fn compile(bencher: divan::Bencher<'_, '_>, rules: usize) {
         is_exit: false,
         is_admin: false,
         is_provisional: false,
+        owner: None,
     };
     let inventory = Inventory {
         machines: (0..200).map(machine).collect(),

@@ -1,10 +1,9 @@
 //! Checks a document against the network: its expectations, and probable mistakes.
 
 use crate::document::{Section, SectionKind};
-use crate::row_set::RowSet;
 use crate::selector::{Destination, Selector};
 use crate::table::Origin;
-use crate::{Ports, Question, Resource, Table};
+use crate::{Ports, Question, Relation, Resource, Table};
 use problem::Warning;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::Name;
@@ -93,12 +92,18 @@ impl Table {
         self.document
             .expectations()
             .flat_map(Section::pairs)
-            .flat_map(|(from, to)| {
+            .flat_map(move |(from, to)| {
                 let destinations = self.matching(&to.selector);
                 self.matching(from)
                     .iter()
                     .flat_map(move |from| destinations.iter().map(move |to| (*from, *to)))
+                    .filter(move |pair| self.is_meant(*pair, &to.selector))
             })
+    }
+
+    /// Whether a destination that matches the second party of a pair does so for this source.
+    pub(crate) fn is_meant(&self, (from, to): (usize, usize), selector: &Selector) -> bool {
+        *selector != Selector::SameOwner || self.owners.relation(from, to) == Relation::SameOwner
     }
 
     /// Describes a pair of parties for which an expectation fails.
@@ -124,62 +129,53 @@ impl Table {
         to: &Destination,
         expects_allowed: bool,
     ) -> Option<Question> {
-        // Two of each group, because a party is never tested against itself.
-        let samples = |parties: &[usize], rows: &[RowSet]| -> Vec<usize> {
-            let groups = groups(parties.iter().copied(), |party| &rows[party]);
-            groups
-                .into_iter()
-                .flat_map(|group| group.into_iter().take(2))
-                .collect()
-        };
-        let sources = samples(self.matching(from), &self.as_source);
+        let sources = self.matching(from);
+        for (ports, mut destinations) in self.resolve(to) {
+            // Otherwise a new private replica would break every expectation that a machine reaches
+            // everyone.
+            destinations.retain(|party| !expects_allowed || !self.is_private[*party]);
 
-        self.resolve(to)
-            .into_iter()
-            .find_map(|(ports, mut destinations)| {
-                // Otherwise a new private replica would break every expectation that a machine
-                // reaches everyone.
-                destinations.retain(|party| !expects_allowed || !self.is_private[*party]);
-                let destinations = samples(&destinations, &self.as_destination);
-                let pairs = sources
-                    .iter()
-                    .flat_map(|from| destinations.iter().map(move |to| (*from, *to)));
-                pairs
-                    .filter(|(from, to)| from != to)
-                    .find_map(|(from, to)| {
-                        // The links between programs follow from other rules, and must not decide
-                        // an expectation without ports.
-                        if ports.is_none()
-                            && self
-                                .rows(from, to)
-                                .all(|row| matches!(row.origin, Origin::Links { .. }))
-                        {
-                            return expects_allowed.then_some(Question {
-                                from,
-                                to,
-                                ports: None,
-                            });
-                        }
+            let fails = |(from, to)| {
+                let ports = ports.clone();
+                self.contradiction(Question { from, to, ports }, expects_allowed)
+            };
+            let found = if to.selector == Selector::SameOwner {
+                let mut pairs = self.sample_pairs_of_same_owner(sources, &destinations);
+                pairs.find_map(fails)
+            } else {
+                self.sample_pairs(sources, &destinations).find_map(fails)
+            };
+            if found.is_some() {
+                return found;
+            }
+        }
+        None
+    }
 
-                        if expects_allowed {
-                            let question = Question {
-                                from,
-                                to,
-                                ports: ports.clone(),
-                            };
-                            return (!self.is_allowed(&question)).then_some(question);
-                        }
+    /// The part of a question whose answer is not the expected one.
+    fn contradiction(&self, question: Question, expects_allowed: bool) -> Option<Question> {
+        let Question { from, to, .. } = question;
+        if from == to {
+            return None;
+        }
 
-                        let open = self
-                            .ports(from, to)
-                            .intersection(ports.as_ref().unwrap_or(&Ports::all()));
-                        (!open.is_empty()).then_some(Question {
-                            from,
-                            to,
-                            ports: Some(open),
-                        })
-                    })
-            })
+        // The links between programs follow from other rules, and must not decide an expectation
+        // without ports.
+        let mut rows = self.rows(from, to);
+        if question.ports.is_none() && rows.all(|row| matches!(row.origin, Origin::Links { .. })) {
+            return expects_allowed.then_some(question);
+        }
+        if expects_allowed {
+            return (!self.is_allowed(&question)).then_some(question);
+        }
+
+        let asked = question.ports.unwrap_or_else(Ports::all);
+        let open = self.ports(from, to).intersection(&asked);
+        (!open.is_empty()).then_some(Question {
+            from,
+            to,
+            ports: Some(open),
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::check::groups;
-use crate::{Party, Ports, Table};
+use crate::{Party, Ports, Relation, Table};
 
 /// A change of access: each source gains or loses the same access to each destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,6 +16,8 @@ pub struct AccessChange {
     pub destinations: Vec<String>,
     /// The traffic; empty for resources.
     pub ports: Ports,
+    /// If present, the change applies only to the pairs with this relation.
+    pub relation: Option<Relation>,
 }
 
 /// The access that parties gain or lose. Gains come first: they are the greater risk, and callers
@@ -73,46 +75,90 @@ fn collect<const N: usize>(
 
     // One party represents each group. Collect the destinations with the same change for each group
     // of sources, then join the sources whose results are equal.
-    let mut changes = BTreeMap::<(bool, Ports, BTreeSet<usize>), BTreeSet<usize>>::new();
+    let mut changes = BTreeMap::<(Traffic, BTreeSet<usize>), BTreeSet<usize>>::new();
     for from in &sources {
-        let mut of_source = BTreeMap::<(bool, Ports), BTreeSet<usize>>::new();
+        let mut of_source = BTreeMap::<Traffic, BTreeSet<usize>>::new();
         for group in candidates(&effects, [before, after], from[0]) {
             let to = &destinations[group];
-            let old = before.ports(from[0], to[0]);
-            let new = after.ports(from[0], to[0]);
-            let selected = select(&old, &new).into_iter();
-            for change in selected.filter(|(_, ports)| !ports.is_empty()) {
+            for traffic in selected_traffic([before, after], (from[0], to[0]), &select) {
                 // A party's access to itself is no change, unless its group has other sources.
                 of_source
-                    .entry(change)
+                    .entry(traffic)
                     .or_default()
                     .extend(to.iter().filter(|to| from[..] != [**to]));
             }
         }
 
-        for ((is_gained, ports), to) in of_source {
-            if !to.is_empty() {
-                changes
-                    .entry((is_gained, ports, to))
-                    .or_default()
-                    .extend(from);
-            }
+        for (traffic, to) in of_source {
+            changes.entry((traffic, to)).or_default().extend(from);
         }
     }
 
-    let labels = |parties: BTreeSet<usize>| {
-        parties
-            .into_iter()
-            .map(|party| after.label(party))
-            .collect()
-    };
-    let change = |((is_gained, ports, to), from)| AccessChange {
-        is_gained,
-        sources: labels(from),
-        destinations: labels(to),
-        ports,
-    };
-    changes.into_iter().map(change).collect()
+    let describe = |((traffic, to), from)| describe(traffic, from, to, after);
+    changes.into_iter().filter_map(describe).collect()
+}
+
+/// The part of an [`AccessChange`] that is the same for all its pairs.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Traffic {
+    is_gained: bool,
+    ports: Ports,
+    relation: Option<Relation>,
+}
+
+/// The traffic that `select` takes for the groups of two parties. It has a relation only if that
+/// makes a difference.
+fn selected_traffic<const N: usize>(
+    tables: [&Table; 2],
+    (from, to): (usize, usize),
+    select: impl Fn(&Ports, &Ports) -> [(bool, Ports); N],
+) -> Vec<Traffic> {
+    let [same, unrelated] = [Relation::SameOwner, Relation::Unrelated].map(|relation| {
+        let [old, new] = tables.map(|table| {
+            let rows = table.rows_if(from, to, relation);
+            rows.map(|row| row.ports.clone()).collect()
+        });
+        select(&old, &new)
+    });
+
+    let mut all = vec![];
+    for ((is_gained, same), (_, unrelated)) in same.into_iter().zip(unrelated) {
+        let traffic = |ports, relation| Traffic {
+            is_gained,
+            ports,
+            relation,
+        };
+        if same == unrelated {
+            all.push(traffic(same, None));
+        } else {
+            all.push(traffic(same, Some(Relation::SameOwner)));
+            all.push(traffic(unrelated, Some(Relation::Unrelated)));
+        }
+    }
+    all.retain(|traffic| !traffic.ports.is_empty());
+    all
+}
+
+/// Names the parties of a change. `None` if it applies to no pair of them.
+fn describe(
+    traffic: Traffic,
+    mut sources: BTreeSet<usize>,
+    mut destinations: BTreeSet<usize>,
+    table: &Table,
+) -> Option<AccessChange> {
+    if let Some(relation) = traffic.relation {
+        sources = table.owners.related(&sources, &destinations, relation);
+        destinations = table.owners.related(&destinations, &sources, relation);
+    }
+
+    let labels = |parties: &BTreeSet<usize>| parties.iter().map(|it| table.label(*it)).collect();
+    (!destinations.is_empty()).then(|| AccessChange {
+        is_gained: traffic.is_gained,
+        sources: labels(&sources),
+        destinations: labels(&destinations),
+        ports: traffic.ports,
+        relation: traffic.relation,
+    })
 }
 
 /// The access that the rows of two tables grant, independent of their row numbers.
@@ -135,11 +181,13 @@ impl Effects {
                 rows.for_each(|row| groups_of_rows[row].push(number));
             }
 
-            let effects = table.rows.iter().map(|row| &row.ports).zip(groups_of_rows);
+            let rows = table.rows.iter();
+            let traffic = rows.map(|row| (&row.ports, row.needs_same_owner));
+            let effects = traffic.zip(groups_of_rows);
             let number = |effect| {
                 *numbers
                     .entry(effect)
-                    .or_insert_with_key(|(_, groups): &(&Ports, Vec<usize>)| {
+                    .or_insert_with_key(|(_, groups): &(_, Vec<usize>)| {
                         destinations.push(groups.clone());
                         destinations.len() - 1
                     })

@@ -105,6 +105,14 @@ impl Document {
             .collect()
     }
 
+    /// Whether a rule names a guest. A guest that takes such a name may get its access.
+    #[must_use]
+    pub fn names_guest(&self, guest: &Name) -> bool {
+        let is_it =
+            |it: &Selector| matches!(it, Selector::Guest { name: Some(name), .. } if name == guest);
+        self.rules().flat_map(Section::selectors).any(is_it)
+    }
+
     /// All prefixes in the document.
     pub fn prefixes(&self) -> impl Iterator<Item = IpNet> {
         let prefix = |selector: &Selector| {
@@ -343,7 +351,7 @@ impl Parser<'_> {
 /// Why a source cannot be combined with a destination.
 fn mismatch(from: &Selector, to: &Destination) -> Option<String> {
     let why = match (from, to.selector.resource()) {
-        (Selector::User(..), None) => "packets do not show their user",
+        (Selector::Account(..), None) => "packets do not show their user",
         (Selector::Net(_), Some(_)) => "only nodes and guests can use resources",
         _ => return None,
     };

@@ -8,6 +8,7 @@ use crate::table::{Origin, Row};
 use crate::{Party, Ports, Table};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use wire::device::Owner;
 
 /// Whether one party may reach another.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,18 +39,6 @@ impl Questions {
             })
         })
     }
-}
-
-/// The first two of the parties that the rules treat alike. One would not suffice, because a party
-/// always reaches itself.
-fn two_of_each<T: Clone, K: Ord>(parties: &[T], key: impl Fn(&T) -> K) -> Vec<T> {
-    let mut counts = BTreeMap::<K, usize>::new();
-    let is_early = |party: &&T| {
-        let count = counts.entry(key(party)).or_default();
-        *count += 1;
-        *count <= 2
-    };
-    parties.iter().filter(is_early).cloned().collect()
 }
 
 /// A decision with its reason.
@@ -91,19 +80,21 @@ impl Table {
     /// Never: there is at least one question.
     #[must_use]
     pub fn decisive(&self, questions: &Questions) -> Question {
-        let Questions {
-            sources,
-            destinations,
-        } = questions;
-        let samples = Questions {
-            sources: two_of_each(sources, |from| &self.as_source[*from]),
-            destinations: two_of_each(destinations, |(ports, to)| {
-                (ports.clone(), &self.as_destination[*to])
-            }),
-        };
-        let first = samples
-            .iter()
-            .min_by_key(|it| (self.is_allowed(it), it.from == it.to));
+        let mut by_ports = BTreeMap::<&Option<Ports>, Vec<usize>>::new();
+        for (ports, to) in &questions.destinations {
+            by_ports.entry(ports).or_default().push(*to);
+        }
+
+        let samples = by_ports.iter().flat_map(|(ports, destinations)| {
+            let pairs = self.sample_pairs(&questions.sources, destinations);
+            pairs.map(|(from, to)| Question {
+                from,
+                to,
+                ports: (*ports).clone(),
+            })
+        });
+        let first =
+            samples.min_by_key(|it| (self.is_allowed(it), it.from == it.to, it.from, it.to));
         first.expect("`find` returns at least one party")
     }
 
@@ -130,6 +121,17 @@ impl Table {
         // Other texts are selectors, or else the bare name of a service. Without `ports`, the
         // question is about the ports that the selector or the service has.
         let destination = text.parse().or_else(|_| format!("service:{text}").parse());
+        if matches!(
+            &destination,
+            Ok(Destination {
+                selector: Selector::SameOwner,
+                ..
+            })
+        ) {
+            return Err(format!(
+                "{text} is only for rules: ask about a machine, or user:NAME"
+            ));
+        }
         let groups = destination
             .map(|destination| self.resolve(&destination))
             .unwrap_or_default();
@@ -322,6 +324,8 @@ impl Table {
             .find(|(_, parties)| parties.contains(&question.to));
         if resolved.is_none() {
             mismatches.push(self.is_not(question.to, std::slice::from_ref(&to.selector)));
+        } else if !self.is_meant((question.from, question.to), &to.selector) {
+            mismatches.push("they do not belong to the same user".to_owned());
         }
 
         let allowed = resolved
@@ -347,19 +351,29 @@ impl Table {
             self.label(party),
             list(selectors, " or ")
         );
-        let names_tag = selectors
-            .iter()
-            .any(|selector| matches!(selector.without_user(), Selector::Tag(_)));
-        if !names_tag {
-            return sentence;
-        }
         let Party::Machine(at) = self.parties[party] else {
             return sentence;
         };
-        match &self.inventory.machines[at].tags[..] {
-            [] => format!("{sentence} (it has no tags)"),
-            tags => format!("{sentence} (its tags: {})", list(tags, ", ")),
-        }
+
+        let machine = &self.inventory.machines[at];
+        let selectors = || selectors.iter().map(Selector::without_account);
+        let names_tag = selectors().any(|it| matches!(it, Selector::Tag(_)));
+        let names_group = selectors().any(|it| matches!(it, Selector::Group(_)));
+        let names_user =
+            selectors().any(|it| matches!(it, Selector::User(_) | Selector::SameOwner));
+        let remark = match (&machine.owner, &machine.tags[..]) {
+            (Some(Owner { user, groups }), _) if names_group && groups.is_empty() => {
+                format!("{user} is in no group")
+            }
+            (Some(Owner { user, groups }), _) if names_group => {
+                format!("the groups of {user}: {}", list(groups, ", "))
+            }
+            (_, []) if names_tag => "it has no tags".to_owned(),
+            (_, tags) if names_tag => format!("its tags: {}", list(tags, ", ")),
+            (None, _) if names_group || names_user => "it belongs to no user".to_owned(),
+            _ => return sentence,
+        };
+        format!("{sentence} ({remark})")
     }
 }
 

@@ -5,6 +5,7 @@ use crate::selector::Selector;
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use wire::device::Owner;
 use wire::{Name, NodeId};
 
 /// Everything that rules can name.
@@ -35,6 +36,8 @@ pub struct Machine {
     pub former_name: Option<Name>,
     /// The tags that admins have given it.
     pub tags: Vec<Name>,
+    /// The user to whom it belongs.
+    pub owner: Option<Owner>,
     /// Its mesh addresses.
     pub addresses: Vec<IpAddr>,
     /// Whether it offers to be an exit.
@@ -155,6 +158,11 @@ impl Inventory {
         // In a selector, `None` stands for any name.
         let mut selectors = vec![Selector::Everyone];
         selectors.extend(machine.tags.iter().cloned().map(Selector::Tag));
+        if let Some(Owner { user, groups }) = &machine.owner {
+            selectors.push(Selector::SameOwner);
+            selectors.extend([None, Some(user.clone())].map(Selector::User));
+            selectors.extend(groups.iter().cloned().map(Selector::Group));
+        }
         if machine.host.is_some() {
             let name = || Some(machine.name.clone());
             selectors.extend(

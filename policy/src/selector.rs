@@ -7,6 +7,9 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use wire::Name;
 
+/// The text of [`Selector::SameOwner`].
+const SAME_OWNER: &str = "same-owner";
+
 /// A set of parties. `None` in place of a name stands for `*`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Selector {
@@ -14,6 +17,12 @@ pub(crate) enum Selector {
     Everyone,
     Node(Option<Name>),
     Tag(Name),
+    /// The devices of a user.
+    User(Option<Name>),
+    /// The devices of all users in a group.
+    Group(Name),
+    /// For each source, the devices of its own user. Only a destination.
+    SameOwner,
     /// The replicas of a set.
     Work(Name),
     /// Any member can add a guest under any free name, so a guest's name counts only together with
@@ -30,8 +39,8 @@ pub(crate) enum Selector {
     Exit(Option<Name>),
     /// Matches no party. Only a destination.
     Resource(Resource),
-    /// One local user of some nodes. Only a source, and only for resources.
-    User(Box<Selector>, u32),
+    /// One local account of some nodes. Only a source, and only for resources.
+    Account(Box<Selector>, u32),
 }
 
 /// An entry of `to`.
@@ -56,9 +65,9 @@ impl Selector {
             | Self::Net(_)
             | Self::Service(Some(_))
             | Self::Exit(_) => wire::Revision::THIRD,
-            Self::Work(_) | Self::Service(None) | Self::Resource(_) | Self::User(..) => {
-                wire::Revision::FOURTH
-            }
+            Self::Work(_) | Self::Service(None) | Self::Resource(_) => wire::Revision::FOURTH,
+            Self::Account(machines, _) => machines.revision().max(wire::Revision::FOURTH),
+            Self::User(_) | Self::Group(_) | Self::SameOwner => wire::Revision::NINTH,
         }
     }
 
@@ -66,27 +75,27 @@ impl Selector {
     pub(crate) fn source(text: &str) -> Result<Self, String> {
         let (machines, uid) = split_user(text)?;
         match (machines.parse()?, uid) {
-            (Self::Service(_) | Self::Exit(_) | Self::Resource(_), _) => Err(format!(
-                "{text} can only be a destination: name a node or a tag as the source"
-            )),
+            (Self::Service(_) | Self::Exit(_) | Self::Resource(_) | Self::SameOwner, _) => Err(
+                format!("{text} can only be a destination: name a node or a tag as the source"),
+            ),
             (Self::Guest { .. } | Self::Net(_), Some(_)) => Err(format!(
                 "{text:?}: only nodes know their users, so write {machines}"
             )),
-            (selector, Some(uid)) => Ok(Self::User(Box::new(selector), uid)),
+            (selector, Some(uid)) => Ok(Self::Account(Box::new(selector), uid)),
             (selector, None) => Ok(selector),
         }
     }
 
     pub(crate) fn uid(&self) -> Option<u32> {
-        if let Self::User(_, uid) = self {
+        if let Self::Account(_, uid) = self {
             Some(*uid)
         } else {
             None
         }
     }
 
-    pub(crate) fn without_user(&self) -> &Self {
-        if let Self::User(machines, _) = self {
+    pub(crate) fn without_account(&self) -> &Self {
+        if let Self::Account(machines, _) = self {
             machines
         } else {
             self
@@ -107,11 +116,14 @@ impl Selector {
             Self::Node(name) | Self::Guest { host: name, .. } | Self::Exit(name) => name.as_ref(),
             Self::Everyone
             | Self::Tag(_)
+            | Self::User(_)
+            | Self::Group(_)
+            | Self::SameOwner
             | Self::Work(_)
             | Self::Net(_)
             | Self::Service(_)
             | Self::Resource(_) => None,
-            Self::User(machines, _) => machines.node_name(),
+            Self::Account(machines, _) => machines.node_name(),
         }
     }
 }
@@ -149,6 +161,9 @@ impl FromStr for Selector {
 
         match text.split_once(':') {
             None if text == "everyone" || text == "*" => Ok(Self::Everyone),
+            None if text == SAME_OWNER => Ok(Self::SameOwner),
+            Some(("user", user)) => pattern(user).map(Self::User),
+            Some(("group", group)) => name(group).map(Self::Group),
             Some(("node", node)) => pattern(node).map(Self::Node),
             Some(("tag", tag)) => name(tag).map(Self::Tag),
             Some(("work", set)) => name(set).map(Self::Work),
@@ -170,8 +185,9 @@ impl FromStr for Selector {
             Some(("exit", node)) => pattern(node).map(Self::Exit),
             Some(_) if Resource::has_kind(text) => text.parse().map(Self::Resource),
             Some(_) | None => Err(format!(
-                "{text:?} is not understood: write everyone, node:NAME, tag:NAME, work:NAME, \
-                 guest:NAME@MACHINE, net:PREFIX, service:NAME, exit:MACHINE or a resource ({})",
+                "{text:?} is not understood: write everyone, node:NAME, tag:NAME, user:NAME, \
+                 group:NAME, {SAME_OWNER}, work:NAME, guest:NAME@MACHINE, net:PREFIX, \
+                 service:NAME, exit:MACHINE or a resource ({})",
                 Resource::forms()
             )),
         }
@@ -203,6 +219,9 @@ impl fmt::Display for Selector {
             Self::Node(name) => write!(f, "node:{}", pattern(name)),
             Self::Work(set) => write!(f, "work:{set}"),
             Self::Tag(tag) => write!(f, "tag:{tag}"),
+            Self::User(user) => write!(f, "user:{}", pattern(user)),
+            Self::Group(group) => write!(f, "group:{group}"),
+            Self::SameOwner => f.write_str(SAME_OWNER),
             Self::Guest { host: None, .. } => f.write_str("guest:*"),
             Self::Guest {
                 name,
@@ -212,7 +231,7 @@ impl fmt::Display for Selector {
             Self::Service(name) => write!(f, "service:{}", pattern(name)),
             Self::Exit(name) => write!(f, "exit:{}", pattern(name)),
             Self::Resource(resource) => resource.fmt(f),
-            Self::User(machines, uid) => write!(f, "{machines} uid/{uid}"),
+            Self::Account(machines, uid) => write!(f, "{machines} uid/{uid}"),
         }
     }
 }

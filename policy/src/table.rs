@@ -9,6 +9,7 @@
 
 use crate::addresses::Addresses;
 use crate::nodes::{Nodes, matches};
+use crate::owners::{Owners, Relation};
 use crate::resource::Links;
 use crate::row_set::RowSet;
 use crate::selector::{Destination, Selector};
@@ -45,6 +46,8 @@ pub(crate) struct Row {
     pub(crate) origin: Origin,
     /// Whether it only serves other rows or features, so that no rule names its traffic.
     is_implied: bool,
+    /// Whether it applies only between two devices of one user.
+    pub(crate) needs_same_owner: bool,
 }
 
 /// Why a row exists.
@@ -84,6 +87,7 @@ pub struct Table {
     nodes: Nodes,
     services: BTreeMap<usize, Vec<(Name, Traffic)>>,
     addresses: Addresses,
+    pub(crate) owners: Owners,
     pub(crate) rows: Vec<Row>,
     pub(crate) as_source: Vec<RowSet>,
     pub(crate) as_destination: Vec<RowSet>,
@@ -107,6 +111,7 @@ impl Table {
 
         let mut table = Self {
             addresses: Addresses::of(&inventory, &parties),
+            owners: Owners::of(&inventory),
             rows: vec![],
             as_source: vec![RowSet::default(); parties.len()],
             as_destination: vec![RowSet::default(); parties.len()],
@@ -179,7 +184,9 @@ impl Table {
                 self.rego_grants.insert(from, result.clone());
             }
             match ports {
-                Ok(ports) => self.add_row(&[from], &[to], ports, Origin::Rego(document.clone())),
+                Ok(ports) => {
+                    self.add_row(&[from], &[to], ports, Origin::Rego(document.clone()));
+                }
                 Err(error) => {
                     let failure = Warning::RegoDocumentFails {
                         document: document.clone(),
@@ -207,12 +214,10 @@ impl Table {
         };
 
         for (ports, destinations) in self.resolve(to) {
-            self.add_row(
-                sources,
-                &destinations,
-                &ports.unwrap_or_else(Ports::all),
-                origin(),
-            );
+            let ports = ports.unwrap_or_else(Ports::all);
+            if let Some(row) = self.add_row(sources, &destinations, &ports, origin()) {
+                row.needs_same_owner = to.selector == Selector::SameOwner;
+            }
 
             // The users of an exit resolve names there.
             let exit = |party: &usize| {
@@ -223,9 +228,7 @@ impl Table {
                 }
             };
             let exits: Vec<usize> = destinations.iter().filter_map(exit).collect();
-            let first = self.rows.len();
-            self.add_row(sources, &exits, &dns(), origin());
-            if let Some(row) = self.rows.get_mut(first) {
+            if let Some(row) = self.add_row(sources, &exits, &dns(), origin()) {
                 row.is_implied = true;
             }
         }
@@ -273,19 +276,21 @@ impl Table {
                 ports: Traffic::new(TCP, links.port).into(),
                 origin: origin.clone(),
                 is_implied: true,
+                needs_same_owner: false,
             });
         }
     }
 
+    /// Adds a row and returns it, unless it would allow nothing.
     pub(crate) fn add_row(
         &mut self,
         sources: &[usize],
         destinations: &[usize],
         ports: &Ports,
         origin: Origin,
-    ) {
+    ) -> Option<&mut Row> {
         if sources.is_empty() || destinations.is_empty() || ports.is_empty() {
-            return;
+            return None;
         }
         sources
             .iter()
@@ -299,8 +304,10 @@ impl Table {
         self.rows.push(Row {
             ports: ports.union(&Traffic::PING.into()),
             is_implied: matches!(origin, Origin::GuestDns | Origin::Replicas),
+            needs_same_owner: false,
             origin,
         });
+        self.rows.last_mut()
     }
 
     /// The inventory that this table was compiled for.
@@ -382,14 +389,25 @@ impl Table {
     }
 
     pub(crate) fn rows(&self, from: usize, to: usize) -> impl Iterator<Item = &Row> {
+        self.rows_if(from, to, self.owners.relation(from, to))
+    }
+
+    /// The rows that two parties would have if they were related in this way.
+    pub(crate) fn rows_if(
+        &self,
+        from: usize,
+        to: usize,
+        relation: Relation,
+    ) -> impl Iterator<Item = &Row> {
         self.as_source[from]
             .intersection(&self.as_destination[to])
             .map(|row| &self.rows[row])
+            .filter(move |row| !row.needs_same_owner || relation == Relation::SameOwner)
     }
 
     /// The parties that a selector matches, in ascending order.
     pub(crate) fn matching(&self, selector: &Selector) -> &[usize] {
-        let selector = selector.without_user();
+        let selector = selector.without_account();
         match (self.matches.get(selector), selector) {
             (Some(parties), _) => parties,
             (None, Selector::Node(Some(name))) => self.nodes.named(name, &self.inventory.machines),
@@ -417,10 +435,16 @@ impl Table {
         groups
     }
 
-    /// The display name of a party.
+    /// The display name of a party, with its user: `laptop (ana)`.
     pub(crate) fn label(&self, party: usize) -> String {
         match self.parties[party] {
-            Party::Machine(at) => self.inventory.machines[at].label(),
+            Party::Machine(at) => {
+                let machine = &self.inventory.machines[at];
+                match &machine.owner {
+                    Some(owner) => format!("{} ({})", machine.label(), owner.user),
+                    None => machine.label(),
+                }
+            }
             Party::Subnet(prefix) if prefix.prefix_len() == prefix.max_prefix_len() => {
                 prefix.addr().to_string()
             }

@@ -6,15 +6,17 @@ mod merging;
 mod reference;
 mod resources;
 mod size;
+mod users;
 
 use crate::{Document, Explanation, Inventory, Machine, ServicePort, Table, Traffic};
 use std::net::IpAddr;
 use std::sync::Arc;
 use wire::NodeId;
+use wire::device::Owner;
 
 /// Builds a network from lines like `nas server git=3000 exit`: a name (`phone@nas` for a guest),
-/// tags, TCP services, and whether it is an exit or an admin. The machine at position N has the
-/// addresses 10.7.0.N+1 and fd07::N+1.
+/// tags, TCP services, an owner with groups (`~ana,ops`), and whether it is an exit or an admin. The
+/// machine at position N has the addresses 10.7.0.N+1 and fd07::N+1.
 pub(crate) fn network(lines: &[&str]) -> Inventory {
     let prefixes = |texts: [&str; 2]| texts.map(|text| text.parse().unwrap()).to_vec();
     let subnets = prefixes(["192.168.9.0/24", "fd09:0:0:9::/64"]);
@@ -59,9 +61,19 @@ pub(crate) fn network(lines: &[&str]) -> Inventory {
             is_exit: words.contains(&"exit"),
             is_admin: words.contains(&"admin"),
             is_provisional: false,
+            owner: words.iter().find_map(|word| owner(word)),
         });
     }
     inventory
+}
+
+fn owner(word: &str) -> Option<Owner> {
+    let names = word.strip_prefix('~')?.split(',');
+    let mut names = names.map(|name| name.parse().unwrap());
+    Some(Owner {
+        user: names.next()?,
+        groups: names.collect(),
+    })
 }
 
 /// A document that denies everything except these sources and destinations. Rule N starts in line 3

@@ -12,8 +12,8 @@ use wire::packet::Packet;
 
 const SOURCES: &str = "everyone node:a node:b node:c node:d node:none node:* tag:x tag:y tag:z \
     guest:* guest:*@a guest:g@a guest:g@b net:192.168.9.0/24 net:192.168.9.0/25 net:192.168.9.7 \
-    net:0.0.0.0/0 net:10.7.0.0/24 net:fd09::/16";
-const ONLY_DESTINATIONS: &str = "service:s service:t exit:* exit:a exit:b";
+    net:0.0.0.0/0 net:10.7.0.0/24 net:fd09::/16 user:ana user:bob user:* group:ops";
+const ONLY_DESTINATIONS: &str = "service:s service:t exit:* exit:a exit:b same-owner same-owner";
 const PORTS: [&str; 10] = [
     "",
     "tcp",
@@ -67,6 +67,11 @@ impl Reference {
             let is_exit = |node: &Machine| {
                 node.is_exit && (selector == "exit:*" || selector == format!("exit:{}", node.name))
             };
+            if selector == "same-owner" {
+                let user = |address| Some(&self.machine(address)?.owner.as_ref()?.user);
+                let is_same = user(from).is_some() && user(from) == user(to);
+                return is_same && has_port(ports, protocol, port);
+            }
             (self.matches(selector, to) && has_port(ports, protocol, port))
                 || (is_dns && target.is_some_and(is_exit))
         };
@@ -83,6 +88,18 @@ impl Reference {
         let is = |pattern: &str, name: &wire::Name| pattern == "*" || pattern == name.as_str();
         match (kind, self.machine(address)) {
             ("everyone", Some(_)) => true,
+            (
+                "user",
+                Some(Machine {
+                    owner: Some(owner), ..
+                }),
+            ) => is(value, &owner.user),
+            (
+                "group",
+                Some(Machine {
+                    owner: Some(owner), ..
+                }),
+            ) => owner.groups.iter().any(|group| group.as_str() == value),
             ("tag", Some(machine)) => machine.tags.iter().any(|tag| tag.as_str() == value),
             (
                 "node",
@@ -138,9 +155,11 @@ fn pick<T: Copy>(random: &mut SplitMix64, all: &[T]) -> T {
 fn random_policy(random: &mut SplitMix64) -> Reference {
     let mut machine = |name: &str| {
         let words = if name.contains('@') {
-            &["x", "y"][..]
+            &["x", "y", "~ana,ops", "~bob"][..]
         } else {
-            &["x", "y", "z", "s=22", "s=80", "t=80", "exit"]
+            &[
+                "x", "y", "z", "s=22", "s=80", "t=80", "exit", "~ana,ops", "~bob",
+            ]
         };
         let words = words.iter().filter(|_| random.draw().is_multiple_of(3));
         words.fold(name.to_owned(), |line, word| format!("{line} {word}"))

@@ -24,6 +24,7 @@ fn large() -> Inventory {
             is_exit: false,
             is_admin: false,
             is_provisional: false,
+            owner: None,
         };
         inventory.services.insert(ServicePort {
             node: node.node,
