@@ -18,7 +18,7 @@ pub enum Effect {
 
 /// Tables that a running node can reload. The others affect sockets, threads and devices that are
 /// created at the start.
-const AT_ONCE: [&str; 18] = [
+const AT_ONCE: [&str; 19] = [
     "hop",
     "exit",
     "shaping",
@@ -36,6 +36,7 @@ const AT_ONCE: [&str; 18] = [
     "proxy",
     "viewers",
     "desktop",
+    "guests",
     "service",
 ];
 const AT_JOINING: [&str; 2] = ["node", "network"];

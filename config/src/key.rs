@@ -203,6 +203,7 @@ pub const KEYS: &[Key] = &[
         "users",
         "at most 64 names or IDs of users, like [\"ada\", \"1001\"]",
     ),
+    key("guests", "for_users", "true or false"),
     key(
         LIST,
         "name",

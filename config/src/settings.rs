@@ -72,6 +72,8 @@ pub struct Settings {
     pub viewers: Switch,
     /// `[desktop]`
     pub desktop: Desktop,
+    /// `[guests]`
+    pub guests: Guests,
     /// `[[service]]`, one element per table
     pub service: Vec<Service>,
 }
@@ -580,6 +582,14 @@ pub struct Desktop {
     /// Names or IDs of the users who may choose an exit and open the console.
     #[serde(deserialize_with = "value::users")]
     pub users: Vec<String>,
+}
+
+/// `[guests]`: the WireGuard clients that this machine hosts.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Guests {
+    /// Whether the network's users may add their guests here, from their own machines.
+    pub for_users: bool,
 }
 
 #[cfg(test)]

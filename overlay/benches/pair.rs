@@ -186,6 +186,7 @@ impl Pair {
                 | Output::Unreachable { .. }
                 | Output::Persist { .. }
                 | Output::PingDone { .. }
+                | Output::Answered { .. }
                 | Output::Addresses(_)
                 | Output::Guests(_)
                 | Output::Routes(_)

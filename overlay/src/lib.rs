@@ -69,6 +69,9 @@ pub use node::{
 };
 pub use node::{Certificate, CertificateError, SavedCertificates};
 pub use node::{Dismissal, GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};
+pub use node::{
+    Granted, GuestPlan, HostingRequest, UserCommands, UserOutcome, UserQueries, UserView,
+};
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;
 pub use registry::limits::GUEST_ANSWER_TTL_S_MAX;

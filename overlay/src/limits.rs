@@ -8,6 +8,7 @@ mod discovery;
 mod invites;
 mod open;
 mod presence;
+mod users;
 
 pub use broadcast::*;
 pub use certificates::*;
@@ -17,6 +18,7 @@ pub use invites::*;
 pub use ledger::limits::FORMER_NAME_LIFE_S;
 pub use open::*;
 pub use presence::*;
+pub use users::*;
 pub use wire::record::LINKS_ADVERTISED_MAX;
 
 use std::time::Duration;

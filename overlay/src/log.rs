@@ -56,9 +56,11 @@ pub struct Actor {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Asker {
     /// This account on the signer's machine.
-    User(String),
+    Account(String),
     /// Another machine.
     Machine(Actor),
+    /// A user of the network, from this machine.
+    User(String, Actor),
 }
 
 impl Log {
@@ -117,7 +119,7 @@ impl Log {
 
     /// Keeps the events in which a machine acted or was affected, also under its other names and
     /// after it is gone. `selector` is a name that it had, or its short or whole id. `node` is the
-    /// member that the selector names now.
+    /// member that the selector names now. The name of a user selects that user's events.
     pub fn retain_machine(&mut self, selector: &str, node: Option<NodeId>) {
         let is_named = |node: &NodeId, name: &str| {
             name == selector
@@ -134,6 +136,7 @@ impl Log {
         }
         self.events.retain(|event| {
             event.action.subject == selector
+                || event.names_user(selector)
                 || event.machines().any(|(node, _)| nodes.contains(&node))
         });
     }
@@ -179,7 +182,8 @@ fn event(decided: &Decided, action: Action, reader: &Reader<'_>) -> LogEvent {
         name: reader.latest_name(&node),
     };
     let asked_by = match statement.map(|statement| &statement.cause) {
-        Some(Cause::Command { user }) => user.clone().map(Asker::User),
+        Some(Cause::Command { user }) => user.clone().map(Asker::Account),
+        Some(Cause::User { user, node }) => Some(Asker::User(user.to_string(), actor(*node))),
         Some(Cause::Request(node)) => Some(Asker::Machine(actor(*node))),
         Some(Cause::Duty | Cause::Conflict { .. }) | None => None,
     };
@@ -200,6 +204,11 @@ impl LogEvent {
     #[must_use]
     pub fn sentence(&self) -> String {
         verb::sentence(&self.action)
+    }
+
+    fn names_user(&self, name: &str) -> bool {
+        let has_asked = matches!(&self.asked_by, Some(Asker::User(user, _)) if user == name);
+        has_asked || self.action.details.get("user").is_some_and(|it| it == name)
     }
 
     /// The ids and names of the actor and the subject.

@@ -9,6 +9,7 @@ mod open;
 mod places;
 mod provisional;
 mod records;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -33,7 +34,8 @@ use crate::state::Network;
 pub(crate) enum Status {
     /// A member.
     Member,
-    /// It may exchange entries and records, but no packets; see [`Standing::Undecided`].
+    /// It may exchange entries and records, but no packets; see [`Standing::Undecided`] and
+    /// [`Standing::Suspended`].
     Undecided,
     /// It gets no session.
     Refused,
@@ -46,6 +48,9 @@ struct Known {
     has_provisional_credential: bool,
     /// Whether the ledger does not know it.
     is_outside: bool,
+    /// The user whose access it has.
+    user: Option<Name>,
+    is_suspended: bool,
 }
 
 /// All present and former members, including this node.
@@ -169,6 +174,7 @@ impl Members {
             offices,
             invites,
             guests,
+            users,
             versions,
             authority,
             network_key,
@@ -190,17 +196,19 @@ impl Members {
             self.changes.nodes.insert(self.own_id());
         }
 
+        self.version += u64::from(users);
         let changes = &mut self.changes;
         changes.offices |= offices;
         changes.invites |= invites;
         changes.guests |= guests;
+        changes.users |= users;
         changes.versions |= versions;
         changes.authority |= authority;
         changes.network_key |= network_key;
         changes.setbacks |= setbacks;
     }
 
-    /// A number that changes with the claims or the status of any node.
+    /// A number that changes with the claims or the status of any node, and with the users.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
@@ -262,6 +270,8 @@ impl Members {
             status,
             has_provisional_credential: chain.is_some_and(Chain::is_provisional),
             is_outside: machine.is_none(),
+            user: self.user_of(&node).map(|owner| owner.user),
+            is_suspended: self.is_suspended(&node),
         })
     }
 
@@ -314,7 +324,7 @@ impl Members {
     /// The status of a node with this credential.
     pub(crate) fn status_of(&self, node: &NodeId, chain: Option<&Chain>) -> Status {
         let is_member = match (self.ledger.standing(node, chain), chain) {
-            (Standing::Undecided, _) => return Status::Undecided,
+            (Standing::Undecided | Standing::Suspended, _) => return Status::Undecided,
             (Standing::Member | Standing::Leased, _) => true,
             (Standing::Pending(_), Some(chain)) => self.objection(chain).is_none(),
             (Standing::PendingInRecords, Some(chain)) => {

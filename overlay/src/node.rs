@@ -50,6 +50,7 @@ mod roles;
 mod root_key;
 mod router;
 mod status;
+mod users;
 
 pub use access::Exposure;
 pub use access::MachinePolicy;
@@ -92,6 +93,9 @@ pub use status::{
 };
 pub use status::{HeldView, PeerView, View};
 pub use status::{MeshNode, MeshView};
+pub use users::{
+    Granted, GuestPlan, HostingRequest, UserCommands, UserOutcome, UserQueries, UserView,
+};
 
 use crate::app_record::OwnAppRecord;
 use crate::drops::Drops;
@@ -191,6 +195,7 @@ pub struct Node {
     broadcasts: broadcast::Broadcasts,
     sweep: open::Sweep,
     sightings: presence::Sightings,
+    requests: users::Requests,
 }
 
 impl Node {
@@ -241,6 +246,7 @@ impl Node {
             broadcasts: broadcast::Broadcasts::default(),
             sweep: open::Sweep::default(),
             sightings: presence::Sightings::new(&params.last_seen),
+            requests: users::Requests::default(),
             membership,
             naming: Naming::new(
                 zone,
@@ -464,6 +470,7 @@ impl Node {
         self.run_naming(now);
         self.run_access(now);
         self.run_certificates(now);
+        self.users_mut().handle_timeout(now);
         self.access.inbound.age_flows(now);
         self.broadcast_mut().send_broadcasts(now);
         self.write_files(now);
@@ -477,6 +484,7 @@ impl Node {
             self.with_peering(|peering, context| peering.deadline(context, now), now),
             self.naming.deadline(),
             self.access.deadline(),
+            self.requests.deadline(),
             due(
                 self.certificates
                     .as_ref()

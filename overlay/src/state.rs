@@ -357,6 +357,9 @@ pub struct IssuedInvite {
     /// Its entry in the ledger; `None` if version 0.2 has made it, and it has none yet.
     #[n(14)]
     pub entry: Option<wire::EntryId>,
+    /// The user to whom its machines belong.
+    #[n(15)]
+    pub owner: Option<Name>,
 }
 
 impl IssuedInvite {

@@ -110,6 +110,16 @@ pub enum Problem {
     /// The root key is on no machine, and HTTPS needs it within this many days.
     RootKeyNeeded { days: u32 },
 
+    // Users.
+    /// The user of this machine is suspended, so it exchanges no packets.
+    UserSuspended { user: String },
+    /// The user of this machine was removed, so it exchanges no packets.
+    UserRemoved { user: String },
+    /// An admin belongs to a user who is suspended or removed. It is still an admin.
+    AdminOfInactiveUser { admin: String, user: String },
+    /// These machines and guests are blocked, because their user was removed.
+    DevicesOfRemovedUser { user: String, machines: Vec<String> },
+
     // Clocks and versions.
     /// This machine's clock is earlier than its own credentials.
     ClockBeforeCredentials { early_s: u64 },

@@ -30,6 +30,8 @@ pub enum Warning {
     PublicMembersMove { admin: String },
     /// For up to this many days, browsers still accept the certificates that a former admin signs.
     CertificatesOutliveAdmin { admin: String, days: u16 },
+    /// A suspension does not block this machine of the user, because it is an admin.
+    AdminNotSuspended { admin: String },
     /// A new guest may reach this machine only from its local network.
     GuestEndpointUnconfirmed { port: u16 },
 
@@ -114,6 +116,11 @@ impl fmt::Display for Warning {
                 f,
                 "this machine has not caught up with a peer, so the decisions of {admin} that it \
                  has not received become void: watch `hopmesh status` once it is connected"
+            ),
+            Self::AdminNotSuspended { admin } => write!(
+                f,
+                "{admin} is an admin, so it stays connected and can undo this: run `hopmesh demote \
+                 {admin}`"
             ),
             Self::PublicMembersMove { admin } => write!(
                 f,

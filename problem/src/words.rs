@@ -205,6 +205,28 @@ impl Problem {
                 )
             }
 
+            // Users.
+            Self::UserSuspended { user } => error(format!(
+                "An admin has suspended the user {user}, so this machine cannot use the network."
+            ))
+            .remedy(format!("Ask an admin to run `hopmesh user resume {user}`.")),
+            Self::UserRemoved { user } => error(format!(
+                "An admin has removed the user {user}, so this machine cannot use the network."
+            ))
+            .remedy("Run `hopmesh leave`, or ask an admin to run `hopmesh user assign USER MACHINE`."),
+            Self::AdminOfInactiveUser { admin, user } => error(format!(
+                "{admin} is still an admin, although its user {user} is suspended or removed."
+            ))
+            .remedy(format!(
+                "Run `hopmesh demote {admin}`, which needs the root key, or `hopmesh user \
+                 unassign {admin}`."
+            )),
+            Self::DevicesOfRemovedUser { user, machines } => warning(format!(
+                "These devices are blocked, because their user {user} was removed: {}.",
+                machines.join(", ")
+            ))
+            .remedy("Run `hopmesh revoke MACHINE` or `hopmesh user assign USER MACHINE` for each."),
+
             // Clocks and versions.
             Self::ClockBeforeCredentials { early_s } => {
                 let early = rough_time(*early_s);

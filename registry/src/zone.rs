@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
+use wire::device::Owner;
 use wire::service::{Protocol, Version};
 use wire::{Name, NodeId, Shard, ShardKey};
 
@@ -41,6 +42,8 @@ pub struct Zone {
     pub addresses: Arc<BTreeMap<IpAddr, Name>>,
     /// The same for the guests to which their bare names resolve.
     pub guest_addresses: BTreeMap<IpAddr, Name>,
+    /// The users of members and guests, by the IPv6 mesh addresses of these.
+    pub owners: Arc<BTreeMap<Ipv6Addr, Owner>>,
     /// The part of the key space whose services are complete. Other services are present only if
     /// they were looked up.
     pub known: Shard,
@@ -136,6 +139,7 @@ impl Zone {
             guests: BTreeMap::new(),
             addresses: Arc::default(),
             guest_addresses: BTreeMap::new(),
+            owners: Arc::default(),
             known: Shard::WHOLE,
         }
     }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
 use ledger::{
-    Admission, Cause, Decided, Decision, Entry, Inherited, Item, Ledger, Note, Statement,
+    Admission, Cause, Decided, Decision, Device, Entry, Inherited, Item, Ledger, Note, Statement,
+    UserChange,
 };
 use policy::{Comparer, History};
 use wire::invite::{InviteRole, Terms};
@@ -31,7 +32,7 @@ pub(super) struct Reader<'a> {
     machines: BTreeMap<NodeId, (Name, NodeId)>,
     /// The names in void admissions, which a former admin may have chosen.
     void_names: BTreeMap<NodeId, Name>,
-    /// The latest name for each address. Only the removal of a guest needs it.
+    /// The latest name for each address. Only the decisions about guests need it.
     hosts: Option<BTreeMap<Ipv6Addr, Name>>,
     former_admins: BTreeSet<NodeId>,
     /// How many of the root key's next entries belong to the creation of the network.
@@ -207,8 +208,23 @@ impl<'a> Reader<'a> {
             }
             Decision::Inherit(fact) => self.inheritance(fact),
             Decision::Note(note) => self.note(note),
+            Decision::User { user, change } => changed_user(user, change),
+            Decision::Own { device, owner } => self.ownership(device, owner.as_ref()),
         };
         vec![action]
+    }
+
+    /// The ledger does not know the names of guests, so their hosts and keys stand for them.
+    fn ownership(&mut self, device: &Device, owner: Option<&Name>) -> Action {
+        let verb = owner.map_or(Verb::TookFromUser, |_| Verb::GaveToUser);
+        let action = match device {
+            Device::Machine(machine) => self.about(verb, machine),
+            Device::Guest(host, key) => verb
+                .of("a guest")
+                .with("host", self.name_at(*host))
+                .with("key", format!("{:.SHORT_ID_LENGTH$}", key.to_string())),
+        };
+        with_details(action, [("user", owner.map(Name::to_string))])
     }
 
     /// The latest name of the machine with an address, or else the address.
@@ -240,7 +256,13 @@ impl<'a> Reader<'a> {
         let action = verb.of_node(admission.keys.node, admission.name.as_str());
         let (tags, services) = names_in(&admission.items);
         let invite = admission.invite.map(|it| self.invite(&it));
-        let details = [("tags", tags), ("services", services), ("invite", invite)];
+        let user = admission.owner.as_ref().map(Name::to_string);
+        let details = [
+            ("tags", tags),
+            ("services", services),
+            ("invite", invite),
+            ("user", user),
+        ];
         with_details(action.with("address", admission.ipv4), details)
     }
 
@@ -338,9 +360,23 @@ fn invited(terms: &Terms) -> Action {
             "machines",
             terms.is_ephemeral.then(|| "ephemeral".to_owned()),
         ),
+        ("user", terms.owner.as_ref().map(Name::to_string)),
         ("replaces", terms.replaces.map(|node| node.short())),
     ];
     with_details(Verb::Invited.of(&short(terms)), details)
+}
+
+fn changed_user(user: &Name, change: &UserChange) -> Action {
+    let action = |verb: Verb| verb.of(user.as_str());
+    match change {
+        UserChange::Add => action(Verb::AddedUser),
+        UserChange::Remove => action(Verb::RemovedUser),
+        UserChange::Suspend => action(Verb::SuspendedUser),
+        UserChange::Resume => action(Verb::ResumedUser),
+        UserChange::Limit(limit) => action(Verb::LimitedUser).with("limit", limit),
+        UserChange::JoinGroup(group) => action(Verb::AddedToGroup).with("group", group),
+        UserChange::LeaveGroup(group) => action(Verb::RemovedFromGroup).with("group", group),
+    }
 }
 
 fn with_details<const N: usize>(action: Action, details: [(&str, Option<String>); N]) -> Action {

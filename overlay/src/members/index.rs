@@ -26,6 +26,8 @@ pub(crate) enum Property {
     Outside,
     /// See [`Status::Undecided`].
     Undecided,
+    /// Its user is suspended or removed.
+    Suspended,
     /// See [`Status::Refused`].
     Refused,
 }
@@ -143,6 +145,7 @@ impl Known {
             (Property::Provisional, self.has_provisional_credential),
             (Property::Outside, self.is_outside),
             (Property::Undecided, self.status == Status::Undecided),
+            (Property::Suspended, self.is_suspended),
             (Property::Refused, self.status == Status::Refused),
         ];
         all.into_iter().filter(|(_, has)| *has).map(|(it, _)| it)
@@ -182,6 +185,8 @@ mod tests {
             status: Status::Member,
             has_provisional_credential: false,
             is_outside: false,
+            user: None,
+            is_suspended: false,
         })
     }
 

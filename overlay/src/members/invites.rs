@@ -42,6 +42,7 @@ impl Members {
     pub(crate) fn is_usable(&self, invite: &Invite, unix_s: u64) -> bool {
         let pending = || self.pending(invite).count();
         self.end_of(invite).is_none()
+            && !self.ledger.is_for_inactive_user(invite)
             && seconds_left(invite.terms().expires_s, unix_s) > 0
             && invite
                 .uses_left

@@ -112,7 +112,7 @@ impl Members {
     }
 
     /// The machine that claims a name in the ledger although it cannot use it: it has lost a
-    /// conflict, or we hold its revocation.
+    /// conflict, it is suspended, or we hold its revocation.
     pub(crate) fn claimant_of_name(&self, name: &Name) -> Option<NodeId> {
         let held = self.held().map(|claims| (claims.node, &claims.name));
         let lost = self.ledger.displaced();
@@ -123,8 +123,9 @@ impl Members {
             .map(|(node, _)| node)
     }
 
-    /// The machines whose revocation is void, but held here.
-    fn held(&self) -> impl Iterator<Item = &Claims> {
+    /// The machines that keep their places for their return: the suspended ones, and those whose
+    /// revocation is void, but held here.
+    pub(super) fn held(&self) -> impl Iterator<Item = &Claims> {
         let undecided = self.known_with(Property::Undecided);
         undecided.filter(|claims| self.ledger.has_machine(&claims.node))
     }

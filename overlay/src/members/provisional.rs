@@ -104,7 +104,8 @@ impl Members {
         let with_more = [Property::FormerName, Property::Services, Property::Prefixes];
         let mut others = (self.named(name))
             .chain(self.with_address(address.into()))
-            .chain(with_more.into_iter().flat_map(|it| self.with(it)));
+            .chain(with_more.into_iter().flat_map(|it| self.with(it)))
+            .chain(self.held());
 
         others.any(|other| other.node != *node && is_confirmed(other) && has_it(other))
             || self.promises(Some(&terms.id)).any(is_promised)

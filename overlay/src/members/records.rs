@@ -47,7 +47,7 @@ impl Members {
 
         match self.ledger.standing(&node, Some(chain)) {
             _ if node == self.own_id() => true,
-            Standing::Member | Standing::Leased => true,
+            Standing::Member | Standing::Suspended | Standing::Leased => true,
             // An admin may still approve one that its invite has no use for.
             Standing::Pending(invite) => self.rank(chain, invite) < PENDING_JOINS_MAX,
             Standing::PendingInRecords => self.importer.admits(chain),

@@ -21,7 +21,7 @@ mod reports;
 
 pub use enforcement::add_service;
 pub(super) use enforcement::{
-    Placement, add_named_services, inventory, period_of_former_names, traffic_to,
+    Placement, add_named_services, inventory, period_of_former_names, tags_or_owner, traffic_to,
 };
 pub use inbound::Exposure;
 pub use rego::RegoRequest;

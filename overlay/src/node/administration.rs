@@ -7,7 +7,7 @@ use crate::identity::Identity;
 use crate::log::Log;
 use crate::state::Network;
 use ipnet::IpNet;
-use ledger::Item;
+use ledger::{Cause, Item};
 use problem::Warning;
 use std::net::IpAddr;
 use std::time::Instant;
@@ -52,7 +52,7 @@ impl Node {
 
     /// Names the local account for which the following commands are logged.
     pub fn set_caller(&mut self, user: Option<String>) {
-        self.membership.set_caller(user);
+        self.membership.replace_cause(Cause::Command { user });
     }
 
     /// Whether decisions were taken back since the last call, because they could not be written.

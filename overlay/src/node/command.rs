@@ -1,7 +1,9 @@
 //! Arguments and errors of commands, and the shutdown.
 
 use super::Node;
-use crate::limits::{DELEGATED_LENGTH_MAX, INVITES_MAX, PINGS_MAX};
+use crate::limits::{
+    DELEGATED_LENGTH_MAX, GROUPS_PER_USER_MAX, INVITES_MAX, PINGS_MAX, USER_REQUESTS_MAX,
+};
 use crate::state::StateFile;
 use ipnet::{IpNet, Ipv4Net};
 use routing::range::AddressError;
@@ -9,6 +11,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::credential::{SERVICES_MAX, TAGS_MAX};
+use wire::device::DeviceRefusal;
 use wire::invite::{InviteRole, USES_MAX};
 use wire::record::GUESTS_MAX;
 use wire::{Claims, CredentialError, Name, NodeId, RecoveryError};
@@ -234,6 +237,48 @@ pub enum CommandError {
     /// A lent root key would have to stay in memory for too long.
     #[error("without a stored root key, an invite for an admin can be valid for at most one hour")]
     LoanTooLong,
+    /// No user has this name.
+    #[error("no user {0} in this network")]
+    NoSuchUser(Name),
+    /// A user has this name.
+    #[error("the user {0} exists already")]
+    UserExists(Name),
+    /// This user is suspended.
+    #[error("the user {0} is suspended")]
+    UserSuspended(Name),
+    /// The user of this machine is suspended or removed.
+    #[error("{0} is blocked, because its user is suspended or removed")]
+    Suspended(Name),
+    /// This user is in the maximum number of groups.
+    #[error("{0} is in {GROUPS_PER_USER_MAX} groups, which is the maximum")]
+    TooManyGroups(Name),
+    /// A device with tags cannot get an owner.
+    #[error("{0} has tags, and a machine has either tags or a user")]
+    HasTags(Name),
+    /// A device with an owner cannot get tags. The second field names the user.
+    #[error("{0} belongs to {1}, and a machine has either tags or a user")]
+    HasOwner(Name, Name),
+    /// An invite for a user has terms that exclude an owner.
+    #[error("an invite for a user cannot have tags, be ephemeral or replace a machine")]
+    OwnerTerms,
+    /// Only an admin may choose these terms, or this user.
+    #[error("a user can only add one device of their own at a time, and choose its name")]
+    UserTerms,
+    /// Only the guest of a user can be added on another machine.
+    #[error("only the guest of a user can be added on another machine")]
+    GuestWithoutUser,
+    /// A user's request is refused.
+    #[error(transparent)]
+    Refused(#[from] DeviceRefusal),
+    /// No admin has answered a user's request in time.
+    #[error("no admin has answered")]
+    NoAdminAnswers,
+    /// This host has not answered a user's request in time.
+    #[error("{0} has not answered")]
+    HostSilent(Name),
+    /// Too many requests of this machine are under way.
+    #[error("{USER_REQUESTS_MAX} requests are already in progress: wait until they finish")]
+    TooManyRequests,
     /// The root key cannot be recovered.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
@@ -250,7 +295,7 @@ fn no_such_guest(name: &Name, host: Option<&Name>) -> String {
 }
 
 /// The terms of a new invite.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InviteRequest {
     /// The joiner's name; if absent, the joiner chooses it.
     pub name: Option<Name>,
@@ -271,6 +316,27 @@ pub struct InviteRequest {
     pub is_ephemeral: bool,
     /// How many machines may join; `None` for any number.
     pub uses: Option<u32>,
+    /// The user to whom the joiner belongs.
+    pub owner: Option<Name>,
+}
+
+impl InviteRequest {
+    /// The terms for one permanent member, which chooses its name.
+    #[must_use]
+    pub fn for_one_machine(life: Duration) -> Self {
+        Self {
+            name: None,
+            address: None,
+            role: InviteRole::Member,
+            life,
+            services: vec![],
+            tags: vec![],
+            replaces: None,
+            is_ephemeral: false,
+            uses: Some(1),
+            owner: None,
+        }
+    }
 }
 
 /// The node that a selector refers to.

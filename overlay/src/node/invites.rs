@@ -36,8 +36,18 @@ pub enum InviteState {
     UsedUp,
     /// An admin has cancelled it.
     Cancelled,
+    /// Its user is suspended.
+    Suspended,
     /// It has expired.
     Expired,
+}
+
+impl InviteState {
+    /// Whether the invite works now, or will when its user is resumed.
+    #[must_use]
+    pub fn may_admit(self) -> bool {
+        matches!(self, Self::Open | Self::Suspended)
+    }
 }
 
 impl Node {
@@ -80,7 +90,7 @@ impl Node {
     pub fn invites_of(&self, node: &NodeId, now: Instant) -> Vec<InviteView> {
         let related = self.membership.invites_of(node, self.clock.system_s(now));
         let mut invites = self.invites(now);
-        invites.retain(|it| it.state == InviteState::Open && related.contains(&it.terms.id));
+        invites.retain(|it| it.state.may_admit() && related.contains(&it.terms.id));
         invites
     }
 

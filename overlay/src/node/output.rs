@@ -102,6 +102,13 @@ pub enum Output {
         /// Round trip and remote address of the path; `None` if no answer arrived in time.
         outcome: Option<(Duration, Remote)>,
     },
+    /// A request about a user's device has ended.
+    Answered {
+        /// From [`crate::UserCommands::ask`].
+        ticket: u64,
+        /// The result.
+        result: Result<super::Granted, super::CommandError>,
+    },
     /// Our own mesh addresses have changed.
     Addresses(Vec<IpAddr>),
     /// The current guests. The tunnels of all others must be closed at once.
@@ -188,6 +195,8 @@ pub enum WaitReason {
     Ping,
     /// Ask an admin to rename this node.
     Rename,
+    /// Repeat a request about a user's device.
+    DeviceRequest,
     /// Time out an enrolment.
     Enrolment,
     /// Do the regular upkeep.
@@ -213,6 +222,8 @@ pub enum Event {
     Enrolled(NodeId, Name),
     /// A node is no longer a member.
     Revoked(NodeId, Name),
+    /// The addresses of all suspended devices and removed guests, after a change of these.
+    Blocked(Vec<IpNet>),
     /// The lease of an ephemeral member has ended.
     Vanished(NodeId, Name),
     /// The network secret of this epoch is in use.

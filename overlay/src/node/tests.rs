@@ -53,5 +53,6 @@ mod stream;
 mod theft;
 mod unsaved;
 mod upgrade;
+mod users;
 mod version;
 mod whois;

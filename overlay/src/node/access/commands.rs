@@ -66,6 +66,9 @@ impl AccessCommands<'_> {
         if tags.len() > TAGS_MAX {
             return Err(CommandError::TooManyTags);
         }
+        if !tags.is_empty() {
+            self.node.users().must_lack_owner(selector)?;
+        }
 
         if !self.node.naming().is_guest(selector) {
             let claims = self
@@ -128,7 +131,7 @@ impl<'a> AccessQueries<'a> {
         self.node.access.policy()
     }
 
-    fn tags_of(self, selector: &str) -> Result<Vec<Name>, CommandError> {
+    pub(crate) fn tags_of(self, selector: &str) -> Result<Vec<Name>, CommandError> {
         if !self.node.naming().is_guest(selector) {
             return Ok(self
                 .node

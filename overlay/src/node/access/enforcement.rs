@@ -9,11 +9,12 @@ use policy::{
     Traffic,
 };
 use problem::Problem;
-use registry::Zone;
+use registry::{Zone, ZoneGuest};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
+use wire::device::Owner;
 use wire::packet::protocol::{TCP, UDP};
 use wire::policy::PolicyFiles;
 use wire::service::Protocol;
@@ -45,6 +46,7 @@ pub(crate) fn inventory(
             node: claims.node,
             former_name: former.map(|former| former.name.clone()),
             tags: claims.tags.clone(),
+            owner: members.user_of(&claims.node),
             addresses: vec![claims.ipv4.addr().into(), claims.ipv6().into()],
             is_exit: naming.is_exit(&claims.node),
             is_admin: claims.roles.admin,
@@ -56,19 +58,21 @@ pub(crate) fn inventory(
         let host = named
             .get(&guest.host_name)
             .filter(|host| host.node == guest.host)?;
-        let addresses = guest.addresses();
-        let name = guest.name;
-        let tags = guest_tags(files, &name, &addresses);
+        if members.is_guest_suspended(&guest.host, guest.key) {
+            return None;
+        }
+        let (tags, owner) = tags_or_owner(&guest, members, files);
         let of_host = Machine {
             is_exit: false,
             is_admin: false,
             ..node(host)
         };
         Some(Machine {
-            name,
+            addresses: guest.addresses(),
+            name: guest.name,
             host: Some(guest.host_name),
             tags,
-            addresses,
+            owner,
             ..of_host
         })
     });
@@ -93,6 +97,18 @@ pub(crate) fn inventory(
         subnets: members.routers().into_keys().collect(),
         mesh: members.own().network_prefixes().to_vec(),
         ..Inventory::default()
+    }
+}
+
+/// The tags of a guest, and its user. If concurrent decisions have given it both, it has no tags.
+pub(crate) fn tags_or_owner(
+    guest: &ZoneGuest,
+    members: &Members,
+    files: &PolicyFiles,
+) -> (Vec<Name>, Option<Owner>) {
+    match members.user_of_guest(&guest.host, guest.key) {
+        Some(owner) => (vec![], Some(owner)),
+        None => (guest_tags(files, &guest.name, &guest.addresses()), None),
     }
 }
 

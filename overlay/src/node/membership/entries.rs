@@ -24,8 +24,8 @@ use crate::state::StateFile;
 /// The state of our own entries, and of the exchange.
 pub(super) struct Entries {
     pub(super) exchange: Exchange,
-    /// The account whose command is running.
-    caller: Option<String>,
+    /// The cause of the running command.
+    cause: Cause,
     budget: TokenBucket,
     /// Whether we have signed entries since the last write began.
     needs_write: bool,
@@ -41,7 +41,7 @@ impl Entries {
     pub(super) fn new(run: u32) -> Self {
         Self {
             exchange: Exchange::new(run),
-            caller: None,
+            cause: Cause::Command { user: None },
             budget: TokenBucket::default(),
             needs_write: false,
             writes: BTreeMap::new(),
@@ -53,15 +53,14 @@ impl Entries {
 
 /// Our own entries.
 impl Membership {
-    pub(crate) fn set_caller(&mut self, user: Option<String>) {
-        self.entries.caller = user;
+    /// Sets the cause of the following commands. Returns the previous one.
+    pub(crate) fn replace_cause(&mut self, cause: Cause) -> Cause {
+        std::mem::replace(&mut self.entries.cause, cause)
     }
 
     /// The cause of what the running command decides.
     pub(crate) fn command(&self) -> Cause {
-        Cause::Command {
-            user: self.entries.caller.clone(),
-        }
+        self.entries.cause.clone()
     }
 
     /// Takes a decision as an admin. It needs the root key if it concerns who an admin is.
@@ -121,6 +120,10 @@ impl Membership {
         cause: Cause,
         context: &Context<'_>,
     ) -> Result<EntryId, CommandError> {
+        if matches!(cause, Cause::User { .. }) {
+            return Err(CommandError::NotRoot);
+        }
+
         let statement = Statement {
             decision,
             cause,

@@ -158,6 +158,8 @@ impl Membership {
             InviteState::Cancelled
         } else if self.members.is_usable(invite, unix_s) {
             InviteState::Open
+        } else if self.members.ledger.is_for_inactive_user(invite) && invite.is_open(unix_s) {
+            InviteState::Suspended
         } else {
             InviteState::Expired
         };
@@ -210,7 +212,8 @@ impl Membership {
         counts.fold(0, u32::saturating_add)
     }
 
-    /// The ids of the invites that a node has joined with, and of those that would replace it.
+    /// The ids of the invites that a node has joined with, of those that would replace it, and of
+    /// those for its user, which it may have asked for.
     pub(crate) fn invites_of(&self, node: &NodeId, unix_s: u64) -> Vec<InviteId> {
         let ledger = &self.members.ledger;
         let machine = self.members.machine_id(node);
@@ -220,10 +223,12 @@ impl Membership {
             .and_then(|it| self.invite_behind(it));
         let joined_with = ledger.machine_of(node).and_then(|it| it.invite);
         let joined_with = joined_with.or(behind.map(|invite| invite.entry));
+        let user = self.members.ownership_of(node).map(|it| it.user);
 
         let is_related = |invite: &&Invite| {
             let replaces = invite.terms().replaces;
             Some(invite.entry) == joined_with
+                || (user.is_some() && invite.terms().owner == user)
                 || replaces.is_some_and(|old| self.members.machine_id(&old) == machine)
         };
         let related = self.members.invites(unix_s).filter(is_related);
@@ -234,15 +239,15 @@ impl Membership {
         related.map(|invite| invite.terms().id).chain(old).collect()
     }
 
-    /// Cancels the invite whose id begins with `prefix`. Returns it as it was before.
-    pub(crate) fn cancel_invite(
-        &mut self,
+    /// The invite whose id begins with `prefix`.
+    pub(crate) fn select_invite(
+        &self,
         prefix: &str,
-        context: &Context<'_>,
+        registry: &Registry,
+        unix_s: u64,
     ) -> Result<InviteView, CommandError> {
-        self.must_be_admin()?;
         let lowercase = prefix.to_ascii_lowercase();
-        let mut views = self.invite_views(context.registry, context.system_s);
+        let mut views = self.invite_views(registry, unix_s);
         views.retain(|it| {
             prefix.len() >= ID_PREFIX_MIN && it.terms.id.to_string().starts_with(&lowercase)
         });
@@ -254,6 +259,18 @@ impl Membership {
         if views.iter().any(|other| other.terms.id != id) {
             return Err(CommandError::AmbiguousInvite(prefix.to_owned()));
         }
+        Ok(view)
+    }
+
+    /// Cancels the invite whose id begins with `prefix`. Returns it as it was before.
+    pub(crate) fn cancel_invite(
+        &mut self,
+        prefix: &str,
+        context: &Context<'_>,
+    ) -> Result<InviteView, CommandError> {
+        self.must_be_admin()?;
+        let view = self.select_invite(prefix, context.registry, context.system_s)?;
+        let id = view.terms.id;
 
         let invites = self.members.ledger.invites_with(&id);
         let uncancelled = invites.filter(|it| it.end != Some(InviteEnd::Cancelled));

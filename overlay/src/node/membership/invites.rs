@@ -25,6 +25,12 @@ impl Membership {
         system_s < issued.expires_s && self.members.invite(&issued.id).is_some_and(is_usable)
     }
 
+    /// The number of our invites that count against [`INVITES_MAX`].
+    pub(crate) fn count_invites(&self, system_s: u64) -> usize {
+        let invites = self.invites.iter();
+        invites.filter(|it| is_remembered(it, system_s)).count()
+    }
+
     /// Creates an invite: an entry with its terms, and its secret in a state file.
     pub(crate) fn invite(
         &mut self,
@@ -39,8 +45,7 @@ impl Membership {
         let address = address.transpose()?;
 
         let system_s = context.system_s;
-        self.invites
-            .retain(|i| i.expires_s + INVITE_MEMORY_S > system_s);
+        self.invites.retain(|it| is_remembered(it, system_s));
         if self.invites.len() >= INVITES_MAX {
             return Err(CommandError::TooManyInvites);
         }
@@ -61,6 +66,7 @@ impl Membership {
             uses: Some(request.uses.unwrap_or(0)).filter(|uses| *uses != 1),
             is_cancelled: None,
             entry: None,
+            owner: request.owner.clone(),
         };
         if let Some(old) = replaces {
             self.record(old, &self.command(), context)?;
@@ -86,7 +92,7 @@ impl Membership {
         })
     }
 
-    /// Checks that we may promise the role, the name, the services and the tags of a request.
+    /// Checks that we may promise the role, the user, the name, the services and the tags of a request.
     fn check_request(
         &self,
         request: &InviteRequest,
@@ -97,12 +103,28 @@ impl Membership {
             self.check_admin_invite(request)?;
         }
         check_limits(request, role)?;
+        self.check_owner(request)?;
 
         if let Some(name) = &request.name {
             self.must_be_free(name, context)?;
         }
         self.check_delegation(&request.services, context.naming)?;
         self.check_tags(request, context)
+    }
+
+    fn check_owner(&self, request: &InviteRequest) -> Result<(), CommandError> {
+        let Some(name) = &request.owner else {
+            return Ok(());
+        };
+        if !request.tags.is_empty() || request.is_ephemeral || request.replaces.is_some() {
+            return Err(CommandError::OwnerTerms);
+        }
+
+        match self.members.ledger.user(name) {
+            None => Err(CommandError::NoSuchUser(name.clone())),
+            Some(user) if user.is_suspended => Err(CommandError::UserSuspended(name.clone())),
+            Some(_) => Ok(()),
+        }
     }
 
     /// The address that an invite asks for, if it is valid and free.
@@ -139,6 +161,7 @@ impl Membership {
             epoch: None,
             commitment: None,
             policy_number: self.members.network.policy_number,
+            owner: issued.owner.clone(),
         }
     }
 
@@ -298,6 +321,10 @@ impl Membership {
             .append(&mut self.members.ledger.addresses());
         allocate(&ever_taken).or_else(|_| allocate(&self.taken(None)))
     }
+}
+
+fn is_remembered(issued: &IssuedInvite, system_s: u64) -> bool {
+    system_s < issued.expires_s + INVITE_MEMORY_S
 }
 
 /// Checks the life and the uses of an invite.

@@ -79,7 +79,7 @@ impl Membership {
 
     /// The id of a member's machine. If it has only a lease or a pending join, this first writes
     /// its admission, so that further entries can change it.
-    pub(super) fn record(
+    pub(crate) fn record(
         &mut self,
         node: NodeId,
         cause: &Cause,
@@ -117,6 +117,7 @@ impl Membership {
         let invite = self.invite_behind(chain);
         let admission = Admission {
             invite: invite.map(|invite| invite.entry),
+            owner: chain.terms().and_then(|terms| terms.owner.clone()),
             ..Admission::of(claims, chain.binding())
         };
         match invite {
@@ -124,6 +125,7 @@ impl Membership {
             Some(invite) if invite.terms().is_ephemeral == admission.is_ephemeral => {
                 Ok(Admission {
                     items: items_of(invite.terms()),
+                    owner: invite.terms().owner.clone(),
                     is_approved: false,
                     ..admission
                 })

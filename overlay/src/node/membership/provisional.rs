@@ -100,6 +100,9 @@ impl Membership {
         if self.members.is_removed(&node) {
             return Err(EnrolmentRefusal::Revoked);
         }
+        if self.members.is_suspended(&node) {
+            return Err(EnrolmentRefusal::Suspended);
+        }
         let is_member = self.members.credentials(&node).is_some();
         if !is_member {
             self.check_use(invite, &node, context)?;

@@ -38,6 +38,9 @@ impl Membership {
         if self.members.is_removed(&node) {
             return Err(EnrolmentRefusal::Revoked);
         }
+        if self.members.is_suspended(&node) {
+            return Err(EnrolmentRefusal::Suspended);
+        }
 
         // Any admin can write any terms, so they must neither make the root key sign, nor make us
         // revoke a member.
@@ -106,6 +109,9 @@ impl Membership {
         }
         match self.members.end_of(invite) {
             Some(InviteEnd::Cancelled) => Err(EnrolmentRefusal::Cancelled),
+            None if self.members.ledger.is_for_inactive_user(invite) => {
+                Err(EnrolmentRefusal::Suspended)
+            }
             None if seconds_left(terms.expires_s, context.system_s) > 0 => Ok(()),
             None | Some(InviteEnd::Closed) => Err(EnrolmentRefusal::Expired),
         }
@@ -183,6 +189,7 @@ impl Membership {
             items: items_of(invite.terms()),
             is_approved: claims.roles.admin,
             invite: Some(invite.entry),
+            owner: invite.terms().owner.clone(),
             ..Admission::of(claims, chain.binding())
         };
         if claims.roles.admin {
@@ -226,6 +233,7 @@ impl Membership {
             is_approved: is_admin,
             invite: Some(invite.entry),
             successor_of: Some(machine.id),
+            owner: None,
         };
         let cause = Cause::Request(joiner.keys.node);
         let mut decisions = self.readmission(admission, None, cause.clone(), context)?;

@@ -132,20 +132,38 @@ impl Membership {
     /// Handles a member's request for another name. If the name is not available, there is no
     /// answer: the member has already checked that itself.
     pub(crate) fn handle_rename(&mut self, node: NodeId, name: Name, context: &mut Context<'_>) {
-        let Some(claims) = self.members.credentials(&node).cloned() else {
-            return;
-        };
-        let system_s = context.system_s;
-        if claims.name != name
-            && !claims.roles.is_public()
-            && self.may_choose(&claims, &name)
-            && self.may_request_name(node)
-            && pause_left_s(&claims, system_s) == 0
-            && self.must_be_free_for(&claims, &name, context).is_ok()
-        {
+        if self.may_request_name(node) {
             // If this fails, another admin may be able to do it.
-            let _refused = self.write_name(node, name, Cause::Request(node), context);
+            let _refused = self.rename_on_request(node, name, Cause::Request(node), context);
         }
+    }
+
+    /// Gives a member a name that no admin has chosen.
+    pub(crate) fn rename_on_request(
+        &mut self,
+        node: NodeId,
+        name: Name,
+        cause: Cause,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
+        let claims = self.members.credentials(&node);
+        let claims = claims.ok_or_else(|| CommandError::NoSuchNode(node.to_string()))?;
+        if claims.name == name {
+            return Ok(());
+        }
+        if claims.roles.is_public() {
+            return Err(CommandError::Public(claims.name.clone()));
+        }
+        if !self.may_choose(claims, &name) {
+            return Err(CommandError::NameInPolicy(name));
+        }
+        let pause_s = pause_left_s(claims, context.system_s);
+        if pause_s > 0 {
+            return Err(CommandError::RenamedRecently(pause_s));
+        }
+
+        self.must_be_free_for(claims, &name, context)?;
+        self.write_name(node, name, cause, context)
     }
 
     /// Asks the next admin for the new name, until we have it or [`RENAME_TIMEOUT`] is over.

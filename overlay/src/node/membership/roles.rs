@@ -73,7 +73,8 @@ impl Membership {
         selector: &str,
         naming: &Naming,
     ) -> Result<Selected, CommandError> {
-        let selected = self.select(selector, naming).or_else(|error| {
+        let claims = self.select_even_suspended(selector, naming);
+        let selected = claims.map(|it| Selected::from(&it)).or_else(|error| {
             let others = self.select_outsider(selector, |node| !self.is_gone_for_good(node))?;
             let unknown = || {
                 self.select_unlisted(selector)

@@ -19,7 +19,10 @@ impl Membership {
         let no_such_node = || match self.select_guest(selector, naming) {
             Ok(guest) => CommandError::IsGuest(guest.name, guest.host_name),
             Err(ambiguous @ CommandError::AmbiguousGuest(..)) => ambiguous,
-            Err(_) => CommandError::NoSuchNode(selector.to_owned()),
+            Err(_) => match self.select_suspended(selector) {
+                Some(claims) => CommandError::Suspended(claims.name.clone()),
+                None => CommandError::NoSuchNode(selector.to_owned()),
+            },
         };
         if let Ok(address) = selector.parse::<IpAddr>() {
             let owns = |c: &&Claims| c.ipv4.addr() == address || c.ipv6() == address;
@@ -30,8 +33,11 @@ impl Membership {
                 .map(Selected::from)
                 .ok_or_else(no_such_node);
         }
+        // A member can choose the id of another as its name, so a whole id is never read as one.
+        let is_whole_id = NodeId::parse(selector).is_some();
         let former = |name: &Name| naming.zone().node(name).map(|node| node.node);
-        if let Ok(name) = self.label_of(selector).parse::<Name>()
+        if !is_whole_id
+            && let Ok(name) = self.label_of(selector).parse::<Name>()
             && let Some(node) = self.members.holder_of_name(&name).or_else(|| former(&name))
         {
             return Ok(Selected {
@@ -78,6 +84,40 @@ impl Membership {
         claims
             .cloned()
             .ok_or_else(|| CommandError::NoSuchNode(selector.to_owned()))
+    }
+
+    /// Like [`Membership::select_claims`], but also finds a machine that is suspended.
+    pub(crate) fn select_even_suspended(
+        &self,
+        selector: &str,
+        naming: &Naming,
+    ) -> Result<Claims, CommandError> {
+        match (
+            self.select_claims(selector, naming),
+            self.select_suspended(selector),
+        ) {
+            (Err(CommandError::Suspended(_)), Some(claims)) => Ok(claims.clone()),
+            (selected, _) => selected,
+        }
+    }
+
+    /// The only suspended machine with this name, mesh address or beginning of an id.
+    fn select_suspended(&self, selector: &str) -> Option<&Claims> {
+        let address = selector.parse::<IpAddr>().ok();
+        let node = NodeId::parse(selector);
+        let matches = |it: &&Claims| {
+            if let Some(node) = node {
+                return it.node == node;
+            }
+            it.name
+                .as_str()
+                .eq_ignore_ascii_case(self.label_of(selector))
+                || address.is_some_and(|address| it.ipv4.addr() == address || it.ipv6() == address)
+                || has_id(&it.node, selector)
+        };
+        let mut matching = self.members.suspended().filter(matches);
+        let first = matching.next()?;
+        matching.next().is_none().then_some(first)
     }
 
     /// Like [`Membership::outsiders`], for at most one node.

@@ -92,6 +92,7 @@ impl Membership {
             };
             admission.successor_of = admission.successor_of.filter(has_name);
             admission.items.clear();
+            admission.owner = None;
         }
         admission
     }
@@ -119,6 +120,7 @@ impl Membership {
             is_approved: true,
             invite: None,
             successor_of: Some(machine.id).filter(|id| *id != node),
+            owner: None,
         })
     }
 

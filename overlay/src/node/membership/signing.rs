@@ -93,6 +93,7 @@ impl Membership {
             Standing::Leased
             | Standing::PendingInRecords
             | Standing::Undecided
+            | Standing::Suspended
             | Standing::Refused => false,
         };
         is_weak && (own.revision() >= Revision::NINTH || ledger.verdict().is_upgraded)
@@ -154,6 +155,7 @@ impl Membership {
             | Standing::Pending(_)
             | Standing::PendingInRecords
             | Standing::Undecided
+            | Standing::Suspended
             | Standing::Refused => None,
         }
     }

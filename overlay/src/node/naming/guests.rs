@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use wire::address::guest_ipv6_address;
 use wire::credential::{Claims, PREFIXES_MAX};
 use wire::record::{Content, GRANT_DELAY_S, GUESTS_MAX, key_of_guest};
-use wire::{Kind, Name, NodeId};
+use wire::{GuestKey, Kind, Name, NodeId};
 use zeroize::Zeroizing;
 
 /// The guests that we host, and the hosts that need addresses for theirs.
@@ -189,7 +189,8 @@ impl Naming {
             .hosting
             .own
             .iter()
-            .filter(|(_, guest)| !self.is_removed(claims.ipv6(), guest.key));
+            .filter(|(_, guest)| !self.is_removed(claims.ipv6(), guest.key))
+            .filter(|(_, guest)| !context.members.is_guest_suspended(&claims.node, guest.key));
         guests
             .map(|(position, guest)| (*position, hosted(position, guest)))
             .collect()
@@ -209,6 +210,20 @@ impl Naming {
             .into_values()
             .flatten()
             .collect()
+    }
+
+    /// The guest of a host with this key.
+    pub(crate) fn guest_with(&self, host: &Claims, key: GuestKey) -> Option<ZoneGuest> {
+        let mut guests = self.guests.of_host(&host.node);
+        let (name, guest) = guests.find(|(_, guest)| guest.key == key)?;
+        Some(guest.with_addresses(name, host))
+    }
+
+    /// Handles a change of the users, which may block or unblock guests.
+    pub(crate) fn handle_users(&mut self, context: Context<'_>) {
+        self.outdate_routes();
+        self.outputs
+            .push_back(NamingOutput::Guests(self.hosted_guests(context)));
     }
 
     /// The content of [`StateFile::Guests`].

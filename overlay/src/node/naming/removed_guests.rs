@@ -6,9 +6,13 @@
 //! same records.
 
 use super::{Context, Naming};
+use crate::members::Members;
 use ipnet::IpNet;
-use std::net::{IpAddr, Ipv6Addr};
+use ledger::Device;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Instant;
+use wire::address::guest_ipv6_address;
 use wire::record::Content;
 use wire::{Claims, GuestKey, Kind};
 
@@ -30,7 +34,7 @@ impl Naming {
 
     /// Whether an admin has removed the guest with this key from the host with this IPv6 mesh
     /// address.
-    pub(super) fn is_removed(&self, host: Ipv6Addr, key: GuestKey) -> bool {
+    pub(crate) fn is_removed(&self, host: Ipv6Addr, key: GuestKey) -> bool {
         self.removed_guests.contains_key(&(host, key))
     }
 
@@ -45,31 +49,63 @@ impl Naming {
             .is_some_and(|claims| self.is_removed(claims.ipv6(), *key))
     }
 
-    /// The parts of a host's prefix that remain without the addresses of its removed guests. An
-    /// address is routed again when the host gives it to another guest.
-    pub(crate) fn without_removed_guests(&self, prefix: IpNet, host: &Claims) -> Vec<IpNet> {
+    /// The parts of a host's prefix that remain without the addresses of its removed and suspended
+    /// guests. An address is routed again when the host gives it to another guest.
+    pub(crate) fn without_blocked_guests(
+        &self,
+        prefix: IpNet,
+        host: &Claims,
+        members: &Members,
+    ) -> Vec<IpNet> {
         let mut parts = vec![prefix];
-        if self.removed_guests.is_empty() {
-            return parts;
+        for address in self.blocked_ipv4(host, members) {
+            parts = parts
+                .into_iter()
+                .flat_map(|part| without(part, address.into()))
+                .collect();
         }
+        parts
+    }
+
+    /// The IPv4 addresses of a host's removed and suspended guests.
+    fn blocked_ipv4(&self, host: &Claims, members: &Members) -> Vec<Ipv4Addr> {
+        let guests = || self.guests.of_host(&host.node).map(|(_, guest)| guest);
+        let suspended = guests().filter(|it| members.is_guest_suspended(&host.node, it.key));
+        let suspended = suspended.filter_map(|guest| guest.ipv4);
 
         let host_ipv6 = host.ipv6();
         let of_host = (host_ipv6, GuestKey([0; 32]))..=(host_ipv6, GuestKey([u8::MAX; 32]));
         let removed = self.removed_guests.range(of_host);
-        for address in removed.filter_map(|(_, ipv4)| *ipv4) {
-            let is_reused = self
-                .guests
-                .of_host(&host.node)
-                .any(|(_, guest)| guest.ipv4 == Some(address));
-            if !is_reused && address != host.ipv4.addr() {
-                parts = parts
-                    .into_iter()
-                    .flat_map(|part| without(part, address.into()))
-                    .collect();
-            }
+        let is_reused = |address: &Ipv4Addr| guests().any(|it| it.ipv4 == Some(*address));
+        let removed = removed.filter_map(|(_, ipv4)| ipv4.filter(|it| !is_reused(it)));
+
+        let all = removed.chain(suspended);
+        all.filter(|it| *it != host.ipv4.addr()).collect()
+    }
+
+    /// The addresses of all removed and suspended guests.
+    pub(crate) fn blocked_addresses(&self, members: &Members) -> Vec<IpAddr> {
+        let owned = members.ledger.verdict().owners.keys();
+        let inactive = owned.filter(|it| members.ledger.has_inactive_owner(it));
+        let suspended = inactive.filter_map(|device| match device {
+            Device::Guest(host, key) => Some((*host, *key)),
+            Device::Machine(_) => None,
+        });
+
+        let mut addresses = vec![];
+        let mut hosts = BTreeSet::new();
+        for (host, key) in suspended.chain(self.removed_guests.keys().copied()) {
+            addresses.push(guest_ipv6_address(&members.id(), host, &key).into());
+            hosts.insert(IpAddr::from(host));
         }
 
-        parts
+        for host in hosts.into_iter().flat_map(|it| members.with_address(it)) {
+            // A host's record can claim any address.
+            let is_of_host = |it: &IpAddr| host.exclusive_prefixes().iter().any(|p| p.contains(it));
+            let ipv4 = self.blocked_ipv4(host, members).into_iter();
+            addresses.extend(ipv4.map(IpAddr::from).filter(is_of_host));
+        }
+        addresses
     }
 }
 

@@ -1,18 +1,19 @@
 //! Identifies the machine behind a mesh address.
 
 use crate::node::NamingQueries;
-use policy::files::guest_tags;
+use crate::node::access::tags_or_owner;
 use registry::ZoneGuest;
 use std::net::IpAddr;
 use wire::credential::Claims;
+use wire::device::Owner;
 
 /// The machine behind a mesh address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WhoIs {
-    /// A member, with the claims in its credential.
-    Node(Box<Claims>),
-    /// A guest of a member, with its tags.
-    Guest(ZoneGuest, Vec<wire::Name>),
+    /// A member, with the claims in its credential, and its user.
+    Node(Box<Claims>, Option<Owner>),
+    /// A guest of a member, with its tags or its user.
+    Guest(ZoneGuest, Vec<wire::Name>, Option<Owner>),
 }
 
 impl NamingQueries<'_> {
@@ -38,7 +39,8 @@ impl NamingQueries<'_> {
             .and_then(|node| self.node.members().credentials(&node))
             .filter(owns_address)
         {
-            return Some(WhoIs::Node(Box::new(claims.clone())));
+            let user = self.node.members().user_of(&claims.node);
+            return Some(WhoIs::Node(Box::new(claims.clone()), user));
         }
 
         // Only IPv4 addresses of guests are in prefixes of their hosts.
@@ -46,8 +48,13 @@ impl NamingQueries<'_> {
             guest.addresses().contains(&address) && owner.is_none_or(|owner| owner == guest.host)
         };
         let guest = self.guests().into_iter().find(is_it)?;
-        let files = self.node.access().policy().files.as_ref();
-        let tags = files.map(|files| guest_tags(files, &guest.name, &guest.addresses()));
-        Some(WhoIs::Guest(guest, tags.unwrap_or_default()))
+        let members = self.node.members();
+        if members.is_guest_suspended(&guest.host, guest.key) {
+            return None;
+        }
+
+        let files = self.node.access().policy().files.clone();
+        let (tags, user) = tags_or_owner(&guest, members, &files.unwrap_or_default());
+        Some(WhoIs::Guest(guest, tags, user))
     }
 }

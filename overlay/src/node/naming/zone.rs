@@ -8,9 +8,11 @@ use crate::peer::PeerState;
 use crate::peers::Peers;
 use registry::{MemberNames, Zone, ZoneInputs};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::credential::Claims;
+use wire::device::Owner;
 use wire::{Kind, Name, NodeId, Shard};
 
 /// The current zone, and when to rebuild it.
@@ -21,8 +23,9 @@ pub(super) struct ZoneState {
     /// When it was last built. The next build waits for a while after that, unless we publish a new
     /// instance or guest.
     made: Option<Instant>,
-    /// The names of all members, and the [`Members::version`] at which they were collected.
+    /// The names and the users of all members, and the [`Members::version`] at which they were collected.
     names: MemberNames,
+    owners: Arc<BTreeMap<Ipv6Addr, Owner>>,
     names_version: Option<u64>,
     /// The round trips that the zone uses. Small changes do not update them.
     round_trips: BTreeMap<NodeId, Duration>,
@@ -36,6 +39,7 @@ impl ZoneState {
             is_old: true,
             made: None,
             names: MemberNames::default(),
+            owners: Arc::default(),
             names_version: None,
             round_trips: BTreeMap::new(),
             next_round_trips: now,
@@ -52,6 +56,7 @@ impl ZoneState {
         let version = (!context.is_revoked).then(|| context.members.version());
         if std::mem::replace(&mut self.names_version, version) != version {
             self.names = MemberNames::new(context.members.iter().filter(|_| !context.is_revoked));
+            self.owners = Arc::new(context.members.users_by_address());
         }
     }
 
@@ -142,6 +147,7 @@ impl Naming {
             round_trips: &self.zone.round_trips,
         });
         zone.known = known;
+        zone.owners = self.zone.owners.clone();
         zone.ipv4_only = ipv4_only(context);
         zone.former_names = former_names(context.members, unix_s);
         zone.former_names

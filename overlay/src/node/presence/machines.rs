@@ -2,8 +2,8 @@
 
 use crate::node::PresenceCommands;
 use crate::node::PresenceQueries;
+use crate::node::access::tags_or_owner;
 use crate::node::{CommandError, Presence};
-use policy::files::guest_tags;
 use registry::ZoneGuest;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
@@ -20,6 +20,10 @@ pub struct MachineView {
     pub ipv6: Ipv6Addr,
     /// Its tags.
     pub tags: Vec<Name>,
+    /// The user to whom it was given.
+    pub user: Option<Name>,
+    /// Whether it is blocked, because that user is suspended or removed.
+    pub is_suspended: bool,
     /// Whether it is online.
     pub presence: Presence,
     /// The rest.
@@ -88,10 +92,12 @@ impl PresenceCommands<'_> {
 }
 
 impl PresenceQueries<'_> {
-    /// All members, including this one, and all guests, ordered by name.
+    /// All members, including this one and the suspended ones, and all guests, ordered by name.
     #[must_use]
     pub fn machines(self, now: Instant) -> Vec<MachineView> {
-        self.machines_among(self.node.members().iter(), now)
+        let members = self.node.members();
+        let suspended = members.suspended().filter(|it| it.node != members.own_id());
+        self.machines_among(members.iter().chain(suspended), now)
     }
 
     /// One machine; see [`PresenceQueries::select_machine`].
@@ -107,10 +113,8 @@ impl PresenceQueries<'_> {
         let claims = self
             .node
             .membership
-            .select_claims(selector, &self.node.naming);
-        let members = self.node.members();
-        let member = claims.ok().and_then(|it| members.credentials(&it.node));
-        let mut views = self.machines_among(member.into_iter(), now).into_iter();
+            .select_even_suspended(selector, &self.node.naming);
+        let mut views = self.machines_among(claims.iter(), now).into_iter();
         Ok(views.find(|view| view.ipv6 == ipv6))
     }
 
@@ -122,16 +126,8 @@ impl PresenceQueries<'_> {
     ) -> Vec<MachineView> {
         let members: Vec<&Claims> = members.collect();
         let presence = self.presence_of(members.iter().map(|claims| claims.node), now);
-        let view = |name: &Name, ipv6, tags, details| {
-            let presence = presence.get(&ipv6).copied().unwrap_or_default();
-            MachineView {
-                name: name.clone(),
-                ipv6,
-                tags,
-                presence,
-                details,
-            }
-        };
+        let presence_at = |ipv6| presence.get(&ipv6).copied().unwrap_or_default();
+        let all = self.node.members();
 
         let mut machines = vec![];
         let mut hosted = BTreeMap::<NodeId, Vec<Name>>::new();
@@ -148,24 +144,30 @@ impl PresenceQueries<'_> {
                 .entry(guest.host)
                 .or_default()
                 .push(guest.name.clone());
-            let tags = guest_tags(&files, &guest.name, &guest.addresses());
-            machines.push(view(
-                &guest.name,
-                guest.v6,
-                tags,
-                MachineDetails::Guest(guest.clone()),
-            ));
+            let device = all.device_of_guest(&guest.host, guest.key);
+            let ownership = device.and_then(|it| all.ledger.ownership(&it));
+            machines.push(MachineView {
+                name: guest.name.clone(),
+                ipv6: guest.v6,
+                tags: tags_or_owner(&guest, all, &files).0,
+                user: ownership.map(|it| it.user.clone()),
+                is_suspended: all.is_guest_suspended(&guest.host, guest.key),
+                presence: presence_at(guest.v6),
+                details: MachineDetails::Guest(guest),
+            });
         }
 
         for claims in members {
-            let details =
-                self.node_details(claims, hosted.remove(&claims.node).unwrap_or_default(), now);
-            machines.push(view(
-                &claims.name,
-                claims.ipv6(),
-                claims.tags.clone(),
-                details,
-            ));
+            let guests = hosted.remove(&claims.node).unwrap_or_default();
+            machines.push(MachineView {
+                name: claims.name.clone(),
+                ipv6: claims.ipv6(),
+                tags: claims.tags.clone(),
+                user: all.ownership_of(&claims.node).map(|it| it.user),
+                is_suspended: all.is_suspended(&claims.node),
+                presence: presence_at(claims.ipv6()),
+                details: self.node_details(claims, guests, now),
+            });
         }
 
         machines.sort_by(|a, b| a.name.cmp(&b.name));
@@ -181,7 +183,7 @@ impl PresenceQueries<'_> {
         match self
             .node
             .membership
-            .select_claims(selector, &self.node.naming)
+            .select_even_suspended(selector, &self.node.naming)
         {
             Err(CommandError::IsGuest(..)) => Ok(self.node.naming().select_guest(selector)?.v6),
             claims => Ok(claims?.ipv6()),

@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
+use ipnet::IpNet;
 use ledger::Changes;
 use wire::record::Kind;
-use wire::{Candidate, NodeId};
+use wire::{Candidate, Claims, NodeId};
 
 use crate::limits::PERSIST_DELAY;
 use crate::members::Property;
@@ -40,6 +41,12 @@ impl Node {
                 now,
             );
         }
+        if changes.users {
+            self.with_naming(|naming, context| naming.handle_users(context), now);
+        }
+        if changes.users || changes.guests {
+            self.report_blocked();
+        }
         if changes.nodes.is_empty() && !changes.offices {
             return;
         }
@@ -62,6 +69,19 @@ impl Node {
         self.directory.handle_members_changed(now);
         if changes.offices {
             self.review_certificates(now);
+        }
+    }
+
+    /// Lets the caller end the open connections of devices that have lost their access.
+    fn report_blocked(&mut self) {
+        let members = self.members();
+        let machines = members.suspended().flat_map(Claims::exclusive_prefixes);
+        let guests = self.naming.blocked_addresses(members).into_iter();
+
+        let prefixes: Vec<IpNet> = machines.chain(guests.map(IpNet::from)).collect();
+        if !prefixes.is_empty() {
+            let event = Event::Blocked(prefixes);
+            self.outputs.push_back(Output::Event(event));
         }
     }
 

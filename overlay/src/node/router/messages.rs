@@ -244,6 +244,7 @@ impl Node {
                 now,
             ),
             Message::Certificate(message) => self.consume_certificate(node, *message, now),
+            Message::Device(message) => self.users_mut().handle_message(node, *message, now),
             Message::Have { .. } | Message::Want { .. } => self.drops.count(DropReason::Control),
             Message::Rest { .. }
             | Message::CircuitOpen { .. }

@@ -124,6 +124,9 @@ impl Node {
 
         let own = self.naming().host_addresses().own;
         routes.own = own.iter().map(IpNet::addr).collect();
+        if self.members().is_suspended(&self.identity.node()) {
+            return routes;
+        }
         if self.members().lacks_ledger() {
             self.add_sole_partner(&mut routes);
             return routes;
@@ -166,6 +169,7 @@ impl Node {
             let address = IpNet::from(IpAddr::V6(guest.v6));
             if let Some(peer) = self.transport.peers.get(&guest.host)
                 && self.is_usable(&address)
+                && !self.members().is_guest_suspended(&guest.host, guest.key)
                 && self.members().owner(address).is_none()
             {
                 routes.table.insert(address, peer.position);
@@ -193,7 +197,7 @@ impl Node {
                 .credentials(&owner)
                 .filter(|_| self.is_usable(&prefix))
             {
-                for part in self.naming.without_removed_guests(prefix, claims) {
+                for part in self.naming.without_blocked_guests(prefix, claims, members) {
                     routes.table.insert(part, self.position_of(&owner));
                 }
             }

@@ -16,6 +16,9 @@ impl StatusQueries<'_> {
         if node.membership.is_revoked() {
             return vec![Problem::Revoked];
         }
+        if let Some(problem) = node.users().own_problem() {
+            return vec![problem];
+        }
 
         // Our own membership.
         let mut problems = Vec::from_iter(self.own_clock(peers, now));
@@ -34,6 +37,7 @@ impl StatusQueries<'_> {
 
         // Decisions that do not hold.
         problems.extend(self.setbacks());
+        problems.extend(node.users().problems());
 
         // Single peers.
         problems.extend(self.refusals(now));

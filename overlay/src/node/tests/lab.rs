@@ -81,18 +81,7 @@ pub(crate) fn packet(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec
 
 /// A request for an invite whose joiner chooses its own name.
 pub(crate) fn any_member() -> InviteRequest {
-    let life = Duration::from_secs(3600);
-    InviteRequest {
-        name: None,
-        address: None,
-        role: InviteRole::Member,
-        life,
-        services: vec![],
-        replaces: None,
-        tags: vec![],
-        is_ephemeral: false,
-        uses: Some(1),
-    }
+    InviteRequest::for_one_machine(Duration::from_secs(3600))
 }
 
 impl Lab {
@@ -196,6 +185,7 @@ impl Lab {
             mtus: vec![],
             events: vec![],
             pings: vec![],
+            answers: vec![],
             addresses: vec![],
             host_routes: crate::HostRoutes::default(),
             dht: vec![],

@@ -289,7 +289,7 @@ fn each_event_names_the_account_or_the_machine_that_has_asked() {
     let asker = |action: &str| {
         let event = log.events.iter().find(|it| it.action.name == action);
         event.unwrap().asked_by.clone().map(|asker| match asker {
-            Asker::User(user) => user,
+            Asker::Account(user) | Asker::User(user, _) => user,
             Asker::Machine(machine) => machine.name,
         })
     };

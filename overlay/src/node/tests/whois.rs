@@ -30,7 +30,7 @@ fn every_machine_resolves_an_address_to_its_owner() {
         for (machine, name) in ["a", "b", "c"].into_iter().enumerate() {
             for address in lab.mesh(machine) {
                 let found = lab.who_is(at, address);
-                let Some(WhoIs::Node(claims)) = found else {
+                let Some(WhoIs::Node(claims, None)) = found else {
                     panic!("{address} is {found:?}")
                 };
                 assert_eq!((claims.node, claims.name.as_str()), (lab.id(machine), name));
@@ -42,7 +42,7 @@ fn every_machine_resolves_an_address_to_its_owner() {
         for address in &phone.addresses() {
             assert_eq!(
                 lab.who_is(at, *address),
-                Some(WhoIs::Guest(phone.clone(), vec![])),
+                Some(WhoIs::Guest(phone.clone(), vec![], None)),
                 "{address}"
             );
         }

@@ -34,6 +34,7 @@ fn inventory() -> Inventory {
         is_exit: name == "b",
         is_admin: name == "a",
         is_provisional: false,
+        owner: None,
     };
     let subnets = vec!["192.168.9.0/24".parse().expect("the literal is valid")];
     Inventory {

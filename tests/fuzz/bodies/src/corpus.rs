@@ -1124,6 +1124,7 @@ fn states() -> Vec<Seed> {
         uses: None,
         is_cancelled: None,
         entry: None,
+        owner: None,
     };
     let published = PublishedService {
         name: name("web"),

@@ -127,6 +127,7 @@ impl Scenario {
             is_approved: true,
             invite: None,
             successor_of: None,
+            owner: None,
         }))
     }
 
@@ -146,6 +147,7 @@ impl Scenario {
             epoch: None,
             commitment: None,
             policy_number: None,
+            owner: None,
         }
     }
 }

@@ -218,6 +218,8 @@ impl World {
                     },
                 );
             }
+            // The effect of a request shows in the ledger.
+            Output::Answered { .. } => {}
             Output::PingDone { outcome, .. } => {
                 let (answered, not) = &mut self.machines[machine].pings;
                 *if outcome.is_some() { answered } else { not } += 1;

@@ -11,7 +11,6 @@ use overlay::{CommandError, Identity, InviteRequest, Joiner, Node, View};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use wire::invite::InviteRole;
 use wire::{Invite, Name, NodeId};
 
 /// The IP version of an inner packet.
@@ -26,18 +25,7 @@ pub enum Family {
 /// A request for an invite that admits one member with any name and address within an hour.
 #[must_use]
 pub fn any_member() -> InviteRequest {
-    let life = Duration::from_secs(3600);
-    InviteRequest {
-        name: None,
-        address: None,
-        role: InviteRole::Member,
-        life,
-        services: vec![],
-        replaces: None,
-        tags: vec![],
-        is_ephemeral: false,
-        uses: Some(1),
-    }
+    InviteRequest::for_one_machine(Duration::from_secs(3600))
 }
 
 fn family_of(address: IpAddr) -> Family {

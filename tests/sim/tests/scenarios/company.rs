@@ -17,7 +17,7 @@ const SESSIONS_MAX: usize = 14;
 const SESSIONS_OF_ANCHOR_MAX: usize = 28;
 
 /// A network that has been idle for so long that unneeded sessions have ended.
-fn idle() -> World {
+pub(super) fn idle() -> World {
     let mut world = World::new(3);
     let homes = [
         &[(Kind::Open, OPEN)][..],

@@ -12,6 +12,7 @@ mod punching;
 mod recovery;
 mod services;
 mod shaping;
+mod users;
 
 use overlay::{InviteRequest, JoinError, PeerState};
 use sim::scenario::{self, apart, is_together};

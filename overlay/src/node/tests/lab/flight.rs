@@ -281,6 +281,7 @@ impl Lab {
                     }
                 },
                 Output::PingDone { ticket, outcome } => machine.pings.push((ticket, outcome)),
+                Output::Answered { result, .. } => machine.answers.push(result),
                 Output::Addresses(list) => machine.addresses.push(list),
                 Output::Routes(routes) => machine.host_routes = routes,
                 // The Node sends it on request.

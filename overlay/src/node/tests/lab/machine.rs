@@ -47,6 +47,8 @@ pub(crate) struct Machine {
     pub(crate) mtus: Vec<u16>,
     pub(crate) events: Vec<Event>,
     pub(crate) pings: Vec<(u64, Option<(Duration, Remote)>)>,
+    /// Results of its requests about devices.
+    pub(crate) answers: Vec<Result<crate::Granted, crate::CommandError>>,
     pub(crate) addresses: Vec<Vec<IpAddr>>,
     /// Requested changes of the host for subnets.
     pub(crate) host_routes: crate::HostRoutes,

@@ -71,6 +71,8 @@ fn holds(ledger: &Ledger, entry: EntryId, decision: &Decision) -> bool {
         Decision::Policy { .. } => verdict.versions.contains_key(&wire::ChunkId(entry.0)),
         Decision::RemoveGuest(it) => verdict.removed_guests.contains_key(&(it.host, it.key)),
         Decision::Authority(terms) => verdict.authority >= Some(*terms),
+        // The ledger's own tests check these two against all orders.
+        Decision::User { .. } | Decision::Own { .. } => true,
         // The uses of an invite have their own entries.
         Decision::Invite(_)
         | Decision::Close(_)
