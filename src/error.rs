@@ -158,6 +158,7 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::NoSuchEntry(_)
         | CommandError::AmbiguousEntry(_)
         | CommandError::NoSuchGuest(..)
+        | CommandError::NoSuchUser(_)
         | CommandError::NoSuchRoute(..) => CallErrorKind::NotFound,
         CommandError::Expiry
         | CommandError::LoanTooLong
@@ -167,7 +168,10 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::Uses
         | CommandError::AdminDays { .. }
         | CommandError::SingleUse
+        | CommandError::OwnerTerms
         | CommandError::Prefix(_) => CallErrorKind::InvalidArgument,
+        CommandError::UserExists(_) => CallErrorKind::Exists,
+        CommandError::NoAdminAnswers | CommandError::HostSilent(_) => CallErrorKind::Timeout,
         CommandError::NotRoot | CommandError::RootKeyElsewhere(_) => CallErrorKind::NeedsRootKey,
         CommandError::NotAdmin
         | CommandError::NotWaiting(_)
@@ -206,6 +210,15 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::RenamedRecently(_)
         | CommandError::Dns(_)
         | CommandError::Recovery(_)
+        | CommandError::UserSuspended(_)
+        | CommandError::Suspended(_)
+        | CommandError::TooManyGroups(_)
+        | CommandError::HasTags(_)
+        | CommandError::HasOwner(..)
+        | CommandError::UserTerms
+        | CommandError::GuestWithoutUser
+        | CommandError::Refused(_)
+        | CommandError::TooManyRequests
         | CommandError::TooManyPings => CallErrorKind::Precondition,
         CommandError::Credential(_) => CallErrorKind::Internal,
     };

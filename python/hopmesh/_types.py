@@ -20,6 +20,10 @@ class Identity:
     """Whether it is a stock WireGuard client behind a member."""
     is_public: bool
     """Whether it has joined an open network with the link, as any stranger can."""
+    user: str | None
+    """The user to whom it belongs. A machine has either tags or a user. Any account on the machine can act as that user."""
+    groups: list[str]
+    """The groups of that user."""
 
     def __hash__(self) -> int:
         return hash(self.id)

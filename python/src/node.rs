@@ -274,13 +274,26 @@ impl InviteTerms {
     }
 }
 
-pub(crate) fn identity(identity: Identity) -> (String, String, Vec<String>, bool, bool) {
+/// The fields of Python's `Identity`, in its order.
+pub(crate) type IdentityFields = (
+    String,
+    String,
+    Vec<String>,
+    bool,
+    bool,
+    Option<String>,
+    Vec<String>,
+);
+
+pub(crate) fn identity(identity: Identity) -> IdentityFields {
     (
         identity.name,
         identity.id,
         identity.tags,
         identity.is_guest,
         identity.is_public,
+        identity.user,
+        identity.groups,
     )
 }
 

@@ -11,6 +11,7 @@ pub(super) fn log(event: &Event) {
         Event::Closed(_, peer) => tracing::info!(%peer, "went down"),
         Event::Enrolled(id, node) => tracing::info!(%node, id = %id.short(), "enrolled"),
         Event::Revoked(id, node) => tracing::info!(%node, id = %id.short(), "revoked"),
+        Event::Blocked(prefixes) => tracing::debug!(?prefixes, "ending the connections"),
         // `revoke` needs the whole id once the machine is forgotten.
         Event::Vanished(id, node) => tracing::info!(%node, %id, "ephemeral machine removed"),
         Event::Reissued(_, node, address) => {

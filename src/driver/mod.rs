@@ -34,6 +34,7 @@ mod ping;
 mod progress;
 mod reachability;
 mod report;
+mod requests;
 mod reservations;
 mod rotation;
 mod services;
@@ -104,6 +105,7 @@ pub struct Driver {
     pub lookups: Lookups,
     /// Pings that wait for their answer.
     pub pings: Pings,
+    requests: requests::Requests,
     /// The network's names, records and grants, for readers in other tasks.
     pub snapshots: Snapshots,
     rotation: KeyRotation,
@@ -201,6 +203,7 @@ impl Driver {
             services: Services::new(device.name(), network.clone(), snapshots.zone(), owners),
             lookups: Lookups::default(),
             pings: Pings::default(),
+            requests: requests::Requests::default(),
             heartbeat: guest_leases::Heartbeat::default(),
             rotation: KeyRotation::new(&settings, underlay.clone()),
             discovery: Discovery::start(&settings, underlay.clone(), files.directory()),

@@ -83,6 +83,7 @@ impl Driver {
                 Output::PingDone { ticket, outcome } => {
                     self.pings.handle_done(&self.node, ticket, outcome)
                 }
+                Output::Answered { ticket, result } => self.requests.handle_answer(ticket, result),
                 Output::Addresses(addresses) => {
                     tracing::info!(
                         ?addresses,
@@ -142,6 +143,9 @@ impl Driver {
         if let overlay::Event::Revoked(node, _) = &event {
             let gone = self.node.abandoned_prefixes(node);
             self.network.reset_connections(&self.host.own_ips(), &gone);
+        }
+        if let overlay::Event::Blocked(gone) = &event {
+            self.network.reset_connections(&self.host.own_ips(), gone);
         }
         // After a hole punch, one of many small sockets may carry all packets of a peer.
         if let overlay::Event::Moved(_, _, overlay::Remote::Udp { socket, .. }) = &event {

@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 
 use overlay::{CommandError, JoinError, PublishError};
 use platform::advice::{CHANGE_OWNER, WITH_PRIVILEGES};
+use wire::device::DeviceRefusal;
 use wire::enrolment::EnrolmentRefusal;
 
 use crate::driver::ExpiredInvite;
@@ -105,6 +106,49 @@ fn for_command(error: &CommandError) -> Option<String> {
         }
         CommandError::EphemeralAdmin => "an admin must join with an invite without --ephemeral",
         CommandError::NoSuchGuest(_, None) => "`hopmesh guest list` lists them",
+        _ => return for_user(error),
+    };
+    Some(remedy.to_owned())
+}
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the text of the other errors says enough"
+)]
+fn for_user(error: &CommandError) -> Option<String> {
+    let remedy = match error {
+        CommandError::NoSuchUser(_) => "`hopmesh user list` lists them",
+        CommandError::UserExists(user) => {
+            &format!("`hopmesh invite --user {user}` prints another invite")
+        }
+        CommandError::UserSuspended(user) => &format!("`hopmesh user resume {user}` ends that"),
+        CommandError::Suspended(machine) => {
+            &format!("`hopmesh machines show {machine}` names the user")
+        }
+        CommandError::HasTags(machine) => &format!("run `hopmesh tag {machine} --clear` first"),
+        CommandError::HasOwner(machine, _) => &format!(
+            "put the user into a group with `hopmesh group add`, or run `hopmesh user unassign \
+             {machine}` first"
+        ),
+        CommandError::UserTerms => "use only --machine-name and --expires, or ask an admin",
+        CommandError::GuestWithoutUser => "add --user USER, or run the command on the host",
+        CommandError::NoAdminAnswers => {
+            "try again when a machine with the role admin is online in `hopmesh machines`"
+        }
+        CommandError::HostSilent(host) => &format!("`hopmesh why {host}` may show the reason"),
+        CommandError::Refused(DeviceRefusal::NotOwned) => {
+            "`hopmesh user list` shows the devices of each user"
+        }
+        CommandError::Refused(DeviceRefusal::LimitReached(_)) => {
+            "remove one with `hopmesh revoke MACHINE` or `hopmesh invite remove ID`, or ask an \
+             admin to run `hopmesh user limit USER COUNT`"
+        }
+        CommandError::Refused(DeviceRefusal::NotHosting) => {
+            "its owner can allow that with `hopmesh set guests.for_users true`"
+        }
+        CommandError::Refused(DeviceRefusal::NoInternet) => {
+            "leave out --full-tunnel, or choose a host from `hopmesh exit list`"
+        }
         _ => return None,
     };
     Some(remedy.to_owned())

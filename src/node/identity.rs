@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use overlay::WhoIs;
+use wire::device::Owner;
 use wire::{Claims, Name};
 
 use super::{Control, Error, Node, Result};
@@ -29,6 +30,11 @@ pub struct Identity {
     pub id: String,
     /// The tags that an admin has given it.
     pub tags: Vec<String>,
+    /// The user to whom it belongs. A machine has either tags or a user. Any account on the machine
+    /// can act as that user, and another person can get the name after the user's removal.
+    pub user: Option<String>,
+    /// The groups of that user.
+    pub groups: Vec<String>,
     /// Whether it is a stock WireGuard client behind a member.
     pub is_guest: bool,
     /// Whether it has joined an open network with the link, as any stranger can.
@@ -42,35 +48,52 @@ impl Identity {
         self.tags.iter().any(|own| own == tag)
     }
 
+    /// Whether its user is in this group.
+    #[must_use]
+    pub fn is_in_group(&self, group: &str) -> bool {
+        self.groups.iter().any(|own| own == group)
+    }
+
     fn of(machine: WhoIs) -> Self {
         match machine {
-            WhoIs::Node(claims) => Self::of_member(&claims),
-            WhoIs::Guest(guest, tags) => Self {
+            WhoIs::Node(claims, owner) => Self::of_member(&claims, owner.as_ref()),
+            WhoIs::Guest(guest, tags, owner) => Self {
                 name: format!("{}.{}", guest.name, guest.host_name),
                 id: format!("{}.{}", guest.key, guest.host),
-                tags: tags.iter().map(Name::to_string).collect(),
+                tags: texts(&tags),
+                user: owner.as_ref().map(|it| it.user.to_string()),
+                groups: owner.map(|it| texts(&it.groups)).unwrap_or_default(),
                 is_guest: true,
                 is_public: false,
             },
         }
     }
 
-    fn of_member(claims: &Claims) -> Self {
+    fn of_member(claims: &Claims, owner: Option<&Owner>) -> Self {
         Self {
             name: claims.name.to_string(),
             id: claims.node.to_string(),
-            tags: claims.tags.iter().map(Name::to_string).collect(),
+            tags: texts(&claims.tags),
+            user: owner.map(|it| it.user.to_string()),
+            groups: owner.map(|it| texts(&it.groups)).unwrap_or_default(),
             is_guest: false,
             is_public: claims.roles.is_public(),
         }
     }
 }
 
+fn texts(names: &[Name]) -> Vec<String> {
+    names.iter().map(Name::to_string).collect()
+}
+
 impl Node {
     /// The identity under which others see this node.
     pub async fn identity(&self) -> Result<Identity> {
         self.control
-            .call(|driver| Ok(Identity::of_member(driver.node.claims())))
+            .call(|driver| {
+                let owner = driver.node.users().own();
+                Ok(Identity::of_member(driver.node.claims(), owner.as_ref()))
+            })
             .await
     }
 
@@ -115,7 +138,7 @@ mod tests {
                 v6: Ipv6Addr::LOCALHOST,
                 key: GuestKey([5; 32]),
             };
-            Identity::of(WhoIs::Guest(guest, vec![])).id
+            Identity::of(WhoIs::Guest(guest, vec![], None)).id
         };
         assert_ne!(id_on(1), NodeId([5; 32]).to_string());
         assert_ne!(id_on(1), id_on(2));

@@ -118,6 +118,7 @@ impl InviteTerms {
             replaces: None,
             is_ephemeral: self.is_ephemeral,
             uses: self.uses,
+            owner: None,
         })
     }
 }

@@ -44,6 +44,7 @@ impl Issuer {
             tags: vec![],
             is_ephemeral: false,
             uses: Some(1),
+            owner: None,
         };
         let invite = node.invite(&request, clock::now()).unwrap();
         let stop = Arc::new(AtomicBool::new(false));
@@ -144,6 +145,7 @@ fn answer(node: &mut Node, socket: &UdpSocket) {
             | Output::Broadcast { .. }
             | Output::Unreachable { .. }
             | Output::PingDone { .. }
+            | Output::Answered { .. }
             | Output::Addresses(_)
             | Output::Guests(_)
             | Output::Beacon(_)

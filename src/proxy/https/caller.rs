@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use overlay::Zone;
 use wire::NodeId;
+use wire::device::Owner;
 
 /// The machine that sent a request.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,6 +15,8 @@ pub(super) struct Caller {
     pub(super) name: String,
     /// The id of a node. A guest has none.
     pub(super) id: Option<NodeId>,
+    /// The user to whom it belongs.
+    pub(super) owner: Option<Owner>,
 }
 
 impl Caller {
@@ -26,6 +29,7 @@ impl Caller {
             return is_source.then(|| Self {
                 name: name.to_string(),
                 id: Some(node.node),
+                owner: zone.owners.get(&node.v6).cloned(),
             });
         }
 
@@ -41,6 +45,7 @@ impl Caller {
         has_name.then(|| Self {
             name: format!("{}.{}", guest.name, guest.host_name),
             id: None,
+            owner: zone.owners.get(&guest.v6).cloned(),
         })
     }
 }
@@ -80,11 +85,17 @@ mod tests {
             key: wire::GuestKey([5; 32]),
         };
         zone.guests.insert(boss, vec![guest]);
+        let ana = Owner {
+            user: "ana".parse().unwrap(),
+            groups: vec![],
+        };
+        Arc::make_mut(&mut zone.owners).insert(Ipv6Addr::LOCALHOST, ana.clone());
         assert_eq!(
             Caller::at(address(1), &zone),
             Some(Caller {
                 name: "boss".to_owned(),
-                id: Some(id)
+                id: Some(id),
+                owner: Some(ana),
             })
         );
         assert_eq!(Caller::at(address(2), &zone), None);
@@ -92,7 +103,8 @@ mod tests {
             Caller::at(address(3), &zone),
             Some(Caller {
                 name: "boss.boss".to_owned(),
-                id: None
+                id: None,
+                owner: None,
             })
         );
         assert_eq!(Caller::at(address(4), &zone), None);

@@ -376,13 +376,20 @@ fn rewrite(request: &mut Request<Incoming>, source: IpAddr, caller: Option<Calle
     if let Some(host) = headers.get(HOST).cloned() {
         headers.insert("x-forwarded-host", host);
     }
-    if let Some(Caller { name, id }) = caller {
-        append(headers, "hopmesh-caller", name);
-        append(
-            headers,
-            "hopmesh-caller-id",
-            id.map(|id| id.to_string()).unwrap_or_default(),
-        );
+    if let Some(caller) = caller {
+        name_caller(headers, caller);
+    }
+}
+
+fn name_caller(headers: &mut HeaderMap, Caller { name, id, owner }: Caller) {
+    let id = id.map(|id| id.to_string()).unwrap_or_default();
+    append(headers, "hopmesh-caller", name);
+    append(headers, "hopmesh-caller-id", id);
+
+    if let Some(owner) = owner {
+        let groups: Vec<&str> = owner.groups.iter().map(|it| it.as_str()).collect();
+        append(headers, "hopmesh-user", owner.user.to_string());
+        append(headers, "hopmesh-groups", groups.join(","));
     }
 }
 
