@@ -25,6 +25,7 @@ use crate::generated::records_client::RecordsClient;
 use crate::generated::routes_client::RoutesClient;
 use crate::generated::services_client::ServicesClient;
 use crate::generated::tunnels_client::TunnelsClient;
+use crate::generated::users_client::UsersClient;
 use crate::generated::wires_client::WiresClient;
 
 /// For replies that can name every machine. The limits of the ledger bound them; gRPC's usual 4 MiB
@@ -107,6 +108,12 @@ impl Client {
     #[must_use]
     pub fn machines(&self) -> MachinesClient<Transport> {
         MachinesClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
+    }
+
+    /// Users and groups.
+    #[must_use]
+    pub fn users(&self) -> UsersClient<Transport> {
+        UsersClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
     }
 
     /// WireGuard clients.

@@ -17,7 +17,6 @@ use policy::RegoResults;
 use problem::Problem;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use wire::invite::InviteRole;
 
 use crate::command::log;
 use crate::control_thread::{ControlThread, Job, REQUESTS_MAX, ReplySender};
@@ -324,6 +323,7 @@ impl Extension for Daemon {
         let guest_deadline = self.new_guests.deadline();
         self.new_guests.review(driver);
         let have_guests_changed = self.new_guests.deadline() != guest_deadline;
+        let has_hosted = grpc::host_for_users(driver);
 
         let have_wires_changed = self.review_wires(driver);
 
@@ -344,7 +344,7 @@ impl Extension for Daemon {
                 .spawn(async { (rego::evaluate(&request).await, request) });
         }
 
-        have_guests_changed || have_wires_changed
+        have_guests_changed || has_hosted || have_wires_changed
     }
 }
 
@@ -360,18 +360,6 @@ fn first_status(daemon: &Daemon, driver: &Driver) -> api::StatusReply {
 /// The link of a network that admits anyone, or else a new invite if this node has just created its
 /// network.
 fn first_invite(driver: &mut Driver, is_new: bool) -> Option<String> {
-    let request = InviteRequest {
-        name: None,
-        address: None,
-        role: InviteRole::Member,
-        life: FIRST_INVITE_LIFETIME,
-        services: vec![],
-        replaces: None,
-        tags: vec![],
-        is_ephemeral: false,
-        uses: Some(1),
-    };
-
     let admits = driver
         .node
         .admission()
@@ -385,6 +373,7 @@ fn first_invite(driver: &mut Driver, is_new: bool) -> Option<String> {
     if !is_new {
         return None;
     }
+    let request = InviteRequest::for_one_machine(FIRST_INVITE_LIFETIME);
     let invite = driver.invite(&request).ok()?;
     Some(invite.to_string())
 }

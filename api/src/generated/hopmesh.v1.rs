@@ -4843,6 +4843,13 @@ pub struct AddGuestRequest {
     /// exit.
     #[prost(bool, tag = "4")]
     pub full_tunnel: bool,
+    /// Name of the user to whom the guest belongs; absent: the user of this node, if it has one. Another user requires an admin.
+    #[prost(string, optional, tag = "5")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    /// Name, mesh address or ID prefix of the node that hosts the guest; absent: this node. Another node must have set
+    /// `guests.for_users`, the guest must have a user, and address must be absent.
+    #[prost(string, optional, tag = "6")]
+    pub host: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The new guest, and everything for its WireGuard configuration except its secret key.
 #[derive(serde::Serialize)]
@@ -5406,7 +5413,7 @@ pub struct WhoIsReply {
     /// Whether it is the node of this daemon.
     #[prost(bool, tag = "6")]
     pub is_self: bool,
-    /// Name of the guest; absent for a node. A guest inherits no roles, tags or services from its host.
+    /// Name of the guest; absent for a node. A guest inherits no roles, tags, user or services from its host.
     #[prost(string, optional, tag = "7")]
     pub guest: ::core::option::Option<::prost::alloc::string::String>,
     /// Name of the node that hosts the guest; empty for a node.
@@ -5417,6 +5424,12 @@ pub struct WhoIsReply {
     #[prost(string, tag = "9")]
     #[serde(serialize_with = "crate::json::text")]
     pub host_id: ::prost::alloc::string::String,
+    /// Name of the user to whom the node or guest belongs. Any account on the machine can act as that user.
+    #[prost(string, optional, tag = "10")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    /// The groups of that user.
+    #[prost(string, repeated, tag = "11")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod identity_client {
@@ -5813,6 +5826,9 @@ pub struct LogEvent {
     /// Whether the entry does not count.
     #[prost(bool, tag = "16")]
     pub is_void: bool,
+    /// The user of the network who asked for the change, from `asked_by_machine`.
+    #[prost(string, optional, tag = "17")]
+    pub asked_by_owner: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// A part of the history that is missing or doubtful, in version 0.2.
 #[derive(serde::Serialize)]
@@ -6277,6 +6293,12 @@ pub struct Machine {
     #[prost(string, tag = "20")]
     #[serde(serialize_with = "crate::json::text")]
     pub host: ::prost::alloc::string::String,
+    /// Name of the user to whom it belongs.
+    #[prost(string, optional, tag = "21")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether it is blocked, because that user is suspended or removed.
+    #[prost(bool, tag = "22")]
+    pub is_suspended: bool,
 }
 /// Request to make a member an admin.
 #[derive(serde::Serialize)]
@@ -6836,6 +6858,10 @@ pub struct InviteRequest {
     /// Whether any number of machines may join. If set, uses must be absent.
     #[prost(bool, tag = "10")]
     pub is_reusable: bool,
+    /// Name of the user to whom the new node belongs. It excludes tags, is_ephemeral and replaces. Absent: none, except on a
+    /// user's machine that is no admin. There the node belongs to that user, and only node_name and expires_s may be set.
+    #[prost(string, optional, tag = "11")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// An invite. It is a secret: the machines that use it first join the network.
 #[derive(serde::Serialize)]
@@ -6858,6 +6884,9 @@ pub struct InviteReply {
     /// Whether machines outside can use it.
     #[prost(message, optional, tag = "5")]
     pub outside: ::core::option::Option<OutsideAccess>,
+    /// Name of the user to whom its machines belong.
+    #[prost(string, optional, tag = "6")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Request for the list of invites.
 #[derive(serde::Serialize)]
@@ -6930,6 +6959,9 @@ pub struct InviteSummary {
     /// Name of the node that it replaces.
     #[prost(string, optional, tag = "15")]
     pub replaces: ::core::option::Option<::prost::alloc::string::String>,
+    /// Name of the user to whom its machines belong.
+    #[prost(string, optional, tag = "16")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Request to cancel an invite.
 #[derive(serde::Serialize)]
@@ -7428,6 +7460,8 @@ pub enum InviteState {
     Cancelled = 3,
     /// It has expired.
     Expired = 4,
+    /// Its user is suspended.
+    Suspended = 5,
 }
 impl InviteState {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -7441,6 +7475,7 @@ impl InviteState {
             Self::Used => "INVITE_STATE_USED",
             Self::Cancelled => "INVITE_STATE_CANCELLED",
             Self::Expired => "INVITE_STATE_EXPIRED",
+            Self::Suspended => "INVITE_STATE_SUSPENDED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -7451,6 +7486,7 @@ impl InviteState {
             "INVITE_STATE_USED" => Some(Self::Used),
             "INVITE_STATE_CANCELLED" => Some(Self::Cancelled),
             "INVITE_STATE_EXPIRED" => Some(Self::Expired),
+            "INVITE_STATE_SUSPENDED" => Some(Self::Suspended),
             _ => None,
         }
     }
@@ -7547,7 +7583,7 @@ pub mod membership_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Creates an invite. Requires an admin.
+        /// Creates an invite. Requires an admin, or a user: see users.proto.
         pub async fn invite(
             &mut self,
             request: impl tonic::IntoRequest<super::InviteRequest>,
@@ -8019,7 +8055,7 @@ pub mod membership_server {
     /// Generated trait containing gRPC methods that should be implemented for use with MembershipServer.
     #[async_trait]
     pub trait Membership: std::marker::Send + std::marker::Sync + 'static {
-        /// Creates an invite. Requires an admin.
+        /// Creates an invite. Requires an admin, or a user: see users.proto.
         async fn invite(
             &self,
             request: tonic::Request<super::InviteRequest>,
@@ -9210,7 +9246,7 @@ pub struct AccessChange {
     /// Whether the access is gained; otherwise it is lost.
     #[prost(bool, tag = "1")]
     pub is_gained: bool,
-    /// Names of nodes, guests (phone@ana) and subnets.
+    /// Names of nodes, guests (phone@nas) and subnets. That of a user's device ends with the user: "laptop (ana)".
     #[prost(string, repeated, tag = "2")]
     pub sources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The same, exits (exit:gateway), and resources (publish:garden/#).
@@ -9220,6 +9256,11 @@ pub struct AccessChange {
     #[prost(string, tag = "4")]
     #[serde(serialize_with = "crate::json::text")]
     pub ports: ::prost::alloc::string::String,
+    /// The pairs of a source and a destination to which it applies.
+    #[prost(enumeration = "Pairs", tag = "5")]
+    #[serde(serialize_with = "crate::json::name::<Pairs, _>")]
+    #[serde(deserialize_with = "crate::json::number::<Pairs, _>")]
+    pub pairs: i32,
 }
 /// Request for everything that the policy allows.
 #[derive(serde::Serialize)]
@@ -9460,6 +9501,39 @@ pub struct TagReply {
     /// The same warnings as data.
     #[prost(message, repeated, tag = "4")]
     pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+}
+/// Some pairs of machines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Pairs {
+    /// All pairs.
+    Unspecified = 0,
+    /// Those that belong to the same user.
+    SameOwner = 1,
+    /// All others.
+    Unrelated = 2,
+}
+impl Pairs {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "PAIRS_UNSPECIFIED",
+            Self::SameOwner => "PAIRS_SAME_OWNER",
+            Self::Unrelated => "PAIRS_UNRELATED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PAIRS_UNSPECIFIED" => Some(Self::Unspecified),
+            "PAIRS_SAME_OWNER" => Some(Self::SameOwner),
+            "PAIRS_UNRELATED" => Some(Self::Unrelated),
+            _ => None,
+        }
+    }
 }
 /// How the policy on a machine compares with the latest one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -13688,6 +13762,972 @@ pub mod tunnels_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A person who has devices.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct User {
+    /// Name, one DNS label.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub name: ::prost::alloc::string::String,
+    /// Whether the user's devices and invites are blocked.
+    #[prost(bool, tag = "2")]
+    pub is_suspended: bool,
+    /// The user's groups.
+    #[prost(string, repeated, tag = "3")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// How many machines, guests and open invites the user may have without a call of an admin.
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+    /// Names of the user's machines.
+    #[prost(string, repeated, tag = "5")]
+    pub machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the user's guests.
+    #[prost(string, repeated, tag = "6")]
+    pub guests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// How many more machines can join with the user's invites. A reusable one counts once.
+    #[prost(uint32, tag = "7")]
+    pub invited: u32,
+}
+/// Request for all users.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListUsersRequest {}
+/// All users, by name.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListUsersReply {
+    /// One entry per user.
+    #[prost(message, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<User>,
+}
+/// Request to add a user.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddUserRequest {
+    /// Name of the user, one DNS label.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub name: ::prost::alloc::string::String,
+    /// Groups of the user: at most 32 DNS labels.
+    #[prost(string, repeated, tag = "2")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// See User.limit: at most 1000; absent: 10.
+    #[prost(uint32, optional, tag = "3")]
+    pub limit: ::core::option::Option<u32>,
+}
+/// Request about one user.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserRequest {
+    /// Name of the user.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub name: ::prost::alloc::string::String,
+}
+/// Request to remove a user.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveUserRequest {
+    /// Name of the user.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub name: ::prost::alloc::string::String,
+    /// Whether to change nothing, and only return the user after all checks.
+    #[prost(bool, tag = "2")]
+    pub is_dry_run: bool,
+}
+/// Request to change the limit of a user.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetUserLimitRequest {
+    /// Name of the user.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub name: ::prost::alloc::string::String,
+    /// See User.limit: at most 1000. Existing devices stay.
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+}
+/// The user after a change.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UserReply {
+    /// The user; after a removal, as before it.
+    #[prost(message, optional, tag = "1")]
+    pub user: ::core::option::Option<User>,
+    /// False if the user was in the wanted state already.
+    #[prost(bool, tag = "2")]
+    pub is_changed: bool,
+    /// One sentence with the solution for each unwanted effect, such as machines that would not enforce the change.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "4")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+}
+/// Request to change the user of a device.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AssignUserRequest {
+    /// Name, mesh address or ID prefix of the machine or guest. It must have no tags.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub machine: ::prost::alloc::string::String,
+    /// Name of the user; absent: none.
+    #[prost(string, optional, tag = "2")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// The device with its user.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AssignUserReply {
+    /// Name of the machine or guest.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub machine: ::prost::alloc::string::String,
+    /// Name of its user; absent: none.
+    #[prost(string, optional, tag = "2")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    /// One sentence with the solution for each unwanted effect, such as machines that would not enforce the change.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "4")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+}
+/// Request to change the users of a group.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeGroupRequest {
+    /// Name of the group, one DNS label.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub group: ::prost::alloc::string::String,
+    /// Names of the users to add.
+    #[prost(string, repeated, tag = "2")]
+    pub add: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the users to remove.
+    #[prost(string, repeated, tag = "3")]
+    pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The group after a change.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeGroupReply {
+    /// Name of the group.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub group: ::prost::alloc::string::String,
+    /// Names of all its users.
+    #[prost(string, repeated, tag = "2")]
+    pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One sentence with the solution for each unwanted effect, such as machines that would not enforce the change.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "4")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+}
+/// Generated client implementations.
+pub mod users_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Manages users and groups. All methods except List require an admin.
+    ///
+    /// A user manages their own devices with the usual methods: on a user's machine, Membership.Invite, CancelInvite, Rename and
+    /// Revoke, and Guests.Add and Remove ask an admin's node. DEADLINE_EXCEEDED then means that none has answered.
+    #[derive(Debug, Clone)]
+    pub struct UsersClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl UsersClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> UsersClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> UsersClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            UsersClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Lists all users.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListUsersRequest>,
+        ) -> std::result::Result<tonic::Response<super::ListUsersReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Users/List");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Adds a user without devices. Membership.Invite then gives the user a first one.
+        pub async fn add(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddUserRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Users/Add");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "Add"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Blocks all machines, guests and invites of a user, except for the machines that are admins.
+        pub async fn suspend(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UserRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Users/Suspend");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "Suspend"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Undoes Suspend.
+        pub async fn resume(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UserRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Users/Resume");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "Resume"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes a user, revokes the user's machines and guests, and cancels the user's invites. Requires the root key if one of
+        /// the machines is an admin.
+        pub async fn remove(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveUserRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Users/Remove");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "Remove"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sets how many devices a user may have without a call of an admin.
+        pub async fn set_limit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetUserLimitRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Users/SetLimit",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "SetLimit"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Gives a machine or a guest to a user, or takes it away.
+        pub async fn assign(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AssignUserRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AssignUserReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Users/Assign");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "Assign"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Adds users to a group, and removes others. A group exists while it has users.
+        pub async fn change_group(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeGroupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeGroupReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Users/ChangeGroup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Users", "ChangeGroup"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod users_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with UsersServer.
+    #[async_trait]
+    pub trait Users: std::marker::Send + std::marker::Sync + 'static {
+        /// Lists all users.
+        async fn list(
+            &self,
+            request: tonic::Request<super::ListUsersRequest>,
+        ) -> std::result::Result<tonic::Response<super::ListUsersReply>, tonic::Status>;
+        /// Adds a user without devices. Membership.Invite then gives the user a first one.
+        async fn add(
+            &self,
+            request: tonic::Request<super::AddUserRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status>;
+        /// Blocks all machines, guests and invites of a user, except for the machines that are admins.
+        async fn suspend(
+            &self,
+            request: tonic::Request<super::UserRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status>;
+        /// Undoes Suspend.
+        async fn resume(
+            &self,
+            request: tonic::Request<super::UserRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status>;
+        /// Removes a user, revokes the user's machines and guests, and cancels the user's invites. Requires the root key if one of
+        /// the machines is an admin.
+        async fn remove(
+            &self,
+            request: tonic::Request<super::RemoveUserRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status>;
+        /// Sets how many devices a user may have without a call of an admin.
+        async fn set_limit(
+            &self,
+            request: tonic::Request<super::SetUserLimitRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status>;
+        /// Gives a machine or a guest to a user, or takes it away.
+        async fn assign(
+            &self,
+            request: tonic::Request<super::AssignUserRequest>,
+        ) -> std::result::Result<tonic::Response<super::AssignUserReply>, tonic::Status>;
+        /// Adds users to a group, and removes others. A group exists while it has users.
+        async fn change_group(
+            &self,
+            request: tonic::Request<super::ChangeGroupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeGroupReply>,
+            tonic::Status,
+        >;
+    }
+    /// Manages users and groups. All methods except List require an admin.
+    ///
+    /// A user manages their own devices with the usual methods: on a user's machine, Membership.Invite, CancelInvite, Rename and
+    /// Revoke, and Guests.Add and Remove ask an admin's node. DEADLINE_EXCEEDED then means that none has answered.
+    #[derive(Debug)]
+    pub struct UsersServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> UsersServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for UsersServer<T>
+    where
+        T: Users,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/hopmesh.v1.Users/List" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSvc<T: Users>(pub Arc<T>);
+                    impl<T: Users> tonic::server::UnaryService<super::ListUsersRequest>
+                    for ListSvc<T> {
+                        type Response = super::ListUsersReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListUsersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::list(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Users/Add" => {
+                    #[allow(non_camel_case_types)]
+                    struct AddSvc<T: Users>(pub Arc<T>);
+                    impl<T: Users> tonic::server::UnaryService<super::AddUserRequest>
+                    for AddSvc<T> {
+                        type Response = super::UserReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AddUserRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::add(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AddSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Users/Suspend" => {
+                    #[allow(non_camel_case_types)]
+                    struct SuspendSvc<T: Users>(pub Arc<T>);
+                    impl<T: Users> tonic::server::UnaryService<super::UserRequest>
+                    for SuspendSvc<T> {
+                        type Response = super::UserReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UserRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::suspend(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SuspendSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Users/Resume" => {
+                    #[allow(non_camel_case_types)]
+                    struct ResumeSvc<T: Users>(pub Arc<T>);
+                    impl<T: Users> tonic::server::UnaryService<super::UserRequest>
+                    for ResumeSvc<T> {
+                        type Response = super::UserReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UserRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::resume(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ResumeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Users/Remove" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveSvc<T: Users>(pub Arc<T>);
+                    impl<T: Users> tonic::server::UnaryService<super::RemoveUserRequest>
+                    for RemoveSvc<T> {
+                        type Response = super::UserReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveUserRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::remove(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Users/SetLimit" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetLimitSvc<T: Users>(pub Arc<T>);
+                    impl<
+                        T: Users,
+                    > tonic::server::UnaryService<super::SetUserLimitRequest>
+                    for SetLimitSvc<T> {
+                        type Response = super::UserReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetUserLimitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::set_limit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetLimitSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Users/Assign" => {
+                    #[allow(non_camel_case_types)]
+                    struct AssignSvc<T: Users>(pub Arc<T>);
+                    impl<T: Users> tonic::server::UnaryService<super::AssignUserRequest>
+                    for AssignSvc<T> {
+                        type Response = super::AssignUserReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AssignUserRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::assign(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AssignSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Users/ChangeGroup" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeGroupSvc<T: Users>(pub Arc<T>);
+                    impl<T: Users> tonic::server::UnaryService<super::ChangeGroupRequest>
+                    for ChangeGroupSvc<T> {
+                        type Response = super::ChangeGroupReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeGroupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::change_group(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeGroupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for UsersServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "hopmesh.v1.Users";
+    impl<T> tonic::server::NamedService for UsersServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// Request to open an end.
 #[derive(serde::Serialize)]
 #[derive(serde::Deserialize)]
@@ -14988,6 +16028,16 @@ impl crate::Named for InviteState {
             Self::Used => "used",
             Self::Cancelled => "cancelled",
             Self::Expired => "expired",
+            Self::Suspended => "suspended",
+        }
+    }
+}
+impl crate::Named for Pairs {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unknown",
+            Self::SameOwner => "same-owner",
+            Self::Unrelated => "unrelated",
         }
     }
 }

@@ -47,8 +47,8 @@ pub(super) fn parse_names(texts: &[String]) -> Result<Vec<Name>, Status> {
         .collect()
 }
 
-/// Parses tags, in order and without repetitions.
-pub(super) fn parse_tags(texts: &[String]) -> Result<Vec<Name>, Status> {
+/// Parses names, in order and without repetitions.
+pub(super) fn parse_name_set(texts: &[String]) -> Result<Vec<Name>, Status> {
     let mut tags = parse_names(texts)?;
     tags.sort();
     tags.dedup();

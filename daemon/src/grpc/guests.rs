@@ -1,5 +1,7 @@
 //! Guests: carries out the user's commands and reports the state of the tunnels.
 
+mod for_users;
+
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -14,9 +16,10 @@ use tonic::{Request, Response, Status};
 use wire::Name;
 use wire::address::is_private;
 
+pub(crate) use self::for_users::host_for_users;
 use super::Reply;
 use super::convert::{invalid, notices, parse_address, parse_node, status, texts};
-use super::revocation::remove_guest;
+use super::users::parse_user;
 use crate::control_thread::{ControlThread, ReplySender};
 
 /// How long a command waits for a new guest's address. A running admin assigns one within a second;
@@ -35,6 +38,17 @@ pub(crate) struct GuestNetwork {
     pub(crate) domain: String,
 }
 
+impl GuestNetwork {
+    /// The prefixes that a guest routes through its tunnel.
+    fn allowed_ips(&self, full_tunnel: bool) -> Vec<String> {
+        if full_tunnel {
+            texts(everything())
+        } else {
+            self.routes.clone()
+        }
+    }
+}
+
 /// The calls that wait for a new guest's address.
 #[derive(Default)]
 pub(crate) struct NewGuests(Vec<NewGuest>);
@@ -50,23 +64,32 @@ struct NewGuest {
 #[tonic::async_trait]
 impl api::guests_server::Guests for ControlThread {
     async fn add(&self, call: Request<api::AddGuestRequest>) -> Reply<api::AddGuestReply> {
-        let guest = parse_guest(call.get_ref())?;
-        let full_tunnel = call.get_ref().full_tunnel;
-        // The caller gets its answer when the guest has an address.
-        let added = self.ask(move |daemon, driver, reply| {
-            let until = clock::now() + ADDRESS_TIMEOUT;
-            let new = NewGuest {
-                name: guest.name.clone(),
-                full_tunnel,
-                until,
-                reply,
-            };
-            match add(driver, guest, full_tunnel) {
-                Ok(()) => daemon.new_guests.0.push(new),
-                Err(error) => drop(new.reply.send(Err(error))),
-            }
+        let request = call.into_inner();
+        let guest = parse_guest(&request)?;
+        let user = parse_user(request.user.as_deref())?;
+        let host = request.host.map(parse_node).transpose()?;
+
+        let plan = self.run(move |driver| {
+            let users = driver.node.users();
+            users
+                .plan_guest(guest.key, host.as_deref(), user)
+                .map_err(status)
         });
-        added.await.map(Response::new)
+        let plan = plan.await?;
+        if !plan.is_local && guest.address.is_some() {
+            return Err(invalid("only its host can choose the address of a guest"));
+        }
+
+        if let Some(user) = plan.user {
+            self.claim_guest(user, plan.guest).await?;
+        }
+        let added = if plan.is_local {
+            self.add_here(guest, request.full_tunnel).await
+        } else {
+            self.add_elsewhere(plan.guest, guest.name, request.full_tunnel)
+                .await
+        };
+        added.map(Response::new)
     }
 
     async fn list(&self, _: Request<api::ListGuestsRequest>) -> Reply<api::ListGuestsReply> {
@@ -75,15 +98,45 @@ impl api::guests_server::Guests for ControlThread {
     }
 
     async fn remove(&self, call: Request<api::RemoveGuestRequest>) -> Reply<api::RemoveGuestReply> {
-        let guest = parse_node(call.into_inner().name)?;
-        let (guest, warnings) = self
-            .change(move |node, now| remove_guest(node, &guest, now))
-            .await?;
+        let selector = parse_node(call.into_inner().name)?;
+        let guest = self.run(move |driver| {
+            let naming = driver.node.naming();
+            naming.select_guest(&selector).map_err(status)
+        });
+        let request = api::RevokeMachinesRequest {
+            machines: vec![guest.await?.v6.to_string()],
+            ..<_>::default()
+        };
+
+        let removed = self.revoke_all(request).await?.pop().unwrap_or_default();
         Ok(Response::new(api::RemoveGuestReply {
-            name: guest.name.to_string(),
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            name: removed.node,
+            warnings: removed.warnings,
+            warning_details: removed.warning_details,
         }))
+    }
+}
+
+impl ControlThread {
+    /// Adds a guest to this machine, and waits until it has an address.
+    async fn add_here(
+        &self,
+        guest: GuestRequest,
+        full_tunnel: bool,
+    ) -> Result<api::AddGuestReply, Status> {
+        let added = self.ask(move |daemon, driver, reply| {
+            let new = NewGuest {
+                name: guest.name.clone(),
+                full_tunnel,
+                until: clock::now() + ADDRESS_TIMEOUT,
+                reply,
+            };
+            match add(driver, guest, full_tunnel) {
+                Ok(()) => daemon.new_guests.0.push(new),
+                Err(error) => drop(new.reply.send(Err(error))),
+            }
+        });
+        added.await
     }
 }
 
@@ -190,16 +243,7 @@ fn added(driver: &Driver, guest: &HostedGuest, full_tunnel: bool) -> api::AddGue
         .chain([IpAddr::V6(guest.v6)]);
     let (endpoints, warning) = endpoints(driver, &report);
 
-    let GuestNetwork {
-        routes,
-        dns,
-        domain,
-    } = guest_network(driver);
-    let allowed_ips = if full_tunnel {
-        texts(everything())
-    } else {
-        routes
-    };
+    let network = guest_network(driver);
 
     api::AddGuestReply {
         guest: Some(api::Guest {
@@ -212,9 +256,9 @@ fn added(driver: &Driver, guest: &HostedGuest, full_tunnel: bool) -> api::AddGue
         }),
         host_public_key: report.guest_key.0.to_vec(),
         endpoints,
-        allowed_ips,
-        domain,
-        dns,
+        allowed_ips: network.allowed_ips(full_tunnel),
+        domain: network.domain,
+        dns: network.dns,
         mtu: GUEST_MTU.into(),
         warning: warning.as_ref().map(ToString::to_string),
         warning_details: notices(&warning),
@@ -311,6 +355,8 @@ mod tests {
             public_key: vec![5; 32],
             address: Some("10.7.0.9".to_owned()),
             full_tunnel: false,
+            host: None,
+            user: None,
         };
         let expected = GuestRequest {
             name: "phone".parse().unwrap(),

@@ -78,22 +78,29 @@ fn who_is(node: &Node, address: IpAddr) -> Result<api::WhoIsReply, Status> {
 
 /// The machine, as a message of the API. `own` is this node.
 fn reply(found: WhoIs, own: NodeId) -> api::WhoIsReply {
+    let (WhoIs::Node(_, owner) | WhoIs::Guest(_, _, owner)) = &found;
+    let common = api::WhoIsReply {
+        user: owner.as_ref().map(|owner| owner.user.to_string()),
+        groups: texts(owner.iter().flat_map(|owner| &owner.groups)),
+        ..api::WhoIsReply::default()
+    };
+
     match found {
-        WhoIs::Node(claims) => api::WhoIsReply {
+        WhoIs::Node(claims, _) => api::WhoIsReply {
             node: claims.name.to_string(),
             id: claims.node.to_string(),
             roles: roles(&claims),
             tags: texts(&claims.tags),
             services: texts(&claims.services),
             is_self: claims.node == own,
-            ..api::WhoIsReply::default()
+            ..common
         },
-        WhoIs::Guest(guest, tags) => api::WhoIsReply {
+        WhoIs::Guest(guest, tags, _) => api::WhoIsReply {
             tags: texts(&tags),
             guest: Some(guest.name.to_string()),
             host: guest.host_name.to_string(),
             host_id: guest.host.to_string(),
-            ..api::WhoIsReply::default()
+            ..common
         },
     }
 }
@@ -118,7 +125,7 @@ mod tests {
         let mut claims = network.chain.claims().clone();
         claims.tags = vec!["web".parse().unwrap()];
         claims.services = vec!["db".parse().unwrap(), "mail".parse().unwrap()];
-        let node = reply(WhoIs::Node(Box::new(claims.clone())), identity.node());
+        let node = reply(WhoIs::Node(Box::new(claims.clone()), None), identity.node());
         let expected = api::WhoIsReply {
             node: "a".to_owned(),
             id: identity.node().to_string(),
@@ -129,7 +136,7 @@ mod tests {
             ..api::WhoIsReply::default()
         };
         assert_eq!(node, expected);
-        assert!(!reply(WhoIs::Node(Box::new(claims)), NodeId([9; 32])).is_self);
+        assert!(!reply(WhoIs::Node(Box::new(claims), None), NodeId([9; 32])).is_self);
 
         let guest = ZoneGuest {
             name: "phone".parse().unwrap(),
@@ -146,7 +153,7 @@ mod tests {
             ..api::WhoIsReply::default()
         };
         assert_eq!(
-            reply(WhoIs::Guest(guest, vec![]), identity.node()),
+            reply(WhoIs::Guest(guest, vec![], None), identity.node()),
             expected
         );
     }

@@ -1,29 +1,82 @@
-//! The list of invites, and their cancellation, in the terms of the API.
+//! Creates, lists and cancels invites. A user's machine asks an admin for each change.
 
 use std::time::Instant;
 
-use overlay::{CommandError, InviteState, InviteView, Node, PeerState};
+use overlay::{CommandError, Granted, InviteRequest, InviteState, InviteView, Node, PeerState};
+use platform::clock;
 use tonic::Status;
 use wire::invite::InviteRole;
-use wire::{Invite, InviteError};
+use wire::{Invite, InviteError, Name};
 
-use super::convert::{invalid, notices, texts};
+use super::convert::{invalid, notices, status, texts};
+use super::users::unexpected_answer;
+use crate::control_thread::ControlThread;
 
 /// Length of a printed id of an invite, in characters.
 const ID_LENGTH: usize = 26;
+
+impl ControlThread {
+    /// Returns a new invite, and its user.
+    pub(super) async fn create_invite(
+        &self,
+        terms: InviteRequest,
+    ) -> Result<(Invite, Option<Name>), Status> {
+        let to_check = terms.clone();
+        let prepared = self.run(move |driver| {
+            let users = driver.node.users();
+            let request = users.request_for_invite(&to_check).map_err(status)?;
+            Ok((request, users.own()))
+        });
+        let (Some(request), own) = prepared.await? else {
+            let user = terms.owner.clone();
+            let invite = self.run(move |driver| driver.invite(&terms).map_err(status));
+            return Ok((invite.await?, user));
+        };
+
+        let Granted::Invite(invite) = self.request(request).await? else {
+            return Err(unexpected_answer());
+        };
+        Ok((*invite, own.map(|owner| owner.user)))
+    }
+
+    /// Cancels the invite whose ID begins with `prefix`.
+    pub(super) async fn remove_invite(
+        &self,
+        prefix: String,
+    ) -> Result<api::CancelInviteReply, Status> {
+        let to_check = prefix.clone();
+        let prepared = self.run(move |driver| {
+            let users = driver.node.users();
+            users
+                .request_for_cancellation(&to_check, clock::now())
+                .map_err(status)
+        });
+        let Some((request, invite)) = prepared.await? else {
+            return self
+                .change(move |node, now| cancel(node, &prefix, now))
+                .await;
+        };
+
+        self.request(request).await?;
+        Ok(api::CancelInviteReply {
+            invite: Some(summary(invite)),
+            ..<_>::default()
+        })
+    }
+}
 
 /// The open invites, or `all` that the node remembers.
 pub(super) fn list(node: &Node, all: bool, now: Instant) -> api::ListInvitesReply {
     let views = node
         .invites(now)
         .into_iter()
-        .filter(|view| all || view.state == InviteState::Open);
+        .filter(|view| all || view.state.may_admit());
     api::ListInvitesReply {
         invites: views.map(summary).collect(),
     }
 }
 
-pub(super) fn cancel(
+fn cancel(
     node: &mut Node,
     prefix: &str,
     now: Instant,
@@ -74,6 +127,7 @@ pub(super) fn summary(view: InviteView) -> api::InviteSummary {
         InviteState::Open => api::InviteState::Open,
         InviteState::UsedUp => api::InviteState::Used,
         InviteState::Cancelled => api::InviteState::Cancelled,
+        InviteState::Suspended => api::InviteState::Suspended,
         InviteState::Expired => api::InviteState::Expired,
     };
     api::InviteSummary {
@@ -92,5 +146,6 @@ pub(super) fn summary(view: InviteView) -> api::InviteSummary {
         tags: texts(&terms.tags),
         services: texts(&terms.services),
         replaces: replaces.map(|name| name.to_string()),
+        user: terms.owner.as_ref().map(ToString::to_string),
     }
 }

@@ -53,10 +53,11 @@ fn select(mut log: Log, request: &api::LogRequest, member: Option<NodeId>) -> ap
 
 fn event(event: LogEvent) -> api::LogEvent {
     let text = event.sentence();
-    let (user, machine) = match event.asked_by {
-        Some(Asker::User(user)) => (Some(user), None),
-        Some(Asker::Machine(machine)) => (None, Some(machine)),
-        None => (None, None),
+    let (account, owner, machine) = match event.asked_by {
+        Some(Asker::Account(account)) => (Some(account), None, None),
+        Some(Asker::Machine(machine)) => (None, None, Some(machine)),
+        Some(Asker::User(user, machine)) => (None, Some(user), Some(machine)),
+        None => (None, None, None),
     };
 
     api::LogEvent {
@@ -69,7 +70,8 @@ fn event(event: LogEvent) -> api::LogEvent {
         details: event.action.details,
         text,
         entry_id: event.entry.to_string(),
-        asked_by_user: user,
+        asked_by_user: account,
+        asked_by_owner: owner,
         asked_by_machine_id: machine.as_ref().map(|machine| machine.node.to_string()),
         asked_by_machine: machine.map(|machine| machine.name),
         is_of_root: event.is_of_root,
@@ -98,7 +100,7 @@ mod tests {
                 actor: None,
                 action,
                 entry: wire::EntryId([0; 32]),
-                asked_by: Some(Asker::User("ana".to_owned())),
+                asked_by: Some(Asker::Account("ana".to_owned())),
                 is_of_root: false,
                 is_void: unix_s == 4,
             }

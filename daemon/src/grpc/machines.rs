@@ -68,6 +68,8 @@ fn machine(view: MachineView, own: wire::NodeId) -> api::Machine {
     let common = api::Machine {
         name: view.name.to_string(),
         tags: texts(&view.tags),
+        user: view.user.map(|user| user.to_string()),
+        is_suspended: view.is_suspended,
         is_online: view.presence.is_online,
         last_seen_s: view.presence.age.map(|age| age.as_secs_f64()),
         last_seen_unix: view.presence.last_seen_s,

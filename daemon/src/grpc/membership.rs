@@ -7,14 +7,16 @@ use overlay::{AdmissionView, CommandError, InviteRequest, Node, Selected};
 use platform::clock;
 use problem::Warning;
 use tonic::{Request, Response, Status};
+use wire::device::DeviceRequest;
 use wire::invite::InviteRole;
 use wire::recovery::SHARES;
 use wire::{Invite, Name, RecoveryKey, Revision};
 use zeroize::Zeroizing;
 
 use super::convert::{
-    invalid, notices, parse_address, parse_names, parse_node, parse_tags, status, texts,
+    invalid, notices, parse_address, parse_name_set, parse_names, parse_node, status, texts,
 };
+use super::users::parse_user;
 use super::{Reply, invites};
 use crate::control_thread::{ControlThread, ReplySender};
 
@@ -27,14 +29,18 @@ const ENTRY_ID_LENGTH: usize = 52;
 impl api::membership_server::Membership for ControlThread {
     async fn invite(&self, call: Request<api::InviteRequest>) -> Reply<api::InviteReply> {
         let request = parse_invite(call.into_inner())?;
+        let (invite, user) = self.create_invite(request).await?;
+
         let reply = self.run(move |driver| {
-            let invite = driver.invite(&request).map_err(status)?;
+            // A user's invite has the addresses of the admin, whose verdict is unknown here.
+            let is_ours = invite.issuer == driver.node.claims().node;
             Ok(api::InviteReply {
                 invite: invite.to_string(),
                 expires_unix: invite.expires_s,
                 older_machines: texts(driver.node.old_machines()),
                 id: invite.id.to_string(),
-                outside: Some((&driver.outside().access).into()),
+                outside: is_ours.then(|| (&driver.outside().access).into()),
+                user: user.map(|user| user.to_string()),
             })
         });
         reply.await.map(Response::new)
@@ -55,9 +61,7 @@ impl api::membership_server::Membership for ControlThread {
         call: Request<api::CancelInviteRequest>,
     ) -> Reply<api::CancelInviteReply> {
         let prefix = invites::parse_id(&Zeroizing::new(call.into_inner().invite))?;
-        self.change(move |node, now| invites::cancel(node, &prefix, now))
-            .await
-            .map(Response::new)
+        self.remove_invite(prefix).await.map(Response::new)
     }
 
     async fn provisional_admission(
@@ -105,7 +109,13 @@ impl api::membership_server::Membership for ControlThread {
     async fn rename(&self, call: Request<api::RenameRequest>) -> Reply<api::RenameReply> {
         let api::RenameRequest { name, node } = call.into_inner();
         let node = node.map(parse_node).transpose()?;
-        let name = name.parse().map_err(invalid)?;
+        let name: Name = name.parse().map_err(invalid)?;
+        if let Some(machine) = node.clone()
+            && let Some(reply) = self.rename_by_request(machine, name.clone()).await?
+        {
+            return Ok(Response::new(reply));
+        }
+
         let renamed = self.ask(move |daemon, driver, answer| {
             daemon.renaming.start(driver, node.as_deref(), name, answer)
         });
@@ -309,6 +319,35 @@ impl api::membership_server::Membership for ControlThread {
 }
 
 impl ControlThread {
+    /// Asks an admin or a host to rename a user's device. `None` if that is up to this node.
+    async fn rename_by_request(
+        &self,
+        machine: String,
+        name: Name,
+    ) -> Result<Option<api::RenameReply>, Status> {
+        let node = name.to_string();
+        let prepared = self.run(move |driver| {
+            let users = driver.node.users();
+            users.request_for_rename(&machine, name).map_err(status)
+        });
+        let Some((request, former_name)) = prepared.await? else {
+            return Ok(None);
+        };
+
+        let id = if let DeviceRequest::Rename(node, _) = &request {
+            node.to_string()
+        } else {
+            String::new()
+        };
+        self.request(request).await?;
+        Ok(Some(api::RenameReply {
+            node,
+            id,
+            former_name: former_name.to_string(),
+            ..<_>::default()
+        }))
+    }
+
     /// Changes a setting of the network, if the request has a value for it. Returns the warnings
     /// about that change.
     async fn set<T: Send + 'static>(
@@ -344,7 +383,7 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
     }
 
     let services = parse_names(&request.services)?;
-    let tags = parse_tags(&request.tags)?;
+    let tags = parse_name_set(&request.tags)?;
     let replaces = request.replaces.map(parse_node).transpose()?;
 
     if replaces.is_some()
@@ -382,6 +421,7 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
         replaces,
         is_ephemeral,
         uses,
+        owner: parse_user(request.user.as_deref())?,
     })
 }
 
@@ -556,6 +596,7 @@ mod tests {
             is_ephemeral: true,
             uses: None,
             is_reusable: false,
+            user: Some("Ana".to_owned()),
         };
         let InviteRequest {
             name,
@@ -567,7 +608,9 @@ mod tests {
             replaces,
             is_ephemeral,
             uses,
+            owner,
         } = parse_invite(request).unwrap();
+        assert_eq!(owner, "ana".parse().ok());
         assert!(is_ephemeral && uses == Some(1));
         assert_eq!(
             (name, address),

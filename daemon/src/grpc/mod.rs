@@ -19,11 +19,12 @@ mod revocation;
 mod routes;
 mod services;
 mod tunnels;
+mod users;
 mod viewers;
 mod vwires;
 
 pub(crate) use diagnosis::{path_choice, status};
-pub(crate) use guests::{GuestNetwork, NewGuests, guest_network, guests};
+pub(crate) use guests::{GuestNetwork, NewGuests, guest_network, guests, host_for_users};
 pub(crate) use membership::Renaming;
 pub(crate) use viewers::Viewers;
 
@@ -44,6 +45,7 @@ use api::records_server::{self, RecordsServer};
 use api::routes_server::{self, RoutesServer};
 use api::services_server::{self, ServicesServer};
 use api::tunnels_server::{self, TunnelsServer};
+use api::users_server::{self, UsersServer};
 use api::wires_server::{self, WiresServer};
 use config::Permission;
 use futures_util::stream::BoxStream;
@@ -92,7 +94,8 @@ pub(crate) fn access(path: &str) -> Access {
         | "/hopmesh.v1.Exits/List"
         | "/hopmesh.v1.Guests/List"
         | "/hopmesh.v1.Machines/List"
-        | "/hopmesh.v1.Routes/List" => return Access::Viewer(None),
+        | "/hopmesh.v1.Routes/List"
+        | "/hopmesh.v1.Users/List" => return Access::Viewer(None),
         "/hopmesh.v1.Diagnosis/History"
         | "/hopmesh.v1.Diagnosis/Mesh"
         | "/hopmesh.v1.Exits/Select" => return Access::Desktop,
@@ -218,6 +221,7 @@ fn answer(thread: ControlThread, caller: Caller, request: Request<Body>) -> Grpc
             caller: caller.uid,
         })
         .call(request),
+        users_server::SERVICE_NAME => UsersServer::new(thread).call(request),
         wires_server::SERVICE_NAME => WiresServer::new(VwireService {
             thread,
             caller: caller.program(),
@@ -275,7 +279,8 @@ mod tests {
                 "Policy/Allowed",
                 "Routes/List",
                 "Services/List",
-                "Services/Resolve"
+                "Services/Resolve",
+                "Users/List"
             ]
         );
         assert_eq!(

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 use wire::policy::{PolicyFiles, PolicyVersion};
 use wire::{ChunkId, Kind, Name};
 
-use super::convert::{invalid, notices, parse_node, parse_tags, status, texts};
+use super::convert::{invalid, notices, parse_name_set, parse_node, status, texts};
 use super::{Replies, Reply};
 use crate::control_thread::ControlThread;
 use crate::rego;
@@ -196,7 +196,7 @@ impl api::policy_server::Policy for ControlThread {
     async fn tag(&self, call: Request<api::TagRequest>) -> Reply<api::TagReply> {
         let api::TagRequest { machine, tags } = call.into_inner();
         let machine = parse_node(machine)?;
-        let tags = parse_tags(&tags)?;
+        let tags = parse_name_set(&tags)?;
 
         let names = tags.clone();
         let (name, warnings) = self
@@ -208,8 +208,8 @@ impl api::policy_server::Policy for ControlThread {
     async fn change_tags(&self, call: Request<api::ChangeTagsRequest>) -> Reply<api::TagReply> {
         let request = call.into_inner();
         let machine = parse_node(request.machine)?;
-        let add = parse_tags(&request.add)?;
-        let remove = parse_tags(&request.remove)?;
+        let add = parse_name_set(&request.add)?;
+        let remove = parse_name_set(&request.remove)?;
         if let Some(tag) = add.iter().find(|tag| remove.contains(tag)) {
             return Err(invalid(format!("{tag} cannot be both added and removed")));
         }

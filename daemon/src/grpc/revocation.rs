@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use overlay::{CommandError, InviteState, InviteView, Node, Selected, ZoneGuest};
+use overlay::{CommandError, InviteView, Node, Selected, ZoneGuest};
 use platform::clock;
 use problem::Warning;
 use tonic::Status;
@@ -30,6 +30,16 @@ impl ControlThread {
             return Err(invalid("name at least one machine"));
         }
 
+        if self
+            .run(|driver| Ok(driver.node.users().needs_admin()))
+            .await?
+        {
+            let (is_dry_run, cancels_invites) = (request.is_dry_run, request.cancel_invites);
+            return self
+                .revoke_own(selectors, is_dry_run, cancels_invites)
+                .await;
+        }
+
         let to_check = selectors.clone();
         let checked = self.run(move |driver| {
             let node = &driver.node;
@@ -52,6 +62,66 @@ impl ControlThread {
         })
         .await
     }
+
+    /// The same on a user's machine, which asks an admin for each of the user's devices.
+    async fn revoke_own(
+        &self,
+        selectors: Vec<String>,
+        is_dry_run: bool,
+        cancels_invites: bool,
+    ) -> Result<Vec<api::RevokeReply>, Status> {
+        let checked = self.run(move |driver| {
+            let node = &driver.node;
+            let targets = select(node, &selectors, clock::now()).map_err(status)?;
+            let with_reply = |target| (Target::selector(&target), describe(node, &target, &[]));
+            Ok(Vec::from_iter(targets.into_iter().map(with_reply)))
+        });
+        let (selectors, mut replies): (Vec<_>, Vec<_>) = checked.await?.into_iter().unzip();
+        if is_dry_run {
+            return Ok(replies);
+        }
+
+        for selector in selectors {
+            self.remove_own_device(selector).await?;
+        }
+        if !cancels_invites {
+            return Ok(replies);
+        }
+
+        for reply in &mut replies {
+            reply.cancelled_invites = std::mem::take(&mut reply.open_invites);
+            for invite in &reply.cancelled_invites {
+                self.remove_invite(invite.id.clone()).await?;
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Removes a device of this machine's user, or a guest of this machine.
+    async fn remove_own_device(&self, selector: String) -> Result<(), Status> {
+        let to_check = selector.clone();
+        let prepared = self.run(move |driver| {
+            let users = driver.node.users();
+            users.request_for_removal(&to_check).map_err(status)
+        });
+        match prepared.await? {
+            Some(request) => self.request(request).await.map(drop),
+            None => {
+                let removed = self.change(move |node, now| remove_guest(node, &selector, now));
+                removed.await.map(drop)
+            }
+        }
+    }
+}
+
+impl Target {
+    /// A selector that refers to nothing else.
+    fn selector(&self) -> String {
+        match self {
+            Self::Guest(guest) => guest.v6.to_string(),
+            Self::Node(selected, _) => selected.node.to_string(),
+        }
+    }
 }
 
 /// Finds each machine once. Guests come first, because they disappear with their hosts.
@@ -64,7 +134,10 @@ fn select(node: &Node, selectors: &[String], now: Instant) -> Result<Vec<Target>
             guests.retain(|other| other.v6 != guest.v6);
             guests.push(guest);
         } else {
-            let selected = node.select_revocable(selector)?;
+            let selected = match node.users().request_for_removal(selector)? {
+                Some(_) => node.select(selector)?,
+                None => node.select_revocable(selector)?,
+            };
             nodes.retain(|other| other.node != selected.node);
             nodes.push(selected);
         }
@@ -82,7 +155,8 @@ fn select(node: &Node, selectors: &[String], now: Instant) -> Result<Vec<Target>
 fn select_guest(node: &Node, selector: &str) -> Result<ZoneGuest, CommandError> {
     let guest = node.naming().select_guest(selector)?;
     let own = node.claims();
-    if guest.host != own.node && !own.roles.admin {
+    let may_ask = node.users().request_for_removal(selector)?.is_some();
+    if guest.host != own.node && !own.roles.admin && !may_ask {
         return Err(CommandError::NoSuchGuest(guest.name, Some(guest.host_name)));
     }
     Ok(guest)
@@ -134,7 +208,7 @@ fn revoke(
 }
 
 /// Removes a guest of any node. Returns it with the warnings about machines that would ignore that.
-pub(super) fn remove_guest(
+fn remove_guest(
     node: &mut Node,
     selector: &str,
     now: Instant,
@@ -152,7 +226,7 @@ pub(super) fn remove_guest(
 /// The IDs of the invites that are open.
 fn open_invites(node: &Node, now: Instant) -> Vec<String> {
     let invites = node.invites(now).into_iter();
-    let open = invites.filter(|invite| invite.state == InviteState::Open);
+    let open = invites.filter(|invite| invite.state.may_admit());
     texts(open.map(|invite| invite.terms.id))
 }
 

@@ -62,6 +62,7 @@ impl EventCounters {
             Event::Epoch(_)
             | Event::SelfRevoked
             | Event::SelfReinstated
+            | Event::Blocked(_)
             | Event::Vanished(..)
             | Event::Reissued(..)
             | Event::NameLost(..)

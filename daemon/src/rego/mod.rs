@@ -117,12 +117,19 @@ pub(crate) fn serve() -> anyhow::Result<()> {
 }
 
 fn describe(machine: &Machine) -> Value {
-    json!({
+    let groups = machine.owner.iter().flat_map(|owner| &owner.groups);
+    let mut description = json!({
         "node": machine.node.to_string(),
         "name": machine.label(),
         "is_guest": machine.host.is_some(),
         "tags": machine.tags.iter().map(wire::Name::as_str).collect::<Vec<_>>(),
-    })
+        "groups": groups.map(wire::Name::as_str).collect::<Vec<_>>(),
+    });
+    // Without a user the key is absent, so that `input.from.user == input.to.user` is false.
+    if let Some(owner) = &machine.owner {
+        description["user"] = owner.user.as_str().into();
+    }
+    description
 }
 
 /// Returns one line for each input.

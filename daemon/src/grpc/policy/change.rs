@@ -9,7 +9,7 @@ use overlay::AppRecords;
 use overlay::limits::REGO_PAIRS_MAX;
 use platform::paths::CALLER_FOLDERS;
 use policy::files::{self, RULES};
-use policy::{AccessChange, Document, Findings, Resource, Table, compare};
+use policy::{AccessChange, Document, Findings, Relation, Resource, Table, compare};
 use problem::Warning;
 use tonic::Status;
 use wire::ChunkId;
@@ -262,6 +262,7 @@ fn abridge(changes: Vec<AccessChange>) -> (Vec<api::AccessChange>, u32) {
         sources,
         destinations,
         ports,
+        relation,
     } in changes
     {
         names += sources.len() + destinations.len();
@@ -271,10 +272,19 @@ fn abridge(changes: Vec<AccessChange>) -> (Vec<api::AccessChange>, u32) {
                 sources,
                 destinations,
                 ports: ports.to_string(),
+                pairs: pairs(relation).into(),
             });
         } else {
             omitted += 1;
         }
     }
     (listed, omitted)
+}
+
+fn pairs(relation: Option<Relation>) -> api::Pairs {
+    match relation {
+        None => api::Pairs::Unspecified,
+        Some(Relation::SameOwner) => api::Pairs::SameOwner,
+        Some(Relation::Unrelated) => api::Pairs::Unrelated,
+    }
 }

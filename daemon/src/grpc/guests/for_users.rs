@@ -1,0 +1,133 @@
+//! The guests of users: a user's machine has another one host a guest, and that one answers.
+
+use std::time::Duration;
+
+use hopmesh::engine::Driver;
+use overlay::fastpath::GUEST_MTU;
+use overlay::{Granted, ZoneGuest};
+use platform::clock;
+use tonic::Status;
+use wire::device::{DeviceRefusal, DeviceRequest, GuestId, Hosting};
+use wire::{HostPort, Name};
+
+use super::{ADDRESS_TIMEOUT, endpoints, guest_network};
+use crate::control_thread::ControlThread;
+use crate::grpc::convert::texts;
+use crate::grpc::users::unexpected_answer;
+
+/// Time between two checks for the record of a guest on another host.
+const RECORD_INTERVAL: Duration = Duration::from_millis(100);
+
+impl ControlThread {
+    /// Gives a user a guest that does not exist yet.
+    pub(super) async fn claim_guest(&self, user: Name, guest: GuestId) -> Result<(), Status> {
+        if self
+            .run(|driver| Ok(driver.node.users().needs_admin()))
+            .await?
+        {
+            return self
+                .request(DeviceRequest::ClaimGuest(guest))
+                .await
+                .map(drop);
+        }
+        self.change(move |node, now| node.users_mut().claim_guest(&user, guest, now))
+            .await
+    }
+
+    /// Asks another machine to host a guest, and waits until that has an address.
+    pub(super) async fn add_elsewhere(
+        &self,
+        id: GuestId,
+        name: Name,
+        is_full_tunnel: bool,
+    ) -> Result<api::AddGuestReply, Status> {
+        let request = DeviceRequest::HostGuest {
+            guest: id,
+            name: name.clone(),
+            is_full_tunnel,
+        };
+        let Granted::Hosting(hosting) = self.request(request).await? else {
+            return Err(unexpected_answer());
+        };
+
+        let until = clock::now() + ADDRESS_TIMEOUT;
+        while clock::now() < until {
+            let guest = self.run(move |driver| Ok(driver.node.users().guest(id)));
+            if let Some(guest) = guest.await?.filter(|guest| guest.v4.is_some()) {
+                let reply =
+                    self.run(move |driver| Ok(added(driver, guest, &hosting, is_full_tunnel)));
+                return reply.await;
+            }
+            tokio::time::sleep(RECORD_INTERVAL).await;
+        }
+        Err(Status::deadline_exceeded(format!(
+            "no admin has assigned an IPv4 address to the guest: run `hopmesh guest remove {name}`, \
+             and try again; if that does not help, the address range may be full"
+        )))
+    }
+}
+
+/// Everything that the configuration of a guest on another host needs. None of the host's texts
+/// gets into it unparsed.
+fn added(
+    driver: &Driver,
+    guest: ZoneGuest,
+    hosting: &Hosting,
+    is_full_tunnel: bool,
+) -> api::AddGuestReply {
+    let endpoints = hosting.endpoints.iter();
+    let endpoints = endpoints.filter_map(|it| it.parse::<HostPort>().ok());
+
+    let zone = driver.node.naming().zone();
+    let server = hosting
+        .answers_dns
+        .then(|| zone.node(&guest.host_name))
+        .flatten();
+    let domain = format!("{}.{}", zone.network, driver.settings().dns.suffix);
+
+    api::AddGuestReply {
+        guest: Some(api::Guest {
+            name: guest.name.to_string(),
+            host: guest.host_name.to_string(),
+            addresses: texts(guest.addresses()),
+            public_key: guest.key.0.to_vec(),
+            ..api::Guest::default()
+        }),
+        host_public_key: hosting.key.0.to_vec(),
+        endpoints: texts(endpoints),
+        allowed_ips: guest_network(driver).allowed_ips(is_full_tunnel),
+        dns: texts(server.map(|host| host.v4)),
+        domain: server.map_or_else(String::new, |_| domain),
+        mtu: GUEST_MTU.into(),
+        ..<_>::default()
+    }
+}
+
+/// Answers the users that have asked this machine to host their guests. Returns whether there were
+/// any.
+pub(crate) fn host_for_users(driver: &mut Driver) -> bool {
+    let mut has_requests = false;
+    while let Some(request) = driver.node.users_mut().poll_hosting() {
+        let offer = offer(driver, request.is_full_tunnel);
+        driver.node.users_mut().host(request, offer, clock::now());
+        has_requests = true;
+    }
+    has_requests
+}
+
+fn offer(driver: &Driver, is_full_tunnel: bool) -> Result<Hosting, DeviceRefusal> {
+    if !driver.settings().guests.for_users {
+        return Err(DeviceRefusal::NotHosting);
+    }
+    let report = driver.report();
+    if is_full_tunnel && !report.routes_to_internet {
+        return Err(DeviceRefusal::NoInternet);
+    }
+
+    let ipv4 = driver.node.claims().ipv4.addr().to_string();
+    Ok(Hosting {
+        key: wire::GuestKey(report.guest_key.0),
+        endpoints: endpoints(driver, &report).0,
+        answers_dns: guest_network(driver).dns.contains(&ipv4),
+    })
+}

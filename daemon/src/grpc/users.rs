@@ -1,0 +1,184 @@
+//! Users and groups.
+
+use std::time::Instant;
+
+use overlay::{CommandError, Granted, UserCommands, UserOutcome, UserView};
+use platform::clock;
+use tonic::{Request, Response, Status};
+use wire::Name;
+use wire::device::DeviceRequest;
+
+use super::Reply;
+use super::convert::{invalid, notices, parse_name_set, parse_node, status, texts};
+use crate::control_thread::ControlThread;
+
+/// The highest limit for the devices of a user. Each device may have an invite on an admin.
+const LIMIT_MAX: u16 = 1000;
+
+#[tonic::async_trait]
+impl api::users_server::Users for ControlThread {
+    async fn list(&self, _: Request<api::ListUsersRequest>) -> Reply<api::ListUsersReply> {
+        let views = self.run(|driver| Ok(driver.node.users().list(clock::now())));
+        let users = views.await?.into_iter().map(user).collect();
+        Ok(Response::new(api::ListUsersReply { users }))
+    }
+
+    async fn add(&self, call: Request<api::AddUserRequest>) -> Reply<api::UserReply> {
+        let request = call.into_inner();
+        let groups = parse_name_set(&request.groups)?;
+        let limit = request.limit.map(parse_limit).transpose()?;
+        self.change_user(&request.name, move |users, name, now| {
+            users.add(name, groups, limit, now)
+        })
+        .await
+    }
+
+    async fn suspend(&self, call: Request<api::UserRequest>) -> Reply<api::UserReply> {
+        self.change_user(&call.get_ref().name, |users, name, now| {
+            users.suspend(name, now)
+        })
+        .await
+    }
+
+    async fn resume(&self, call: Request<api::UserRequest>) -> Reply<api::UserReply> {
+        self.change_user(&call.get_ref().name, |users, name, now| {
+            users.resume(name, now)
+        })
+        .await
+    }
+
+    async fn remove(&self, call: Request<api::RemoveUserRequest>) -> Reply<api::UserReply> {
+        let request = call.into_inner();
+        let name: Name = request.name.parse().map_err(invalid)?;
+        let checked = self.run(move |driver| {
+            let view = driver.node.users().view_removable(&name, clock::now());
+            let view = view.map_err(status)?;
+            let has_admin = view
+                .machines
+                .iter()
+                .any(|it| driver.node.is_admin(&it.node));
+            Ok((view, has_admin))
+        });
+        let (view, has_admin) = checked.await?;
+        if request.is_dry_run {
+            return Ok(Response::new(api::UserReply {
+                user: Some(user(view)),
+                ..<_>::default()
+            }));
+        }
+
+        if has_admin {
+            self.catch_up().await?;
+        }
+        self.change_user(&request.name, |users, name, now| users.remove(name, now))
+            .await
+    }
+
+    async fn set_limit(&self, call: Request<api::SetUserLimitRequest>) -> Reply<api::UserReply> {
+        let request = call.into_inner();
+        let limit = parse_limit(request.limit)?;
+        self.change_user(&request.name, move |users, name, now| {
+            users.set_limit(name, limit, now)
+        })
+        .await
+    }
+
+    async fn assign(&self, call: Request<api::AssignUserRequest>) -> Reply<api::AssignUserReply> {
+        let request = call.into_inner();
+        let machine = parse_node(request.machine)?;
+        let owner = parse_user(request.user.as_deref())?;
+        let user = owner.as_ref().map(Name::to_string);
+
+        let (name, warnings) = self
+            .decide(move |node, now| node.users_mut().assign(&machine, owner, now))
+            .await?;
+        Ok(Response::new(api::AssignUserReply {
+            machine: name.to_string(),
+            user,
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
+        }))
+    }
+
+    async fn change_group(
+        &self,
+        call: Request<api::ChangeGroupRequest>,
+    ) -> Reply<api::ChangeGroupReply> {
+        let request = call.into_inner();
+        let group: Name = request.group.parse().map_err(invalid)?;
+        let (add, remove) = (
+            parse_name_set(&request.add)?,
+            parse_name_set(&request.remove)?,
+        );
+        if let Some(user) = add.iter().find(|user| remove.contains(user)) {
+            return Err(invalid(format!("{user} cannot be both added and removed")));
+        }
+
+        let name = group.to_string();
+        let changed = self.decide(move |node, now| {
+            node.users_mut().change_group(&group, &add, &remove, now)?;
+            let mut users = node.users().list(now);
+            users.retain(|user| user.groups.contains(&group));
+            Ok(users)
+        });
+        let (users, warnings) = changed.await?;
+        Ok(Response::new(api::ChangeGroupReply {
+            group: name,
+            users: texts(users.iter().map(|user| &user.name)),
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
+        }))
+    }
+}
+
+impl ControlThread {
+    async fn change_user(
+        &self,
+        name: &str,
+        command: impl FnOnce(&mut UserCommands<'_>, &Name, Instant) -> Result<UserOutcome, CommandError>
+        + Send
+        + 'static,
+    ) -> Reply<api::UserReply> {
+        let name: Name = name.parse().map_err(invalid)?;
+        let outcome = self
+            .change(move |node, now| command(&mut node.users_mut(), &name, now))
+            .await?;
+        Ok(Response::new(api::UserReply {
+            user: Some(user(outcome.user)),
+            is_changed: outcome.is_changed,
+            warnings: texts(&outcome.warnings),
+            warning_details: notices(&outcome.warnings),
+        }))
+    }
+
+    /// Sends a user's request to an admin or a host, and waits for the answer.
+    pub(super) async fn request(&self, request: DeviceRequest) -> Result<Granted, Status> {
+        self.wait(|driver| driver.ask(request)).await
+    }
+}
+
+/// The error for an answer that does not fit its request.
+pub(super) fn unexpected_answer() -> Status {
+    Status::internal("the other machine has sent an unexpected answer")
+}
+
+pub(super) fn parse_user(text: Option<&str>) -> Result<Option<Name>, Status> {
+    text.map(|name| name.parse().map_err(invalid)).transpose()
+}
+
+fn parse_limit(limit: u32) -> Result<u16, Status> {
+    let limit = u16::try_from(limit).ok().filter(|it| *it <= LIMIT_MAX);
+    limit.ok_or_else(|| invalid(format!("a user can have at most {LIMIT_MAX} devices")))
+}
+
+fn user(view: UserView) -> api::User {
+    api::User {
+        name: view.name.to_string(),
+        is_suspended: view.is_suspended,
+        groups: texts(&view.groups),
+        limit: view.limit.into(),
+        machines: texts(view.machines.iter().map(|machine| &machine.name)),
+        guests: texts(view.guests.iter().map(|guest| &guest.name)),
+        invited: u32::try_from(view.invited).unwrap_or(u32::MAX),
+    }
+}
