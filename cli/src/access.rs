@@ -41,7 +41,7 @@ pub(super) enum Command {
             hopmesh can 'ana uid/1000' publish:garden/temperature\n\n\
             The exit status is 0 for yes and 1 for no.")]
     Can {
-        /// A machine, a guest, an address or tag:NAME
+        /// A machine, a guest, an address, tag:NAME, user:NAME or group:NAME
         from: String,
         /// The same, a service or exit:MACHINE; optionally with :443, :udp/53 or :ping. Or a resource,
         /// such as topic:FILTER
@@ -133,7 +133,9 @@ pub(super) fn decision_lines(reply: &api::AllowedReply) -> Vec<String> {
 /// Splits `TO[:PORT]`. The colons of an IPv6 address, of `tag:NAME` and of a resource do not start
 /// a port.
 fn split_port(text: &str) -> (&str, &str) {
-    const KINDS: [&str; 6] = ["node", "tag", "guest", "net", "service", "exit"];
+    const KINDS: [&str; 8] = [
+        "node", "tag", "user", "group", "guest", "net", "service", "exit",
+    ];
     if policy::Resource::has_kind(text) {
         return (text, "");
     }
@@ -161,6 +163,8 @@ mod tests {
             ("nas:udp/53", "nas", "udp/53"),
             ("exit:gateway", "exit:gateway", ""),
             ("publish:garden/t:1", "publish:garden/t:1", ""),
+            ("user:ana", "user:ana", ""),
+            ("group:ops:22", "group:ops", "22"),
             ("exit:22", "exit", "22"),
             ("tag:server:ping", "tag:server", "ping"),
             ("fd00::22", "fd00::22", ""),

@@ -20,8 +20,8 @@ use super::value;
 
 pub(super) use configuration::Configuration;
 
-/// Timeout for adding a guest. The daemon may have to find an admin first.
-const ADD_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for adding a guest. The daemon waits up to 10 s each for an admin, the host and an address.
+const ADD_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// Add, list or remove guests: WireGuard clients without Hopmesh, such as phones
 #[derive(Debug, Subcommand)]
@@ -29,6 +29,7 @@ const ADD_TIMEOUT: Duration = Duration::from_secs(15);
         hopmesh guest add phone\n  \
         hopmesh guest add phone > phone.conf\n  \
         hopmesh guest add phone --full-tunnel\n  \
+        hopmesh guest add phone --host gateway\n  \
         hopmesh guest list\n  \
         hopmesh guest remove phone\n\n\
         A guest connects through the machine on which it was added. Choose one that is always up \
@@ -38,7 +39,7 @@ pub(super) enum Guest {
     Add(Add),
     /// List the guests of all machines
     List,
-    /// Remove a guest at once; admins can remove those of any machine
+    /// Remove a guest at once; admins can remove any, and users their own
     Remove {
         /// Name of the guest, also as NAME.HOST
         #[arg(value_name = "GUEST", value_parser = value::node)]
@@ -64,6 +65,13 @@ pub(super) struct Add {
     /// Route all traffic of the guest through this machine, which must be an exit or use one
     #[arg(long)]
     full_tunnel: bool,
+    /// User to whom the guest belongs (default: the user of this machine, if it has one)
+    #[arg(long, value_name = "USER", value_parser = value::label)]
+    user: Option<String>,
+    /// Machine through which a user's guest connects; it must have set `guests.for_users` (default:
+    /// this machine)
+    #[arg(long, value_name = "MACHINE", value_parser = value::node, conflicts_with = "address")]
+    host: Option<String>,
 }
 
 impl Guest {
@@ -99,6 +107,8 @@ impl Add {
             public_key: public_key.to_vec(),
             address: self.address.map(|address| address.to_string()),
             full_tunnel: self.full_tunnel,
+            user: self.user,
+            host: self.host,
         };
         let mut reply = Daemon::reach(context)?.call_within(ADD_TIMEOUT, async |client| {
             client.guests().add(request).await

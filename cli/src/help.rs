@@ -21,7 +21,7 @@ const DAILY: [Group; 2] = [
 const OTHERS: [Group; 10] = [
     (
         "Configure or stop",
-        &["set", "get", "unset", "reload", "down", "leave"],
+        &["set", "get", "unset", "network", "reload", "down", "leave"],
     ),
     (
         "Manage machines",
@@ -39,7 +39,7 @@ const OTHERS: [Group; 10] = [
     ),
     (
         "Control access",
-        &["policy", "can", "network", "approve", "dismiss"],
+        &["user", "group", "policy", "can", "approve", "dismiss"],
     ),
     ("Watch the network", &["peers", "top", "web", "metrics"]),
     (

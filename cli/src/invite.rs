@@ -63,6 +63,10 @@ pub(super) struct Invite {
     /// Remove the new machine, with its name and address, some minutes after it was last seen
     #[arg(long, conflicts_with = "replace")]
     ephemeral: bool,
+    /// User to whom the new machine belongs (default: none; on a user's machine that is no admin,
+    /// that user)
+    #[arg(long, value_name = "USER", value_parser = value::label, conflicts_with_all = ["tag", "ephemeral", "replace"])]
+    user: Option<String>,
 }
 
 /// Role of the invited machine.
@@ -81,7 +85,7 @@ enum Command {
         #[arg(long)]
         all: bool,
     },
-    /// Remove an invite; machines that have joined with it stay (admins only)
+    /// Remove an invite; machines that have joined with it stay
     #[command(after_help = "Example:\n  hopmesh invite remove k3vq7dma")]
     #[command(alias = "cancel")]
     Remove {
@@ -115,7 +119,6 @@ impl Invite {
         }
     }
 
-    /// A pipe gets only the invite, so that scripts can capture it.
     fn create(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
         let role = match self.role {
             Role::Member => api::Role::Member,
@@ -133,48 +136,62 @@ impl Invite {
             is_ephemeral: self.ephemeral,
             uses: self.uses,
             is_reusable: self.reusable,
+            user: self.user,
         };
         let reply = root_key::call(context, err, async |client| {
             client.membership().invite(request.clone()).await
         })?;
-
-        if !reply.older_machines.is_empty() {
-            let names = sdk::clean(&reply.older_machines.join(", "));
-            let _closed = writeln!(
-                err,
-                "Warning: the new machine cannot reach the older Hopmesh on {names}: upgrade it"
-            );
-        }
-
-        let outside = text::outside(reply.outside.as_ref(), &context.program(), context.screen);
-        if !context.screen.is_terminal {
-            if !context.json() {
-                for line in outside {
-                    let _closed = writeln!(err, "{line}");
-                }
-            }
-            return context.print(&reply, [&reply.invite]);
-        }
 
         let uses = match self.uses {
             _ if self.reusable => "any number of machines".to_owned(),
             None | Some(1) => "one machine".to_owned(),
             Some(uses) => format!("{uses} machines"),
         };
-        let terms = format!(
-            "This invite is secret. It adds {uses} within {}:",
-            text::duration(self.expires)
-        );
-        let cancel = context.command_line(&format!("invite remove {}", short_id(&reply.id)));
-        let join = &format!(
-            "On the new machine, run {} and paste it.",
-            privileged("hopmesh join")
-        );
-
-        let cancel = format!("To remove it, run `{cancel}`.");
-        let lines = [&terms, "", &reply.invite, "", join, &cancel, ""].map(Line::from);
-        context.print(&reply, lines.into_iter().chain(outside))
+        print(&reply, &uses, self.expires, context, err)
     }
+}
+
+/// Prints a new invite, which adds `uses`. A pipe gets only the invite, so that scripts can capture
+/// it.
+pub(super) fn print(
+    reply: &api::InviteReply,
+    uses: &str,
+    life: Duration,
+    context: &mut Context<'_>,
+    err: &mut dyn Write,
+) -> Result<(), Failure> {
+    if !reply.older_machines.is_empty() {
+        let names = sdk::clean(&reply.older_machines.join(", "));
+        let _closed = writeln!(
+            err,
+            "Warning: the new machine cannot reach the older Hopmesh on {names}: upgrade it"
+        );
+    }
+
+    let outside = text::outside(reply.outside.as_ref(), &context.program(), context.screen);
+    if !context.screen.is_terminal {
+        if !context.json() {
+            for line in outside {
+                let _closed = writeln!(err, "{line}");
+            }
+        }
+        return context.print(reply, [&reply.invite]);
+    }
+
+    let owner = text::optional(" of ", &reply.user);
+    let terms = format!(
+        "This invite is secret. It adds {uses}{owner} within {}:",
+        text::duration(life)
+    );
+    let cancel = context.command_line(&format!("invite remove {}", short_id(&reply.id)));
+    let join = &format!(
+        "On the new machine, run {} and paste it.",
+        privileged("hopmesh join")
+    );
+
+    let cancel = format!("To remove it, run `{cancel}`.");
+    let lines = [&terms, "", &reply.invite, "", join, &cancel, ""].map(Line::from);
+    context.print(reply, lines.into_iter().chain(outside))
 }
 
 fn list(all: bool, context: &mut Context<'_>) -> Result<(), Failure> {
@@ -245,6 +262,7 @@ fn terms(invite: &InviteSummary) -> String {
             .iter()
             .map(|node| format!("replaces:{node}")),
     );
+    words.extend(invite.user.iter().map(|user| format!("user:{user}")));
     words.extend(invite.node_name.iter().map(|name| format!("node:{name}")));
     words.extend(invite.address.clone());
     words.extend(invite.tags.iter().map(|tag| format!("tag:{tag}")));
@@ -261,7 +279,9 @@ fn cancel(invite: String, context: &mut Context<'_>) -> Result<(), Failure> {
     let invite = reply.invite.clone().unwrap_or_default();
     let id = short_id(&invite.id);
     let mut lines = vec![match invite.state() {
-        InviteState::Open | InviteState::Unspecified => format!("Cancelled invite {id}."),
+        InviteState::Open | InviteState::Suspended | InviteState::Unspecified => {
+            format!("Cancelled invite {id}.")
+        }
         InviteState::Used => format!("Invite {id} was already used."),
         InviteState::Cancelled => format!("Invite {id} was already cancelled."),
         InviteState::Expired => format!("Invite {id} had already expired."),

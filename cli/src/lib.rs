@@ -18,6 +18,7 @@ mod dns;
 mod doctor;
 mod exit;
 mod external;
+mod group;
 mod guest;
 mod help;
 mod hopmeshd;
@@ -57,6 +58,7 @@ mod text;
 mod top;
 mod trust;
 mod tunnel;
+mod user;
 mod value;
 mod web;
 
@@ -114,6 +116,10 @@ enum Command {
     #[command(flatten)]
     Review(review::Command),
     Log(log::Log),
+    #[command(subcommand)]
+    User(user::User),
+    #[command(subcommand)]
+    Group(group::Group),
     #[command(subcommand)]
     Network(network::Network),
     #[command(subcommand)]
@@ -268,6 +274,8 @@ fn dispatch(
         Command::Revoke(command) => command.run(context, err),
         Command::Review(command) => command.run(context, err),
         Command::Log(command) => command.run(context),
+        Command::User(command) => command.run(context, err),
+        Command::Group(command) => command.run(context),
         Command::Network(command) => command.run(context),
         Command::Policy(command) => command.run(context),
         Command::Access(command) => command.run(context),

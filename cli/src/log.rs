@@ -97,11 +97,14 @@ fn table(events: &[api::LogEvent], screen: Screen) -> Table<8> {
     table
 }
 
-/// An account on the machine that signed, or another machine as `node:NAME`.
+/// An account on the machine that signed, another machine as `node:NAME`, or a user of the network
+/// as `user:NAME on MACHINE`.
 fn asker(event: &api::LogEvent) -> Option<String> {
-    let machine = event.asked_by_machine.as_ref();
-    let machine = machine.map(|name| format!("node:{name}"));
-    machine.or_else(|| event.asked_by_user.clone())
+    match (&event.asked_by_owner, &event.asked_by_machine) {
+        (Some(user), Some(machine)) => Some(format!("user:{user} on {machine}")),
+        (None, Some(machine)) => Some(format!("node:{machine}")),
+        (_, None) => event.asked_by_user.clone(),
+    }
 }
 
 /// A duration before now, or the start of a day in UTC, as seconds since 1970.

@@ -103,19 +103,22 @@ pub(super) fn list(
 }
 
 fn table(machines: &[api::Machine]) -> Table<9> {
+    // A machine has either a user or tags, so they share a column.
+    let has_users = machines.iter().any(|machine| machine.user.is_some());
+    let tags = if has_users { "USER OR TAGS" } else { "TAGS" };
     let headings = [
         "NAME",
         "ADDRESS",
         "LAST SEEN",
         "ROLE",
-        "TAGS",
+        tags,
         "SYSTEM",
         "VERSION",
         "HOST",
         "OTHER ADDRESSES",
     ];
     let mut table = Table::with_headings(headings)
-        .abbreviating(&["TAGS", "SYSTEM"])
+        .abbreviating(&[tags, "SYSTEM"])
         .wide_only(&["HOST", "OTHER ADDRESSES"]);
 
     let cell = |text: &str| text::cell(Some(text).filter(|text| !text.is_empty()));
@@ -123,9 +126,9 @@ fn table(machines: &[api::Machine]) -> Table<9> {
         table.row([
             machine.name.clone(),
             text::cell(machine.addresses.first()),
-            text::last_seen(machine.is_online, machine.last_seen_s),
+            state(machine),
             cell(role(machine)),
-            cell(&machine.tags.join(" ")),
+            cell(&user_or_tags(machine)),
             cell(&machine.system),
             cell(version(machine)),
             cell(&machine.host),
@@ -142,6 +145,21 @@ fn table(machines: &[api::Machine]) -> Table<9> {
     }
 
     table
+}
+
+fn state(machine: &api::Machine) -> String {
+    if machine.is_suspended {
+        "suspended".to_owned()
+    } else {
+        text::last_seen(machine.is_online, machine.last_seen_s)
+    }
+}
+
+fn user_or_tags(machine: &api::Machine) -> String {
+    match &machine.user {
+        Some(user) => format!("user:{user}"),
+        None => machine.tags.join(" "),
+    }
 }
 
 fn role(machine: &api::Machine) -> &str {
@@ -192,6 +210,7 @@ fn details(machine: &api::Machine) -> Table<2> {
         if machine.has_root_key { "holds it" } else { "" },
     );
 
+    row("user", machine.user());
     row("tags", &machine.tags.join(" "));
     row("system", &machine.system);
     row("version", version(machine));
@@ -205,8 +224,9 @@ fn details(machine: &api::Machine) -> Table<2> {
 }
 
 fn last_seen(machine: &api::Machine) -> String {
-    let short = text::last_seen(machine.is_online, machine.last_seen_s);
+    let short = state(machine);
     match (machine.is_online, machine.last_seen_unix) {
+        _ if machine.is_suspended => short,
         (None, _) => format!(
             "{short}: the older Hopmesh on {} does not report its guests",
             machine.host

@@ -14,7 +14,7 @@ pub(super) enum Command {
     #[command(after_help = "Example:\n  hopmesh rename desk\n  hopmesh rename laptop travel")]
     #[command(allow_missing_positional = true)]
     Rename {
-        /// Name, mesh address or ID prefix of another machine (admins only) or of a guest of this one
+        /// Name, mesh address or ID prefix of another machine (admins, or its user) or of a guest
         /// (default: this machine)
         #[arg(value_name = "MACHINE|GUEST", value_parser = value::node, conflicts_with = "node")]
         other: Option<String>,

@@ -187,6 +187,12 @@ fn whois_table(reply: &api::WhoIsReply) -> Table<2> {
         row("roles", reply.roles.join(" "));
     }
 
+    if let Some(user) = &reply.user {
+        row("user", user.clone());
+    }
+    if !reply.groups.is_empty() {
+        row("groups", reply.groups.join(" "));
+    }
     if !reply.tags.is_empty() {
         row("tags", reply.tags.join(" "));
     }

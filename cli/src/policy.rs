@@ -303,8 +303,13 @@ fn access_line(what: &str, change: &api::AccessChange) -> String {
     let sources = change.sources.join(", ");
     let destinations = change.destinations.join(", ");
     let colon = if change.ports.is_empty() { "" } else { ": " };
+    let pairs = match change.pairs() {
+        api::Pairs::Unspecified => "",
+        api::Pairs::SameOwner => ", only for the same owner",
+        api::Pairs::Unrelated => ", except for the same owner",
+    };
     format!(
-        "{what} from {sources} to {destinations}{colon}{}",
+        "{what} from {sources} to {destinations}{pairs}{colon}{}",
         change.ports
     )
 }
@@ -449,6 +454,7 @@ mod tests {
             sources: vec!["laptop".to_owned()],
             destinations: vec!["nas".to_owned()],
             ports: ports.to_owned(),
+            pairs: 0,
         }
     }
 

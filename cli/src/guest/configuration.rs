@@ -54,7 +54,7 @@ impl Configuration<'_> {
         remarks
     }
 
-    /// The text of the configuration. Our own daemon provides all values except names, so no other
+    /// The text of the configuration. Our own daemon provides or parses all values, so no other
     /// node can inject lines.
     pub(crate) fn text(&self) -> Zeroizing<String> {
         let api::AddGuestReply {

@@ -42,6 +42,8 @@ const COMMANDS: &[&[&str]] = &[
     &["can", "a", "b:22"],
     &["recovery", "create"],
     &["rotate-key"],
+    &["user", "list"],
+    &["group", "list"],
     &["guest", "list"],
     &["route", "list"],
     &["exit", "list"],
@@ -349,6 +351,7 @@ fn invites() -> ([&'static str; 11], [api::InviteRequest; 3]) {
         is_ephemeral: false,
         uses: None,
         is_reusable: false,
+        user: None,
     };
     let replacing = api::InviteRequest {
         replaces: Some("b".to_owned()),

@@ -38,6 +38,14 @@ pub(super) enum Action {
     Revoke(api::RevokeRequest),
     Approve(api::ApproveRequest),
     Dismiss(api::DismissRequest),
+    Users(api::ListUsersRequest),
+    AddUser(api::AddUserRequest),
+    SuspendUser(api::UserRequest),
+    ResumeUser(api::UserRequest),
+    RemoveUser(api::RemoveUserRequest),
+    LimitUser(api::SetUserLimitRequest),
+    AssignUser(api::AssignUserRequest),
+    ChangeGroup(api::ChangeGroupRequest),
     Ping(api::PingRequest),
     Publish(api::PublishRequest),
     Unpublish(api::UnpublishRequest),
@@ -128,6 +136,14 @@ impl Action {
             Self::Revoke(request) => reply(client.membership().revoke(request).await),
             Self::Approve(request) => reply(client.membership().approve(request).await),
             Self::Dismiss(request) => reply(client.membership().dismiss(request).await),
+            Self::Users(request) => reply(client.users().list(request).await),
+            Self::AddUser(request) => reply(client.users().add(request).await),
+            Self::SuspendUser(request) => reply(client.users().suspend(request).await),
+            Self::ResumeUser(request) => reply(client.users().resume(request).await),
+            Self::RemoveUser(request) => reply(client.users().remove(request).await),
+            Self::LimitUser(request) => reply(client.users().set_limit(request).await),
+            Self::AssignUser(request) => reply(client.users().assign(request).await),
+            Self::ChangeGroup(request) => reply(client.users().change_group(request).await),
             Self::Ping(request) => reply(client.diagnosis().ping(request).await),
             Self::Publish(request) => reply(client.services().publish(request).await),
             Self::Unpublish(request) => reply(client.services().unpublish(request).await),
@@ -186,6 +202,7 @@ async fn add_guest(client: &Client, name: String, full_tunnel: bool) -> Result<V
         public_key: public_key.to_vec(),
         address: None,
         full_tunnel,
+        ..<_>::default()
     };
     let reply = client.guests().add(request).await?.into_inner();
     let configuration = guest::Configuration {

@@ -30,6 +30,7 @@ const FILES: &[(&str, &str)] = files![
     "assets/pages/selection.js",
     "assets/pages/services.js",
     "assets/pages/settings.js",
+    "assets/pages/users.js",
     "assets/router.js",
     "assets/server.js",
     "assets/style/base.css",
@@ -51,8 +52,9 @@ const FILES: &[(&str, &str)] = files![
 
 /// The first segments of the paths of pages. They share one file, whose script shows the page for
 /// the path.
-const PAGES: [&str; 10] = [
-    "", "machines", "add", "services", "dns", "routes", "access", "log", "settings", "add-ons",
+const PAGES: [&str; 11] = [
+    "", "machines", "users", "add", "services", "dns", "routes", "access", "log", "settings",
+    "add-ons",
 ];
 
 /// A file for the browser.

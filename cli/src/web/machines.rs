@@ -80,7 +80,8 @@ impl Search {
             let lists = [&machine.addresses, &machine.tags, &machine.roles];
             let lists = lists.map(|it| it.join(" ")).join(" ");
             let (name, system, version) = (&machine.name, &machine.system, &machine.version);
-            let text = format!("{name}.{domain} {lists} {system} {version}").to_lowercase();
+            let user = machine.user();
+            let text = format!("{name}.{domain} {lists} {user} {system} {version}").to_lowercase();
             self.words.iter().all(|word| text.contains(word))
         };
         has(&self.role, &machine.roles)
@@ -140,6 +141,7 @@ impl Listing {
         machines.sort_by_key(|it| &it.machine.name);
 
         let mut reaches = BTreeMap::<&str, usize>::new();
+        let has_users = self.rows.iter().any(|row| row.machine.user.is_some());
         let mut tags = BTreeSet::new();
         let mut offline_routers = vec![];
         for Row { machine, reach, .. } in &self.rows {
@@ -151,7 +153,7 @@ impl Listing {
         }
         json!({
             "machines": machines, "total": self.rows.len(), "online": online, "reaches": reaches,
-            "tags": tags, "offline_routers": offline_routers,
+            "has_users": has_users, "tags": tags, "offline_routers": offline_routers,
         })
     }
 
@@ -232,6 +234,7 @@ impl Row {
             }
             "Role" => machine.roles.join(" "),
             "Tags" => natural(&machine.tags.join(" ")),
+            "User" => natural(machine.user()),
             "System" => natural(&machine.system.to_lowercase()),
             "Version" => natural(&machine.version),
             _ => natural(&machine.name),

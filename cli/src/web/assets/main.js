@@ -14,6 +14,7 @@ import { Overview } from "./pages/overview.js";
 import { Routes } from "./pages/routes.js";
 import { Services } from "./pages/services.js";
 import { Settings } from "./pages/settings.js";
+import { Users } from "./pages/users.js";
 import { useLocation } from "./router.js";
 import { hasKey, setPaused, SLOW_INTERVAL_MS, useQuery, useView } from "./server.js";
 import { capitalised } from "./text.js";
@@ -23,6 +24,7 @@ import { Icon, Notice, Page, Waiting } from "./ui/elements.js";
 const PAGES = [
   { path: "/", title: "Overview", icon: icons.LayoutDashboard, Component: Overview },
   { path: "/machines", title: "Machines", icon: icons.Monitor, Component: Machines },
+  { path: "/users", title: "Users", icon: icons.Users, Component: Users },
   { path: "/add", title: "Add", icon: icons.Plus, Component: Add, needsRights: true },
   { path: "/services", title: "Services", icon: icons.Server, Component: Services },
   { path: "/dns", title: "DNS", icon: icons.Globe, Component: Dns },

@@ -39,6 +39,7 @@ export function useMachine(name) {
 }
 
 export function describePresence(machine) {
+  if (machine.is_suspended) return "Suspended";
   if (machine.is_online) return "Online";
   if (machine.last_seen_s !== null) return `Seen ${duration(machine.last_seen_s)} ago`;
   return machine.is_online === null ? "Unknown" : "Not seen yet";

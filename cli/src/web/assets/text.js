@@ -17,6 +17,10 @@ export const bytes = (number) => scaled(number, ["B", "kB", "MB", "GB", "TB"]);
 export const rate = (bitsPerSecond) => scaled(bitsPerSecond, ["bit/s", "kbit/s", "Mbit/s", "Gbit/s"]);
 export const delay = (ms) => `${ms < 10 ? Number(ms.toPrecision(2)) : Math.round(ms)} ms`;
 
+// The pairs of machines to which a change of access applies; undefined for all.
+export const pairsOf = ({ pairs }) =>
+  ({ same_owner: "only for the same owner", unrelated: "except for the same owner" })[pairs];
+
 // Splits at commas and spaces.
 export const words = (text) => text.split(/[\s,]+/).filter(Boolean);
 

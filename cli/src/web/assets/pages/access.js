@@ -4,7 +4,7 @@ import { html, useState } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
 import { useParameter } from "../router.js";
 import { act, hasKey, SLOW_INTERVAL_MS, useQuery } from "../server.js";
-import { clean, date, matches, shortId } from "../text.js";
+import { clean, date, matches, pairsOf, shortId } from "../text.js";
 import { reportFailure } from "../ui/dialog.js";
 import { Card, Loaded, MachineLink, Notice, Page, State, Tabs } from "../ui/elements.js";
 import { Field, Filter, Form } from "../ui/form.js";
@@ -41,7 +41,7 @@ function Reach() {
   const columns = [
     { title: "From", cell: (it) => html`<${Names} of=${it.sources} search=${search} />` },
     { title: "To", cell: (it) => html`<${Names} of=${it.destinations} search=${search} />` },
-    { title: "Traffic", cell: (it) => it.ports ?? "use of these resources" },
+    { title: "Traffic", cell: (it) => html`${it.ports ?? "use of these resources"}<small>${pairsOf(it)}</small>` },
   ];
   const table = ({ entries, is_partial }) => html`
     ${is_partial && html`<${Notice} tone="warning" text="The network is too large for a complete table. Check single pairs below." />`}

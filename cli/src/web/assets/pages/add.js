@@ -158,6 +158,7 @@ function Invites({ invites }) {
     invite.is_ephemeral && "ephemeral",
     invite.replaces && `replaces ${invite.replaces}`,
     invite.address,
+    invite.user && `user:${invite.user}`,
     ...invite.tags.map((tag) => `tag:${tag}`),
   ];
   const columns = [

@@ -60,8 +60,9 @@ export function Log() {
     <//>`;
 }
 
-// An account on the machine that signed, or another machine.
-function askerOf({ asked_by_user, asked_by_machine }) {
+// An account on the machine that signed, another machine, or a user of the network.
+function askerOf({ asked_by_user, asked_by_machine, asked_by_owner }) {
+  if (asked_by_owner) return clean(`user:${asked_by_owner} on ${asked_by_machine}`);
   return clean(asked_by_machine ? `node:${asked_by_machine}` : (asked_by_user ?? ""));
 }
 

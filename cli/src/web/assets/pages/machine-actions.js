@@ -23,7 +23,8 @@ export function MachineActions({ machine }) {
   return html`
     ${mayRename && button("Rename", rename)}
     ${isNode && isInvited && maySign && button("Assign address", assign)}
-    ${isInvited && isAdmin && button("Edit tags", tag)}
+    ${isInvited && isAdmin && !machine.user && button("Edit tags", tag)}
+    ${isInvited && isAdmin && machine.tags.length === 0 && button("Change user", changeUser)}
     ${hasRootKey && isInvited && role === "member" && button("Promote", promote)}
     ${hasRootKey && role === "admin" && !machine.has_root_key && button("Demote", demote)}
     ${mayRevoke && html`<button class="destructive" onClick=${() => revoke(machine)}>Revoke</button>`}`;
@@ -68,6 +69,17 @@ function tag(machine) {
       return act("tag", { machine: machine.id ?? machine.ipv6, tags: [...kept, ...added] });
     },
     done: `Saved the tags of ${machine.name}`,
+  });
+}
+
+function changeUser(machine) {
+  ask({
+    title: `User of ${machine.label}`,
+    text: "The machine gets that user's access, and is suspended and removed with the user.",
+    content: html`<${Field} label="User" name="user" defaultValue=${machine.user} hint="Empty for none." ...${NAME} />`,
+    verb: "Save",
+    submit: ({ user }) => act("assign_user", { machine: machine.id ?? machine.ipv6, user }),
+    done: `Saved the user of ${machine.name}`,
   });
 }
 

@@ -63,6 +63,7 @@ function Details({ machine }) {
     "Former name": machine.former_name,
     Addresses: machine.addresses.map((address) => html`<div><${Copy} text=${address} /></div>`),
     Role: html`<${Roles} of=${machine} />${machine.has_root_key && " holds the root key"}`,
+    User: machine.user && html`<a href="/users?search=${machine.user}">${machine.user}</a>`,
     Tags: machine.tags.length > 0 && html`<${Badges} of=${machine.tags} tone="good" />`,
     System: machine.system,
     Version: machine.version,

@@ -33,7 +33,7 @@ export function Machines() {
   const [selected, setSelected] = useState(new Map());
   const selection = canAdminister && { selected, setSelected };
   const table = ({ machines, total, page }) => html`
-    <${Table} columns=${columns(domain, selection)} rows=${machines.map(describeMachine)} id=${({ ipv6 }) => ipv6}
+    <${Table} columns=${columns(domain, selection, summary.has_users)} rows=${machines.map(describeMachine)} id=${({ ipv6 }) => ipv6}
       remote=${{ total, page, setPage }} order=${[order || "Name", setOrder]} empty="No machine matches." isCompact />`;
   const tags = optionsOf(summary.tags);
   const add = canAdminister && html`<a class="button primary" href="/add"><${Icon} of=${Plus} />Add a machine</a>`;
@@ -56,6 +56,7 @@ export function Roles({ of: { roles } }) {
 }
 
 export function Presence({ of: machine }) {
+  if (machine.is_suspended) return html`<${State} tone="warning" text=${describePresence(machine)} />`;
   const detail = (machine.isGuest || machine.reach !== "offline") && describePath(machine);
   return html`<${State} tone=${machine.is_online ? "good" : ""} text=${describePresence(machine)} detail=${detail} />`;
 }
@@ -71,7 +72,7 @@ function Checkbox({ machine, selected, setSelected }) {
       onChange=${() => setSelected(toggle)} />`;
 }
 
-function columns(domain, selection) {
+function columns(domain, selection, hasUsers) {
   const name = (machine) => html`
     <span class="machine">
       ${selection && html`<${Checkbox} machine=${machine} ...${selection} />`}
@@ -84,6 +85,7 @@ function columns(domain, selection) {
     { title: "Address", cell: (it) => html`<${Copy} text=${it.addresses[0]} />` },
     { title: "Status", cell: (it) => html`<${Presence} of=${it} />` },
     { title: "Role", cell: (it) => html`<${Roles} of=${it} />` },
+    ...(hasUsers ? [{ title: "User", cell: (it) => it.user }] : []),
     { title: "Tags", cell: (it) => it.tags.length > 0 && html`<${Badges} of=${it.tags} tone="good" />` },
     { title: "System", cell: (it) => it.system },
     { title: "Version", cell: (it) => it.version },

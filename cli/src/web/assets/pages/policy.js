@@ -3,7 +3,7 @@
 import { html, useEffect, useRef, useState } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
 import { act, refreshQuery, useQuery } from "../server.js";
-import { abridged, clean, count } from "../text.js";
+import { abridged, clean, count, pairsOf } from "../text.js";
 import { ask, reportFailure } from "../ui/dialog.js";
 import { Editor, goToLine } from "../ui/editor.js";
 import { Card, Facts, Loaded, Notice, Waiting } from "../ui/elements.js";
@@ -164,10 +164,10 @@ function Effect({ changes, changes_omitted, kept, kept_omitted, expectations, fa
   const [isComplete, setComplete] = useState(false);
   if (is_unchanged) return html`<p>The policy is unchanged, so there is nothing to sign.</p>`;
   const names = (all) => clean(isComplete ? all.join(", ") : abridged(all));
-  const item = (tone, word, { sources, destinations, ports }) => html`
+  const item = (tone, word, { sources, destinations, ports, pairs }) => html`
     <li>
       <span class="badge ${tone}">${word}</span>
-      <div>${names(sources)} → ${names(destinations)}<small>${ports}</small></div>
+      <div>${names(sources)} → ${names(destinations)}<small>${[ports, pairsOf({ pairs })].filter(Boolean).join(", ")}</small></div>
     </li>`;
   const changed = (it) => (it.is_gained ? item("good", "Gained", it) : item("bad", "Lost", it));
   const shown = (all) => (isComplete ? all : all.slice(0, CHANGES_MAX));

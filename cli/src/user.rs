@@ -1,0 +1,279 @@
+//! `user`: adds, lists, suspends and removes people, and gives them devices.
+
+use std::io::Write;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use cmdline::{Context, Failure};
+use serde_json::json;
+
+use super::client::{self, Daemon};
+use super::root_key::Lender;
+use super::text::{self, Table, Tone};
+use super::{invite, question, value};
+
+/// Add, list, suspend or remove people, who manage their own devices
+#[derive(Debug, Subcommand)]
+#[command(after_help = "Example:\n  \
+    hopmesh user add ana --group ops\n  \
+    hopmesh user list\n  \
+    hopmesh user suspend ana\n\n\
+    On a user's machine, `hopmesh invite`, `hopmesh guest add`, `hopmesh rename` and `hopmesh revoke` \
+    manage that user's devices. An admin's machine must be online for that.")]
+pub(super) enum User {
+    /// Add a user, and print the invite for their first machine
+    #[command(after_help = "Example:\n  hopmesh user add ana --group ops --expires 7d")]
+    Add(Add),
+    /// List the users with their groups and devices
+    #[command(after_help = "Example:\n  hopmesh user list")]
+    List,
+    /// Block all devices and invites of a user at once
+    #[command(after_help = "Example:\n  hopmesh user suspend ana")]
+    Suspend(Named),
+    /// Let a suspended user back in
+    #[command(after_help = "Example:\n  hopmesh user resume ana")]
+    Resume(Named),
+    /// Remove a user for good, with all devices and invites
+    #[command(after_help = "Example:\n  hopmesh user remove ana\n\n\
+        To keep one of the machines, run `hopmesh user unassign MACHINE` first.")]
+    Remove {
+        #[command(flatten)]
+        user: Named,
+        /// Do not ask first
+        #[arg(long, short = 'y')]
+        yes: bool,
+    },
+    /// Set how many devices a user may have without asking an admin
+    #[command(after_help = "Example:\n  hopmesh user limit ana 3")]
+    Limit {
+        #[command(flatten)]
+        user: Named,
+        /// Number of machines, guests and open invites, up to 1000
+        #[arg(value_name = "COUNT", value_parser = clap::value_parser!(u32).range(0..=1000))]
+        count: u32,
+    },
+    /// Give an existing machine or guest to a user
+    #[command(after_help = "Example:\n  hopmesh user assign ana laptop")]
+    Assign {
+        #[command(flatten)]
+        user: Named,
+        /// Name, mesh address or ID prefix of a machine or guest without tags
+        #[arg(value_name = "MACHINE|GUEST", value_parser = value::node)]
+        machine: String,
+    },
+    /// Take a machine or guest from its user; it stays in the network
+    #[command(after_help = "Example:\n  hopmesh user unassign laptop")]
+    Unassign {
+        /// Name, mesh address or ID prefix of a machine or guest
+        #[arg(value_name = "MACHINE|GUEST", value_parser = value::node)]
+        machine: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Named {
+    /// Name of the user
+    #[arg(value_name = "USER", value_parser = value::label)]
+    name: String,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Add {
+    #[command(flatten)]
+    user: Named,
+    /// Group of the user, for the access policy; can be repeated
+    #[arg(long, value_name = "GROUP", value_parser = value::label)]
+    group: Vec<String>,
+    /// How many devices the user may have without asking an admin (default: 10)
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(0..=1000))]
+    limit: Option<u32>,
+    /// How long the invite is valid: 30s, 10m, 1h, 7d
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = value::expires)]
+    expires: Duration,
+    /// Print no invite, for a user whose machines are members already
+    #[arg(long, conflicts_with = "expires")]
+    no_invite: bool,
+}
+
+impl User {
+    pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+        match self {
+            Self::Add(add) => add.run(context, err),
+            Self::List => {
+                let reply = list(context)?;
+                if reply.users.is_empty() {
+                    let add = context.command_line("user add USER");
+                    return context.print(&reply, [format!("No users yet: `{add}` adds one.")]);
+                }
+                context.print(&reply, table(&reply.users).render(context.screen))
+            }
+            Self::Suspend(Named { name }) => suspend(name, context),
+            Self::Resume(Named { name }) => resume(name, context),
+            Self::Remove { user, yes } => remove(user.name, yes, context, err),
+            Self::Limit { user, count } => set_limit(user.name, count, context),
+            Self::Assign { user, machine } => assign(machine, Some(user.name), context),
+            Self::Unassign { machine } => assign(machine, None, context),
+        }
+    }
+}
+
+impl Add {
+    fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+        let name = self.user.name;
+        let daemon = Daemon::reach(context)?;
+        let request = api::AddUserRequest {
+            name: name.clone(),
+            groups: self.group,
+            limit: self.limit,
+        };
+        let added = daemon.call(async |client| client.users().add(request).await)?;
+
+        let result = format!("Added the user {name}.");
+        if self.no_invite {
+            return context.print(&added, text::with_warnings(result, &added.warnings));
+        }
+
+        let request = api::InviteRequest {
+            expires_s: self.expires.as_secs(),
+            user: Some(name.clone()),
+            ..<_>::default()
+        };
+        let invited = daemon.call(async |client| client.membership().invite(request).await);
+        let invited = invited.map_err(|error| {
+            let again = context.command_line(&format!("invite --user {name}"));
+            let reason = client::describe(&error);
+            Failure::Failed(format!(
+                "added the user {name}, but no invite: {reason}; `{again}` tries again"
+            ))
+        })?;
+
+        if context.json() {
+            let mut both = json!(invited);
+            both["added"] = json!(added.user);
+            return context.print_json(&both);
+        }
+        if context.screen.is_terminal {
+            context.print_lines([result])?;
+        }
+        invite::print(&invited, "one machine", self.expires, context, err)
+    }
+}
+
+pub(super) fn list(context: &Context<'_>) -> Result<api::ListUsersReply, Failure> {
+    client::call(context, async |client| {
+        client.users().list(api::ListUsersRequest {}).await
+    })
+}
+
+fn table(users: &[api::User]) -> Table<6> {
+    let headings = ["USER", "STATE", "GROUPS", "DEVICES", "INVITES", "LIMIT"];
+    let mut table = Table::with_headings(headings).abbreviating(&["GROUPS", "DEVICES"]);
+
+    let cell = |names: &[String]| text::cell((!names.is_empty()).then(|| names.join(" ")));
+    for user in users {
+        let (state, tone) = if user.is_suspended {
+            ("suspended", Tone::Warning)
+        } else {
+            ("active", Tone::Good)
+        };
+        table.row([
+            user.name.clone(),
+            state.to_owned(),
+            cell(&user.groups),
+            cell(&devices(user)),
+            user.invited.to_string(),
+            user.limit.to_string(),
+        ]);
+        table.colour("STATE", tone);
+    }
+    table
+}
+
+fn devices(user: &api::User) -> Vec<String> {
+    [&user.machines[..], &user.guests].concat()
+}
+
+/// Example: `ana, with laptop, phone and all invites`.
+fn with_devices(reply: &api::UserReply) -> String {
+    let user = reply.user.clone().unwrap_or_default();
+    match devices(&user).join(", ") {
+        names if names.is_empty() => format!("{}, with all invites", user.name),
+        names => format!("{}, with {names} and all invites", user.name),
+    }
+}
+
+fn suspend(name: String, context: &mut Context<'_>) -> Result<(), Failure> {
+    let request = api::UserRequest { name: name.clone() };
+    let reply = client::call(context, async |client| {
+        client.users().suspend(request).await
+    })?;
+
+    let line = if reply.is_changed {
+        format!("Suspended {}.", with_devices(&reply))
+    } else {
+        format!("{name} is already suspended.")
+    };
+    context.print_ok(&reply, &text::with_warnings(line, &reply.warnings))
+}
+
+fn resume(name: String, context: &mut Context<'_>) -> Result<(), Failure> {
+    let request = api::UserRequest { name: name.clone() };
+    let reply = client::call(context, async |client| client.users().resume(request).await)?;
+
+    let line = if reply.user.as_ref().is_some_and(|user| user.is_suspended) {
+        let status = context.command_line("status");
+        format!("{name} stays blocked by a void removal: `{status}` says what to do.")
+    } else if reply.is_changed {
+        format!("Resumed {}.", with_devices(&reply))
+    } else {
+        format!("{name} is not suspended.")
+    };
+    context.print_ok(&reply, &text::with_warnings(line, &reply.warnings))
+}
+
+fn remove(
+    name: String,
+    is_confirmed: bool,
+    context: &mut Context<'_>,
+    err: &mut dyn Write,
+) -> Result<(), Failure> {
+    let mut lender = Lender::reach(context)?;
+    let mut call = |is_dry_run, err: &mut dyn Write| {
+        lender.call(err, async |client| {
+            let name = name.clone();
+            client
+                .users()
+                .remove(api::RemoveUserRequest { name, is_dry_run })
+                .await
+        })
+    };
+
+    if !is_confirmed && question::can_ask() {
+        let question = format!("Remove {}?", with_devices(&call(true, err)?));
+        if !question::confirm(&question, err)? {
+            return Err(Failure::Failed("nothing was changed".to_owned()));
+        }
+    }
+
+    let reply = call(false, err)?;
+    let line = format!("Removed {}.", with_devices(&reply));
+    context.print_ok(&reply, &text::with_warnings(line, &reply.warnings))
+}
+
+fn set_limit(name: String, limit: u32, context: &mut Context<'_>) -> Result<(), Failure> {
+    let line = format!("The limit for the devices of {name} is now {limit}.");
+    let request = api::SetUserLimitRequest { name, limit };
+    let reply = client::call(context, async |client| {
+        client.users().set_limit(request).await
+    })?;
+    context.print_ok(&reply, &[line])
+}
+
+fn assign(machine: String, user: Option<String>, context: &mut Context<'_>) -> Result<(), Failure> {
+    let request = api::AssignUserRequest { machine, user };
+    let reply = client::call(context, async |client| client.users().assign(request).await)?;
+
+    let user = reply.user.as_deref().unwrap_or("no user");
+    let line = format!("{} now belongs to {user}.", reply.machine);
+    context.print_ok(&reply, &text::with_warnings(line, &reply.warnings))
+}

@@ -1,0 +1,186 @@
+// People with their devices, and the groups that the access policy can name.
+
+import { html, Plus } from "/vendor/libraries.js";
+import { useNetwork } from "../network.js";
+import { useParameter } from "../router.js";
+import { act, useQuery } from "../server.js";
+import { abridged, count, date, matches, words } from "../text.js";
+import { ask } from "../ui/dialog.js";
+import { Badges, Card, Icon, Loaded, Page, Snippet, State } from "../ui/elements.js";
+import { Field, Filter, NAME, useSecret } from "../ui/form.js";
+import { actionColumn, Table } from "../ui/table.js";
+
+// As with `hopmesh user add`.
+const INVITE_LIFETIME_S = 86400;
+const LIMIT = { type: "number", min: 0, max: 1000 };
+
+const devicesOf = ({ machines, guests }) => [...machines, ...guests];
+
+export function Users() {
+  const { canAdminister } = useNetwork();
+  const [invite, setInvite] = useSecret("user's invite");
+  const inviteFor = async (user) => setInvite(await act("invite", { user, expires_s: INVITE_LIFETIME_S }));
+  const add = html`<button class="primary" onClick=${() => addUser(inviteFor)}><${Icon} of=${Plus} />Add a user</button>`;
+  const lists = ({ users }) => html`
+    <${UserList} users=${users} inviteFor=${inviteFor} />
+    ${users.length > 0 && html`<${Groups} users=${users} />`}`;
+  return html`
+    <${Page} title="Users" lead="People add and remove their own devices." actions=${canAdminister && add}>
+      ${invite && html`<${Invite} key=${invite.id} invite=${invite} onDone=${() => setInvite()} />`}
+      <${Loaded} from=${useQuery("users")}>${lists}<//>
+    <//>`;
+}
+
+function Invite({ invite, onDone }) {
+  const lead = `It is secret, is lost if you reload this page, and expires on ${date(invite.expires_unix)}.`;
+  return html`
+    <${Card} title="Invite for ${invite.user}" lead=${lead} takesFocus actions=${html`<button onClick=${onDone}>Done</button>`}>
+      <p>On the new machine, run <code>sudo hopmesh join</code> and paste it.</p>
+      <${Snippet} text=${invite.invite} what="the invite" />
+    <//>`;
+}
+
+function UserList({ users, inviteFor }) {
+  const { canAdminister } = useNetwork();
+  const [search, setSearch] = useParameter("search");
+  const state = ({ is_suspended }) =>
+    html`<${State} tone=${is_suspended ? "warning" : "good"} text=${is_suspended ? "suspended" : "active"} />`;
+  const devices = (user) => html`
+    <a href="/machines?search=${user.name}">${abridged(devicesOf(user)) || "None"}</a>
+    <small>${count(user.invited, "open invite")}, limit ${user.limit}</small>`;
+  const buttons = (user) => html`
+    ${!user.is_suspended && html`<button onClick=${() => inviteDevice(user, inviteFor)}>Invite</button>`}
+    <button onClick=${() => edit(user)}>Edit</button>
+    ${
+      user.is_suspended
+        ? html`<button onClick=${() => resume(user)}>Resume</button>`
+        : html`<button onClick=${() => suspend(user)}>Suspend</button>`
+    }
+    <button class="destructive" onClick=${() => remove(user)}>Remove</button>`;
+  const columns = [
+    { title: "User", cell: (it) => html`<strong>${it.name}</strong>` },
+    { title: "State", cell: state },
+    { title: "Groups", cell: (it) => it.groups.length > 0 && html`<${Badges} of=${it.groups} tone="good" />` },
+    { title: "Devices", cell: devices },
+    canAdminister && actionColumn(buttons),
+  ];
+  const rows = users.filter((it) => matches(search, [it.name, it.groups, devicesOf(it)]));
+  const empty = search ? "No user matches." : "No users yet. A network needs none, unless several people share it.";
+  return html`
+    ${users.length > 0 && html`<div class="filters"><${Filter} label="Search by user, group or device" state=${[search, setSearch]} /></div>`}
+    <${Card}><${Table} key=${search} columns=${columns} rows=${rows} id=${({ name }) => name} empty=${empty} /><//>`;
+}
+
+function Groups({ users }) {
+  const { canAdminister } = useNetwork();
+  const names = [...new Set(users.flatMap(({ groups }) => groups))].sort();
+  const usersOf = (group) => users.filter(({ groups }) => groups.includes(group)).map(({ name }) => name);
+  const rows = names.map((name) => ({ name, users: usersOf(name) }));
+  const columns = [
+    { title: "Group", cell: (it) => html`<strong>${it.name}</strong>` },
+    { title: "Users", cell: (it) => abridged(it.users, 10) },
+    canAdminister && actionColumn((it) => html`<button onClick=${() => editGroup(it)}>Edit</button>`),
+  ];
+  const add = canAdminister && html`<button onClick=${() => editGroup({ users: [] })}>Add a group</button>`;
+  return html`
+    <${Card} title="Groups" lead="Rules name them as group:NAME. A group exists while it has users." actions=${add}>
+      <${Table} columns=${columns} rows=${rows} id=${({ name }) => name} empty="No groups yet." />
+    <//>`;
+}
+
+function addUser(inviteFor) {
+  ask({
+    title: "Add a user",
+    text: "You then get the invite for the user's first machine.",
+    content: html`
+      <${Field} label="Name" name="name" required ...${NAME} />
+      <${Field} label="Groups" name="groups" hint="Separated by commas." />`,
+    verb: "Add",
+    submit: async ({ name, groups = "" }) => {
+      const reply = await act("add_user", { name, groups: words(groups) });
+      await inviteFor(name);
+      return reply;
+    },
+    done: "Added the user",
+  });
+}
+
+function inviteDevice({ name }, inviteFor) {
+  ask({
+    title: `Invite a machine for ${name}?`,
+    text: `For one day, anyone who has the invite can add one machine, with the access of ${name}.`,
+    verb: "Create invite",
+    submit: () => inviteFor(name),
+    done: "Created the invite",
+  });
+}
+
+// Applies only the differences, because another admin may have made changes meanwhile.
+function differences(before, text) {
+  const typed = words(text.toLowerCase());
+  return { add: typed.filter((it) => !before.includes(it)), remove: before.filter((it) => !typed.includes(it)) };
+}
+
+function edit(user) {
+  ask({
+    title: `Edit ${user.name}`,
+    text: "The access policy uses groups, so this can change what the user reaches.",
+    content: html`
+      <${Field} label="Groups" name="groups" defaultValue=${user.groups.join(", ")} hint="Separated by commas." />
+      <${Field} label="Limit" name="limit" defaultValue=${user.limit} required ...${LIMIT}
+        hint="Devices that the user may have without asking an admin." />`,
+    verb: "Save",
+    submit: async ({ groups = "", limit }) => {
+      const { add, remove } = differences(user.groups, groups);
+      for (const group of remove) await act("change_group", { group, remove: [user.name] });
+      for (const group of add) await act("change_group", { group, add: [user.name] });
+      if (limit !== user.limit) await act("limit_user", { name: user.name, limit });
+    },
+    done: `Saved ${user.name}`,
+  });
+}
+
+function editGroup({ name, users }) {
+  ask({
+    title: name ? `Users of ${name}` : "Add a group",
+    content: html`
+      <${Field} label="Group" name="group" defaultValue=${name} readonly=${Boolean(name)} required ...${NAME} />
+      <${Field} label="Users" name="users" defaultValue=${users.join(", ")} required=${!name} hint="Separated by commas." />`,
+    verb: "Save",
+    submit: ({ group, users: typed = "" }) => act("change_group", { group, ...differences(users, typed) }),
+    done: "Saved the group",
+  });
+}
+
+function suspend(user) {
+  ask({
+    title: `Suspend ${user.name}?`,
+    text: `This blocks ${count(devicesOf(user).length, "device")} and all invites at once, until you resume the user.`,
+    verb: "Suspend",
+    isDangerous: true,
+    submit: () => act("suspend_user", { name: user.name }),
+    done: `Suspended ${user.name}`,
+  });
+}
+
+function resume({ name }) {
+  ask({
+    title: `Resume ${name}?`,
+    text: "The user's devices and invites work again.",
+    verb: "Resume",
+    submit: () => act("resume_user", { name }),
+    done: `Resumed ${name}`,
+  });
+}
+
+function remove(user) {
+  const devices = devicesOf(user).join(", ");
+  ask({
+    title: `Remove ${user.name}?`,
+    text: `${devices && `This revokes ${devices}. `}The user's invites are cancelled. This cannot be undone.`,
+    verb: "Remove",
+    isDangerous: true,
+    submit: () => act("remove_user", { name: user.name }),
+    done: `Removed ${user.name}`,
+  });
+}
