@@ -11,6 +11,7 @@ mod lab;
 mod membership;
 mod packages;
 mod paths;
+mod people;
 mod platforms;
 mod policy;
 mod routing;

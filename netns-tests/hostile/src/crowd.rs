@@ -135,6 +135,7 @@ impl Founder {
             epoch: None,
             commitment: None,
             policy_number: None,
+            owner: None,
         };
         let signed = terms.sign(&self.network.id(), &self.identity.signing);
         self.decide(Decision::Invite(signed.bytes().to_vec().into()), command())
@@ -176,6 +177,7 @@ impl Founder {
             is_approved: false,
             invite: Some(invite),
             successor_of: None,
+            owner: None,
         };
         self.decide(Decision::Admit(Box::new(admission)), Cause::Request(node));
         node

@@ -239,6 +239,7 @@ impl Hostile {
                 | Output::Broadcast { .. }
                 | Output::Unreachable { .. }
                 | Output::PingDone { .. }
+                | Output::Answered { .. }
                 | Output::Addresses(_)
                 | Output::Guests(_)
                 | Output::Routes(_)

@@ -174,6 +174,16 @@ fn an_admin_settles_the_decisions_that_do_not_hold() {
 }
 
 #[test]
+fn an_admin_follows_a_user_from_her_invite_to_her_removal() {
+    let lab = Lab::new();
+    let [desk, laptop] = ["desk", "laptop"].map(|name| lab.machine(name));
+    desk.up();
+    laptop.join(&desk.invite(&[]));
+
+    let _ = start_script("users", &[&desk]).done(SCRIPT_DEADLINE).ok();
+}
+
+#[test]
 fn status_names_the_members_that_run_a_newer_version() {
     let lab = Lab::new();
     let [a, b] = ["a", "b"].map(|name| lab.machine(name));

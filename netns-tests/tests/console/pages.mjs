@@ -14,6 +14,7 @@ const PAGES = {
   "/machines/nas": ["Direct", "media.home.internal", "Round trip"],
   "/machines/desk": ["This machine", "wiki"],
   "/machines/ana-phone.gateway": ["Guest of gateway"],
+  "/users": ["No users yet"],
   "/add": ["0 of 20"],
   "/add/phone": ["Show QR code"],
   "/services": ["https://wiki.home.internal", "postgres.home.internal:5432"],
@@ -97,7 +98,7 @@ async function viewInSecondTab() {
 
 async function hideActionsFromMember() {
   const member = await Tab.open("nas");
-  for (const path of ["/machines/ana-phone.gateway", "/add", "/dns", "/routes", "/access", "/access/history", "/log"]) {
+  for (const path of ["/machines/ana-phone.gateway", "/users", "/add", "/dns", "/routes", "/access", "/access/history", "/log"]) {
     await member.load(path, "Member ·", ...PAGES[path]);
     assert.deepEqual(await member.page.getByRole("button", { name: ADMIN_ACTIONS }).allInnerTexts(), [], path);
   }

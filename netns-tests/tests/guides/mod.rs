@@ -2,6 +2,7 @@
 //! Debian machines behind NATs, as an ordinary user, and checks their effect. `page.rs` describes
 //! how to write such commands.
 
+mod company;
 mod page;
 mod reader;
 mod tasks;

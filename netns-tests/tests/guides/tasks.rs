@@ -6,9 +6,9 @@ use std::fs;
 
 use netns_tests::{Asked, hopmesh};
 
-use super::page;
 use super::reader::Reader;
 use super::world::{Package, World, address};
+use super::{company, page};
 
 type Story = fn(&World, &mut Reader<'_>);
 
@@ -89,7 +89,7 @@ fn every_task_in_the_book_is_followed() {
         GUIDES
             .iter()
             .map(|(name, _)| *name)
-            .chain([INSTALL])
+            .chain([INSTALL, company::GUIDE])
             .collect()
     );
 }

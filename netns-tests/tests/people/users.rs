@@ -1,0 +1,69 @@
+//! What a user may do alone, and what a suspension ends.
+
+use std::io::{ErrorKind, Read};
+use std::net::{TcpListener, TcpStream};
+
+use netns_tests::{DEADLINE, Guest, Lab, Machine, await_output};
+
+/// Adds a user with one machine.
+pub(super) fn join_as(user: &str, machine: &Machine, admin: &Machine) {
+    let added = admin.json(&["user", "add", user]);
+    machine.join(added["invite"].as_str().unwrap());
+    await_output(machine, "user list", user);
+}
+
+#[test]
+fn a_suspension_ends_the_idle_connections_of_a_machine_and_a_phone() {
+    let lab = Lab::new();
+    let [admin, nas, laptop, pocket] =
+        ["admin", "nas", "laptop", "pocket"].map(|it| lab.machine(it));
+    admin.up();
+    let server = nas.join(&admin.invite(&[])).v4;
+    join_as("ana", &laptop, &admin);
+    let added = admin.json(&["guest", "add", "phone", "--user", "ana"]);
+    let _phone = Guest::up(&pocket, added["configuration"].as_str().unwrap());
+    pocket.await_ping(server.into(), DEADLINE);
+
+    let listener = nas.enter(|| TcpListener::bind("[::]:8")).unwrap();
+    let connections = [&laptop, &pocket].map(|device| {
+        let client = device.enter(|| TcpStream::connect((server, 8))).unwrap();
+        // It neither hears of the suspension nor sends a reset.
+        device.unplug();
+        (client, listener.accept().unwrap().0)
+    });
+
+    admin.json(&["user", "suspend", "ana"]);
+    for (_client, mut accepted) in connections {
+        accepted.set_read_timeout(Some(DEADLINE)).unwrap();
+        let error = accepted.read(&mut [0]).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ConnectionAborted);
+    }
+}
+
+#[test]
+fn a_user_changes_only_her_own_devices_and_keeps_to_her_limit() {
+    let lab = Lab::new();
+    let [admin, laptop, desk, tower] =
+        ["admin", "laptop", "desk", "tower"].map(|it| lab.machine(it));
+    admin.up();
+    join_as("ana", &laptop, &admin);
+    join_as("bob", &tower, &admin);
+    admin.json(&["user", "limit", "ana", "2"]);
+
+    desk.join(&laptop.invite(&[]));
+    laptop.refused(&["invite"], &["limit of 2"]);
+    laptop.refused(&["invite", "--role", "admin"], &["admin"]);
+    laptop.refused(&["invite", "--user", "bob"], &["admin"]);
+    laptop.refused(&["group", "add", "ops", "ana"], &["admin"]);
+    await_output(&laptop, "machines", "tower");
+    laptop.refused(&["revoke", "tower"], &["does not belong"]);
+    laptop.refused(&["rename", "tower", "mine"], &["does not belong"]);
+
+    await_output(&laptop, "machines", "desk");
+    laptop.json(&["revoke", "desk"]);
+    await_output(&admin, "log", "revoked");
+    let _ = laptop.invite(&[]);
+
+    let _ = admin.stop();
+    laptop.refused(&["invite"], &["admin"]);
+}
