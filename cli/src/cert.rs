@@ -101,7 +101,7 @@ fn has_content(path: &Path, text: &str) -> bool {
 
 /// Writes both files before it replaces either, so that a full disk leaves a matching pair.
 fn write(folder: &Path, certificate: (&Path, &str), key: (&Path, &str)) -> io::Result<()> {
-    durable::create_directory(folder, 0o755)?;
+    durable::create_public_directory(folder)?;
     let new_certificate = durable::Replacement::begin(certificate.0, PUBLIC)?;
     let new_key = file::replace_secret(key.0)?;
     new_certificate.file().write_all(certificate.1.as_bytes())?;

@@ -160,7 +160,7 @@ fn write_hook(hook: &Path, options: &Options, domain: &str) -> io::Result<()> {
          [ \"$RENEWED_LINEAGE\" = {LINEAGES}/{domain} ] && cd \"$RENEWED_LINEAGE\" || exit 0\n\
          exec {program} certificate {domain} --chain fullchain.pem --key privkey.pem\n"
     );
-    durable::create_directory(Path::new(HOOKS), 0o755)?;
+    durable::create_public_directory(Path::new(HOOKS))?;
     durable::write(hook, script.as_bytes(), 0o755)
 }
 
