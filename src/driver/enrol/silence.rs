@@ -86,7 +86,7 @@ fn describe(
 const WEB_WITH_URL_AND_PROXY: &str = ". If this network allows only the web, a member needs \
     `stream.url`, and this machine may need HTTPS_PROXY";
 const WEB_WITH_URL: &str = ". If this network allows only the web, a member needs `stream.url`";
-const WEB_WITH_PROXY: &str = ". If this network needs an HTTP proxy, set HTTPS_PROXY";
+const WEB_WITH_PROXY: &str = ". If this network needs an HTTP proxy, set HTTPS_PROXY after `sudo`";
 
 #[cfg(test)]
 mod tests {
