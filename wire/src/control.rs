@@ -2,11 +2,11 @@
 
 use crate::certificate::CertificateMessage;
 use crate::datagram::{OVERHEAD, SLOW_LENGTH_MAX};
-use crate::device::DeviceMessage;
 use crate::epoch::EpochMessage;
 use crate::gossip::GossipMessage;
 use crate::ledger::LedgerMessage;
 use crate::record::LookupName;
+use crate::user::UserMessage;
 use crate::view::ViewMessage;
 use crate::{Candidate, InviteId, Name, NatProfile, NodeId, Shard, cbor};
 use minicbor::bytes::{ByteArray, ByteVec};
@@ -431,9 +431,9 @@ pub enum Message {
         #[n(1)]
         sequences: [u64; 2],
     },
-    /// A message about the devices of a user. Since [`crate::Revision::NINTH`].
+    /// A request on behalf of a user, or its answer. Since [`crate::Revision::NINTH`].
     #[n(35)]
-    Device(#[n(0)] Box<DeviceMessage>),
+    User(#[n(0)] Box<UserMessage>),
 }
 
 /// Why a node wants a stream to a peer although UDP may work.

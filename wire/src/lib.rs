@@ -20,7 +20,6 @@ pub mod checksum;
 pub mod control;
 pub mod credential;
 pub mod datagram;
-pub mod device;
 pub mod endpoint;
 pub mod enrolment;
 pub mod epoch;
@@ -54,6 +53,7 @@ mod shard;
 mod socket_id;
 mod split_mix;
 pub mod transport;
+pub mod user;
 pub mod view;
 
 pub use address::Candidate;

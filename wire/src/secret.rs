@@ -74,6 +74,12 @@ pub fn guest_tunnel_key(noise_secret: &[u8; 32]) -> [u8; 32] {
     derive(noise_secret, b"hopmesh guest door")
 }
 
+/// The seed of the Ed25519 key with which a node signs certificates for its own sshd.
+#[must_use]
+pub fn ssh_authority_seed(guest_tunnel_key: &[u8; 32]) -> [u8; 32] {
+    derive(guest_tunnel_key, b"hopmesh ssh authority")
+}
+
 /// The id by which two nodes refer to their shared secret. It reveals nothing about the secret.
 #[must_use]
 pub fn shared_secret_id(shared: &[u8; 32]) -> u32 {

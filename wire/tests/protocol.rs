@@ -329,7 +329,7 @@ fn documented_labels_match_the_code() {
     let table = table("Labels");
     assert_eq!(
         table.len(),
-        46,
+        48,
         "this test must check every documented label"
     );
     let label = |name: &str| table[name][1];
@@ -399,6 +399,10 @@ fn documented_labels_match_the_code() {
     assert_eq!(
         derived(&SECRET, label("guest tunnel key")),
         secret::guest_tunnel_key(&SECRET)[..]
+    );
+    assert_eq!(
+        derived(&SECRET, label("ssh authority")),
+        secret::ssh_authority_seed(&SECRET)[..]
     );
     let address = sha256(&concat(label("ipv6 address"), &[&network().0, &node.0]));
     assert_eq!(
@@ -479,6 +483,7 @@ fn invite_labels(label: &dyn Fn(&str) -> &'static str) {
     };
     let node = chain().claims().node;
     let name = "b".parse().unwrap();
+    consent_label(label, &name);
     let ipv4 = Ipv4Addr::new(10, 7, 0, 2).into();
     let place = credential::Place {
         node,
@@ -1411,5 +1416,19 @@ fn documented_examples_match_the_code() {
         document.len(),
         code.len(),
         "the document must have no extra rows"
+    );
+}
+
+fn consent_label(label: &dyn Fn(&str) -> &'static str, user: &wire::Name) {
+    let host = SigningKey::from_bytes(&SECRET);
+    let consent = wire::user::Consent::sign(&network(), GuestKey([5; 32]), user, &host);
+    let signature: ByteVec = cbor::decode(&cbor::encode(&consent)).unwrap();
+
+    let parts = [&network().0[..], &[5; 32], user.as_str().as_bytes()];
+    let message = [label("guest consent").as_bytes(), &parts.concat()].concat();
+    let key = host.verifying_key().to_bytes();
+    assert_eq!(
+        credential::verify_signature(&key, &message, &signature),
+        Ok(())
     );
 }

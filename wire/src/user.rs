@@ -1,9 +1,13 @@
-//! Users and their devices: what a user's machine asks of an admin or of a guest's host.
+//! Users and their devices: what a machine asks of an admin, of a guest's host or of an SSH server.
 //!
 //! The session proves the machine, and the ledger names its user. So no request contains a user.
 
-use crate::{GuestKey, Invite, InviteId, Name, NodeId};
+use ed25519_dalek::{Signer, SigningKey};
+use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
+
+use crate::credential::verify_signature;
+use crate::{GuestKey, Invite, InviteId, Name, NetworkId, NodeId};
 
 /// The user to whom a machine or a guest belongs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,9 +18,9 @@ pub struct Owner {
     pub groups: Vec<Name>,
 }
 
-/// A message about the devices of a user.
+/// A request on behalf of a user, or its answer.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum DeviceMessage {
+pub enum UserMessage {
     /// A request. Its sender repeats it until it has an answer.
     #[n(0)]
     Request {
@@ -25,7 +29,7 @@ pub enum DeviceMessage {
         nonce: u64,
         /// The request.
         #[n(1)]
-        request: DeviceRequest,
+        request: UserRequest,
     },
     /// The answer to a request.
     #[n(1)]
@@ -35,13 +39,13 @@ pub enum DeviceMessage {
         nonce: u64,
         /// The answer.
         #[n(1)]
-        answer: DeviceAnswer,
+        answer: UserAnswer,
     },
 }
 
 /// What a user asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum DeviceRequest {
+pub enum UserRequest {
     /// Asks an admin for an invite that adds one machine of the user.
     #[n(0)]
     Invite {
@@ -63,7 +67,7 @@ pub enum DeviceRequest {
     Revoke(#[n(0)] NodeId),
     /// Asks an admin to give the user a guest that does not exist yet.
     #[n(4)]
-    ClaimGuest(#[n(0)] GuestId),
+    ClaimGuest(#[n(0)] GuestId, #[n(1)] Consent),
     /// Asks an admin to remove a guest of the user.
     #[n(5)]
     RemoveGuest(#[n(0)] GuestId),
@@ -83,19 +87,28 @@ pub enum DeviceRequest {
     /// Asks a host to rename a guest of the user.
     #[n(7)]
     RenameGuest(#[n(0)] GuestId, #[n(1)] Name),
+    /// Asks a host whether the user may claim a guest.
+    #[n(8)]
+    Consent(#[n(0)] GuestId),
+    /// Asks an SSH server for a certificate. The sender need not have a user.
+    #[n(9)]
+    Ssh(#[n(0)] SshRequest),
 }
 
-impl DeviceRequest {
+impl UserRequest {
     /// The host that answers it; `None` if any admin does.
     #[must_use]
     pub fn host(&self) -> Option<NodeId> {
         match self {
-            Self::HostGuest { guest, .. } | Self::RenameGuest(guest, _) => Some(guest.host),
+            Self::HostGuest { guest, .. } | Self::RenameGuest(guest, _) | Self::Consent(guest) => {
+                Some(guest.host)
+            }
+            Self::Ssh(request) => Some(request.server),
             Self::Invite { .. }
             | Self::CancelInvite(_)
             | Self::Rename(..)
             | Self::Revoke(_)
-            | Self::ClaimGuest(_)
+            | Self::ClaimGuest(..)
             | Self::RemoveGuest(_) => None,
         }
     }
@@ -112,13 +125,71 @@ pub struct GuestId {
     pub key: GuestKey,
 }
 
-/// The result of a [`DeviceRequest`].
+/// A host's signature that it has no guest with a key, so that a user may claim that guest. The keys
+/// of guests are public, and an admin may not have heard of a new one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Consent(#[n(0)] ByteArray<64>);
+
+impl Consent {
+    /// Signs with the host's key.
+    #[must_use]
+    pub fn sign(network: &NetworkId, key: GuestKey, user: &Name, host: &SigningKey) -> Self {
+        let signature = host.sign(&consent_message(network, key, user));
+        Self(signature.to_bytes().into())
+    }
+
+    /// Whether the guest's host has signed it for this user.
+    #[must_use]
+    pub fn is_for(&self, network: &NetworkId, guest: GuestId, user: &Name) -> bool {
+        let message = consent_message(network, guest.key, user);
+        verify_signature(&guest.host.0, &message, &self.0[..]).is_ok()
+    }
+}
+
+fn consent_message(network: &NetworkId, key: GuestKey, user: &Name) -> Vec<u8> {
+    let label = b"hopmesh guest consent ";
+    [label, &network.0[..], &key.0, user.as_str().as_bytes()].concat()
+}
+
+/// A request for a certificate with which a local account of the sender logs in once.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum DeviceAnswer {
+pub struct SshRequest {
+    /// The server.
+    #[n(0)]
+    pub server: NodeId,
+    /// The account on the server.
+    #[n(1)]
+    pub account: String,
+    /// The local account that asks.
+    #[n(2)]
+    pub uid: u32,
+    /// Whether that is the account of the sender's user.
+    #[n(3)]
+    pub is_owner: bool,
+    /// The Ed25519 public key to certify.
+    #[n(4)]
+    pub key: ByteArray<32>,
+}
+
+/// What an SSH client needs for a login. The receiver must parse both.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct SshCredentials {
+    /// A user certificate, in the binary form of OpenSSH's PROTOCOL.certkeys.
+    #[n(0)]
+    pub certificate: ByteVec,
+    /// A public key of the server's sshd, in the binary form of RFC 4253, section 6.6.
+    #[n(1)]
+    pub host_key: ByteVec,
+}
+
+/// The result of a [`UserRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum UserAnswer {
     /// It is done, and saved.
     #[n(0)]
     Done,
-    /// Answers [`DeviceRequest::Invite`].
+    /// Answers [`UserRequest::Invite`].
     #[n(1)]
     Invited {
         /// The invite, with its secret.
@@ -128,12 +199,18 @@ pub enum DeviceAnswer {
         #[n(1)]
         endpoints: Vec<String>,
     },
-    /// Answers [`DeviceRequest::HostGuest`].
+    /// Answers [`UserRequest::HostGuest`].
     #[n(2)]
     Hosted(#[n(0)] Hosting),
     /// Nothing has changed.
     #[n(3)]
-    Refused(#[n(0)] DeviceRefusal),
+    Refused(#[n(0)] UserRefusal),
+    /// Answers [`UserRequest::Consent`].
+    #[n(4)]
+    Consented(#[n(0)] Consent),
+    /// Answers [`UserRequest::Ssh`].
+    #[n(5)]
+    Certified(#[n(0)] SshCredentials),
 }
 
 /// What a guest's configuration needs to know about its host.
@@ -150,9 +227,9 @@ pub struct Hosting {
     pub answers_dns: bool,
 }
 
-/// Why a [`DeviceRequest`] is refused.
+/// Why a [`UserRequest`] is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode, thiserror::Error)]
-pub enum DeviceRefusal {
+pub enum UserRefusal {
     /// The device or the invite belongs to another user, or to none.
     #[n(0)]
     #[error("it does not belong to the user of this machine")]
@@ -197,4 +274,12 @@ pub enum DeviceRefusal {
     #[n(10)]
     #[error("the machine that was asked cannot do this now: ask an admin")]
     Unable,
+    /// The server's owner has not enabled SSH by identity.
+    #[n(11)]
+    #[error("the server has not enabled SSH by identity")]
+    SshDisabled,
+    /// No rule grants the account.
+    #[n(12)]
+    #[error("no rule of the access policy grants this account on that server")]
+    NoSshGrant,
 }
