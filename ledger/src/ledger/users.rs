@@ -1,6 +1,6 @@
 //! The users and their devices, as this node enforces them: with its holds.
 
-use wire::device::Owner;
+use wire::user::Owner;
 use wire::{Name, NodeId};
 
 use super::Ledger;
@@ -66,11 +66,14 @@ impl Ledger {
         self.has_inactive_owner(&Device::Machine(self.machine_id(node))) && !self.is_admin(node)
     }
 
-    /// Whether an invite is for a user who is suspended, or does not exist.
+    /// Whether an invite is for a user who is suspended or does not exist, or replaces a machine of
+    /// such a user.
     #[must_use]
     pub fn is_for_inactive_user(&self, invite: &Invite) -> bool {
-        let owner = invite.terms().owner.as_ref();
-        owner.is_some_and(|user| self.active_user(user).is_none())
+        let terms = invite.terms();
+        let is_inactive = |user| self.active_user(user).is_none();
+        terms.owner.as_ref().is_some_and(is_inactive)
+            || terms.replaces.is_some_and(|old| self.is_suspended(&old))
     }
 
     /// The devices of the present user of a name, including those that were removed.
