@@ -3,7 +3,7 @@
 use crate::document::{Section, SectionKind};
 use crate::selector::{Destination, Selector};
 use crate::table::Origin;
-use crate::{Ports, Question, Relation, Resource, Table};
+use crate::{Ports, Question, Relation, Table};
 use problem::Warning;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::Name;
@@ -36,8 +36,7 @@ impl Table {
         let mut warnings: Vec<Warning> = self.outdated_names().map(renamed).collect();
 
         // The default "allow" gives members everything except the privileged grants.
-        let is_idle =
-            |to: &Destination| !to.selector.resource().is_some_and(Resource::is_privileged);
+        let is_idle = |to: &Destination| !to.is_privileged();
         if self.document.allows_all && self.document.rules().flat_map(|rule| &rule.to).any(is_idle)
         {
             warnings.push(Warning::RulesWithoutEffect);
@@ -109,9 +108,12 @@ impl Table {
     /// Describes a pair of parties for which an expectation fails.
     fn failure(&self, section: &Section, from: &Selector, to: &Destination) -> Option<Warning> {
         let expects_allowed = section.kind == SectionKind::Expect { is_allowed: true };
-        let reason = match to.selector.resource() {
-            Some(resource) => self.resource_failure(from, resource, expects_allowed)?,
-            None => {
+        let reason = match (to.selector.resource(), &to.account) {
+            (Some(resource), _) => self.resource_failure(from, resource, expects_allowed)?,
+            (_, Some(account)) => {
+                self.login_failure(from, &to.selector, account, expects_allowed)?
+            }
+            (None, None) => {
                 self.explain(&self.counterexample(from, to, expects_allowed)?)
                     .reason
             }

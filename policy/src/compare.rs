@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::check::groups;
+use crate::ssh::Permit;
+use crate::table::Row;
 use crate::{Party, Ports, Relation, Table};
 
 /// A change of access: each source gains or loses the same access to each destination.
@@ -16,6 +18,8 @@ pub struct AccessChange {
     pub destinations: Vec<String>,
     /// The traffic; empty for resources.
     pub ports: Ports,
+    /// The accounts for SSH, such as `ssh:root`.
+    pub logins: Vec<String>,
     /// If present, the change applies only to the pairs with this relation.
     pub relation: Option<Relation>,
 }
@@ -28,7 +32,7 @@ pub struct AccessChange {
 #[must_use]
 pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     let differences =
-        |old: &Ports, new: &Ports| [(false, old.without(new)), (true, new.without(old))];
+        |old: &Access, new: &Access| [(false, old.without(new)), (true, new.without(old))];
     let mut changes = collect([before, after], Effects::affected, differences);
     changes.extend(crate::grants::changes(before, after));
 
@@ -44,7 +48,7 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
 /// Like [`compare`].
 #[must_use]
 pub fn kept(before: &Table, after: &Table) -> Vec<AccessChange> {
-    let common = |old: &Ports, new: &Ports| [(true, old.without(&old.without(new)))];
+    let common = |old: &Access, new: &Access| [(true, old.without(&old.without(new)))];
     let mut kept = collect([before, after], Effects::reached, common);
     kept.extend(crate::grants::kept(before, after));
     kept.sort_by(|one, other| one.sources.cmp(&other.sources));
@@ -56,7 +60,7 @@ pub fn kept(before: &Table, after: &Table) -> Vec<AccessChange> {
 fn collect<const N: usize>(
     [before, after]: [&Table; 2],
     candidates: fn(&Effects, [&Table; 2], usize) -> BTreeSet<usize>,
-    select: impl Fn(&Ports, &Ports) -> [(bool, Ports); N],
+    select: impl Fn(&Access, &Access) -> [(bool, Access); N],
 ) -> Vec<AccessChange> {
     assert_eq!(before.parties, after.parties);
 
@@ -102,8 +106,35 @@ fn collect<const N: usize>(
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Traffic {
     is_gained: bool,
-    ports: Ports,
+    access: Access,
     relation: Option<Relation>,
+}
+
+/// All that some rows allow.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Access {
+    ports: Ports,
+    logins: BTreeSet<Permit>,
+}
+
+impl Access {
+    fn of(rows: &[&Row]) -> Self {
+        Self {
+            ports: rows.iter().map(|row| row.ports.clone()).collect(),
+            logins: rows.iter().filter_map(|row| row.login.clone()).collect(),
+        }
+    }
+
+    fn without(&self, other: &Self) -> Self {
+        Self {
+            ports: self.ports.without(&other.ports),
+            logins: &self.logins - &other.logins,
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.ports.is_empty() && self.logins.is_empty()
+    }
 }
 
 /// The traffic that `select` takes for the groups of two parties. It has a relation only if that
@@ -111,21 +142,21 @@ struct Traffic {
 fn selected_traffic<const N: usize>(
     tables: [&Table; 2],
     (from, to): (usize, usize),
-    select: impl Fn(&Ports, &Ports) -> [(bool, Ports); N],
+    select: impl Fn(&Access, &Access) -> [(bool, Access); N],
 ) -> Vec<Traffic> {
     let [same, unrelated] = [Relation::SameOwner, Relation::Unrelated].map(|relation| {
         let [old, new] = tables.map(|table| {
-            let rows = table.rows_if(from, to, relation);
-            rows.map(|row| row.ports.clone()).collect()
+            let rows: Vec<&Row> = table.rows_if(from, to, relation).collect();
+            Access::of(&rows)
         });
         select(&old, &new)
     });
 
     let mut all = vec![];
     for ((is_gained, same), (_, unrelated)) in same.into_iter().zip(unrelated) {
-        let traffic = |ports, relation| Traffic {
+        let traffic = |access, relation| Traffic {
             is_gained,
-            ports,
+            access,
             relation,
         };
         if same == unrelated {
@@ -135,7 +166,7 @@ fn selected_traffic<const N: usize>(
             all.push(traffic(unrelated, Some(Relation::Unrelated)));
         }
     }
-    all.retain(|traffic| !traffic.ports.is_empty());
+    all.retain(|traffic| !traffic.access.is_empty());
     all
 }
 
@@ -156,7 +187,13 @@ fn describe(
         is_gained: traffic.is_gained,
         sources: labels(&sources),
         destinations: labels(&destinations),
-        ports: traffic.ports,
+        logins: traffic
+            .access
+            .logins
+            .iter()
+            .map(Permit::to_string)
+            .collect(),
+        ports: traffic.access.ports,
         relation: traffic.relation,
     })
 }
@@ -182,7 +219,7 @@ impl Effects {
             }
 
             let rows = table.rows.iter();
-            let traffic = rows.map(|row| (&row.ports, row.needs_same_owner));
+            let traffic = rows.map(|row| (&row.ports, &row.login, row.needs_same_owner));
             let effects = traffic.zip(groups_of_rows);
             let number = |effect| {
                 *numbers

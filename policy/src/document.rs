@@ -162,8 +162,11 @@ impl Document {
     #[must_use]
     pub fn revision(&self) -> Revision {
         let selectors = self.sections.iter().flat_map(Section::selectors);
+        let mut destinations = self.sections.iter().flat_map(|section| &section.to);
+        let has_accounts = destinations.any(|to| to.account.is_some());
         selectors
             .map(Selector::revision)
+            .chain(has_accounts.then_some(Revision::NINTH))
             .fold(Revision::THIRD, Revision::max)
     }
 
@@ -351,6 +354,8 @@ impl Parser<'_> {
 /// Why a source cannot be combined with a destination.
 fn mismatch(from: &Selector, to: &Destination) -> Option<String> {
     let why = match (from, to.selector.resource()) {
+        _ if to.account.is_some() && from.can_match_nodes() => return None,
+        _ if to.account.is_some() => "only a node can vouch for a login",
         (Selector::Account(..), None) => "packets do not show their user",
         (Selector::Net(_), Some(_)) => "only nodes and guests can use resources",
         _ => return None,

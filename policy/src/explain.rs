@@ -8,7 +8,7 @@ use crate::table::{Origin, Row};
 use crate::{Party, Ports, Table};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use wire::device::Owner;
+use wire::user::Owner;
 
 /// Whether one party may reach another.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -340,6 +340,7 @@ fn collect<const N: usize>(
                 .collect(),
             destinations,
             ports: Ports::default(),
+            logins: vec![],
             relation: None,
         })
 }

@@ -5,7 +5,7 @@ use crate::selector::Selector;
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use wire::device::Owner;
+use wire::user::Owner;
 use wire::{Name, NodeId};
 
 /// Everything that rules can name.
@@ -170,9 +170,11 @@ impl Inventory {
                     .node_names()
                     .map(|host| Selector::Guest { name: name(), host }),
             );
+            // Users add their guests without the host's owner, so `guest:*@HOST` leaves them out.
             selectors.extend(
                 machine
                     .node_names()
+                    .filter(|_| machine.owner.is_none())
                     .chain([None])
                     .map(|host| Selector::Guest { name: None, host }),
             );

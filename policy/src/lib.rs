@@ -33,6 +33,7 @@ mod resource;
 pub mod routes;
 mod row_set;
 mod selector;
+pub mod ssh;
 mod table;
 
 pub use check::Findings;

@@ -11,6 +11,8 @@ pub const DESTINATIONS_MAX: usize = 4096;
 pub const EXPECTATIONS_MAX: usize = 1024;
 /// Maximum length of a resource's name or filter, in bytes. A wildcard covers longer topics.
 pub(crate) const PATTERN_LENGTH_MAX: usize = 256;
+/// Maximum length of an account's name, in bytes: enough for `name@domain` of a directory service.
+pub(crate) const ACCOUNT_LENGTH_MAX: usize = 64;
 /// Maximum number of concurrent versions that are merged: more admins than ever edit during one
 /// partition.
 pub(crate) const HEADS_MAX: usize = wire::record::REPORTED_VERSIONS_MAX;

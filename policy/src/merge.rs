@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The ports of each statement of a document.
 struct Statements<'a>(BTreeMap<Subject<'a>, Ports>);
 
-/// Kind, source and destination. Expectations also have their text here, because they are merged as
-/// a whole.
+/// Kind, source and destination. Expectations and accounts also have their text here, because they
+/// are merged as a whole.
 type Subject<'a> = (SectionKind, &'a Selector, &'a Selector, Option<&'a str>);
 
 impl<'a> Statements<'a> {
@@ -105,8 +105,8 @@ pub(crate) fn intersect(ours: &str, theirs: &str) -> Option<String> {
     };
     let in_other = Statements::of(other);
     let keep = |subject: &Subject<'_>, ports: Ports| {
-        let (kind, _, to, _) = subject;
-        let is_privileged = to.resource().is_some_and(|it| it.is_privileged());
+        let (kind, _, to, account) = subject;
+        let is_privileged = account.is_some() || to.resource().is_some_and(|it| it.is_privileged());
         if *kind != SectionKind::Allow || (other.allows_all && !is_privileged) {
             return ports;
         }
@@ -146,7 +146,7 @@ fn subject<'a>(section: &Section, from: &'a Selector, to: &'a Destination) -> Su
         section.kind,
         from,
         &to.selector,
-        (section.kind != SectionKind::Allow).then_some(&to.text),
+        (section.kind != SectionKind::Allow || to.account.is_some()).then_some(&to.text),
     )
 }
 

@@ -1,11 +1,13 @@
 //! The entries of `from` and `to`.
 
-use crate::{Ports, Resource};
+use crate::ssh;
+use crate::{Ports, Resource, Traffic};
 use ipnet::IpNet;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 use wire::Name;
+use wire::packet::protocol::TCP;
 
 /// The text of [`Selector::SameOwner`].
 const SAME_OWNER: &str = "same-owner";
@@ -39,7 +41,7 @@ pub(crate) enum Selector {
     Exit(Option<Name>),
     /// Matches no party. Only a destination.
     Resource(Resource),
-    /// One local account of some nodes. Only a source, and only for resources.
+    /// One local account of some nodes. Only a source, and only for resources and SSH.
     Account(Box<Selector>, u32),
 }
 
@@ -49,6 +51,8 @@ pub(crate) struct Destination {
     pub(crate) selector: Selector,
     /// `None` if the entry names no ports.
     pub(crate) ports: Option<Ports>,
+    /// The account that it grants for SSH.
+    pub(crate) account: Option<ssh::Account>,
     /// The entry as it was written.
     pub(crate) text: String,
 }
@@ -100,6 +104,19 @@ impl Selector {
         } else {
             self
         }
+    }
+
+    /// Whether it selects machines, and not only guests.
+    pub(crate) fn can_match_nodes(&self) -> bool {
+        matches!(
+            self.without_account(),
+            Self::Everyone
+                | Self::Node(_)
+                | Self::Tag(_)
+                | Self::User(_)
+                | Self::Group(_)
+                | Self::SameOwner
+        )
     }
 
     pub(crate) fn resource(&self) -> Option<&Resource> {
@@ -187,7 +204,7 @@ impl FromStr for Selector {
             Some(_) | None => Err(format!(
                 "{text:?} is not understood: write everyone, node:NAME, tag:NAME, user:NAME, \
                  group:NAME, {SAME_OWNER}, work:NAME, guest:NAME@MACHINE, net:PREFIX, \
-                 service:NAME, exit:MACHINE or a resource ({})",
+                 service:NAME, exit:MACHINE, ssh:ACCOUNT or a resource ({})",
                 Resource::forms()
             )),
         }
@@ -236,6 +253,32 @@ impl fmt::Display for Selector {
     }
 }
 
+impl Destination {
+    fn for_ssh(selector: Selector, account: ssh::Account, text: String) -> Result<Self, String> {
+        if !selector.can_match_nodes() {
+            return Err(format!(
+                "{text:?}: only machines with Hopmesh have SSH by identity, so name them with node:, \
+                 tag:, user: or group:"
+            ));
+        }
+        Ok(Self {
+            selector,
+            ports: Some(Traffic::new(TCP, ssh::PORT).into()),
+            account: Some(account),
+            text,
+        })
+    }
+
+    /// Whether it grants something that no default does.
+    pub(crate) fn is_privileged(&self) -> bool {
+        self.account.is_some()
+            || self
+                .selector
+                .resource()
+                .is_some_and(Resource::is_privileged)
+    }
+}
+
 impl FromStr for Destination {
     type Err = String;
 
@@ -246,17 +289,25 @@ impl FromStr for Destination {
             return Ok(Self {
                 selector: text.parse()?,
                 ports: None,
+                account: None,
                 text: text.to_owned(),
             });
         }
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let (selector, ports) = match text.split_once(' ') {
+            _ if text.starts_with(ssh::PREFIX) => {
+                return Self::for_ssh(Selector::Node(None), text.parse()?, text);
+            }
+            Some((servers, account)) if account.contains(ssh::PREFIX) => {
+                return Self::for_ssh(servers.parse()?, account.parse()?, text);
+            }
             Some((selector, ports)) => (selector.parse()?, Some(ports.parse()?)),
             None => (text.parse()?, None),
         };
         Ok(Self {
             selector,
             ports,
+            account: None,
             text,
         })
     }

@@ -13,6 +13,7 @@ use crate::owners::{Owners, Relation};
 use crate::resource::Links;
 use crate::row_set::RowSet;
 use crate::selector::{Destination, Selector};
+use crate::ssh::Permit;
 use crate::{Document, Grant, Inventory, Machine, Party, Ports, Traffic};
 use ipnet::IpNet;
 use problem::Warning;
@@ -43,9 +44,11 @@ pub type RegoResults = BTreeMap<(Machine, Machine), RegoResult>;
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) ports: Ports,
+    /// The login that it allows. Such a row has no ports.
+    pub(crate) login: Option<Permit>,
     pub(crate) origin: Origin,
     /// Whether it only serves other rows or features, so that no rule names its traffic.
-    is_implied: bool,
+    pub(crate) is_implied: bool,
     /// Whether it applies only between two devices of one user.
     pub(crate) needs_same_owner: bool,
 }
@@ -129,6 +132,7 @@ impl Table {
         // This comes before all rows: rules need `work:NAME`, and `add_row` must know the private
         // replicas.
         let sets = table.match_replicas();
+        document.rules().for_each(|rule| table.add_logins(rule));
 
         if document.allows_all {
             let all: Vec<usize> = (0..table.parties.len()).collect();
@@ -274,6 +278,7 @@ impl Table {
             }
             self.rows.push(Row {
                 ports: Traffic::new(TCP, links.port).into(),
+                login: None,
                 origin: origin.clone(),
                 is_implied: true,
                 needs_same_owner: false,
@@ -303,6 +308,7 @@ impl Table {
         }
         self.rows.push(Row {
             ports: ports.union(&Traffic::PING.into()),
+            login: None,
             is_implied: matches!(origin, Origin::GuestDns | Origin::Replicas),
             needs_same_owner: false,
             origin,

@@ -6,13 +6,14 @@ mod merging;
 mod reference;
 mod resources;
 mod size;
+mod ssh;
 mod users;
 
 use crate::{Document, Explanation, Inventory, Machine, ServicePort, Table, Traffic};
 use std::net::IpAddr;
 use std::sync::Arc;
 use wire::NodeId;
-use wire::device::Owner;
+use wire::user::Owner;
 
 /// Builds a network from lines like `nas server git=3000 exit`: a name (`phone@nas` for a guest),
 /// tags, TCP services, an owner with groups (`~ana,ops`), and whether it is an exit or an admin. The

@@ -1,13 +1,16 @@
-//! The policies in `docs/guide/policy.md` do what the page says.
+//! The policies in `docs/guide/policy.md` and its reference do what the pages say.
 
 use super::{can, compile, network};
+
+const PAGES: &str = concat!(
+    include_str!("../../../docs/guide/policy.md"),
+    include_str!("../../../docs/reference/policy.md")
+);
 
 /// Checks the example below a heading. Each case is a source, a destination, ports, and whether
 /// they are allowed.
 fn check(heading: &str, machines: &[&str], cases: &[(&str, &str, &str, bool)]) {
-    let (_, section) = include_str!("../../../docs/guide/policy.md")
-        .split_once(heading)
-        .unwrap();
+    let (_, section) = PAGES.split_once(heading).unwrap();
     let table = compile(
         section
             .split("```")

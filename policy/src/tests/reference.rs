@@ -112,11 +112,12 @@ impl Reference {
                 Some(Machine {
                     name,
                     host: Some(host),
+                    owner,
                     ..
                 }),
-            ) => value
-                .split_once('@')
-                .is_none_or(|(guest, node)| is(guest, name) && is(node, host)),
+            ) => value.split_once('@').is_none_or(|(guest, node)| {
+                is(guest, name) && is(node, host) && (guest != "*" || owner.is_none())
+            }),
             ("net", None) if is_in(&self.inventory.subnets) => {
                 value.parse() == Ok(address) || value.parse().is_ok_and(|prefix| is_in(&[prefix]))
             }

@@ -55,14 +55,21 @@ fn a_preview_says_which_pairs_lose_access() {
     let before = compile(&deny_except(&[("user:*", "user:*")]), &office());
     let after = compile(&deny_except(&[("user:*", "same-owner")]), &office());
 
-    let [lost] = &compare(&before, &after)[..] else {
-        panic!("there must be one change");
-    };
+    let changes = compare(&before, &after);
+    let is_lost_between_users =
+        |it: &crate::AccessChange| !it.is_gained && it.relation == Some(Relation::Unrelated);
+    assert!(changes.iter().all(is_lost_between_users), "{changes:?}");
+    let mut sources = Vec::from_iter(changes.iter().flat_map(|it| &it.sources));
+    sources.sort();
     assert_eq!(
-        (lost.is_gained, lost.relation),
-        (false, Some(Relation::Unrelated))
+        sources,
+        [
+            "desk (ana)",
+            "laptop (ana)",
+            "phone@nas (bob)",
+            "tower (bob)"
+        ]
     );
-    assert_eq!(lost.sources[0], "laptop (ana)");
     assert_eq!(kept(&before, &after)[0].relation, Some(Relation::SameOwner));
 }
 
