@@ -218,6 +218,7 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::UserTerms
         | CommandError::GuestWithoutUser
         | CommandError::Refused(_)
+        | CommandError::OtherLocalAccount(..)
         | CommandError::TooManyRequests
         | CommandError::TooManyPings => CallErrorKind::Precondition,
         CommandError::Credential(_) => CallErrorKind::Internal,

@@ -18,7 +18,7 @@ pub enum Effect {
 
 /// Tables that a running node can reload. The others affect sockets, threads and devices that are
 /// created at the start.
-const AT_ONCE: [&str; 19] = [
+const AT_ONCE: [&str; 20] = [
     "hop",
     "exit",
     "shaping",
@@ -37,6 +37,7 @@ const AT_ONCE: [&str; 19] = [
     "viewers",
     "desktop",
     "guests",
+    "ssh",
     "service",
 ];
 const AT_JOINING: [&str; 2] = ["node", "network"];

@@ -205,6 +205,11 @@ pub const KEYS: &[Key] = &[
     ),
     key("guests", "for_users", "true or false"),
     key(
+        "ssh",
+        "accounts",
+        "at most 64 pairs of a user and a local account, like [\"ana=ada\", \"ana=1001\"]",
+    ),
+    key(
         LIST,
         "name",
         "one DNS label: 1 to 63 letters, digits and inner hyphens",

@@ -74,6 +74,8 @@ pub struct Settings {
     pub desktop: Desktop,
     /// `[guests]`
     pub guests: Guests,
+    /// `[ssh]`
+    pub ssh: Ssh,
     /// `[[service]]`, one element per table
     pub service: Vec<Service>,
 }
@@ -590,6 +592,25 @@ pub struct Desktop {
 pub struct Guests {
     /// Whether the network's users may add their guests here, from their own machines.
     pub for_users: bool,
+}
+
+/// `[ssh]`: logins from this machine on others.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Ssh {
+    /// Entries such as `ana=ada`: the local account `ada` counts as the user `ana`.
+    #[serde(deserialize_with = "value::accounts")]
+    pub accounts: Vec<String>,
+}
+
+impl Ssh {
+    /// The names or IDs of a user's local accounts. They pass to no later owner of the machine.
+    #[must_use]
+    pub fn accounts_of(&self, user: &str) -> Vec<String> {
+        let pairs = self.accounts.iter().filter_map(|it| it.split_once('='));
+        let theirs = pairs.filter(|(name, _)| *name == user);
+        theirs.map(|(_, account)| account.to_owned()).collect()
+    }
 }
 
 #[cfg(test)]

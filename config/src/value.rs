@@ -270,6 +270,13 @@ pub(crate) fn users<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, 
     list(input, ..=USERS_LENGTH_MAX, |user: &String| !user.is_empty())
 }
 
+pub(crate) fn accounts<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
+    list(input, ..=USERS_LENGTH_MAX, |pair: &String| {
+        let parts = pair.split_once('=');
+        parts.is_some_and(|(user, account)| is_label(user) && !account.is_empty())
+    })
+}
+
 pub(crate) fn name<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
     let text = String::deserialize(input)?;
     allowed(is_label(&text), text)

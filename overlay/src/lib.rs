@@ -68,10 +68,11 @@ pub use node::{
     WhyAttempt, add_service, describe_nat,
 };
 pub use node::{Certificate, CertificateError, SavedCertificates};
-pub use node::{Dismissal, GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};
 pub use node::{
-    Granted, GuestPlan, HostingRequest, UserCommands, UserOutcome, UserQueries, UserView,
+    CertificateRequest, Granted, GuestPlan, HostingRequest, SshLogin, UserCommands, UserOutcome,
+    UserQueries, UserView,
 };
+pub use node::{Dismissal, GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;
 pub use registry::limits::GUEST_ANSWER_TTL_S_MAX;

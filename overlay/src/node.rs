@@ -94,7 +94,8 @@ pub use status::{
 pub use status::{HeldView, PeerView, View};
 pub use status::{MeshNode, MeshView};
 pub use users::{
-    Granted, GuestPlan, HostingRequest, UserCommands, UserOutcome, UserQueries, UserView,
+    CertificateRequest, Granted, GuestPlan, HostingRequest, SshLogin, UserCommands, UserOutcome,
+    UserQueries, UserView,
 };
 
 use crate::app_record::OwnAppRecord;

@@ -81,7 +81,7 @@ pub(crate) fn kind_of(message: &Message) -> &'static str {
         Message::Rename { .. } => "rename",
         Message::Certificate(_) => "certificate",
         Message::Ledger(_) => "ledger",
-        Message::Device(_) => "device",
+        Message::User(_) => "user",
         Message::Locate { .. } => "locate",
         Message::WantCredential | Message::Credential { .. } => "credential",
     }

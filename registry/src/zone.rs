@@ -10,8 +10,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
-use wire::device::Owner;
 use wire::service::{Protocol, Version};
+use wire::user::Owner;
 use wire::{Name, NodeId, Shard, ShardKey};
 
 /// The names of a network and their current meaning.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use overlay::{CommandError, Granted};
 use platform::clock;
 use tokio::sync::oneshot;
-use wire::device::DeviceRequest;
+use wire::user::UserRequest;
 
 use super::Driver;
 use crate::error::{CallError, Pending, ReplySender};
@@ -28,7 +28,7 @@ impl Driver {
     ///
     /// # Errors
     /// If this machine may ask nothing now. The result is an error after a refusal or a timeout.
-    pub fn ask(&mut self, request: DeviceRequest) -> Result<Pending<Granted>, CallError> {
+    pub fn ask(&mut self, request: UserRequest) -> Result<Pending<Granted>, CallError> {
         let ticket = self.node.users_mut().ask(request, clock::now())?;
         let (reply, pending) = oneshot::channel();
         self.requests.0.insert(ticket, reply);

@@ -6,8 +6,8 @@ use std::io::ErrorKind;
 
 use overlay::{CommandError, JoinError, PublishError};
 use platform::advice::{CHANGE_OWNER, WITH_PRIVILEGES};
-use wire::device::DeviceRefusal;
 use wire::enrolment::EnrolmentRefusal;
+use wire::user::UserRefusal;
 
 use crate::driver::ExpiredInvite;
 use crate::driver::enrol::Unanswered;
@@ -136,17 +136,24 @@ fn for_user(error: &CommandError) -> Option<String> {
             "try again when a machine with the role admin is online in `hopmesh machines`"
         }
         CommandError::HostSilent(host) => &format!("`hopmesh why {host}` may show the reason"),
-        CommandError::Refused(DeviceRefusal::NotOwned) => {
+        CommandError::Refused(UserRefusal::NotOwned) => {
             "`hopmesh user list` shows the devices of each user"
         }
-        CommandError::Refused(DeviceRefusal::LimitReached(_)) => {
+        CommandError::Refused(UserRefusal::LimitReached(_)) => {
             "remove one with `hopmesh revoke MACHINE` or `hopmesh invite remove ID`, or ask an \
              admin to run `hopmesh user limit USER COUNT`"
         }
-        CommandError::Refused(DeviceRefusal::NotHosting) => {
+        CommandError::Refused(UserRefusal::NotHosting) => {
             "its owner can allow that with `hopmesh set guests.for_users true`"
         }
-        CommandError::Refused(DeviceRefusal::NoInternet) => {
+        CommandError::Refused(UserRefusal::SshDisabled) => "run `sudo hopmesh ssh enable` there",
+        CommandError::Refused(UserRefusal::NoSshGrant) => {
+            "ask an admin for a rule such as `to = \"node:SERVER ssh:ACCOUNT\"`"
+        }
+        CommandError::OtherLocalAccount(uid, user) => &format!(
+            "if it should, add {user}={uid} to the list in `hopmesh get ssh.accounts` with `hopmesh set`"
+        ),
+        CommandError::Refused(UserRefusal::NoInternet) => {
             "leave out --full-tunnel, or choose a host from `hopmesh exit list`"
         }
         _ => return None,

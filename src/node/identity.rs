@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use overlay::WhoIs;
-use wire::device::Owner;
+use wire::user::Owner;
 use wire::{Claims, Name};
 
 use super::{Control, Error, Node, Result};

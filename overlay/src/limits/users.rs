@@ -25,3 +25,9 @@ pub const USER_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub const USER_REQUESTS_MAX: usize = 16;
 /// Requests that a node has carried out, and remembers so that a repetition gets the same answer.
 pub const SERVED_REQUESTS_MAX: usize = 256;
+/// A request for an SSH certificate fails after this long, and ssh then tries its other methods.
+pub const SSH_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Such requests that are under way, as a client and as a server: enough for Ansible's forks.
+pub const SSH_REQUESTS_MAX: usize = 256;
+/// Those of one machine that a server looks at. sshd itself takes fewer connections.
+pub const SSH_REQUEST_RATE: Rate = Rate::per_second(10, 50);

@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 
 use ledger::{Device, Ownership};
 use wire::address::guest_ipv6_address;
-use wire::device::Owner;
+use wire::user::Owner;
 use wire::{Claims, GuestKey, NodeId};
 
 use super::{Members, Property};

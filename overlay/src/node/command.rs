@@ -1,9 +1,7 @@
 //! Arguments and errors of commands, and the shutdown.
 
 use super::Node;
-use crate::limits::{
-    DELEGATED_LENGTH_MAX, GROUPS_PER_USER_MAX, INVITES_MAX, PINGS_MAX, USER_REQUESTS_MAX,
-};
+use crate::limits::{DELEGATED_LENGTH_MAX, GROUPS_PER_USER_MAX, INVITES_MAX, PINGS_MAX};
 use crate::state::StateFile;
 use ipnet::{IpNet, Ipv4Net};
 use routing::range::AddressError;
@@ -11,9 +9,9 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::credential::{SERVICES_MAX, TAGS_MAX};
-use wire::device::DeviceRefusal;
 use wire::invite::{InviteRole, USES_MAX};
 use wire::record::GUESTS_MAX;
+use wire::user::UserRefusal;
 use wire::{Claims, CredentialError, Name, NodeId, RecoveryError};
 
 /// Why a command failed. The text must suit any caller, so it names no command.
@@ -269,15 +267,18 @@ pub enum CommandError {
     GuestWithoutUser,
     /// A user's request is refused.
     #[error(transparent)]
-    Refused(#[from] DeviceRefusal),
+    Refused(#[from] UserRefusal),
     /// No admin has answered a user's request in time.
     #[error("no admin has answered")]
     NoAdminAnswers,
     /// This host has not answered a user's request in time.
     #[error("{0} has not answered")]
     HostSilent(Name),
+    /// A rule grants a login to this machine's user, but the local account with this ID asks.
+    #[error("the local account {0} does not count as {1}, the user of this machine")]
+    OtherLocalAccount(u32, Name),
     /// Too many requests of this machine are under way.
-    #[error("{USER_REQUESTS_MAX} requests are already in progress: wait until they finish")]
+    #[error("too many requests are already in progress: wait until they finish")]
     TooManyRequests,
     /// The root key cannot be recovered.
     #[error(transparent)]

@@ -85,12 +85,22 @@ impl Node {
             .invite_views(self.directory.registry(), self.clock.system_s(now))
     }
 
-    /// The open invites with which a node could return under new keys.
+    /// The invites with which a node could return under new keys. With a false date, it can use an
+    /// expired one until an admin has closed that.
     #[must_use]
     pub fn invites_of(&self, node: &NodeId, now: Instant) -> Vec<InviteView> {
         let related = self.membership.invites_of(node, self.clock.system_s(now));
         let mut invites = self.invites(now);
-        invites.retain(|it| it.state.may_admit() && related.contains(&it.terms.id));
+        let members = self.members();
+        let is_unclosed = |view: &InviteView| {
+            let invite = members.invite(&view.terms.id);
+            view.state == InviteState::Expired
+                && view.terms.may_be_provisional()
+                && invite.is_some_and(|it| members.end_of(it).is_none())
+        };
+        invites.retain(|it| {
+            related.contains(&it.terms.id) && (it.state.may_admit() || is_unclosed(it))
+        });
         invites
     }
 

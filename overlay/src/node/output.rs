@@ -196,7 +196,7 @@ pub enum WaitReason {
     /// Ask an admin to rename this node.
     Rename,
     /// Repeat a request about a user's device.
-    DeviceRequest,
+    UserRequest,
     /// Time out an enrolment.
     Enrolment,
     /// Do the regular upkeep.

@@ -6,24 +6,26 @@
 //!                              ◀─ answer ─
 //! ```
 //!
-//! `guests` has the steps for a user's guest, and `problems` those of `status`.
+//! `guests` has the steps for a user's guest, `ssh` those for a login, and `problems` those of `status`.
 
 mod administration;
 mod asking;
 mod guests;
 mod problems;
 mod serving;
+mod ssh;
 
 use std::time::Instant;
 
 use ledger::{Device, Invite, MachineState};
 use registry::ZoneGuest;
 use wire::Name;
-use wire::device::{DeviceMessage, DeviceRefusal, Owner};
+use wire::user::{Owner, UserMessage, UserRefusal, UserRequest};
 
 pub use self::administration::UserOutcome;
 pub use self::asking::Granted;
 pub use self::guests::{GuestPlan, HostingRequest};
+pub use self::ssh::{CertificateRequest, SshLogin};
 use super::{CommandError, Node, Selected, WaitReason};
 use crate::members::seconds_left;
 
@@ -58,13 +60,17 @@ pub struct UserView {
 }
 
 impl UserView {
+    fn free_places(&self) -> usize {
+        let taken = self.machines.len() + self.guests.len() + self.invited;
+        usize::from(self.limit).saturating_sub(taken)
+    }
+
     /// Fails unless the user may add another device.
-    fn must_have_room(&self) -> Result<(), DeviceRefusal> {
-        let count = self.machines.len() + self.guests.len() + self.invited;
-        if count < self.limit.into() {
+    fn must_have_room(&self) -> Result<(), UserRefusal> {
+        if self.free_places() > 0 {
             Ok(())
         } else {
-            Err(DeviceRefusal::LimitReached(self.limit))
+            Err(UserRefusal::LimitReached(self.limit))
         }
     }
 }
@@ -74,6 +80,7 @@ impl UserView {
 pub(super) struct Requests {
     asking: asking::Asking,
     serving: serving::Serving,
+    ssh: ssh::SshServing,
 }
 
 impl Requests {
@@ -81,7 +88,7 @@ impl Requests {
     pub(super) fn deadline(&self) -> Option<(Instant, WaitReason)> {
         let deadlines = [self.asking.deadline(), self.serving.deadline()];
         let first = deadlines.into_iter().flatten().min()?;
-        Some((first, WaitReason::DeviceRequest))
+        Some((first, WaitReason::UserRequest))
     }
 }
 
@@ -102,12 +109,16 @@ impl UserCommands<'_> {
     pub(super) fn handle_message(
         &mut self,
         from: wire::NodeId,
-        message: DeviceMessage,
+        message: UserMessage,
         now: Instant,
     ) {
         match message {
-            DeviceMessage::Request { nonce, request } => self.serve(from, nonce, request, now),
-            DeviceMessage::Answer { nonce, answer } => self.handle_answer(from, nonce, answer),
+            UserMessage::Request {
+                nonce,
+                request: UserRequest::Ssh(request),
+            } => self.serve_ssh(from, nonce, request, now),
+            UserMessage::Request { nonce, request } => self.serve(from, nonce, request, now),
+            UserMessage::Answer { nonce, answer } => self.handle_answer(from, nonce, answer),
         }
     }
 
@@ -123,6 +134,18 @@ impl UserQueries<'_> {
     #[must_use]
     pub fn own(self) -> Option<Owner> {
         self.node.members().user_of(&self.node.identity.node())
+    }
+
+    /// Fails if this machine may exchange no packets because of its user. It still has sessions, so
+    /// its paths would look healthy.
+    ///
+    /// # Errors
+    /// [`CommandError::Suspended`].
+    pub fn must_be_active(self) -> Result<(), CommandError> {
+        if self.node.members().is_suspended(&self.node.identity.node()) {
+            return Err(CommandError::Suspended(self.node.name().clone()));
+        }
+        Ok(())
     }
 
     /// All users, ordered by name.

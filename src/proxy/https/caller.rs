@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use overlay::Zone;
 use wire::NodeId;
-use wire::device::Owner;
+use wire::user::Owner;
 
 /// The machine that sent a request.
 #[derive(Debug, PartialEq, Eq)]

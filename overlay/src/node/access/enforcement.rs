@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
-use wire::device::Owner;
 use wire::packet::protocol::{TCP, UDP};
 use wire::policy::PolicyFiles;
 use wire::service::Protocol;
+use wire::user::Owner;
 use wire::{Claims, Name, NodeId};
 
 /// All machines and subnets, without services. A node whose name belongs to another is left out

@@ -196,6 +196,11 @@ impl Naming {
             .collect()
     }
 
+    /// Whether one of our guests has this key.
+    pub(crate) fn hosts(&self, key: GuestKey) -> bool {
+        self.hosting.own.values().any(|guest| guest.key == key)
+    }
+
     /// Whether one of our guests is a private replica.
     pub(crate) fn hosts_private_replica(&self) -> bool {
         self.hosting

@@ -5,7 +5,7 @@ use crate::node::access::tags_or_owner;
 use registry::ZoneGuest;
 use std::net::IpAddr;
 use wire::credential::Claims;
-use wire::device::Owner;
+use wire::user::Owner;
 
 /// The machine behind a mesh address.
 #[derive(Debug, Clone, PartialEq, Eq)]

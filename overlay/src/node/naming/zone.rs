@@ -12,7 +12,7 @@ use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::credential::Claims;
-use wire::device::Owner;
+use wire::user::Owner;
 use wire::{Kind, Name, NodeId, Shard};
 
 /// The current zone, and when to rebuild it.

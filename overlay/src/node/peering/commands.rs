@@ -252,6 +252,7 @@ impl PeeringCommands<'_> {
         if self.node.membership.is_revoked() {
             return Err(CommandError::Revoked);
         }
+        self.node.users().must_be_active()?;
         let selected = self.node.select(selector)?;
         if selected.node == self.node.identity.node() {
             return Err(CommandError::Oneself(selected.name));

@@ -291,6 +291,11 @@ impl Peering {
         self.remove_peer(node, transport, now);
     }
 
+    /// Stops relaying for a peer whose user is suspended.
+    pub(crate) fn handle_suspension(node: NodeId, transport: &mut Transport, now: Instant) {
+        Relay::end_circuits_of(node, transport, now);
+    }
+
     pub(super) fn remove_peer(&mut self, node: &NodeId, transport: &mut Transport, now: Instant) {
         let Some(mut peer) = transport.peers.remove(node) else {
             return;

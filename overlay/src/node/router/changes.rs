@@ -9,7 +9,7 @@ use wire::{Candidate, Claims, NodeId};
 
 use crate::limits::PERSIST_DELAY;
 use crate::members::Property;
-use crate::node::peering::{Roster, is_always_peer};
+use crate::node::peering::{Peering, Roster, is_always_peer};
 use crate::node::{Event, Node, Output};
 use crate::state::StateFile;
 
@@ -73,7 +73,7 @@ impl Node {
     }
 
     /// Lets the caller end the open connections of devices that have lost their access.
-    fn report_blocked(&mut self) {
+    pub(super) fn report_blocked(&mut self) {
         let members = self.members();
         let machines = members.suspended().flat_map(Claims::exclusive_prefixes);
         let guests = self.naming.blocked_addresses(members).into_iter();
@@ -110,6 +110,12 @@ impl Node {
         let is_known = members.claims_of(&node).is_some() || members.is_removed(&node);
         if is_known && members.credentials(&node).is_none() {
             self.forget_member(node, now);
+        }
+        if self.transport.peers.contains_key(&node) && self.members().is_suspended(&node) {
+            self.with_peering(
+                |_, context| Peering::handle_suspension(node, context.transport, now),
+                now,
+            );
         }
         if self.members().is_former(&node) {
             self.evict(node, now);

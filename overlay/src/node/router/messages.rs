@@ -225,7 +225,8 @@ impl Node {
                 );
             }
             // A stranger must not make us advise the user to leave the network.
-            Message::Duplicate if self.membership.members().is_public(&node) => {}
+            Message::Duplicate
+                if self.members().is_public(&node) || self.members().is_suspended(&node) => {}
             Message::Duplicate => self.membership.handle_duplicate(now),
             Message::Rename { name } => self.with_membership(
                 |membership, context| membership.handle_rename(node, name, context),
@@ -244,7 +245,7 @@ impl Node {
                 now,
             ),
             Message::Certificate(message) => self.consume_certificate(node, *message, now),
-            Message::Device(message) => self.users_mut().handle_message(node, *message, now),
+            Message::User(message) => self.users_mut().handle_message(node, *message, now),
             Message::Have { .. } | Message::Want { .. } => self.drops.count(DropReason::Control),
             Message::Rest { .. }
             | Message::CircuitOpen { .. }

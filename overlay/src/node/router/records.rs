@@ -77,6 +77,12 @@ impl Node {
             |naming, context| naming.handle_record(record, content, context, now),
             now,
         );
+        // The record with a guest's IPv4 address may arrive after its user's suspension.
+        if let Content::Guest { host, key, .. } = content
+            && self.members().is_guest_suspended(host, *key)
+        {
+            self.report_blocked();
+        }
         if names_changed || must_be_written {
             // Write our own attestations at once. After a crash, the first node that we meet may
             // claim the same name.

@@ -1,6 +1,7 @@
 //! Users: what an admin's commands do on every node. `requests` has what users do themselves.
 
 mod requests;
+mod ssh;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -366,4 +367,32 @@ fn a_whole_id_selects_its_node_although_another_has_it_as_its_name() {
     lab.administer(|users, now| users.remove(&name("ana"), now))
         .unwrap();
     assert!(lab.view(LAPTOP).is_revoked && !lab.view(TOWER).is_revoked);
+}
+
+#[test]
+fn an_invite_that_replaces_a_machine_ends_with_its_user() {
+    let mut lab = office();
+    let terms = InviteRequest {
+        replaces: Some("laptop".to_owned()),
+        ..any_member()
+    };
+    let invite = lab.invite(ADMIN, &terms);
+    lab.administer(|users, now| users.remove(&name("ana"), now))
+        .unwrap();
+
+    let refusal = JoinError::Refused(EnrolmentRefusal::Suspended);
+    assert_eq!(lab.refusal_with(&invite), refusal);
+}
+
+#[test]
+fn the_connections_of_a_phone_end_even_if_its_record_arrives_after_the_suspension() {
+    let mut lab = office();
+    lab.machines[TOWER].is_up = false;
+    let phone = lab.add_phone();
+    lab.administer(|users, now| users.suspend(&name("ana"), now))
+        .unwrap();
+
+    lab.restart(TOWER);
+    lab.run(30 * SECOND);
+    assert!(phone.iter().all(|it| lab.reset_by(TOWER).contains(it)));
 }

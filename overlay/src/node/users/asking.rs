@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use wire::control::Message;
-use wire::device::{DeviceAnswer, DeviceMessage, DeviceRefusal, DeviceRequest, GuestId, Hosting};
+use wire::user::{
+    Consent, GuestId, Hosting, SshCredentials, UserAnswer, UserMessage, UserRefusal, UserRequest,
+};
 use wire::{Invite, Name, NodeId};
 
 use super::{UserCommands, UserQueries};
 use crate::drops::DropReason;
 use crate::limits::{
-    ADMINS_CALLED_MAX, USER_REQUEST_INTERVAL, USER_REQUEST_PATIENCE, USER_REQUEST_TIMEOUT,
-    USER_REQUESTS_MAX,
+    ADMINS_CALLED_MAX, SSH_REQUEST_TIMEOUT, SSH_REQUESTS_MAX, USER_REQUEST_INTERVAL,
+    USER_REQUEST_PATIENCE, USER_REQUEST_TIMEOUT, USER_REQUESTS_MAX,
 };
 use crate::node::{CommandError, InviteRequest, InviteView, Output};
 use crate::peer::Peer;
@@ -25,6 +27,10 @@ pub enum Granted {
     Invite(Box<Invite>),
     /// A host has added the guest.
     Hosting(Hosting),
+    /// A host lets the user claim a guest.
+    Consent(Consent),
+    /// A server lets a local account log in.
+    Ssh(SshCredentials),
 }
 
 /// Our requests that have no answer yet, by their nonces.
@@ -32,7 +38,7 @@ pub enum Granted {
 pub(super) struct Asking(BTreeMap<u64, Question>);
 
 struct Question {
-    request: DeviceRequest,
+    request: UserRequest,
     /// The nodes that have got it, the latest last.
     asked: Vec<NodeId>,
     /// When the next node takes the place of the latest.
@@ -71,15 +77,22 @@ impl UserCommands<'_> {
     ///
     /// # Errors
     /// [`CommandError`] if this machine may ask nothing now.
-    pub fn ask(&mut self, request: DeviceRequest, now: Instant) -> Result<u64, CommandError> {
+    pub fn ask(&mut self, request: UserRequest, now: Instant) -> Result<u64, CommandError> {
         if self.node.membership.is_revoked() {
             return Err(CommandError::Revoked);
         }
-        if self.node.members().is_suspended(&self.node.identity.node()) {
-            return Err(CommandError::Suspended(self.node.name().clone()));
-        }
+        self.node.users().must_be_active()?;
+
+        // Every local account can ask for logins, so they must not take the places of commands.
+        let is_login = |it: &UserRequest| matches!(it, UserRequest::Ssh(_));
+        let (count_max, timeout) = if is_login(&request) {
+            (SSH_REQUESTS_MAX, SSH_REQUEST_TIMEOUT)
+        } else {
+            (USER_REQUESTS_MAX, USER_REQUEST_TIMEOUT)
+        };
         let Asking(questions) = &mut self.node.requests.asking;
-        if questions.len() >= USER_REQUESTS_MAX {
+        let is_alike = |it: &&Question| is_login(&it.request) == is_login(&request);
+        if questions.values().filter(is_alike).count() >= count_max {
             return Err(CommandError::TooManyRequests);
         }
 
@@ -89,7 +102,7 @@ impl UserCommands<'_> {
             asked: vec![],
             patience_ends: now,
             next: now,
-            until: now + USER_REQUEST_TIMEOUT,
+            until: now + timeout,
         };
         questions.insert(nonce, question);
         Ok(nonce)
@@ -126,12 +139,12 @@ impl UserCommands<'_> {
         }
         if let Some(node) = question.choose(&connected, now) {
             let request = question.request.clone();
-            let message = Box::new(DeviceMessage::Request { nonce, request });
-            self.node.send(&node, &Message::Device(message), now);
+            let message = Box::new(UserMessage::Request { nonce, request });
+            self.node.send(&node, &Message::User(message), now);
         }
     }
 
-    pub(super) fn handle_answer(&mut self, from: NodeId, nonce: u64, answer: DeviceAnswer) {
+    pub(super) fn handle_answer(&mut self, from: NodeId, nonce: u64, answer: UserAnswer) {
         let Asking(questions) = &mut self.node.requests.asking;
         match questions.get(&nonce) {
             Some(question) if question.asked.contains(&from) => questions.remove(&nonce),
@@ -141,10 +154,12 @@ impl UserCommands<'_> {
         };
 
         let result = match answer {
-            DeviceAnswer::Done => Ok(Granted::Done),
-            DeviceAnswer::Hosted(hosting) => Ok(Granted::Hosting(hosting)),
-            DeviceAnswer::Refused(refusal) => Err(refusal.into()),
-            DeviceAnswer::Invited {
+            UserAnswer::Done => Ok(Granted::Done),
+            UserAnswer::Hosted(hosting) => Ok(Granted::Hosting(hosting)),
+            UserAnswer::Consented(consent) => Ok(Granted::Consent(consent)),
+            UserAnswer::Certified(credentials) => Ok(Granted::Ssh(credentials)),
+            UserAnswer::Refused(refusal) => Err(refusal.into()),
+            UserAnswer::Invited {
                 mut invite,
                 endpoints,
             } => {
@@ -178,7 +193,7 @@ impl UserQueries<'_> {
     pub fn request_for_invite(
         self,
         terms: &InviteRequest,
-    ) -> Result<Option<DeviceRequest>, CommandError> {
+    ) -> Result<Option<UserRequest>, CommandError> {
         if !self.needs_admin() {
             return Ok(None);
         }
@@ -192,7 +207,7 @@ impl UserQueries<'_> {
         if *terms != permitted {
             return Err(CommandError::UserTerms);
         }
-        Ok(Some(DeviceRequest::Invite {
+        Ok(Some(UserRequest::Invite {
             life_s: terms.life.as_secs(),
             name: permitted.name,
         }))
@@ -206,7 +221,7 @@ impl UserQueries<'_> {
         self,
         prefix: &str,
         now: Instant,
-    ) -> Result<Option<(DeviceRequest, InviteView)>, CommandError> {
+    ) -> Result<Option<(UserRequest, InviteView)>, CommandError> {
         if !self.needs_admin() {
             return Ok(None);
         }
@@ -218,7 +233,7 @@ impl UserQueries<'_> {
             .node
             .membership
             .select_invite(prefix, registry, unix_s)?;
-        Ok(Some((DeviceRequest::CancelInvite(view.terms.id), view)))
+        Ok(Some((UserRequest::CancelInvite(view.terms.id), view)))
     }
 
     /// The request to rename another machine, or a guest of another host, with its present name.
@@ -229,7 +244,7 @@ impl UserQueries<'_> {
         self,
         selector: &str,
         name: Name,
-    ) -> Result<Option<(DeviceRequest, Name)>, CommandError> {
+    ) -> Result<Option<(UserRequest, Name)>, CommandError> {
         let own = self.node.identity.node();
         if self.node.naming().is_guest(selector) {
             let guest = self.node.naming().select_guest(selector)?;
@@ -243,7 +258,7 @@ impl UserQueries<'_> {
                 host: guest.host,
                 key: guest.key,
             };
-            let request = (DeviceRequest::RenameGuest(id, name), guest.name);
+            let request = (UserRequest::RenameGuest(id, name), guest.name);
             return Ok((has_owner && may_ask && guest.host != own).then_some(request));
         }
 
@@ -251,7 +266,7 @@ impl UserQueries<'_> {
             return Ok(None);
         }
         let selected = self.node.select(selector)?;
-        let request = (DeviceRequest::Rename(selected.node, name), selected.name);
+        let request = (UserRequest::Rename(selected.node, name), selected.name);
         Ok((selected.node != own).then_some(request))
     }
 
@@ -259,10 +274,7 @@ impl UserQueries<'_> {
     ///
     /// # Errors
     /// [`CommandError`] if no device matches, or it is not the user's.
-    pub fn request_for_removal(
-        self,
-        selector: &str,
-    ) -> Result<Option<DeviceRequest>, CommandError> {
+    pub fn request_for_removal(self, selector: &str) -> Result<Option<UserRequest>, CommandError> {
         if !self.needs_admin() {
             return Ok(None);
         }
@@ -274,20 +286,20 @@ impl UserQueries<'_> {
             if host == own {
                 return Ok(None);
             }
-            let request = DeviceRequest::RemoveGuest(GuestId { host, key });
+            let request = UserRequest::RemoveGuest(GuestId { host, key });
             (request, members.user_of_guest(&host, key))
         } else {
             let selected = self.node.select(selector)?;
             if selected.node == own {
                 return Err(CommandError::Oneself(selected.name));
             }
-            let request = DeviceRequest::Revoke(selected.node);
+            let request = UserRequest::Revoke(selected.node);
             (request, members.user_of(&selected.node))
         };
 
         // A command may name several devices, and must fail before it removes the first.
         if owner.is_none() || owner != self.own() {
-            return Err(DeviceRefusal::NotOwned.into());
+            return Err(UserRefusal::NotOwned.into());
         }
         Ok(Some(request))
     }

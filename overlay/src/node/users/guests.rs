@@ -1,15 +1,16 @@
 //! The guests of users. A phone needs a host that is always up, which is rarely its user's machine.
 //!
 //! ```text
-//! 1  an admin gives the phone's key on that host to the user      ClaimGuest
-//! 2  the host adds the phone, if its owner has agreed to that     HostGuest
+//! 1  the host confirms that it has no guest with the phone's key     Consent
+//! 2  an admin gives that key on that host to the user               ClaimGuest
+//! 3  the host adds the phone, if its owner has agreed to that        HostGuest
 //! ```
 
 use std::time::Instant;
 
 use ledger::Decision;
 use registry::ZoneGuest;
-use wire::device::{DeviceAnswer, DeviceRefusal, DeviceRequest, GuestId, Hosting};
+use wire::user::{Consent, GuestId, Hosting, UserAnswer, UserRefusal, UserRequest};
 use wire::{GuestKey, Name, NodeId};
 
 use super::{UserCommands, UserQueries};
@@ -63,11 +64,35 @@ impl UserQueries<'_> {
             return Err(CommandError::GuestWithoutUser);
         }
 
+        // A guest with a key that somebody else has claimed would belong to that user.
+        let device = self.node.members().device_of_guest(&host, key);
+        let claim = device.and_then(|it| self.node.ledger().ownership(&it));
+        if claim.is_some_and(|it| Some(&it.user) != user.as_ref()) {
+            return Err(UserRefusal::KeyTaken.into());
+        }
+
         Ok(GuestPlan {
             guest: GuestId { host, key },
             user,
             is_local: host == own,
         })
+    }
+
+    /// This machine's consent that a user claims a guest on it.
+    ///
+    /// # Errors
+    /// If one of its guests has the key.
+    pub fn consent(self, user: &Name, key: GuestKey) -> Result<Consent, CommandError> {
+        if self.node.naming.hosts(key) {
+            return Err(UserRefusal::KeyTaken.into());
+        }
+        let network = self.node.members().id();
+        Ok(Consent::sign(
+            &network,
+            key,
+            user,
+            &self.node.identity.signing,
+        ))
     }
 
     /// A guest of any host.
@@ -110,7 +135,7 @@ impl UserCommands<'_> {
             return Ok(());
         }
         if members.ledger.ownership(&device).is_some() || self.node.users().guest(id).is_some() {
-            return Err(DeviceRefusal::KeyTaken.into());
+            return Err(UserRefusal::KeyTaken.into());
         }
 
         let owner = Some(user.clone());
@@ -125,32 +150,41 @@ impl UserCommands<'_> {
     ) -> Result<(), CommandError> {
         let owner = self.node.members().user_of_guest(&id.host, id.key);
         if owner.is_none_or(|owner| owner.user != *user) {
-            return Err(DeviceRefusal::NotOwned.into());
+            return Err(UserRefusal::NotOwned.into());
         }
-        match self
-            .node
-            .users()
-            .guest(id)
-            .and_then(|it| self.node.users().removal_of(&it))
-        {
-            Some(removal) => self.write(removal, now),
-            None => Ok(()),
+
+        let users = self.node.users();
+        if let Some(removal) = users.guest(id).and_then(|it| users.removal_of(&it)) {
+            return self.write(removal, now);
+        }
+
+        // Unless this is a repetition, we have not heard of the guest, which keeps its access.
+        let host = self.node.members().claims_of(&id.host);
+        if host.is_some_and(|host| self.node.naming.is_removed(host.ipv6(), id.key)) {
+            Ok(())
+        } else {
+            Err(UserRefusal::Unable.into())
         }
     }
 }
 
 /// A host's part.
 impl UserCommands<'_> {
+    pub(super) fn consent(&self, user: &Name, guest: GuestId) -> Result<UserAnswer, CommandError> {
+        let consent = self.node.users().consent(user, guest.key)?;
+        Ok(UserAnswer::Consented(consent))
+    }
+
     /// Carries out a request about one of our guests. `None` if there is no answer yet.
     pub(super) fn serve_as_host(
         &mut self,
         from: NodeId,
         nonce: u64,
-        request: DeviceRequest,
+        request: UserRequest,
         now: Instant,
-    ) -> Option<Result<DeviceAnswer, CommandError>> {
-        let (DeviceRequest::HostGuest { guest, name, .. }
-        | DeviceRequest::RenameGuest(guest, name)) = &request
+    ) -> Option<Result<UserAnswer, CommandError>> {
+        let (UserRequest::HostGuest { guest, name, .. } | UserRequest::RenameGuest(guest, name)) =
+            &request
         else {
             return None;
         };
@@ -164,7 +198,7 @@ impl UserCommands<'_> {
             return Some(Err(refusal.into()));
         }
 
-        let DeviceRequest::HostGuest { is_full_tunnel, .. } = request else {
+        let UserRequest::HostGuest { is_full_tunnel, .. } = request else {
             return Some(self.rename_guest(*guest, name.clone(), now));
         };
         let hosting = HostingRequest {
@@ -185,19 +219,19 @@ impl UserCommands<'_> {
     }
 
     /// Fails unless a machine may give this name to a guest of this user.
-    fn check_asker(&self, from: NodeId, user: &Name, name: &Name) -> Result<(), DeviceRefusal> {
+    fn check_asker(&self, from: NodeId, user: &Name, name: &Name) -> Result<(), UserRefusal> {
         let members = self.node.members();
         if members.is_admin(&from) {
             return Ok(());
         }
         if members.user_of(&from).is_none_or(|it| it.user != *user) {
-            return Err(DeviceRefusal::NotOwned);
+            return Err(UserRefusal::NotOwned);
         }
 
         // Rules trust a host with the names of its guests, but not its users.
         let policy = self.node.access().policy();
         if policy.files.is_none() || policy.document.names_guest(name) || policy::is_replica(name) {
-            return Err(DeviceRefusal::NameInUse);
+            return Err(UserRefusal::NameInUse);
         }
         Ok(())
     }
@@ -207,11 +241,11 @@ impl UserCommands<'_> {
         id: GuestId,
         name: Name,
         now: Instant,
-    ) -> Result<DeviceAnswer, CommandError> {
-        let guest = self.node.users().guest(id).ok_or(DeviceRefusal::NotOwned)?;
+    ) -> Result<UserAnswer, CommandError> {
+        let guest = self.node.users().guest(id).ok_or(UserRefusal::NotOwned)?;
         let selector = guest.v6.to_string();
         self.node.naming_mut().rename_guest(&selector, name, now)?;
-        Ok(DeviceAnswer::Done)
+        Ok(UserAnswer::Done)
     }
 
     /// The next request to host a guest. Call it after [`crate::Node::poll_output`], and pass each
@@ -225,12 +259,12 @@ impl UserCommands<'_> {
     pub fn host(
         &mut self,
         request: HostingRequest,
-        offer: Result<Hosting, DeviceRefusal>,
+        offer: Result<Hosting, UserRefusal>,
         now: Instant,
     ) {
         let result = offer.map_err(CommandError::from).and_then(|hosting| {
             self.add_hosted(request.from, request.guest, now)?;
-            Ok(DeviceAnswer::Hosted(hosting))
+            Ok(UserAnswer::Hosted(hosting))
         });
         self.answer(request.from, request.nonce, result, now);
     }
@@ -244,7 +278,7 @@ impl UserCommands<'_> {
         // Admins count only the guests that exist, so a user can have many unused claims.
         let members = self.node.members();
         if !members.is_admin(&from) {
-            let user = members.user_of(&from).ok_or(DeviceRefusal::NotOwned)?.user;
+            let user = members.user_of(&from).ok_or(UserRefusal::NotOwned)?.user;
             self.node.users().view(&user, now)?.must_have_room()?;
         }
         self.node.naming_mut().add_guest(guest, now)

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use ledger::Cause;
+use ledger::{Cause, Decision};
 use wire::control::{MESSAGE_LENGTH_MAX, Message};
-use wire::device::{DeviceAnswer, DeviceMessage, DeviceRefusal, DeviceRequest};
 use wire::limiter::TokenBucket;
+use wire::user::{UserAnswer, UserMessage, UserRefusal, UserRequest};
 use wire::{EntryId, InviteId, Name, NodeId, cbor};
 
 use super::UserCommands;
@@ -35,7 +35,7 @@ pub(super) struct Serving {
 struct Served {
     from: NodeId,
     nonce: u64,
-    answer: DeviceAnswer,
+    answer: UserAnswer,
     /// The latest entry at that time. If it is taken back, the request has had no effect.
     entry: Option<EntryId>,
     is_due: bool,
@@ -50,7 +50,7 @@ impl Serving {
 }
 
 impl UserCommands<'_> {
-    pub(super) fn serve(&mut self, from: NodeId, nonce: u64, request: DeviceRequest, now: Instant) {
+    pub(super) fn serve(&mut self, from: NodeId, nonce: u64, request: UserRequest, now: Instant) {
         let Some(asker) = self.admit_request(from, &request, now) else {
             return self.node.drops.count(DropReason::Control);
         };
@@ -60,7 +60,9 @@ impl UserCommands<'_> {
             return;
         }
 
-        let result = if request.host().is_some() {
+        let result = if let UserRequest::Consent(guest) = request {
+            Some(self.consent(&asker, guest))
+        } else if request.host().is_some() {
             self.serve_as_host(from, nonce, request, now)
         } else {
             Some(self.serve_as_admin(asker, from, request, now))
@@ -72,12 +74,7 @@ impl UserCommands<'_> {
 
     /// The name of the asker, if a request is for us and within its budget. A host also answers
     /// admins.
-    fn admit_request(
-        &mut self,
-        from: NodeId,
-        request: &DeviceRequest,
-        now: Instant,
-    ) -> Option<Name> {
+    fn admit_request(&mut self, from: NodeId, request: &UserRequest, now: Instant) -> Option<Name> {
         let members = self.node.members();
         let claims = members.credentials(&from)?;
         let user = members.user_of(&from).map(|owner| owner.user);
@@ -99,20 +96,18 @@ impl UserCommands<'_> {
         &mut self,
         user: Name,
         node: NodeId,
-        request: DeviceRequest,
+        request: UserRequest,
         now: Instant,
-    ) -> Result<DeviceAnswer, CommandError> {
+    ) -> Result<UserAnswer, CommandError> {
         let since_s = self.node.clock.system_s(now);
         let since_s = since_s.saturating_sub(USER_REQUEST_PERIOD_S);
         let is_removal = matches!(
             request,
-            DeviceRequest::CancelInvite(_)
-                | DeviceRequest::Revoke(_)
-                | DeviceRequest::RemoveGuest(_)
+            UserRequest::CancelInvite(_) | UserRequest::Revoke(_) | UserRequest::RemoveGuest(_)
         );
         // A thief must not prevent the removal of the stolen machine. Each can happen only once.
         if !is_removal && self.node.ledger().count_requests(&user, since_s) >= USER_ENTRIES_MAX {
-            return Err(DeviceRefusal::TooManyChanges.into());
+            return Err(UserRefusal::TooManyChanges.into());
         }
 
         let cause = Cause::User {
@@ -128,24 +123,54 @@ impl UserCommands<'_> {
     fn carry_out(
         &mut self,
         user: &Name,
-        request: DeviceRequest,
+        request: UserRequest,
         now: Instant,
-    ) -> Result<DeviceAnswer, CommandError> {
+    ) -> Result<UserAnswer, CommandError> {
         match request {
-            DeviceRequest::Invite { life_s, name } => return self.invite(user, life_s, name, now),
-            DeviceRequest::CancelInvite(id) => self.cancel_invite(user, id, now)?,
-            DeviceRequest::Rename(node, name) => self.rename(user, node, name, now)?,
-            DeviceRequest::Revoke(node) => self.revoke(user, node, now)?,
-            DeviceRequest::RemoveGuest(guest) => self.remove_guest(user, guest, now)?,
-            DeviceRequest::ClaimGuest(guest) => {
-                self.node.users().view(user, now)?.must_have_room()?;
+            UserRequest::Invite { life_s, name } => return self.invite(user, life_s, name, now),
+            UserRequest::CancelInvite(id) => self.cancel_invite(user, id, now)?,
+            UserRequest::Rename(node, name) => self.rename(user, node, name, now)?,
+            UserRequest::Revoke(node) => self.revoke(user, node, now)?,
+            UserRequest::RemoveGuest(guest) => self.remove_guest(user, guest, now)?,
+            UserRequest::ClaimGuest(guest, consent) => {
+                if !consent.is_for(&self.node.members().id(), guest, user) {
+                    return Err(UserRefusal::KeyTaken.into());
+                }
+                self.make_room(user, now)?;
                 self.claim_guest(user, guest, now)?;
             }
-            DeviceRequest::HostGuest { .. } | DeviceRequest::RenameGuest(..) => {
-                return Err(DeviceRefusal::Unable.into());
+            UserRequest::HostGuest { .. }
+            | UserRequest::RenameGuest(..)
+            | UserRequest::Consent(_)
+            | UserRequest::Ssh(_) => {
+                return Err(UserRefusal::Unable.into());
             }
         }
-        Ok(DeviceAnswer::Done)
+        Ok(UserAnswer::Done)
+    }
+
+    /// Fails unless a user may add another device. An expired invite admits a joiner with a false
+    /// date until it ends, so this cancels as many of these as the limit requires.
+    fn make_room(&mut self, user: &Name, now: Instant) -> Result<(), CommandError> {
+        let view = self.node.users().view(user, now)?;
+        view.must_have_room()?;
+
+        let (members, unix_s) = (self.node.members(), self.node.clock.system_s(now));
+        let is_abandoned = |invite: &&ledger::Invite| {
+            invite.terms().expires_s <= unix_s
+                && invite.uses_left != Some(0)
+                && members.end_of(invite).is_none()
+                && members.pending(invite).next().is_none()
+        };
+        let abandoned = members.ledger.invites_for(user).filter(is_abandoned);
+        let mut abandoned = Vec::from_iter(abandoned.map(|it| (it.terms().expires_s, it.entry)));
+        abandoned.sort();
+
+        let excess = (abandoned.len() + 1).saturating_sub(view.free_places());
+        for (_, entry) in abandoned.into_iter().take(excess) {
+            self.write(Decision::Cancel(entry), now)?;
+        }
+        Ok(())
     }
 
     fn invite(
@@ -154,8 +179,8 @@ impl UserCommands<'_> {
         life_s: u64,
         name: Option<Name>,
         now: Instant,
-    ) -> Result<DeviceAnswer, CommandError> {
-        self.node.users().view(user, now)?.must_have_room()?;
+    ) -> Result<UserAnswer, CommandError> {
+        self.make_room(user, now)?;
         let unix_s = self.node.clock.system_s(now);
         if self.node.membership.count_invites(unix_s) + INVITES_KEPT_FOR_COMMANDS >= INVITES_MAX {
             return Err(CommandError::TooManyInvites);
@@ -172,7 +197,7 @@ impl UserCommands<'_> {
             ..InviteRequest::for_one_machine(Duration::from_secs(life_s))
         };
         let invite = self.node.invite(&request, now)?;
-        Ok(DeviceAnswer::Invited {
+        Ok(UserAnswer::Invited {
             endpoints: invite.endpoints.iter().map(ToString::to_string).collect(),
             invite: Box::new(invite),
         })
@@ -186,7 +211,7 @@ impl UserCommands<'_> {
     ) -> Result<(), CommandError> {
         let invite = self.node.members().invite(&id);
         if invite.and_then(|it| it.terms().owner.as_ref()) != Some(user) {
-            return Err(DeviceRefusal::NotOwned.into());
+            return Err(UserRefusal::NotOwned.into());
         }
         self.node.cancel_invite(&id.to_string(), now).map(drop)
     }
@@ -217,7 +242,7 @@ impl UserCommands<'_> {
     }
 
     /// Fails unless a user may rename and revoke a machine.
-    fn must_be_changeable(&self, user: &Name, node: NodeId) -> Result<(), DeviceRefusal> {
+    fn must_be_changeable(&self, user: &Name, node: NodeId) -> Result<(), UserRefusal> {
         let members = self.node.members();
         // The holder of an invite can invent any number of machines that are no members.
         let exists = members.ledger.has_machine(&node) || members.credentials(&node).is_some();
@@ -226,10 +251,10 @@ impl UserCommands<'_> {
                 .user_of(&node)
                 .is_none_or(|owner| owner.user != *user)
         {
-            return Err(DeviceRefusal::NotOwned);
+            return Err(UserRefusal::NotOwned);
         }
         if self.node.membership.needs_end(&node) {
-            return Err(DeviceRefusal::IsAdmin);
+            return Err(UserRefusal::IsAdmin);
         }
         Ok(())
     }
@@ -239,14 +264,14 @@ impl UserCommands<'_> {
         &mut self,
         to: NodeId,
         nonce: u64,
-        result: Result<DeviceAnswer, CommandError>,
+        result: Result<UserAnswer, CommandError>,
         now: Instant,
     ) {
         let answer = match result {
             Ok(answer) => answer,
             Err(error) => {
-                let refusal = DeviceAnswer::Refused(refusal_for(&error));
-                return self.node.send(&to, &fitting(nonce, refusal), now);
+                let refusal = UserAnswer::Refused(refusal_for(&error));
+                return self.answer_at_once(to, nonce, refusal, now);
             }
         };
 
@@ -263,6 +288,16 @@ impl UserCommands<'_> {
             is_due: true,
             until: now + USER_REQUEST_TIMEOUT,
         });
+    }
+
+    pub(super) fn answer_at_once(
+        &mut self,
+        to: NodeId,
+        nonce: u64,
+        answer: UserAnswer,
+        now: Instant,
+    ) {
+        self.node.send(&to, &fitting(nonce, answer), now);
     }
 
     pub(super) fn send_saved_answers(&mut self, now: Instant) {
@@ -285,16 +320,19 @@ impl UserCommands<'_> {
 }
 
 /// The message with an answer, and with as many of its endpoints as fit into a datagram.
-fn fitting(nonce: u64, mut answer: DeviceAnswer) -> Message {
+fn fitting(nonce: u64, mut answer: UserAnswer) -> Message {
     loop {
-        let message = Message::Device(Box::new(DeviceMessage::Answer {
+        let message = Message::User(Box::new(UserMessage::Answer {
             nonce,
             answer: answer.clone(),
         }));
         let endpoints = match &mut answer {
-            DeviceAnswer::Invited { endpoints, .. } => endpoints,
-            DeviceAnswer::Hosted(hosting) => &mut hosting.endpoints,
-            DeviceAnswer::Done | DeviceAnswer::Refused(_) => return message,
+            UserAnswer::Invited { endpoints, .. } => endpoints,
+            UserAnswer::Hosted(hosting) => &mut hosting.endpoints,
+            UserAnswer::Done
+            | UserAnswer::Refused(_)
+            | UserAnswer::Consented(_)
+            | UserAnswer::Certified(_) => return message,
         };
         if cbor::encode(&message).len() <= MESSAGE_LENGTH_MAX || endpoints.pop().is_none() {
             return message;
@@ -306,15 +344,15 @@ fn fitting(nonce: u64, mut answer: DeviceAnswer) -> Message {
     clippy::wildcard_enum_match_arm,
     reason = "the user can do nothing about the others"
 )]
-fn refusal_for(error: &CommandError) -> DeviceRefusal {
+fn refusal_for(error: &CommandError) -> UserRefusal {
     match error {
         CommandError::Refused(refusal) => *refusal,
-        CommandError::NameTaken(_) => DeviceRefusal::NameTaken,
+        CommandError::NameTaken(_) => UserRefusal::NameTaken,
         CommandError::NameInPolicy(_)
         | CommandError::FormerNameInPolicy(_)
-        | CommandError::GuestNameInUse(_) => DeviceRefusal::NameInUse,
-        CommandError::GuestKeyTaken(_) | CommandError::GuestKeyRemoved => DeviceRefusal::KeyTaken,
-        CommandError::RenamedRecently(_) => DeviceRefusal::RenamedRecently,
-        _ => DeviceRefusal::Unable,
+        | CommandError::GuestNameInUse(_) => UserRefusal::NameInUse,
+        CommandError::GuestKeyTaken(_) | CommandError::GuestKeyRemoved => UserRefusal::KeyTaken,
+        CommandError::RenamedRecently(_) => UserRefusal::RenamedRecently,
+        _ => UserRefusal::Unable,
     }
 }

@@ -82,7 +82,7 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
         | Message::Combine
         | Message::Rename { .. }
         | Message::Certificate(_)
-        | Message::Device(_)
+        | Message::User(_)
         | Message::Close => {}
     }
     true

@@ -5,7 +5,7 @@ use std::time::Instant;
 use overlay::{CommandError, UserCommands};
 use sim::{Family, World};
 use wire::Name;
-use wire::device::DeviceRequest;
+use wire::user::UserRequest;
 
 use super::company::idle;
 use super::{SECOND, reaches};
@@ -75,7 +75,7 @@ fn a_machine_behind_a_nat_finds_an_admin_for_its_request() {
     let mut world = company();
     world.run_for(600 * SECOND).unwrap();
 
-    let request = DeviceRequest::Revoke(world.machines()[9].id());
+    let request = UserRequest::Revoke(world.machines()[9].id());
     let asked = world.command(31, |node, now| node.users_mut().ask(request, now));
     asked.unwrap().unwrap();
     world.run_for(10 * SECOND).unwrap();

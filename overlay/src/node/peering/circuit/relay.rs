@@ -113,6 +113,15 @@ impl Relay {
         }
     }
 
+    /// Ends the circuits that we relay for a neighbour.
+    pub(crate) fn end_circuits_of(neighbour: NodeId, transport: &mut Transport, now: Instant) {
+        let relayed = transport.circuits.relayed();
+        let theirs = relayed.filter(|(_, relayed)| relayed.from == neighbour);
+        for label in theirs.map(|(label, _)| label).collect::<Vec<_>>() {
+            close_both_directions(label, CircuitEnd::Refused, transport, now);
+        }
+    }
+
     /// Sets new limits. Returns whether our link state has changed. Existing circuits stay open.
     pub(crate) fn set_params(&mut self, params: HopParams) -> bool {
         self.budgets.set_rate(params.rate_max);
@@ -128,6 +137,11 @@ impl Relay {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<(), CircuitEnd> {
+        // A suspended neighbour needs only the ledger, and gets that from us.
+        if context.members.is_suspended(&from) || context.members.is_suspended(&next) {
+            return Err(CircuitEnd::Refused);
+        }
+
         // The route begins with `next`.
         let others = request.route.get(1..).unwrap_or_default();
         let Transport {
