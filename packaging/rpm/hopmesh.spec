@@ -33,6 +33,7 @@ cp -a '%{tree}/etc' '%{tree}/usr' '%{buildroot}'
 mv '%{buildroot}/usr/share/zsh/vendor-completions' '%{buildroot}/usr/share/zsh/site-functions'
 
 %files
+%config(noreplace) /etc/ssh/ssh_config.d/hopmesh.conf
 %config(noreplace) /etc/ufw/applications.d/hopmesh
 /usr/bin/*
 /usr/lib/firewalld/services/*

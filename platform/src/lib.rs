@@ -24,7 +24,7 @@
 //! |---|---|---|---|---|
 //! | `network` | `Underlay`, `Host`, the TUN device, polling, socket options | `linux/` | `portable/` | `portable/` |
 //! | `family` | files, locks, directories, signals, the control socket, the terminal | `unix/` | `unix/` | `windows/` |
-//! | `extras` | `doctor`, `trust`, and what only systemd or virtual wires need | `linux/` | `portable/extras/` | `portable/extras/` |
+//! | `extras` | `doctor`, `trust`, `ssh`, and what only systemd or virtual wires need | `linux/` | `portable/extras/` | `portable/extras/` |
 //! | `system` | the rest, which the next table lists | `linux/` | `macos/` | `windows/` |
 //!
 //! # Porting to another system
@@ -73,6 +73,7 @@ pub mod proxy;
 pub mod reverse_proxy;
 pub mod service;
 pub mod signal;
+pub mod ssh;
 pub mod stream;
 pub mod subprocess;
 pub mod trust;

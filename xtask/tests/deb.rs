@@ -137,6 +137,7 @@ fn the_package_contains_all_required_files() {
         ("-rw-r--r--", "./usr/lib/sysusers.d/hopmesh.conf"),
         ("-rw-r--r--", "./usr/lib/tmpfiles.d/hopmesh.conf"),
         ("-rw-r--r--", "./usr/lib/firewalld/services/hopmesh.xml"),
+        ("-rw-r--r--", "./etc/ssh/ssh_config.d/hopmesh.conf"),
         ("-rw-r--r--", "./etc/ufw/applications.d/hopmesh"),
         (
             "-rw-r--r--",

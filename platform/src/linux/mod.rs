@@ -22,6 +22,7 @@ mod reconciler;
 pub mod resolver;
 pub(crate) mod service;
 pub(crate) mod sockets;
+pub(crate) mod ssh;
 pub(crate) mod stores;
 mod systemd;
 pub(crate) mod tun;

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Error, Result, anyhow, bail, ensure};
 
 use super::{Systemd, UNIT, UNIT_FOLDERS};
-use crate::durable;
 use crate::process::daemon_beside;
+use crate::{durable, ssh};
 
 /// Ends the first line of each installed file.
 /// Installed files contain this text, so it keeps the former spelling of the commands.
@@ -40,10 +40,11 @@ const HIDDEN: [&str; 3] = ["/home", "/root", "/run/user"];
 const SYSUSERS: &str = "etc/sysusers.d/hopmesh.conf";
 const TMPFILES: &str = "etc/tmpfiles.d/hopmesh.conf";
 const POLKIT: &str = "etc/polkit-1/rules.d/50-hopmesh.rules";
+const SSH: &str = "etc/ssh/ssh_config.d/hopmesh.conf";
 
 /// The files to install: the path below the root, and the content. `platform/systemd` is a link to
 /// the repository's folder, because `cargo package` takes only files inside the crate.
-const FILES: [(&str, &str); 7] = [
+const FILES: [(&str, &str); 8] = [
     (
         "etc/systemd/system/hopmesh@.service",
         include_str!("../../../systemd/hopmesh@.service"),
@@ -72,6 +73,7 @@ const FILES: [(&str, &str); 7] = [
         POLKIT,
         include_str!("../../../systemd/polkit/50-hopmesh.rules"),
     ),
+    (SSH, ssh::CLIENT_CONFIGURATION),
 ];
 
 /// Installs the service for the command at `binary` and the daemon beside it, or updates an earlier
@@ -83,11 +85,13 @@ pub(crate) fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
     installed_files(root)?;
     for (path, packaged) in FILES {
         let comment = if path == POLKIT { "//" } else { "#" };
-        let text = packaged.replace(PACKAGED_COMMAND, &format!("={} ", quoted(binary)));
-        let text = text.replace(
-            PACKAGED_DAEMON,
-            &format!("={} ", quoted(&daemon_beside(binary))),
-        );
+        let text = if path == SSH {
+            ssh::client_configuration(binary).unwrap_or_else(|error| format!("# {error}\n"))
+        } else {
+            let daemon = quoted(&daemon_beside(binary));
+            let text = packaged.replace(PACKAGED_COMMAND, &format!("={} ", quoted(binary)));
+            text.replace(PACKAGED_DAEMON, &format!("={daemon} "))
+        };
         let path = root.join(path);
         durable::install(&path, &format!("{comment} {MARK}\n{text}"))
             .map_err(|error| unusable(&path, &error))?;
@@ -118,6 +122,9 @@ pub(crate) fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
 pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>> {
     let ours = installed_files(root)?;
     ensure!(!ours.is_empty(), "the service is not installed");
+    if root == Path::new("/") {
+        ssh::disable()?;
+    }
     let systemd = Systemd::at(root);
     if systemd.has_booted() {
         systemd.run("systemctl", &["stop", &super::unit("*"), KILL_SWITCHES])?;

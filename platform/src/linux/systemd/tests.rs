@@ -139,7 +139,7 @@ fn uninstalling_removes_only_the_installed_files() {
     let before = machine.etc();
     let systemd = Systemd::at(machine.root());
     let installed = install(machine.root(), Path::new(BINARY)).unwrap();
-    assert_eq!(installed.len(), 7);
+    assert_eq!(installed.len(), 8);
     assert!(systemd.has_unit());
     let unit_text = fs::read_to_string(&installed[0]).unwrap();
     assert!(unit_text.contains("ExecStart=/usr/local/bin/hopmeshd --network %i up\n"));

@@ -7,4 +7,5 @@ pub mod doctor;
 pub mod inspect;
 pub mod notify;
 pub(crate) mod service;
+pub(crate) mod ssh;
 pub(crate) mod stores;

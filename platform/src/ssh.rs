@@ -1,0 +1,82 @@
+//! The system's OpenSSH: the configuration of ssh and of sshd, and the sessions that sshd runs.
+//!
+//! Only Linux can be a server. The functions in `linux/ssh/` are the specification.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+pub use crate::extras::ssh::{Session, Sessions, disable, enable, home, server};
+
+/// The lines for ssh, as the package installs them.
+pub(crate) const CLIENT_CONFIGURATION: &str = include_str!("../systemd/ssh_config.d/hopmesh.conf");
+/// The command in those lines.
+const PACKAGED_COMMAND: &str = "/usr/bin/hopmesh";
+/// The first ID that distributions give to a person (`UID_MIN` in login.defs(5)).
+const FIRST_PERSON: u32 = 1000;
+/// The IDs of `nobody`, and of systemd's dynamic users and other reserved ones below it.
+const RESERVED: std::ops::RangeInclusive<u32> = 60_578..=65_535;
+
+/// What [`enable`] has set up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Server {
+    /// The network whose node decides about logins.
+    pub network: String,
+    /// The key that sshd trusts, as one line of OpenSSH.
+    pub authority: String,
+    /// The file with a public key of sshd.
+    pub host_key: PathBuf,
+}
+
+/// Whether an account belongs to the system, and not to a person.
+#[must_use]
+pub fn is_system_account(uid: u32) -> bool {
+    uid < FIRST_PERSON || RESERVED.contains(&uid)
+}
+
+/// Whether the user's or the system's own files have a key for a host.
+#[must_use]
+pub fn is_known_host(host: &str, home: &Path) -> bool {
+    let files = [
+        home.join(".ssh/known_hosts"),
+        home.join(".ssh/known_hosts2"),
+        "/etc/ssh/ssh_known_hosts".into(),
+        "/etc/ssh/ssh_known_hosts2".into(),
+    ];
+    let mut existing = files.iter().filter(|file| file.exists());
+    existing.any(|file| may_have_key(file, host))
+}
+
+/// Asks `ssh-keygen`, because the names in the file may be hashed, or patterns.
+fn may_have_key(file: &Path, host: &str) -> bool {
+    let mut command = Command::new("ssh-keygen");
+    let Ok(found) = command.args(["-F", host, "-f"]).arg(file).output() else {
+        return true;
+    };
+    let is_key = |line: &str| !line.starts_with('#') && !line.starts_with("@revoked");
+    match found.status.code() {
+        Some(0) => String::from_utf8_lossy(&found.stdout).lines().any(is_key),
+        Some(1) => false,
+        _ => true,
+    }
+}
+
+/// The lines that make ssh call the command at `binary`.
+///
+/// # Errors
+/// If OpenSSH or a shell could misread the path.
+pub fn client_configuration(binary: &Path) -> Result<String> {
+    let binary = binary.to_string_lossy();
+    Ok(CLIENT_CONFIGURATION.replace(PACKAGED_COMMAND, plain_word(&binary)?))
+}
+
+/// Fails unless a text is safe between quotes in the configuration of OpenSSH.
+pub(crate) fn plain_word(text: &str) -> Result<&str> {
+    let is_special = |it: char| it.is_control() || "'\"\\%$".contains(it);
+    ensure!(
+        !text.contains(is_special),
+        "OpenSSH cannot use {text:?}: choose a path without quotes, backslashes, % and $"
+    );
+    Ok(text)
+}
