@@ -24,6 +24,7 @@ use crate::generated::policy_client::PolicyClient;
 use crate::generated::records_client::RecordsClient;
 use crate::generated::routes_client::RoutesClient;
 use crate::generated::services_client::ServicesClient;
+use crate::generated::ssh_client::SshClient;
 use crate::generated::tunnels_client::TunnelsClient;
 use crate::generated::users_client::UsersClient;
 use crate::generated::wires_client::WiresClient;
@@ -114,6 +115,12 @@ impl Client {
     #[must_use]
     pub fn users(&self) -> UsersClient<Transport> {
         UsersClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
+    }
+
+    /// SSH by identity.
+    #[must_use]
+    pub fn ssh(&self) -> SshClient<Transport> {
+        SshClient::new(self.transport())
     }
 
     /// WireGuard clients.

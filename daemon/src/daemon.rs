@@ -39,6 +39,7 @@ pub(crate) struct Daemon {
     pub(crate) reload: Reload,
     pub(crate) renaming: Renaming,
     pub(crate) new_guests: NewGuests,
+    pub(crate) ssh: grpc::SshAuthority,
     speedtest: speedtest::Server,
     viewers: Viewers,
     supervisor: Supervisor,
@@ -178,6 +179,7 @@ impl Daemon {
             local_proxy: LocalProxy::default(),
             renaming: Renaming::default(),
             new_guests: NewGuests::default(),
+            ssh: grpc::SshAuthority::default(),
             speedtest: speedtest::Server::default(),
             viewers: Viewers::default(),
             supervisor: Supervisor::from_environment(),
@@ -323,7 +325,7 @@ impl Extension for Daemon {
         let guest_deadline = self.new_guests.deadline();
         self.new_guests.review(driver);
         let have_guests_changed = self.new_guests.deadline() != guest_deadline;
-        let has_hosted = grpc::host_for_users(driver);
+        let has_answered = grpc::host_for_users(driver) | self.ssh.review(driver);
 
         let have_wires_changed = self.review_wires(driver);
 
@@ -344,7 +346,7 @@ impl Extension for Daemon {
                 .spawn(async { (rego::evaluate(&request).await, request) });
         }
 
-        have_guests_changed || has_hosted || have_wires_changed
+        have_guests_changed || has_answered || have_wires_changed
     }
 }
 

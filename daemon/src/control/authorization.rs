@@ -32,6 +32,9 @@ pub(crate) enum Access {
     Viewer(Option<Permission>),
     /// Operators, and the users in `desktop.users`. The method must not change the network.
     Desktop,
+    /// Every user, with the limits of a viewer, even if viewers are not admitted. The method must
+    /// act only for the caller's own account.
+    Everyone,
 }
 
 /// The user of a connection, according to the kernel.
@@ -92,6 +95,11 @@ impl Caller {
         self.uid == Some(0)
     }
 
+    /// Whether the caller can read the node's keys.
+    pub(crate) fn has_keys(&self) -> bool {
+        self.rights == Rights::Owner
+    }
+
     /// The name of the caller's account, for the log. Root may name the account that has run sudo.
     pub(crate) fn account(&self, sudo_user: Option<&str>) -> Option<String> {
         let uid = self.uid?;
@@ -123,7 +131,7 @@ impl Caller {
             Access::Viewer(permission) => {
                 self.check(permission.map_or(Access::Operator, Access::Program))
             }
-            Access::Desktop => self.check(Access::Operator),
+            Access::Desktop | Access::Everyone => self.check(Access::Operator),
             Access::Owner | Access::Operator | Access::Program(_) => self.check(access),
         }
     }
@@ -132,7 +140,9 @@ impl Caller {
     /// this access.
     pub(super) fn check(&self, access: Access) -> Result<(), Status> {
         let refusal = match (&self.rights, access) {
-            (Rights::Owner, _) | (_, Access::Viewer(_) | Access::Desktop) => return Ok(()),
+            (Rights::Owner, _) | (_, Access::Viewer(_) | Access::Desktop | Access::Everyone) => {
+                return Ok(());
+            }
             (Rights::Operator, Access::Operator | Access::Program(_)) => return Ok(()),
             (Rights::Program(Permissions { allow, .. }), Access::Program(needed))
                 if allow.contains(&needed) =>

@@ -154,7 +154,11 @@ pub(super) async fn serve_connection(
         let length_max = match access {
             Access::Operator => OPERATOR_REQUEST_MAX,
             WIRES => WIRES_REQUEST_MAX,
-            Access::Owner | Access::Program(_) | Access::Viewer(_) | Access::Desktop => REQUEST_MAX,
+            Access::Owner
+            | Access::Program(_)
+            | Access::Viewer(_)
+            | Access::Desktop
+            | Access::Everyone => REQUEST_MAX,
         };
         let answer: GrpcFuture = match caller.check(access) {
             Ok(()) => answer(&caller, request.map(|body| limited(body, length_max))),

@@ -137,6 +137,7 @@ fn parse_ping(request: api::PingRequest) -> Result<(String, Duration), Status> {
 }
 
 fn why(driver: &Driver, selector: &str) -> Result<api::WhyReply, CommandError> {
+    driver.node.users().must_be_active()?;
     let Selected { node, name } = driver.node.select(selector)?;
     // Every node that can be selected, except this one, is a peer.
     let why = driver

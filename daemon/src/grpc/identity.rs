@@ -66,6 +66,11 @@ async fn proxied_caller(
 
 fn who_is(node: &Node, address: IpAddr) -> Result<api::WhoIsReply, Status> {
     let found = node.naming().who_is(address).ok_or_else(|| {
+        if let Err(blocked @ overlay::CommandError::Suspended(_)) =
+            node.select(&address.to_string())
+        {
+            return Status::not_found(blocked.to_string());
+        }
         let [v4, v6] = node.claims().network_prefixes();
         let message = format!(
             "no machine of this network has the address {address}: mesh addresses are in {v4} \

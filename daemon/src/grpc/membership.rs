@@ -7,9 +7,9 @@ use overlay::{AdmissionView, CommandError, InviteRequest, Node, Selected};
 use platform::clock;
 use problem::Warning;
 use tonic::{Request, Response, Status};
-use wire::device::DeviceRequest;
 use wire::invite::InviteRole;
 use wire::recovery::SHARES;
+use wire::user::UserRequest;
 use wire::{Invite, Name, RecoveryKey, Revision};
 use zeroize::Zeroizing;
 
@@ -334,7 +334,7 @@ impl ControlThread {
             return Ok(None);
         };
 
-        let id = if let DeviceRequest::Rename(node, _) = &request {
+        let id = if let UserRequest::Rename(node, _) = &request {
             node.to_string()
         } else {
             String::new()

@@ -18,6 +18,7 @@ mod records;
 mod revocation;
 mod routes;
 mod services;
+mod ssh;
 mod tunnels;
 mod users;
 mod viewers;
@@ -26,6 +27,7 @@ mod vwires;
 pub(crate) use diagnosis::{path_choice, status};
 pub(crate) use guests::{GuestNetwork, NewGuests, guest_network, guests, host_for_users};
 pub(crate) use membership::Renaming;
+pub(crate) use ssh::SshAuthority;
 pub(crate) use viewers::Viewers;
 
 use std::future::ready;
@@ -44,6 +46,7 @@ use api::policy_server::{self, PolicyServer};
 use api::records_server::{self, RecordsServer};
 use api::routes_server::{self, RoutesServer};
 use api::services_server::{self, ServicesServer};
+use api::ssh_server::{self, SshServer};
 use api::tunnels_server::{self, TunnelsServer};
 use api::users_server::{self, UsersServer};
 use api::wires_server::{self, WiresServer};
@@ -56,6 +59,7 @@ use tonic::codegen::Service as _;
 use tonic::{Response, Status};
 
 use self::records::Records;
+use self::ssh::SshService;
 use self::tunnels::TunnelService;
 use self::viewers::Cost;
 use self::vwires::VwireService;
@@ -96,6 +100,7 @@ pub(crate) fn access(path: &str) -> Access {
         | "/hopmesh.v1.Machines/List"
         | "/hopmesh.v1.Routes/List"
         | "/hopmesh.v1.Users/List" => return Access::Viewer(None),
+        "/hopmesh.v1.Ssh/Certify" => return Access::Everyone,
         "/hopmesh.v1.Diagnosis/History"
         | "/hopmesh.v1.Diagnosis/Mesh"
         | "/hopmesh.v1.Exits/Select" => return Access::Desktop,
@@ -155,6 +160,7 @@ fn admit(
     let is_admitted = match access {
         Access::Viewer(_) => viewers.is_enabled() || viewers.is_desktop_user(uid),
         Access::Desktop => viewers.is_desktop_user(uid),
+        Access::Everyone => true,
         Access::Owner | Access::Operator | Access::Program(_) => false,
     };
     if !is_admitted {
@@ -163,7 +169,11 @@ fn admit(
                 "{}; `hopmesh set desktop.users USER` allows only exits and the console",
                 refusal.message()
             )),
-            Access::Owner | Access::Operator | Access::Program(_) | Access::Viewer(_) => refusal,
+            Access::Owner
+            | Access::Operator
+            | Access::Program(_)
+            | Access::Viewer(_)
+            | Access::Everyone => refusal,
         });
     }
 
@@ -183,7 +193,10 @@ fn with_metadata(
     caller: &Caller,
     request: &Request<Body>,
 ) -> Result<ControlThread, Status> {
-    if let Access::Program(_) | Access::Viewer(_) | Access::Desktop = access(request.uri().path()) {
+    if !matches!(
+        access(request.uri().path()),
+        Access::Owner | Access::Operator
+    ) {
         return Ok(thread);
     }
 
@@ -216,6 +229,7 @@ fn answer(thread: ControlThread, caller: Caller, request: Request<Body>) -> Grpc
         }
         routes_server::SERVICE_NAME => RoutesServer::new(thread).call(request),
         services_server::SERVICE_NAME => ServicesServer::new(thread).call(request),
+        ssh_server::SERVICE_NAME => SshServer::new(SshService { thread, caller }).call(request),
         tunnels_server::SERVICE_NAME => TunnelsServer::new(TunnelService {
             thread,
             caller: caller.uid,
@@ -291,6 +305,7 @@ mod tests {
                 "/hopmesh.v1.Exits/Select"
             ]
         );
+        assert_eq!(of(Access::Everyone), ["/hopmesh.v1.Ssh/Certify"]);
         let programs = |permission| of(Access::Program(permission)).len();
         let counts = [
             (Permission::Allowed, 2),

@@ -136,6 +136,10 @@ impl api::policy_server::Policy for ControlThread {
             return self.may_use(call.into_inner()).await.map(Response::new);
         }
 
+        if call.get_ref().port.starts_with(policy::ssh::PREFIX) {
+            return self.may_log_in(call.into_inner()).await.map(Response::new);
+        }
+
         let api::AllowedRequest {
             source,
             destination,
@@ -259,6 +263,7 @@ impl ControlThread {
         self.run(move |driver| match driver.node.select(&text) {
             _ if text.is_empty() => Ok(driver.node.name().to_string()),
             Ok(selected) => Ok(selected.name.to_string()),
+            Err(blocked @ CommandError::Suspended(_)) => Err(status(blocked)),
             Err(_) => Ok(text.to_ascii_lowercase()),
         })
         .await

@@ -6,7 +6,7 @@ use overlay::{CommandError, Granted, UserCommands, UserOutcome, UserView};
 use platform::clock;
 use tonic::{Request, Response, Status};
 use wire::Name;
-use wire::device::DeviceRequest;
+use wire::user::UserRequest;
 
 use super::Reply;
 use super::convert::{invalid, notices, parse_name_set, parse_node, status, texts};
@@ -152,7 +152,7 @@ impl ControlThread {
     }
 
     /// Sends a user's request to an admin or a host, and waits for the answer.
-    pub(super) async fn request(&self, request: DeviceRequest) -> Result<Granted, Status> {
+    pub(super) async fn request(&self, request: UserRequest) -> Result<Granted, Status> {
         self.wait(|driver| driver.ask(request)).await
     }
 }

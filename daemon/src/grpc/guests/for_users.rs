@@ -7,12 +7,12 @@ use overlay::fastpath::GUEST_MTU;
 use overlay::{Granted, ZoneGuest};
 use platform::clock;
 use tonic::Status;
-use wire::device::{DeviceRefusal, DeviceRequest, GuestId, Hosting};
+use wire::user::{Consent, GuestId, Hosting, UserRefusal, UserRequest};
 use wire::{HostPort, Name};
 
 use super::{ADDRESS_TIMEOUT, endpoints, guest_network};
 use crate::control_thread::ControlThread;
-use crate::grpc::convert::texts;
+use crate::grpc::convert::{status, texts};
 use crate::grpc::users::unexpected_answer;
 
 /// Time between two checks for the record of a guest on another host.
@@ -21,17 +21,31 @@ const RECORD_INTERVAL: Duration = Duration::from_millis(100);
 impl ControlThread {
     /// Gives a user a guest that does not exist yet.
     pub(super) async fn claim_guest(&self, user: Name, guest: GuestId) -> Result<(), Status> {
-        if self
-            .run(|driver| Ok(driver.node.users().needs_admin()))
-            .await?
-        {
-            return self
-                .request(DeviceRequest::ClaimGuest(guest))
-                .await
-                .map(drop);
+        let needs_admin = self.run(|driver| Ok(driver.node.users().needs_admin()));
+        if needs_admin.await? {
+            let consent = self.consent(user, guest).await?;
+            let claim = UserRequest::ClaimGuest(guest, consent);
+            return self.request(claim).await.map(drop);
         }
         self.change(move |node, now| node.users_mut().claim_guest(&user, guest, now))
             .await
+    }
+
+    /// Gets the consent of a guest's host, which may be this machine.
+    async fn consent(&self, user: Name, guest: GuestId) -> Result<Consent, Status> {
+        let own = self.run(move |driver| {
+            let is_host = guest.host == driver.node.claims().node;
+            let consent = is_host.then(|| driver.node.users().consent(&user, guest.key));
+            consent.transpose().map_err(status)
+        });
+        if let Some(consent) = own.await? {
+            return Ok(consent);
+        }
+
+        let Granted::Consent(consent) = self.request(UserRequest::Consent(guest)).await? else {
+            return Err(unexpected_answer());
+        };
+        Ok(consent)
     }
 
     /// Asks another machine to host a guest, and waits until that has an address.
@@ -41,7 +55,7 @@ impl ControlThread {
         name: Name,
         is_full_tunnel: bool,
     ) -> Result<api::AddGuestReply, Status> {
-        let request = DeviceRequest::HostGuest {
+        let request = UserRequest::HostGuest {
             guest: id,
             name: name.clone(),
             is_full_tunnel,
@@ -115,13 +129,13 @@ pub(crate) fn host_for_users(driver: &mut Driver) -> bool {
     has_requests
 }
 
-fn offer(driver: &Driver, is_full_tunnel: bool) -> Result<Hosting, DeviceRefusal> {
+fn offer(driver: &Driver, is_full_tunnel: bool) -> Result<Hosting, UserRefusal> {
     if !driver.settings().guests.for_users {
-        return Err(DeviceRefusal::NotHosting);
+        return Err(UserRefusal::NotHosting);
     }
     let report = driver.report();
     if is_full_tunnel && !report.routes_to_internet {
-        return Err(DeviceRefusal::NoInternet);
+        return Err(UserRefusal::NoInternet);
     }
 
     let ipv4 = driver.node.claims().ipv4.addr().to_string();

@@ -262,16 +262,19 @@ fn abridge(changes: Vec<AccessChange>) -> (Vec<api::AccessChange>, u32) {
         sources,
         destinations,
         ports,
+        logins,
         relation,
     } in changes
     {
         names += sources.len() + destinations.len();
         if names <= LISTED_NAMES_MAX {
+            let ports = (!ports.is_empty()).then(|| ports.to_string());
+            let traffic: Vec<String> = ports.into_iter().chain(logins).collect();
             listed.push(api::AccessChange {
                 is_gained,
                 sources,
                 destinations,
-                ports: ports.to_string(),
+                ports: traffic.join(" "),
                 pairs: pairs(relation).into(),
             });
         } else {

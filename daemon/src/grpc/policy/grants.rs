@@ -71,6 +71,24 @@ impl ControlThread {
         })
     }
 
+    /// Answers `Allowed` for an account.
+    pub(super) async fn may_log_in(
+        &self,
+        request: api::AllowedRequest,
+    ) -> Result<api::AllowedReply, Status> {
+        let account = request.port.parse().map_err(invalid)?;
+        let from = self.full_name(request.source).await?;
+        let to = self.full_name(request.destination).await?;
+        let policy = self.policy().await?;
+        current_files(&policy)?;
+
+        let inventory = self.inventory([].into()).await?;
+        let explanation = compute(move || {
+            Table::compile(policy.document, inventory, &[]).explain_login(&from, &to, &account)
+        });
+        Ok(reply(explanation.await?.map_err(Status::not_found)?, true))
+    }
+
     /// Answers `Allowed` for a resource.
     pub(super) async fn may_use(
         &self,
