@@ -38,13 +38,14 @@ pub(super) enum Command {
             hopmesh can ana nas:443\n  \
             hopmesh can phone 192.168.1.9:udp/53\n  \
             hopmesh can ana exit:gateway\n  \
+            hopmesh can user:ana nas:ssh:root\n  \
             hopmesh can 'ana uid/1000' publish:garden/temperature\n\n\
             The exit status is 0 for yes and 1 for no.")]
     Can {
         /// A machine, a guest, an address, tag:NAME, user:NAME or group:NAME
         from: String,
-        /// The same, a service or exit:MACHINE; optionally with :443, :udp/53 or :ping. Or a resource,
-        /// such as topic:FILTER
+        /// The same, a service or exit:MACHINE; optionally with :443, :udp/53, :ping or :ssh:ACCOUNT.
+        /// Or a resource, such as topic:FILTER
         #[arg(value_name = "TO[:PORT]")]
         to: String,
     },
@@ -139,6 +140,9 @@ fn split_port(text: &str) -> (&str, &str) {
     if policy::Resource::has_kind(text) {
         return (text, "");
     }
+    if let Some(at) = text.rfind(":ssh:") {
+        return (text[..at].trim_matches(['[', ']']), &text[at + 1..]);
+    }
     let bare = text
         .strip_prefix("net:")
         .unwrap_or(text)
@@ -165,6 +169,7 @@ mod tests {
             ("publish:garden/t:1", "publish:garden/t:1", ""),
             ("user:ana", "user:ana", ""),
             ("group:ops:22", "group:ops", "22"),
+            ("tag:server:ssh:root", "tag:server", "ssh:root"),
             ("exit:22", "exit", "22"),
             ("tag:server:ping", "tag:server", "ping"),
             ("fd00::22", "fd00::22", ""),

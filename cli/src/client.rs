@@ -19,7 +19,7 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 const REPEATED_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The codes of a call whose connection has failed.
 pub(super) const BROKEN: [Code; 3] = [Code::Unavailable, Code::Unknown, Code::Cancelled];
-const NO_ANSWER: &str = "the daemon does not answer: check its log";
+pub(super) const NO_ANSWER: &str = "the daemon does not answer: check its log";
 
 /// The error message for a user who is neither root nor a member of the operators' group.
 pub(super) fn not_permitted(network: &str) -> String {

@@ -20,8 +20,8 @@ use super::value;
 
 pub(super) use configuration::Configuration;
 
-/// Timeout for adding a guest. The daemon waits up to 10 s each for an admin, the host and an address.
-const ADD_TIMEOUT: Duration = Duration::from_secs(35);
+/// Timeout for adding a guest. The daemon waits up to 10 s for each of four steps.
+const ADD_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Add, list or remove guests: WireGuard clients without Hopmesh, such as phones
 #[derive(Debug, Subcommand)]

@@ -39,7 +39,9 @@ const OTHERS: [Group; 10] = [
     ),
     (
         "Control access",
-        &["user", "group", "policy", "can", "approve", "dismiss"],
+        &[
+            "user", "group", "policy", "can", "ssh", "approve", "dismiss",
+        ],
     ),
     ("Watch the network", &["peers", "top", "web", "metrics"]),
     (

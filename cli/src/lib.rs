@@ -50,6 +50,7 @@ mod service;
 mod settings;
 mod shares;
 mod speedtest;
+mod ssh;
 mod status;
 mod swarm;
 #[cfg(test)]
@@ -120,6 +121,8 @@ enum Command {
     User(user::User),
     #[command(subcommand)]
     Group(group::Group),
+    #[command(subcommand)]
+    Ssh(ssh::Ssh),
     #[command(subcommand)]
     Network(network::Network),
     #[command(subcommand)]
@@ -276,6 +279,7 @@ fn dispatch(
         Command::Log(command) => command.run(context),
         Command::User(command) => command.run(context, err),
         Command::Group(command) => command.run(context),
+        Command::Ssh(command) => command.run(context),
         Command::Network(command) => command.run(context),
         Command::Policy(command) => command.run(context),
         Command::Access(command) => command.run(context),

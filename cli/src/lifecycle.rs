@@ -19,7 +19,7 @@ use platform::{clock, process, service};
 use serde_json::json;
 
 use super::client::Daemon;
-use super::{doctor, hopmeshd, invite, shares};
+use super::{doctor, hopmeshd, invite, shares, ssh};
 
 /// A router that maps ports answers at once. It takes some seconds to find that none does.
 const ROUTER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -138,6 +138,11 @@ fn start(
     }
     doctor::add_legacy_problems(&mut status);
     require_membership(context, &status)?;
+
+    if is_new && ssh::remember_local_user(&status, &daemon, context).is_err() {
+        let set = context.sudo_line("set ssh.accounts USER=ACCOUNT");
+        let _closed = writeln!(err, "Warning: for SSH by identity, run `{set}`.");
+    }
 
     let name = status.node.as_ref().map(|node| &node.name);
     if let Some(wanted) = options

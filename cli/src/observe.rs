@@ -147,6 +147,16 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
         lines.push(format!("Provisional until an admin is online: {names}.").into());
     }
 
+    let suspended = if context.json() {
+        vec![]
+    } else {
+        suspended_machines(context)
+    };
+    if !suspended.is_empty() {
+        let names = text::abridged(suspended.iter().cloned(), PROVISIONAL_SHOWN_MAX);
+        lines.push(format!("Machines of suspended users: {names}.").into());
+    }
+
     if omitted_members > 0 {
         let machines = context.command_line("machines");
         lines.push(format!("and {omitted_members} idle members: `{machines}` lists all").into());
@@ -155,7 +165,7 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
     if !guests.is_empty() {
         lines.push(Line::default());
         lines.extend(super::guest::table(&guests, context.screen));
-    } else if peers.is_empty() && omitted_members == 0 {
+    } else if peers.is_empty() && omitted_members == 0 && suspended.is_empty() {
         let invite = context.command_line("invite");
         lines.push(
             format!("No peers yet: `{invite}` prints an invite for the next machine.").into(),
@@ -164,6 +174,13 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
 
     let listed = json!({ "peers": peers, "omitted_members": omitted_members, "guests": guests });
     context.print(&listed, lines)
+}
+
+/// The machines of suspended users, which are no peers. Empty if the daemon knows no users.
+fn suspended_machines(context: &Context<'_>) -> Vec<String> {
+    let users = super::user::list(context).map(|reply| reply.users);
+    let suspended = users.into_iter().flatten().filter(|it| it.is_suspended);
+    suspended.flat_map(|user| user.machines).collect()
 }
 
 fn whois_table(reply: &api::WhoIsReply) -> Table<2> {

@@ -66,7 +66,7 @@ struct Setting {
 /// When a change takes effect.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum Applied {
+pub(super) enum Applied {
     Now,
     ByRestart,
     AtNextStart,
@@ -129,11 +129,12 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     context.print(&json!({ "settings": all }), table.render(context.screen))
 }
 
-fn change(
+/// Edits the file, and applies the change. Also returns the problems that the node had before.
+pub(super) fn apply(
     key: &Key,
     edit: impl FnOnce(&str) -> Result<String, EditError>,
-    context: &mut Context<'_>,
-) -> Result<(), Failure> {
+    context: &Context<'_>,
+) -> Result<(Applied, Vec<String>), Failure> {
     let file = ConfigFile::of(context);
     // A mistyped path must fail before the lock creates its folders.
     file.text().map_err(anyhow::Error::from)?;
@@ -172,6 +173,15 @@ fn change(
         service::restart(context.network())?;
         return Err(failure);
     }
+    Ok((applied, status.problems))
+}
+
+fn change(
+    key: &Key,
+    edit: impl FnOnce(&str) -> Result<String, EditError>,
+    context: &mut Context<'_>,
+) -> Result<(), Failure> {
+    let (applied, earlier_problems) = apply(key, edit, context)?;
 
     let setting = Setting::of(key, &read(context)?);
     let value = match plain(&setting.value) {
@@ -186,7 +196,7 @@ fn change(
         Applied::AtJoining => " That takes effect only when a network is created or joined.",
     };
 
-    let problems = new_problems(&status.problems, context);
+    let problems = new_problems(&earlier_problems, context);
     let result = Line::from(format!("{key} {value}.{effect}"));
     let lines = [result]
         .into_iter()
@@ -210,10 +220,18 @@ fn require_same_file(theirs: Option<String>, ours: &Path) -> Result<(), Failure>
 
 /// The parser of the configuration cannot know this machine's users.
 fn check_users(text: &str, key: &Key) -> Result<(), Failure> {
-    if cfg!(windows) || key.table != "desktop" {
-        return Ok(());
-    }
-    for user in config::parse(text).unwrap_or_default().desktop.users {
+    let settings = config::parse(text).unwrap_or_default();
+    let users = match key.table {
+        _ if cfg!(windows) => vec![],
+        "desktop" => settings.desktop.users,
+        "ssh" => {
+            let pairs = settings.ssh.accounts.iter();
+            let accounts = pairs.filter_map(|it| Some(it.split_once('=')?.1.to_owned()));
+            accounts.collect()
+        }
+        _ => vec![],
+    };
+    for user in users {
         let uid = user_id(&user).map_err(|why| Failure::Usage(format!("{user}: {why}")))?;
         let is_local = Accounts::read().names_of(uid).iter().any(|it| *it == user);
         if !is_local && user != uid.to_string() {

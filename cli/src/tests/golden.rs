@@ -195,7 +195,7 @@ fn invite_assign_revoke_down_leave() {
     for (arguments, golden) in [
         (
             &["invite"][..],
-            json!({ "invite": "hopmesh1x", "expires_unix": 1_800_000_000, "older_machines": [], "id": null, "outside": null }),
+            json!({ "invite": "hopmesh1x", "expires_unix": 1_800_000_000, "older_machines": [], "id": null, "outside": null, "user": null }),
         ),
         (
             &["assign", "b", "10.7.0.9"],

@@ -72,12 +72,12 @@ fn json_distinguishes_a_guest_from_its_host() {
     let daemon = daemon();
     let node = json!({
         "node": "b", "id": "b0b1", "roles": ["member", "hop"], "tags": ["web"], "services": ["db", "mail"],
-        "is_self": false, "guest": null, "host": null, "host_id": null,
+        "is_self": false, "guest": null, "host": null, "host_id": null, "user": null, "groups": [],
     });
     assert_eq!(daemon.run(&["whois", "10.7.0.2", "--json"]).json(), node);
     let guest = json!({
         "node": null, "id": null, "roles": [], "tags": [], "services": [],
-        "is_self": false, "guest": "phone", "host": "b", "host_id": "b0b1",
+        "is_self": false, "guest": "phone", "host": "b", "host_id": "b0b1", "user": null, "groups": [],
     });
     assert_eq!(daemon.run(&["whois", "10.7.0.3", "--json"]).json(), guest);
 }

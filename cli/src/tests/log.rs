@@ -63,7 +63,7 @@ fn the_json_form_has_every_field() {
         "time_unix": 1_800_000_005, "by": "laptop", "by_id": "a0a1a2a3a4a5a6a7", "action": "tagged", "subject": "web",
         "subject_id": "b0b1b2b3b4b5b6b7", "details": { "tags": "prod" }, "text": "tagged web with prod", "entry": null,
         "is_unlogged": false, "entry_id": "e0e1e2e3e4e5e6e7", "asked_by_user": "ana", "asked_by_machine": null,
-        "asked_by_machine_id": null, "is_of_root": true, "is_void": false,
+        "asked_by_machine_id": null, "asked_by_owner": null, "is_of_root": true, "is_void": false,
     });
     assert_eq!(
         (&output["events"][0], &output["earlier"]),
