@@ -6,7 +6,7 @@ printf '#!/bin/sh\nexit 101\n' > /usr/sbin/policy-rc.d
 chmod +x /usr/sbin/policy-rc.d
 apt-get update
 apt-get install --yes --no-install-recommends --option Dpkg::Options::=--force-unsafe-io \
-    iputils-ping libnss3-tools openssh-server sudo wireguard-go wireguard-tools
+    git iputils-ping libnss3-tools openssh-server procps rsync sudo wireguard-go wireguard-tools
 apt-get clean
 rm /usr/sbin/policy-rc.d
 useradd --create-home --shell /bin/bash ada

@@ -98,7 +98,16 @@ async function viewInSecondTab() {
 
 async function hideActionsFromMember() {
   const member = await Tab.open("nas");
-  for (const path of ["/machines/ana-phone.gateway", "/users", "/add", "/dns", "/routes", "/access", "/access/history", "/log"]) {
+  for (const path of [
+    "/machines/ana-phone.gateway",
+    "/users",
+    "/add",
+    "/dns",
+    "/routes",
+    "/access",
+    "/access/history",
+    "/log",
+  ]) {
     await member.load(path, "Member ·", ...PAGES[path]);
     assert.deepEqual(await member.page.getByRole("button", { name: ADMIN_ACTIONS }).allInnerTexts(), [], path);
   }

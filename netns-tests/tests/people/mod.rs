@@ -1,3 +1,4 @@
-//! Users and their devices. `guides/company.rs` follows the usual case.
+//! Users, their devices and their logins. `guides/company.rs` follows the usual case.
 
+mod ssh;
 mod users;

@@ -6,9 +6,9 @@ use std::net::{TcpListener, TcpStream};
 use netns_tests::{DEADLINE, Guest, Lab, Machine, await_output};
 
 /// Adds a user with one machine.
-pub(super) fn join_as(user: &str, machine: &Machine, admin: &Machine) {
+fn join_as(user: &str, machine: &Machine, admin: &Machine) {
     let added = admin.json(&["user", "add", user]);
-    machine.join(added["invite"].as_str().unwrap());
+    machine.join(added["invite"].as_str().expect("it has an invite"));
     await_output(machine, "user list", user);
 }
 
@@ -36,7 +36,7 @@ fn a_suspension_ends_the_idle_connections_of_a_machine_and_a_phone() {
     for (_client, mut accepted) in connections {
         accepted.set_read_timeout(Some(DEADLINE)).unwrap();
         let error = accepted.read(&mut [0]).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::ConnectionAborted);
+        assert_eq!(error.kind(), ErrorKind::ConnectionAborted, "{accepted:?}");
     }
 }
 
