@@ -187,6 +187,8 @@ pub(super) struct Naming {
     /// The guests that admins have removed, by their host's IPv6 mesh address and their key, with
     /// their IPv4 addresses.
     removed_guests: BTreeMap<(Ipv6Addr, GuestKey), Option<Ipv4Addr>>,
+    /// The suspended guests whose records have been reported since the users last changed.
+    reported_guests: BTreeSet<(NodeId, GuestKey)>,
     zone: ZoneState,
     reserved: reservations::Inputs,
     subnets: Subnets,
@@ -215,6 +217,7 @@ impl Naming {
             guests: Guests::default(),
             hosting: Hosting::new(guests),
             removed_guests: BTreeMap::new(),
+            reported_guests: BTreeSet::new(),
             zone: ZoneState::new(zone, now),
             reserved: reservations::Inputs::default(),
             subnets: Subnets::default(),

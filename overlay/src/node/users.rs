@@ -140,12 +140,16 @@ impl UserQueries<'_> {
     /// its paths would look healthy.
     ///
     /// # Errors
-    /// [`CommandError::Suspended`].
+    /// [`CommandError::Suspended`], or [`CommandError::LedgerMissing`] while its user is unknown.
     pub fn must_be_active(self) -> Result<(), CommandError> {
-        if self.node.members().is_suspended(&self.node.identity.node()) {
-            return Err(CommandError::Suspended(self.node.name().clone()));
+        let members = self.node.members();
+        if !members.is_suspended(&self.node.identity.node()) {
+            Ok(())
+        } else if members.lacks_ledger() {
+            Err(CommandError::LedgerMissing)
+        } else {
+            Err(CommandError::Suspended(self.node.name().clone()))
         }
-        Ok(())
     }
 
     /// All users, ordered by name.

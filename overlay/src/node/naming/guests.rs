@@ -226,6 +226,7 @@ impl Naming {
 
     /// Handles a change of the users, which may block or unblock guests.
     pub(crate) fn handle_users(&mut self, context: Context<'_>) {
+        self.reported_guests.clear();
         self.outdate_routes();
         self.outputs
             .push_back(NamingOutput::Guests(self.hosted_guests(context)));

@@ -83,6 +83,20 @@ impl Naming {
         all.filter(|it| *it != host.ipv4.addr()).collect()
     }
 
+    /// Whether a record tells the IPv4 address of a suspended guest. It may arrive after the
+    /// suspension. That counts only once, because a host can repeat its records at will.
+    pub(crate) fn note_late_guest(&mut self, content: &Content, members: &Members) -> bool {
+        let Content::Guest {
+            host, key, ipv4, ..
+        } = content
+        else {
+            return false;
+        };
+        ipv4.is_some()
+            && members.is_guest_suspended(host, *key)
+            && self.reported_guests.insert((*host, *key))
+    }
+
     /// The addresses of all removed and suspended guests.
     pub(crate) fn blocked_addresses(&self, members: &Members) -> Vec<IpAddr> {
         let owned = members.ledger.verdict().owners.keys();

@@ -77,10 +77,8 @@ impl Node {
             |naming, context| naming.handle_record(record, content, context, now),
             now,
         );
-        // The record with a guest's IPv4 address may arrive after its user's suspension.
-        if let Content::Guest { host, key, .. } = content
-            && self.members().is_guest_suspended(host, *key)
-        {
+        let members = self.membership.members();
+        if self.naming.note_late_guest(content, members) {
             self.report_blocked();
         }
         if names_changed || must_be_written {

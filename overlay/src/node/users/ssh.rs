@@ -51,7 +51,6 @@ impl UserQueries<'_> {
     /// # Errors
     /// [`CommandError`] if there is no such machine, or the policy does not grant the login.
     pub fn ssh_server(self, host: &str, login: &Login) -> Result<NodeId, CommandError> {
-        self.must_be_active()?;
         let (members, own) = (self.node.members(), self.node.identity.node());
         let server = match (host.parse::<IpAddr>(), host.parse::<Name>()) {
             (Ok(address), _) => members.with_address(address).next().map(|it| it.node),
@@ -61,6 +60,7 @@ impl UserQueries<'_> {
         let server = server.filter(|it| *it != own);
         let server = server.ok_or_else(|| CommandError::NoSuchNode(host.to_owned()))?;
 
+        self.must_be_active()?;
         self.check_login(own, server, login)?;
         Ok(server)
     }
