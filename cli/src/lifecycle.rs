@@ -139,7 +139,7 @@ fn start(
     doctor::add_legacy_problems(&mut status);
     require_membership(context, &status)?;
 
-    if is_new && ssh::remember_local_user(&status, &daemon, context).is_err() {
+    if is_new && ssh::remember_local_user(&daemon, context).is_err() {
         let set = context.sudo_line("set ssh.accounts USER=ACCOUNT");
         let _closed = writeln!(err, "Warning: for SSH by identity, run `{set}`.");
     }

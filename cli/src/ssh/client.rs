@@ -26,10 +26,13 @@ use tonic::{Code, Status};
 use crate::client::{ANSWER_TIMEOUT, BROKEN, Daemon, NO_ANSWER};
 use crate::settings;
 
-/// Every ssh waits for the first answer, also for hosts outside the network.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// ssh waits for the first answer also for a host outside the network.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a call is repeated while the daemon has too many.
 const CROWDED_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a new member waits for the ledger, which names its user.
+const LEDGER_TIMEOUT: Duration = Duration::from_secs(10);
+const LEDGER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PRIVATE_FILE: u32 = 0o600;
 const PRIVATE_FOLDER: u32 = 0o700;
 
@@ -45,7 +48,7 @@ pub(super) fn check(destination: &str, context: &mut Context<'_>) -> Result<(), 
             .to_owned(),
     ];
     let home = platform::ssh::home();
-    if home.is_some_and(|home| platform::ssh::is_known_host(host, &home)) {
+    if home.is_some_and(|home| platform::ssh::is_known_host(&host.to_ascii_lowercase(), &home)) {
         lines.push(format!(
             "ssh already knows a key for {host}, and keeps using it."
         ));
@@ -89,7 +92,9 @@ fn select_network(
         }
         match certify(request, LOOKUP_TIMEOUT, context) {
             Ok(Ok(_)) => return Ok(()),
-            Ok(Err(error)) if error.code() != Code::NotFound => denial = Some(error.into()),
+            Ok(Err(error)) if error.code() != Code::NotFound => {
+                denial = denial.or(Some(error.into()))
+            }
             Ok(Err(unknown)) => other_failure = Some(unknown.into()),
             Err(no_daemon) => other_failure = other_failure.or(Some(no_daemon)),
         }
@@ -188,14 +193,11 @@ fn cannot_write(path: &Path, error: io::Error) -> anyhow::Error {
 }
 
 /// After a user's machine has joined, makes the account that has run sudo count as that user.
-pub(crate) fn remember_local_user(
-    status: &api::StatusReply,
-    daemon: &Daemon,
-    context: &Context<'_>,
-) -> Result<(), Failure> {
+pub(crate) fn remember_local_user(daemon: &Daemon, context: &Context<'_>) -> Result<(), Failure> {
     let (Ok(name), Ok(uid)) = (env::var("SUDO_USER"), env::var("SUDO_UID")) else {
         return Ok(());
     };
+    let status = await_ledger(daemon)?;
     let own = status.node.iter().flat_map(|node| &node.addresses).next();
     let request = api::WhoIsRequest {
         address: own.cloned().unwrap_or_default(),
@@ -218,4 +220,17 @@ pub(crate) fn remember_local_user(
     let key = Key::named("ssh.accounts").expect("the key exists");
     let pair = format!("{user}={account}");
     settings::apply(key, |text| key.set(text, &pair), context).map(drop)
+}
+
+fn await_ledger(daemon: &Daemon) -> Result<api::StatusReply, Failure> {
+    let until = clock::now() + LEDGER_TIMEOUT;
+    while clock::now() < until {
+        let status = daemon.status()?;
+        let mut problems = status.problem_details.iter();
+        if problems.all(|problem| problem.code != "ledger-missing") {
+            return Ok(status);
+        }
+        std::thread::sleep(LEDGER_POLL_INTERVAL);
+    }
+    Err(Failure::Failed("the ledger has not arrived".to_owned()))
 }
