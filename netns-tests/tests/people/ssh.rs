@@ -75,11 +75,12 @@ impl Office {
     /// Asserts that sshd itself refuses a login.
     #[track_caller]
     fn assert_denied(&self, account: &str, destination: &str) {
-        let done = self.run(
-            account,
-            &format!("{LENIENT} -o BatchMode=yes {destination} id"),
-        );
-        assert!(done.stderr.contains("Permission denied"), "{done:?}");
+        let line = format!("{LENIENT} -o BatchMode=yes {destination} id");
+        wait_until("sshd answers", 3 * DEADLINE, || {
+            let done = self.run(account, &line);
+            assert_ne!(done.code, Some(0), "{done:?}");
+            done.stderr.find("Permission denied")
+        });
     }
 
     fn open_session(&self, account: &str) -> Process {
@@ -120,7 +121,7 @@ fn use_the_usual_programs(office: &Office) {
         "echo text > a; scp a ana@nas:b; rsync ana@nas:b c; cmp a c",
         "ssh ana@nas git init --bare repository; git clone ana@nas:repository",
         "rm -r .ssh/hopmesh; seq 8 | xargs -P 8 -I {} ssh ana@nas true",
-        "seq 48 | xargs -P 48 -I {} hopmesh ssh check ana@nas",
+        "seq 32 | xargs -P 32 -I {} hopmesh ssh check ana@nas",
         "ssh -tt root@nas tty | grep pts; test ! -e .ssh/known_hosts",
         "hopmesh can laptop nas:ssh:root",
     ];

@@ -27,9 +27,10 @@ fn a_suspension_ends_the_idle_connections_of_a_machine_and_a_phone() {
     let listener = nas.enter(|| TcpListener::bind("[::]:8")).unwrap();
     let connections = [&laptop, &pocket].map(|device| {
         let client = device.enter(|| TcpStream::connect((server, 8))).unwrap();
+        let (accepted, _) = listener.accept().unwrap();
         // It neither hears of the suspension nor sends a reset.
         device.unplug();
-        (client, listener.accept().unwrap().0)
+        (client, accepted)
     });
 
     admin.json(&["user", "suspend", "ana"]);

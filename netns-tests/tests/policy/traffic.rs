@@ -12,7 +12,10 @@ use std::time::Duration;
 use netns_tests::{DEADLINE, Guest, Lab, Machine, Process, Python, hashed_transfer, wait_until};
 use serde_json::{Value, json};
 
-const PAGE: &str = include_str!("../../../docs/guide/policy.md");
+const PAGE: &str = concat!(
+    include_str!("../../../docs/guide/policy.md"),
+    include_str!("../../../docs/reference/policy.md")
+);
 /// The traffic that is tried for each cell of the table.
 const TRAFFIC: [&str; 7] = [
     "ping", "tcp/22", "tcp/443", "tcp/631", "tcp/3000", "udp/22", "udp/443",
@@ -620,7 +623,8 @@ fn a_preview_lists_what_stays_allowed_and_only_the_add_ons_in_use() {
     };
 
     let effect = preview(&[("node:b", "node:a tcp/22")]);
-    let ssh = json!({ "is_gained": true, "sources": ["b"], "destinations": ["a"], "ports": "ping tcp/22" });
+    let ssh = json!({ "is_gained": true, "sources": ["b"], "destinations": ["a"], "ports": "ping tcp/22",
+                      "pairs": "unknown" });
     assert_eq!(effect["kept"], json!([ssh]));
     let lost = effect["changes"].to_string();
     assert!(
