@@ -31,6 +31,8 @@ const WRITABLE_BY_OTHERS: u32 = 0o022;
 const EXECUTABLE_BY_OTHERS: u32 = 0o001;
 /// The units that turn on the kill switch at boot, on machines that use an exit.
 const KILL_SWITCHES: &str = "hopmesh-killswitch@*.service";
+/// The units that watch SSH sessions.
+const SSH_WATCHERS: &str = "hopmesh-ssh-*.service";
 /// The socket through which nodes change the host's resolver. It is stopped last, because nodes
 /// restore the resolver through it when they stop.
 const RESOLVER_SOCKET: &str = "hopmesh-resolver.socket";
@@ -127,7 +129,10 @@ pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>> {
     }
     let systemd = Systemd::at(root);
     if systemd.has_booted() {
-        systemd.run("systemctl", &["stop", &super::unit("*"), KILL_SWITCHES])?;
+        systemd.run(
+            "systemctl",
+            &["stop", &super::unit("*"), KILL_SWITCHES, SSH_WATCHERS],
+        )?;
         systemd.run("systemctl", &["stop", RESOLVER_SOCKET])?;
     }
     for network in systemd.enabled() {

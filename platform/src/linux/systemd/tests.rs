@@ -178,7 +178,7 @@ fn uninstalling_removes_only_the_installed_files() {
     assert_eq!(
         machine.calls(),
         [
-            "systemctl stop hopmesh@*.service hopmesh-killswitch@*.service",
+            "systemctl stop hopmesh@*.service hopmesh-killswitch@*.service hopmesh-ssh-*.service",
             "systemctl stop hopmesh-resolver.socket",
             "systemctl disable --quiet hopmesh@lab.service",
             "systemctl disable --quiet hopmesh@my-net.service",
