@@ -14,6 +14,7 @@
 
 use crate::datagram::{ENROLMENT_HEADER, LABEL_LENGTH, OVERHEAD, SLOW_LENGTH_MAX, TAG_LENGTH};
 use crate::invite::InviteProof;
+use crate::login::LoginReply;
 use crate::mac::MAC_LENGTH;
 use crate::{Candidate, InviteId, KeyBinding, Name, NetworkId, NodeId, NoisePublicKey};
 use minicbor::bytes::{ByteArray, ByteVec};
@@ -202,6 +203,9 @@ pub enum Answer {
         #[n(3)]
         contacts: Vec<Contact>,
     },
+    /// Answers a step of a login.
+    #[n(4)]
+    Login(#[n(0)] LoginReply),
 }
 
 /// Why an enrolment is rejected.

@@ -72,7 +72,14 @@ pub struct Invite {
     /// Where to reach the issuer, or other members that answer or relay enrolments.
     #[n(7)]
     pub addresses: Vec<Candidate>,
-    /// DNS names and URLs of such members, at most [`ENDPOINTS_MAX`].
+    /// In the link for logins: the [digest](crate::login::Page::digest) of the provider's page.
+    #[n(8)]
+    pub login_page: Option<ByteArray<16>>,
+    /// In a link: the [start](Invite::id_start) of each former admin's id. Their credentials still
+    /// look valid to a joiner.
+    #[n(9)]
+    pub former_admins: Option<Vec<u32>>,
+    /// DNS names and URLs of the members in `addresses`, at most [`ENDPOINTS_MAX`].
     #[cbor(skip)]
     pub endpoints: Vec<Endpoint>,
 }
@@ -100,6 +107,27 @@ pub enum InviteError {
 }
 
 impl Invite {
+    /// Whether this is the link for [logins](crate::login). It is no secret, and admits nobody by
+    /// itself.
+    #[must_use]
+    pub fn is_for_logins(&self) -> bool {
+        self.id == crate::open::LINK_ID && self.role == InviteRole::Member
+    }
+
+    /// The first four bytes of an id. That is enough, because a former admin cannot change its id.
+    #[must_use]
+    pub fn id_start(node: &NodeId) -> u32 {
+        let [a, b, c, d, ..] = node.0;
+        u32::from_be_bytes([a, b, c, d])
+    }
+
+    /// Whether it names a node as a former admin.
+    #[must_use]
+    pub fn distrusts(&self, node: &NodeId) -> bool {
+        let mut former_admins = self.former_admins.iter().flatten();
+        former_admins.any(|it| *it == Self::id_start(node))
+    }
+
     /// The key for the MACs of the enrolment.
     #[must_use]
     pub fn mac_key(&self) -> [u8; 32] {
@@ -189,6 +217,8 @@ mod tests {
             expires_s: 1_800_000_000,
             role: InviteRole::Member,
             addresses: vec![Candidate::new("192.0.2.1:41820".parse().unwrap()).unwrap()],
+            login_page: None,
+            former_admins: None,
             endpoints: vec![],
         }
     }

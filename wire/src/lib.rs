@@ -33,6 +33,7 @@ pub mod invite;
 pub mod ledger;
 pub mod limiter;
 mod line;
+pub mod login;
 pub mod mac;
 pub mod mss;
 mod name;

@@ -14,6 +14,7 @@ use crate::credential::CHAIN_LENGTH_MAX;
 use crate::datagram::ENROLMENT_HEADER;
 use crate::enrolment::{FIRST_LENGTH, LENGTH_MAX, Request};
 use crate::invite::InviteRole;
+use crate::login::LoginCall;
 use crate::mac::{Cookie, MAC_LENGTH};
 use crate::{Candidate, Invite, InviteId, Name, NetworkId, NodeId};
 use minicbor::bytes::ByteVec;
@@ -54,6 +55,19 @@ pub enum Application {
         #[n(1)]
         listing: Option<Listing>,
     },
+    /// A step of a [login](crate::login).
+    #[n(2)]
+    Login {
+        /// The machine.
+        #[n(0)]
+        request: Request,
+        /// The step.
+        #[n(1)]
+        call: LoginCall,
+        /// Whether the machine is a member, and only renews the login of its user.
+        #[n(2)]
+        is_renewal: bool,
+    },
 }
 
 /// Why a public member is listed.
@@ -87,6 +101,8 @@ pub fn link(
         expires_s: NEVER_S,
         role,
         addresses,
+        login_page: None,
+        former_admins: None,
         endpoints: vec![],
     }
 }

@@ -43,7 +43,7 @@ pub enum UserMessage {
     },
 }
 
-/// What a user asks for.
+/// A user's request.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum UserRequest {
     /// Asks an admin for an invite that adds one machine of the user.
@@ -93,6 +93,9 @@ pub enum UserRequest {
     /// Asks an SSH server for a certificate. The sender need not have a user.
     #[n(9)]
     Ssh(#[n(0)] SshRequest),
+    /// Confirms a machine that has logged in with a code. An admin may do so for any user.
+    #[n(10)]
+    ConfirmLogin(#[n(0)] Confirmation),
 }
 
 impl UserRequest {
@@ -104,6 +107,7 @@ impl UserRequest {
                 Some(guest.host)
             }
             Self::Ssh(request) => Some(request.server),
+            Self::ConfirmLogin(confirmation) => Some(confirmation.admin),
             Self::Invite { .. }
             | Self::CancelInvite(_)
             | Self::Rename(..)
@@ -112,6 +116,20 @@ impl UserRequest {
             | Self::RemoveGuest(_) => None,
         }
     }
+}
+
+/// The values that a person has read on a machine that has logged in with a code.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Confirmation {
+    /// The user to whom the machine will belong.
+    #[n(0)]
+    pub user: Name,
+    /// The admin that serves the login.
+    #[n(1)]
+    pub admin: NodeId,
+    /// The [fingerprint](crate::login::fingerprint) of the new machine.
+    #[n(2)]
+    pub machine: String,
 }
 
 /// Identifies a guest. Its key alone does not, because any host can claim any key.
@@ -172,7 +190,7 @@ pub struct SshRequest {
     pub key: ByteArray<32>,
 }
 
-/// What an SSH client needs for a login. The receiver must parse both.
+/// The certificate and the host key for one login. The receiver must parse both.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct SshCredentials {
     /// A user certificate, in the binary form of OpenSSH's PROTOCOL.certkeys.
@@ -213,7 +231,7 @@ pub enum UserAnswer {
     Certified(#[n(0)] SshCredentials),
 }
 
-/// What a guest's configuration needs to know about its host.
+/// The values about a host in a guest's configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Hosting {
     /// The host's WireGuard public key.
@@ -282,4 +300,8 @@ pub enum UserRefusal {
     #[n(12)]
     #[error("no rule of the access policy grants this account on that server")]
     NoSshGrant,
+    /// That machine has not logged in as that user.
+    #[n(13)]
+    #[error("no machine of this user waits for this confirmation: check the command that it shows")]
+    NoSuchLogin,
 }

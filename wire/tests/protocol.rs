@@ -329,7 +329,7 @@ fn documented_labels_match_the_code() {
     let table = table("Labels");
     assert_eq!(
         table.len(),
-        48,
+        50,
         "this test must check every documented label"
     );
     let label = |name: &str| table[name][1];
@@ -480,10 +480,12 @@ fn invite_labels(label: &dyn Fn(&str) -> &'static str) {
         commitment: Some(Commitment([1; 32])),
         policy_number: None,
         owner: None,
+        workload: None,
     };
     let node = chain().claims().node;
     let name = "b".parse().unwrap();
     consent_label(label, &name);
+    login_labels(label, &node);
     let ipv4 = Ipv4Addr::new(10, 7, 0, 2).into();
     let place = credential::Place {
         node,
@@ -1316,9 +1318,8 @@ fn documented_record_rules_match_the_code() {
     assert_eq!(format!("{document:?}"), format!("{code:?}"));
 }
 
-#[test]
-fn documented_examples_match_the_code() {
-    let invite = Invite {
+fn example_invite() -> Invite {
+    Invite {
         network: network(),
         network_name: "home".parse().unwrap(),
         issuer: chain().claims().node,
@@ -1328,7 +1329,14 @@ fn documented_examples_match_the_code() {
         role: InviteRole::Member,
         addresses: vec![candidate("192.0.2.1:5")],
         endpoints: vec![],
-    };
+        login_page: None,
+        former_admins: None,
+    }
+}
+
+#[test]
+fn documented_examples_match_the_code() {
+    let invite = example_invite();
     let node = chain().claims().node;
     let response = datagram::write_response(1, 2, b"noise", &mac_keys());
     let data = Sealed {
@@ -1431,4 +1439,21 @@ fn consent_label(label: &dyn Fn(&str) -> &'static str, user: &wire::Name) {
         credential::verify_signature(&key, &message, &signature),
         Ok(())
     );
+}
+
+fn login_labels(label: &dyn Fn(&str) -> &'static str, node: &NodeId) {
+    let page = wire::login::Page {
+        url: "u".to_owned(),
+        client_id: "c".to_owned(),
+        scope: "s".to_owned(),
+        asks_consent: false,
+    };
+    let fields = cbor::encode(&["u", "c", "s"]);
+    let digest = secret::sha256::<16>(&[label("login page").as_bytes(), &fields]);
+    assert_eq!(digest, *page.digest());
+
+    let label = label("login nonce").as_bytes();
+    let digest = secret::sha256::<32>(&[label, &network().0, &node.0, b"verifier"]);
+    let nonce = data_encoding::BASE32_NOPAD.encode(&digest).to_lowercase();
+    assert_eq!(nonce, wire::login::nonce(&network(), node, "verifier"));
 }

@@ -72,6 +72,9 @@ pub struct Terms {
     /// The user to whom its machines belong. They are permanent, and have no tags.
     #[n(14)]
     pub owner: Option<Name>,
+    /// The workload whose machines the maker admits with it. Nobody else knows its secret.
+    #[n(15)]
+    pub workload: Option<Name>,
 }
 
 impl Terms {

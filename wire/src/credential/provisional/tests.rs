@@ -50,6 +50,8 @@ fn setup() -> Setup {
         role: InviteRole::Member,
         addresses: vec![],
         endpoints: vec![],
+        login_page: None,
+        former_admins: None,
     };
     let terms = Terms {
         id: invite.id,
@@ -67,6 +69,7 @@ fn setup() -> Setup {
         commitment: Some(Commitment([6; 32])),
         policy_number: Some(3),
         owner: None,
+        workload: None,
     };
     let place = Place {
         node: NodeId(joiner.verifying_key().to_bytes()),
