@@ -16,7 +16,7 @@ use wire::record::RemovedGuest;
 use wire::{Chain, ChunkId, Claims, Commitment, EntryId, KeyBinding, Name, NodeId, NoisePublicKey};
 
 pub(crate) use self::kind::Kind;
-pub use self::user::{Device, UserChange};
+pub use self::user::{Account, AccountId, Device, UserChange};
 use crate::Setback;
 
 /// A decision, and how it came about. Nodes store a statement that they cannot parse, and ignore

@@ -13,8 +13,8 @@ mod stored;
 mod verdict;
 
 pub use decision::{
-    Admission, AuthorityTerms, Cause, Decision, Device, Inherited, InheritedMachine, InheritedRole,
-    Item, Keys, Note, Statement, UserChange,
+    Account, AccountId, Admission, AuthorityTerms, Cause, Decision, Device, Inherited,
+    InheritedMachine, InheritedRole, Item, Keys, Note, Statement, UserChange,
 };
 pub use entry::{Entry, EntryError};
 pub use exchange::Exchange;
@@ -23,8 +23,8 @@ pub use ledger::{Changes, Decided, FullVerdict, Ledger, Refusal, Scope, WriteErr
 pub use standing::Standing;
 pub use stored::StoredLedger;
 pub use verdict::{
-    Invite, InviteEnd, Machine, MachineState, NetworkKey, Office, Ownership, Reason, Setback, User,
-    Verdict,
+    Invite, InviteEnd, Login, Machine, MachineState, NetworkKey, Office, Ownership, Reason,
+    Setback, Sso, User, Verdict,
 };
 
 #[cfg(test)]

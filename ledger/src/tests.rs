@@ -101,6 +101,13 @@ fn approval(machine: &Machine) -> Admission {
     }
 }
 
+fn account(subject: &str) -> crate::Account {
+    crate::Account {
+        id: crate::AccountId::new("https://id.example", subject),
+        address: "ana@corp.example".to_owned(),
+    }
+}
+
 fn terms(number: u64, uses: Option<u32>) -> Terms {
     Terms {
         id: InviteId(sha256(&[&number.to_be_bytes()])),
@@ -118,6 +125,7 @@ fn terms(number: u64, uses: Option<u32>) -> Terms {
         commitment: None,
         policy_number: None,
         owner: None,
+        workload: None,
     }
 }
 

@@ -48,6 +48,12 @@ impl Ledger {
         self.verdict().offices.contains_key(node) && !self.is_admin(node)
     }
 
+    /// The nodes that were admins, and no longer are.
+    pub fn former_admins(&self) -> impl Iterator<Item = NodeId> {
+        let nodes = self.verdict().offices.keys().copied();
+        nodes.filter(|node| !self.is_admin(node))
+    }
+
     /// The present and former members, in the order of their ids.
     pub fn machines(&self) -> impl Iterator<Item = Machine> {
         let ids: BTreeSet<NodeId> = self.judge.summaries().map(|(id, _)| id).collect();

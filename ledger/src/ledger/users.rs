@@ -4,7 +4,7 @@ use wire::user::Owner;
 use wire::{Name, NodeId};
 
 use super::Ledger;
-use crate::{Decision, Device, Invite, Ownership, User, UserChange};
+use crate::{AccountId, Decision, Device, Invite, Ownership, Sso, User, UserChange};
 
 impl Ledger {
     /// A user. One whose removal is held counts as suspended.
@@ -12,10 +12,10 @@ impl Ledger {
     pub fn user(&self, name: &Name) -> Option<User> {
         let mut user = self.verdict().users.get(name)?.clone();
         for change in self.held_changes_of(name) {
-            if let UserChange::LeaveGroup(group) = change {
-                user.groups.remove(group);
-            } else {
-                user.is_suspended = true;
+            match (change, &mut user.sso) {
+                (UserChange::LeaveGroup(group), _) => drop(user.groups.take(group)),
+                (UserChange::LogOut, Sso::Linked(login)) => login.has_ended = true,
+                _ => user.is_suspended = true,
             }
         }
         Some(user)
@@ -30,10 +30,51 @@ impl Ledger {
         })
     }
 
-    /// A user with the user's groups, unless the user is suspended.
+    /// The user who has this account.
+    #[must_use]
+    pub fn user_with_account(&self, account: &AccountId) -> Option<&Name> {
+        let has_account = |name: &&Name| {
+            let login = self
+                .verdict()
+                .users
+                .get(*name)
+                .and_then(|it| it.sso.login());
+            login.is_some_and(|it| it.account.id == *account)
+        };
+        let logins = self.judge.index.accounts.get(account)?;
+        logins
+            .iter()
+            .map(|(name, _)| name)
+            .filter(has_account)
+            .min()
+    }
+
+    /// The user whom an admin has linked to this address, and who has not logged in since.
+    #[must_use]
+    pub fn user_expecting(&self, address: &str) -> Option<&Name> {
+        let expects =
+            |user: &User| matches!(&user.sso, Sso::Expected { address: it, .. } if it == address);
+        let mut users = self.verdict().users.iter();
+        users.find_map(|(name, user)| expects(user).then_some(name))
+    }
+
+    /// Whether an account has logged in as a user who was removed.
+    #[must_use]
+    pub fn is_removed_account(&self, account: &AccountId) -> bool {
+        let mut logins = self.judge.index.accounts.get(account).into_iter().flatten();
+        logins.any(|(name, entry)| self.judge.is_of_removed_user(*entry, name))
+    }
+
+    /// Whether a user has this name, or has had it.
+    #[must_use]
+    pub fn has_had_user(&self, name: &Name) -> bool {
+        self.judge.has_added_user(name)
+    }
+
+    /// A user with the user's groups, unless the user [is blocked](User::is_blocked).
     #[must_use]
     pub fn active_user(&self, name: &Name) -> Option<Owner> {
-        let user = self.user(name).filter(|user| !user.is_suspended)?;
+        let user = self.user(name).filter(|user| !user.is_blocked())?;
         Some(Owner {
             user: name.clone(),
             groups: user.groups.into_iter().collect(),

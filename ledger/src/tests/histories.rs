@@ -166,7 +166,7 @@ impl History {
 
     fn decision_about_user(&mut self, machine: NodeId, view: &View) -> Decision {
         let user = name(self.pick(&["ana", "ana", "bob"]));
-        let change = match self.random.below(12) {
+        let change = match self.random.below(16) {
             0..3 => UserChange::Add,
             3 => UserChange::Remove,
             4 => UserChange::Suspend,
@@ -174,6 +174,12 @@ impl History {
             6 => UserChange::Limit(self.pick(&[1, 2])),
             7 => UserChange::JoinGroup(name("ops")),
             8 => UserChange::LeaveGroup(name("ops")),
+            9..11 => UserChange::LogIn(account(self.pick(&["1", "1", "1", "2"]))),
+            11 => UserChange::LogOut,
+            12 => UserChange::Link(
+                self.pick(&[None, Some("ana@corp.example")])
+                    .map(str::to_owned),
+            ),
             _ => {
                 let phone = Device::Guest(view.machine("a").ipv6, GuestKey([1; 32]));
                 return Decision::Own {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use wire::SplitMix64;
 
 use super::*;
-use crate::{InviteEnd, User};
+use crate::{InviteEnd, Sso, User};
 
 pub(super) fn check(view: &View) {
     equals_a_restart(view);
@@ -14,6 +14,7 @@ pub(super) fn check(view: &View) {
     invites_keep_their_limits(view);
     removals_win(view);
     suspensions_and_removals_of_users_win(view);
+    logins_have_one_account(view);
     only_the_root_key_changes_admins(view);
 }
 
@@ -160,6 +161,8 @@ fn holds_for_user(user: Option<&User>, change: &UserChange) -> bool {
         UserChange::Limit(limit) => user.limit == *limit,
         UserChange::JoinGroup(group) => user.groups.contains(group),
         UserChange::LeaveGroup(group) => !user.groups.contains(group),
+        // These are overruled without a setback. `logins_have_one_account` has their rules.
+        UserChange::LogIn(_) | UserChange::LogOut | UserChange::Link(_) => true,
     }
 }
 
@@ -319,6 +322,40 @@ fn suspensions_and_removals_of_users_win(view: &View) {
             !removals.is_empty() || suspensions.iter().all(|it| is_followed(it, &resumptions)),
             "a suspended user has access"
         );
+    }
+}
+
+/// A user is logged in only by a login that no logout or link knew, and only while no other account
+/// has logged in since the latest link or removal.
+fn logins_have_one_account(view: &View) {
+    let mut valid = decisions(view);
+    valid.retain(|it| it.is_valid);
+
+    for (name, user) in &view.verdict().users {
+        let Sso::Linked(login) = &user.sso else {
+            continue;
+        };
+        let changes = Vec::from_iter(valid.iter().filter_map(|it| {
+            let Decision::User { user, change } = &it.decision else {
+                return None;
+            };
+            (user == name).then_some((it.entry, change))
+        }));
+        let is_forgotten = |entry: &EntryId| {
+            changes.iter().any(|(other, change)| {
+                matches!(change, UserChange::Link(_) | UserChange::Remove)
+                    && !view.precedes(other, entry)
+            })
+        };
+        assert!(!is_forgotten(&login.entry), "a forgotten login counts");
+
+        for (entry, change) in changes.iter().filter(|(entry, _)| !is_forgotten(entry)) {
+            if let UserChange::LogIn(account) = change {
+                assert_eq!(account.id, login.account.id, "two accounts share a user");
+            }
+            let ends_it = **change == UserChange::LogOut && view.precedes(&login.entry, entry);
+            assert!(login.has_ended || !ends_it, "a logout is undone");
+        }
     }
 }
 

@@ -117,9 +117,10 @@ fn a_machine_that_gets_an_owner_and_a_tag_concurrently_has_only_the_owner() {
 }
 
 #[test]
-fn a_void_suspension_or_removal_is_held_until_an_admin_decides() {
-    for change in [UserChange::Suspend, UserChange::Remove] {
+fn a_void_suspension_logout_or_removal_is_held_until_an_admin_decides() {
+    for change in [UserChange::Suspend, UserChange::LogOut, UserChange::Remove] {
         let mut view = with_ana();
+        view.change_user("a", "ana", UserChange::LogIn(account("1")));
         let mut unaware = view.clone();
         let entry = view.change_user("b", "ana", change);
         unaware.demote("b");
@@ -130,4 +131,74 @@ fn a_void_suspension_or_removal_is_held_until_an_admin_decides() {
         view.dismiss_all("a");
         assert!(view.accepts("laptop"));
     }
+}
+
+#[test]
+fn a_logout_blocks_a_user_until_a_login_that_it_did_not_know() {
+    let mut view = with_ana();
+    view.change_user("a", "ana", UserChange::LogIn(account("1")));
+    let mut other = view.clone();
+    view.change_user("a", "ana", UserChange::LogOut);
+    assert!(!view.accepts("laptop"));
+
+    other.change_user("b", "ana", UserChange::LogIn(account("1")));
+    view.learn(&other);
+    assert!(view.accepts("laptop"));
+    assert_eq!(view.all_setbacks(), []);
+}
+
+#[test]
+fn two_accounts_that_get_one_name_concurrently_are_both_blocked() {
+    let mut view = with_ana();
+    let mut other = view.clone();
+    view.change_user("a", "ana", UserChange::LogIn(account("1")));
+    other.change_user("b", "ana", UserChange::LogIn(account("2")));
+
+    view.learn(&other);
+    assert!(!view.accepts("laptop"));
+    assert_eq!(view.user_with_account(&account("1").id), None);
+}
+
+#[test]
+fn a_link_forgets_the_account_and_its_concurrent_logins() {
+    let mut view = with_ana();
+    view.change_user("a", "ana", UserChange::LogIn(account("1")));
+    let mut other = view.skewed(500);
+    other.change_user("b", "ana", UserChange::LogIn(account("1")));
+    view.change_user(
+        "a",
+        "ana",
+        UserChange::Link(Some("new@corp.example".into())),
+    );
+
+    view.learn(&other);
+    assert_eq!(view.user_with_account(&account("1").id), None);
+    assert_eq!(view.user_expecting("new@corp.example"), Some(&name("ana")));
+}
+
+#[test]
+fn the_account_of_a_removed_user_is_not_that_of_a_new_one() {
+    let mut view = with_ana();
+    view.change_user("a", "ana", UserChange::LogIn(account("1")));
+    view.change_user("a", "ana", UserChange::Remove);
+    view.change_user("a", "ana", UserChange::Add);
+
+    assert_eq!(view.user_with_account(&account("1").id), None);
+    assert!(view.is_removed_account(&account("1").id));
+}
+
+#[test]
+fn a_link_to_another_address_lifts_no_block() {
+    let mut view = with_ana();
+    view.change_user("a", "ana", UserChange::LogIn(account("1")));
+    view.change_user("a", "ana", UserChange::LogOut);
+    view.change_user(
+        "a",
+        "ana",
+        UserChange::Link(Some("new@corp.example".into())),
+    );
+    assert!(!view.accepts("laptop"));
+
+    view.change_user("a", "ana", UserChange::LogIn(account("2")));
+    assert!(view.accepts("laptop"));
 }

@@ -13,7 +13,10 @@ use wire::{ChunkId, EntryId, GuestKey, InviteId, Name, NodeId};
 use super::{Judge, Subject};
 use crate::graph::Position;
 use crate::growth::{Grow, NumberedMap};
-use crate::{Cause, Decision, Device, Entry, Inherited, InheritedMachine, Note, Statement};
+use crate::{
+    AccountId, Cause, Decision, Device, Entry, Inherited, InheritedMachine, Note, Statement,
+    UserChange,
+};
 
 /// The positions of entries, each list in ascending order.
 #[derive(Clone, Default)]
@@ -34,6 +37,8 @@ pub(crate) struct Index {
     /// The entries that remove each guest, or change its owner.
     pub(super) guests: BTreeMap<(Ipv6Addr, GuestKey), Vec<Position>>,
     pub(crate) users: NumberedMap<Name, UserEntries>,
+    /// For each account, the users as which it has logged in, with the entries.
+    pub(crate) accounts: BTreeMap<AccountId, Vec<(Name, Position)>>,
     pub(super) versions: Vec<Position>,
     pub(super) network_keys: Vec<Position>,
     /// The entries after which the network needs a new key.
@@ -96,6 +101,14 @@ impl Index {
 
     fn of_user(&mut self, user: &Name) -> &mut UserEntries {
         self.users.entry(user.clone()).or_default()
+    }
+
+    fn file_user(&mut self, entry: Position, user: &Name, change: &UserChange) {
+        self.of_user(user).changes.push(entry);
+        if let UserChange::LogIn(account) = change {
+            let logins = self.accounts.entry(account.id).or_default();
+            logins.push((user.clone(), entry));
+        }
     }
 
     /// The entries of a subject that may be removals.
@@ -257,7 +270,7 @@ impl Judge {
                 device: Device::Guest(host, key),
                 ..
             } => index.guests.entry((*host, *key)).or_default().push(entry),
-            Decision::User { user, .. } => index.of_user(user).changes.push(entry),
+            Decision::User { user, change } => index.file_user(entry, user, change),
             Decision::Policy { .. } => index.versions.push(entry),
             Decision::NetworkKey { .. } => index.network_keys.push(entry),
             Decision::Dismiss(_) => index.dismissals.push(entry),

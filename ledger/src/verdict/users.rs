@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use wire::Name;
 
 use super::fields::Field;
-use super::{Judge, Setback, Subject};
+use super::logins::LoginFields;
+use super::{Judge, Setback, Sso, Subject};
 use crate::graph::{Graph, Position};
 use crate::limits::DEVICES_PER_USER;
 use crate::{Decision, Device, UserChange};
@@ -17,12 +18,22 @@ use crate::{Decision, Device, UserChange};
 /// A person who has devices.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
-    /// Whether the user's devices and invites are blocked.
+    /// Whether an admin has suspended the user.
     pub is_suspended: bool,
     /// How many devices the user may have without a command of an admin.
     pub limit: u16,
     /// The user's groups.
     pub groups: BTreeSet<Name>,
+    /// The user's account at the identity provider.
+    pub sso: Sso,
+}
+
+impl User {
+    /// Whether the user's devices and invites are blocked.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        self.is_suspended || self.sso.blocks()
+    }
 }
 
 /// The user of a device.
@@ -61,6 +72,7 @@ struct UserFields<'a> {
     limits: Field<u16>,
     /// For each group, whether a change adds the user.
     groups: BTreeMap<&'a Name, Field<bool>>,
+    logins: LoginFields<'a>,
 }
 
 impl Judge {
@@ -86,6 +98,7 @@ impl Judge {
         if let Some(user) = &user {
             lost.extend(self.lost_changes(&fields.activity, Some(!user.is_suspended)));
             lost.extend(self.lost_changes(&fields.limits, Some(user.limit)));
+            lost.extend(self.lost_logins(&fields.logins));
             for (group, field) in &fields.groups {
                 lost.extend(self.lost_changes(field, Some(user.groups.contains(*group))));
             }
@@ -146,6 +159,9 @@ impl Judge {
                     let field = fields.groups.entry(group).or_default();
                     field.push(entry, !change.is_removal(), void);
                 }
+                UserChange::LogIn(_) | UserChange::LogOut | UserChange::Link(_) => {
+                    fields.logins.push(entry, change, void);
+                }
             }
         }
         fields
@@ -162,6 +178,7 @@ impl Judge {
             is_suspended: was_suspended && !is_resumed,
             limit: limit.map_or(DEVICES_PER_USER, |it| it.value),
             groups: groups.map(|(group, _)| (*group).clone()).collect(),
+            sso: self.read_sso(&fields.logins),
         }
     }
 
@@ -196,6 +213,17 @@ impl Judge {
     ) -> impl Iterator<Item = Position> + use<'_> {
         let succession = self.successions.get(name).into_iter();
         succession.flat_map(move |it| it.removals_after(entry, &self.graph))
+    }
+
+    /// Whether a valid entry has ever added a user of this name.
+    pub(crate) fn has_added_user(&self, name: &Name) -> bool {
+        let succession = self.successions.get(name);
+        succession.is_some_and(|it| !it.additions.is_empty())
+    }
+
+    /// Whether a valid login is that of a user who was removed.
+    pub(crate) fn is_of_removed_user(&self, login: Position, name: &Name) -> bool {
+        self.counts(login) && self.removals_of_user(name, login).next().is_some()
     }
 
     /// The ownership that holds among the changes of a device's owner.
