@@ -169,6 +169,7 @@ pub fn differences(before: &PolicyFiles, after: &PolicyFiles) -> Vec<String> {
             Ok(document) if name == RULES => merge::summary(&document),
             Ok(_) | Err(_) => text(files, name)
                 .lines()
+                .filter(|line| !crate::sso::has_secret(line))
                 .map(|line| format!("{name}: {line}"))
                 .collect(),
         });

@@ -34,6 +34,7 @@ pub mod routes;
 mod row_set;
 mod selector;
 pub mod ssh;
+pub mod sso;
 mod table;
 
 pub use check::Findings;
