@@ -7,10 +7,12 @@
 //! and contacts the issuer at the addresses in the issuer's reply (`rendezvous`).
 
 mod link;
+mod login;
 mod members;
 mod rendezvous;
 
 pub(crate) use link::{Renewal, admin_for};
+pub use login::{LoginMethod, LoginPrompt};
 pub use rendezvous::RendezvousParams;
 
 use crate::answer::open_answer;
@@ -25,6 +27,7 @@ use crate::random::Random;
 use crate::secrets::Secrets;
 use crate::state::{Contact, Network};
 use link::Link;
+use login::Login;
 use members::OtherMembers;
 use nat::{Remote, SocketId};
 use rendezvous::Rendezvous;
@@ -33,6 +36,8 @@ use std::time::Instant;
 use wire::datagram::{Datagram, Enrolment, write_enrolment};
 use wire::enrolment::{self, Answer, EnrolmentRefusal, Request};
 use wire::invite::InviteRole;
+use wire::login::LoginRefusal;
+use wire::open::Application;
 use wire::{Candidate, Chain, Invite, Name, NetworkSecret, NodeId, NoisePublicKey, cbor};
 
 /// Why an enrolment failed.
@@ -54,6 +59,18 @@ pub enum JoinError {
          both machines"
     )]
     Unusable,
+    /// An admin has refused a login.
+    #[error(transparent)]
+    Login(#[from] LoginRefusal),
+    /// The admins name another login page than the link.
+    #[error("the network's identity provider is not the one in this link: ask for a new link")]
+    OtherLoginPage,
+    /// The token or the authorization code does not fit into a login.
+    #[error("the token is longer than 12 kB")]
+    ProofTooLong,
+    /// The person has not finished the login.
+    #[error("the login was not finished within 15 minutes: try again")]
+    LoginTimeout,
 }
 
 /// The next action of the caller.
@@ -80,6 +97,10 @@ pub enum JoinOutput {
     /// The enrolment succeeded. Contains our membership, and the nodes to contact first, starting
     /// with the issuer.
     Done(Box<Network>, Vec<Contact>),
+    /// Show this to the person who logs in.
+    Prompt(LoginPrompt),
+    /// A member's login has succeeded for this user.
+    Renewed(Name),
     /// The enrolment failed.
     Failed(JoinError),
     /// Nothing until this time.
@@ -109,8 +130,10 @@ pub struct Joiner {
     /// Connections over TCP, in case UDP is blocked.
     streams: Vec<Remote>,
     rendezvous: Option<Rendezvous>,
-    /// Present if the invite is the public link of an open network.
+    /// Present if the invite is a public link.
     link: Option<Link>,
+    /// Present for a login, which also has a `link`.
+    login: Option<Login>,
     members: OtherMembers,
     /// The socket that received the issuer's reply.
     socket: SocketId,
@@ -151,6 +174,7 @@ impl Joiner {
                 conversation(&stage, &members)
             },
             link,
+            login: None,
             members,
             random,
             attempts: 1,
@@ -264,8 +288,7 @@ impl Joiner {
         };
 
         if let Some(link) = &self.link {
-            let Some(admin) =
-                link.accept_admin(&payload, handshake.remote(), remote, &self.invite.network)
+            let Some(admin) = link.accept_admin(&payload, handshake.remote(), remote, &self.invite)
             else {
                 // Reading has advanced the handshake. The same seed restores it for the next reply.
                 self.stage = begin(&self.invite, &self.identity, Some(link), &mut self.random);
@@ -286,14 +309,19 @@ impl Joiner {
             name: self.name.clone(),
             requires_exact_name: self.requires_exact_name,
         };
-        let third = handshake.write(&match &self.link {
-            Some(link) => cbor::encode(&link.application(request)),
-            None if self.members.responder.is_none() => cbor::encode(&request),
-            None => cbor::encode(
-                &self
-                    .members
-                    .sign_request(request, &self.invite, &self.identity),
-            ),
+        let third = handshake.write(&match (&self.login, &self.link) {
+            (Some(login), _) => cbor::encode(&Application::Login {
+                request,
+                call: login.call(),
+                is_renewal: login.is_renewal,
+            }),
+            (None, Some(link)) => cbor::encode(&link.application(request)),
+            (None, None) if self.members.responder.is_none() => cbor::encode(&request),
+            (None, None) => cbor::encode(&self.members.sign_request(
+                request,
+                &self.invite,
+                &self.identity,
+            )),
         });
 
         let issuer = handshake.remote();
@@ -359,16 +387,22 @@ impl Joiner {
                 }
             }
             // In an open network, another admin may still have a place for us.
-            Answer::Refused { refusal } if self.link.is_some() => {
-                return self.try_other_admins(refusal, now);
+            Answer::Refused { refusal } if self.link.is_some() && self.login.is_none() => {
+                return self.try_other_admins(refusal.into(), now);
+            }
+            Answer::Login(reply) if self.login.is_some() => {
+                return self.consume_login_reply(reply, remote, now);
             }
             Answer::Refused { refusal } => JoinOutput::Failed(refusal.into()),
             // The issuer is an admin, so it has no reason to admit us provisionally.
-            Answer::Offered { .. } | Answer::Provisional { .. } => {
+            Answer::Offered { .. } | Answer::Provisional { .. } | Answer::Login(_) => {
                 JoinOutput::Failed(JoinError::Unusable)
             }
         };
+        self.end_with(output);
+    }
 
+    fn end_with(&mut self, output: JoinOutput) {
         self.stage = Stage::Over;
         self.outputs.push_back(output);
     }
@@ -427,7 +461,8 @@ impl Joiner {
             claims.node == self.identity.node() && claims.noise_key == self.identity.noise_key();
         // An invited member accepts routes and opens its ports, to which the holder of a link has
         // not agreed.
-        let is_link = self.link.is_some() || self.invite.role == InviteRole::Public;
+        let is_link = self.link.is_some() && self.login.is_none();
+        let is_link = is_link || self.invite.role == InviteRole::Public;
         let has_expected_role = !is_link || claims.roles.is_public();
         let secrets = Secrets::new(secret);
         (is_ours && has_expected_role).then_some(Network {
@@ -450,6 +485,18 @@ impl Joiner {
             Stage::AwaitAnswer { remote, .. } => Some(*remote),
             Stage::AwaitSecond { .. } | Stage::Over => None,
         }
+    }
+
+    /// Whether the joiner still looks for a way to an admin.
+    #[must_use]
+    pub fn is_searching(&self) -> bool {
+        self.answered_by().is_none() && self.server().is_none()
+    }
+
+    /// The remote that has answered the previous step of a login.
+    fn server(&self) -> Option<Remote> {
+        let (_, remote) = self.link.as_ref()?.server?;
+        Some(remote)
     }
 
     /// The next action that concerns the DHT, if one is due.
@@ -485,7 +532,11 @@ impl Joiner {
             .and_then(|link| link.final_refusal(&self.stage, now))
         {
             self.stage = Stage::Over;
-            return JoinOutput::Failed(refusal.into());
+            return JoinOutput::Failed(refusal);
+        }
+        if self.review_login(now) {
+            self.stage = Stage::Over;
+            return JoinOutput::Failed(JoinError::LoginTimeout);
         }
 
         let (end, error) = self.end();
@@ -572,7 +623,7 @@ impl Joiner {
             .as_mut()
             .map(|link| link.next_round(&self.stage))
             .unwrap_or_default();
-        let remotes: Vec<Remote> = match self.answered_by() {
+        let remotes: Vec<Remote> = match self.answered_by().or(self.server()) {
             // The third message proves our address to the remote that replied, and to no other.
             Some(remote) => vec![remote],
             None => {

@@ -46,7 +46,8 @@ pub use app_record::{AppRecord, AppRecords, OwnAppRecord};
 pub use drops::{DropReason, Drops};
 pub use guest::{Guest, GuestRequest, HostedGuest, HostedGuests};
 pub use identity::Identity;
-pub use joiner::{JoinError, JoinOutput, Joiner, RendezvousParams};
+pub use joiner::{JoinError, JoinOutput, Joiner, LoginMethod, LoginPrompt, RendezvousParams};
+pub use ledger::Sso;
 pub use members::{found, found_open};
 pub use nat::{
     Diversion, HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId, UPLINKS_MAX, stun,
@@ -73,6 +74,10 @@ pub use node::{
     UserQueries, UserView,
 };
 pub use node::{Dismissal, GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};
+pub use node::{
+    LoginCommands, LoginOutcome, LoginQueries, LoginSession, LoginTask, LoginWork, Renewal, Tokens,
+    VerifiedToken,
+};
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;
 pub use registry::limits::GUEST_ANSWER_TTL_S_MAX;

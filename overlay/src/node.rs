@@ -40,6 +40,7 @@ mod command;
 mod directory;
 mod ephemeral;
 mod invites;
+mod logins;
 mod membership;
 mod naming;
 mod open;
@@ -66,6 +67,11 @@ pub use command::{CommandError, Dismissal, InviteRequest, Selected};
 pub use directory::AppRecordError;
 pub use directory::{DirectoryCommands, DirectoryQueries};
 pub use invites::{InviteState, InviteView};
+pub use logins::{
+    LoginCommands, LoginOutcome, LoginQueries, LoginSession, LoginTask, LoginWork, Tokens,
+    VerifiedToken,
+};
+pub use membership::Renewal;
 pub use naming::GuestRevocation;
 pub use naming::NameReservation;
 pub use naming::WhoIs;
@@ -197,6 +203,7 @@ pub struct Node {
     sweep: open::Sweep,
     sightings: presence::Sightings,
     requests: users::Requests,
+    logins: logins::Logins,
 }
 
 impl Node {
@@ -248,6 +255,7 @@ impl Node {
             sweep: open::Sweep::default(),
             sightings: presence::Sightings::new(&params.last_seen),
             requests: users::Requests::default(),
+            logins: logins::Logins::default(),
             membership,
             naming: Naming::new(
                 zone,

@@ -1,8 +1,8 @@
-//! State that survives a restart: twelve files, each of which is one canonical CBOR value, except
+//! State that survives a restart: thirteen files, each of which is one canonical CBOR value, except
 //! that changes are appended to `ledger` and `records`.
 //!
 //! The caller writes the files and verifies their integrity, so this module only decodes complete
-//! contents. Keys and secrets are in `identity`, `network` and `invites`. `services`, `guests` and
+//! contents. Keys and secrets are in `identity`, `network`, `invites` and `logins`. `services`, `guests` and
 //! `app-records` contain what the user and programs have published and added on this machine.
 //! `ledger`, `records`, `contacts`, `leases`, `last-seen` and `certificates` can be received again from other
 //! nodes.
@@ -60,6 +60,8 @@ pub enum StateFile {
     LastSeen,
     /// The certificates of mesh names, without their keys.
     Certificates,
+    /// The refresh tokens of the logins that this admin has served.
+    Logins,
 }
 
 impl StateFile {
@@ -79,6 +81,7 @@ impl StateFile {
             Self::AppRecords => "app-records",
             Self::LastSeen => "last-seen",
             Self::Certificates => "certificates",
+            Self::Logins => "logins",
         }
     }
 }
@@ -360,6 +363,9 @@ pub struct IssuedInvite {
     /// The user to whom its machines belong.
     #[n(15)]
     pub owner: Option<Name>,
+    /// The workload whose machines this node admits with it.
+    #[n(16)]
+    pub workload: Option<Name>,
 }
 
 impl IssuedInvite {

@@ -115,10 +115,20 @@ pub enum Problem {
     UserSuspended { user: String },
     /// The user of this machine was removed, so it exchanges no packets.
     UserRemoved { user: String },
-    /// An admin belongs to a user who is suspended or removed. It is still an admin.
+    /// An admin belongs to a user who is suspended, logged out or removed. It is still an admin.
     AdminOfInactiveUser { admin: String, user: String },
     /// These machines and guests are blocked, because their user was removed.
     DevicesOfRemovedUser { user: String, machines: Vec<String> },
+    /// The login of this machine's user has ended, so the user's devices exchange no packets.
+    LoginEnded { user: String },
+    /// An admin may end the login of this machine's user after this many seconds.
+    LoginEndsSoon { user: String, left_s: u64 },
+    /// Different accounts have logged in as this user, whose devices are blocked.
+    UserDisputed { user: String },
+    /// No admin may notice if the identity provider disables these users.
+    LoginsUnchecked { users: Vec<String> },
+    /// This admin gets no valid answer from the identity provider.
+    ProviderFails { issuer: String, reason: String },
 
     // Clocks and versions.
     /// This machine's clock is earlier than its own credentials.

@@ -15,6 +15,9 @@ use crate::{Description, Problem, Severity};
 const APPROVE_OR_REJOIN: &str = "Ask an admin to run `hopmesh approve MACHINE` with this machine's \
                                  name. Otherwise, run `hopmesh leave` and join with a new invite.";
 
+const LOG_IN: &str =
+    "Run `hopmesh login`, or `hopmesh login --code` on a machine without a browser.";
+
 const REVOKED_REMEDY: &str = "An invited machine returns when an admin runs `hopmesh approve` for \
     it, or with the root key and `hopmesh recovery use`. Otherwise run `hopmesh leave`, then `hopmesh \
     join` with a new invite.";
@@ -215,7 +218,8 @@ impl Problem {
             ))
             .remedy("Run `hopmesh leave`, or ask an admin to run `hopmesh user assign USER MACHINE`."),
             Self::AdminOfInactiveUser { admin, user } => error(format!(
-                "{admin} is still an admin, although its user {user} is suspended or removed."
+                "{admin} is still an admin, although its user {user} is suspended, logged out or \
+                 removed."
             ))
             .remedy(format!(
                 "Run `hopmesh demote {admin}`, which needs the root key, or `hopmesh user \
@@ -226,6 +230,36 @@ impl Problem {
                 machines.join(", ")
             ))
             .remedy("Run `hopmesh revoke MACHINE` or `hopmesh user assign USER MACHINE` for each."),
+            Self::LoginEnded { user } => error(format!(
+                "The login of {user} has ended, so that user's devices cannot use the network."
+            ))
+            .remedy(LOG_IN),
+            Self::LoginEndsSoon { user, left_s: 0 } => {
+                warning(format!("The login of {user} is overdue, and may end at any moment.")).remedy(LOG_IN)
+            }
+            Self::LoginEndsSoon { user, left_s } => {
+                let left = rough_time(*left_s);
+                warning(format!("The login of {user} ends in {left}.")).remedy(LOG_IN)
+            }
+            Self::UserDisputed { user } => error(format!(
+                "Two accounts have logged in as {user} through different admins, so the devices of \
+                 both are blocked."
+            ))
+            .remedy(format!(
+                "On an admin, run `hopmesh user remove {user}`. Then add a user for each person, \
+                 and run `hopmesh user link USER ADDRESS`."
+            )),
+            Self::LoginsUnchecked { users } => warning(format!(
+                "Admins cannot ask the identity provider about {}, so a disabled account would keep \
+                 its access.",
+                listed(users)
+            ))
+            .remedy("Ask each of them to run `hopmesh login`, or run `hopmesh user suspend USER`."),
+            Self::ProviderFails { issuer, reason } => warning(format!(
+                "The identity provider {issuer} gives no valid answer ({reason}). Members keep \
+                 working, but this machine may miss that an account is disabled."
+            ))
+            .remedy("Check the provider, and the settings that `hopmesh sso show` prints."),
 
             // Clocks and versions.
             Self::ClockBeforeCredentials { early_s } => {

@@ -136,6 +136,7 @@ impl Founder {
             commitment: None,
             policy_number: None,
             owner: None,
+            workload: None,
         };
         let signed = terms.sign(&self.network.id(), &self.identity.signing);
         self.decide(Decision::Invite(signed.bytes().to_vec().into()), command())

@@ -296,7 +296,11 @@ pub fn begin_enrolment(invite: &str, socket: &UdpSocket) -> usize {
                 }
             }
             JoinOutput::Wait(_) | JoinOutput::Done(..) | JoinOutput::Failed(_) => return 0,
-            JoinOutput::Ping { .. } | JoinOutput::Group(_) | JoinOutput::Dht(_) => {}
+            JoinOutput::Ping { .. }
+            | JoinOutput::Group(_)
+            | JoinOutput::Dht(_)
+            | JoinOutput::Prompt(_)
+            | JoinOutput::Renewed(_) => {}
         }
     }
 }
@@ -312,7 +316,10 @@ fn enrol(mut joiner: Joiner, socket: &UdpSocket) -> (Network, Vec<Contact>, Vec<
                 let _sent = socket.send_to(&bytes, address);
                 last = bytes;
             }
-            JoinOutput::Group(_) | JoinOutput::Dht(_) => {}
+            JoinOutput::Group(_)
+            | JoinOutput::Dht(_)
+            | JoinOutput::Prompt(_)
+            | JoinOutput::Renewed(_) => {}
             JoinOutput::Done(network, contacts) => return (*network, contacts, last),
             JoinOutput::Failed(error) => panic!("not accepted: {error}"),
             JoinOutput::Wait(deadline) => {

@@ -4,7 +4,7 @@
 //! an admin's credential for its Noise key. Every admin has its own places, so a refusal is final
 //! only if no other admin answers.
 
-use super::{Joiner, Stage};
+use super::{JoinError, Joiner, Stage};
 use crate::limits::{
     CHALLENGES_SOLVED_MAX, ENROLMENT_RESTART_AFTER, ENTRY_NODES_AT_ONCE, ENTRY_NODES_MAX,
     REFUSALS_DOUBTED_MAX,
@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 use wire::enrolment::{EnrolmentRefusal, Request};
 use wire::open::{Application, Listing, NONCE_LENGTH, solve};
-use wire::{Chain, NetworkId, NodeId, NoisePublicKey};
+use wire::{Chain, Invite, NodeId, NoisePublicKey};
 use zeroize::Zeroizing;
 
 /// A public member's request for a new lease.
@@ -25,8 +25,6 @@ pub(crate) struct Renewal {
     pub(crate) listing: Option<Listing>,
     /// The only admin to accept. Any other would assign a new address.
     pub(crate) admin: Option<NodeId>,
-    /// Former admins, whose credentials still look valid.
-    pub(crate) revoked: Vec<NodeId>,
 }
 
 /// The state of an enrolment with a link.
@@ -47,7 +45,9 @@ pub(super) struct Link {
     /// Admins that have refused us: through entry nodes in one prefix, or through any.
     refused_by: Vec<(NodeId, Option<Prefix>)>,
     /// The latest refusal, and when it becomes final.
-    refusal: Option<(EnrolmentRefusal, Instant)>,
+    refusal: Option<(JoinError, Instant)>,
+    /// The admin that has answered the previous step of a login, and the remote that leads there.
+    pub(super) server: Option<(NodeId, Remote)>,
 }
 
 /// The admin to which an entry node relays a conversation: the one whose id begins with the upper
@@ -102,7 +102,7 @@ impl Joiner {
         self.transmit_to(remote);
     }
 
-    pub(super) fn try_other_admins(&mut self, refusal: EnrolmentRefusal, now: Instant) {
+    pub(super) fn try_other_admins(&mut self, refusal: JoinError, now: Instant) {
         // A false entry node can relay our messages as its own, from a prefix whose places it has
         // used up.
         let is_unnamed = |it: &Remote| {
@@ -111,7 +111,7 @@ impl Joiner {
         };
         let suspect = self
             .answered_by()
-            .filter(|it| refusal == EnrolmentRefusal::Crowded && is_unnamed(it));
+            .filter(|it| refusal == EnrolmentRefusal::Crowded.into() && is_unnamed(it));
 
         if let Some(link) = &mut self.link {
             let may_doubt = link.refused_by.len() < REFUSALS_DOUBTED_MAX;
@@ -121,6 +121,7 @@ impl Joiner {
                 None
             };
             link.refused_by.push((self.invite.issuer, doubted));
+            link.server = None;
             link.refusal = Some((refusal, now + ENROLMENT_RESTART_AFTER));
         }
 
@@ -150,11 +151,21 @@ impl Link {
 
     /// A conversation number that leads to the wanted admin, or to the one after that of `last`.
     pub(super) fn conversation(&self, last: u32, random: u32) -> u32 {
-        let wanted = self
-            .renewal
-            .as_ref()
-            .and_then(|renewal| renewal.admin.as_ref());
-        wanted.map_or(random, number_of) << u16::BITS | u32::from((last as u16).wrapping_add(1))
+        let wanted = self.wanted_admin().as_ref().map_or(random, number_of);
+        wanted << u16::BITS | u32::from((last as u16).wrapping_add(1))
+    }
+
+    /// The only admin to accept, if there is one.
+    fn wanted_admin(&self) -> Option<NodeId> {
+        let of_lease = self.renewal.as_ref().and_then(|renewal| renewal.admin);
+        of_lease.or(self.server.map(|(admin, _)| admin))
+    }
+
+    /// Sends the next steps of a login to the admin that has the state of this one.
+    pub(super) fn stay_with(&mut self, admin: NodeId, remote: Remote) {
+        self.server = Some((admin, remote));
+        self.refusal = None;
+        self.silent.clear();
     }
 
     /// Whether all entry nodes have had their turn twice without a useful reply. The chosen admin
@@ -199,23 +210,22 @@ impl Link {
         payload: &[u8],
         key: Option<NoisePublicKey>,
         remote: Remote,
-        network: &NetworkId,
+        link: &Invite,
     ) -> Option<NodeId> {
         let prefix = Prefix::of_remote(remote);
         // A silent remote gets another chance only after all others have had theirs.
         if self.silent.contains(&prefix) && self.rounds <= self.rounds_for_all() {
             return None;
         }
-        let chain = Chain::verify(payload, network).ok()?;
+        let chain = Chain::verify(payload, &link.network).ok()?;
         let node = chain.claims().node;
         let is_admin = chain.claims().roles.admin && key == Some(chain.claims().noise_key);
-        let is_eligible = |it: &Renewal| {
-            it.admin.is_none_or(|admin| admin == node) && !it.revoked.contains(&node)
-        };
+        let is_eligible =
+            self.wanted_admin().is_none_or(|admin| admin == node) && !link.distrusts(&node);
         let has_refused = [None, Some(prefix)]
             .iter()
             .any(|way| self.refused_by.contains(&(node, *way)));
-        (is_admin && self.renewal.as_ref().is_none_or(is_eligible) && !has_refused).then_some(node)
+        (is_admin && is_eligible && !has_refused).then_some(node)
     }
 
     pub(super) fn application(&self, request: Request) -> Application {
@@ -228,7 +238,7 @@ impl Link {
         }
     }
 
-    pub(super) fn final_refusal(&self, stage: &Stage, now: Instant) -> Option<EnrolmentRefusal> {
+    pub(super) fn final_refusal(&self, stage: &Stage, now: Instant) -> Option<JoinError> {
         let (refusal, at) = self.refusal?;
         (now >= at && matches!(stage, Stage::AwaitSecond { .. })).then_some(refusal)
     }

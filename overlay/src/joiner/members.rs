@@ -138,6 +138,7 @@ impl Joiner {
                 self.provisional_membership(secret).zip(Some(contacts))
             }
             Answer::Offered { offer } => return self.consume_offer(&offer, remote, now),
+            Answer::Login(_) => None,
             Answer::Refused { refusal } => {
                 // The responder may be hostile, so a refusal is not final until we have asked
                 // others.

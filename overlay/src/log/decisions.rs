@@ -361,6 +361,7 @@ fn invited(terms: &Terms) -> Action {
             terms.is_ephemeral.then(|| "ephemeral".to_owned()),
         ),
         ("user", terms.owner.as_ref().map(Name::to_string)),
+        ("workload", terms.workload.as_ref().map(Name::to_string)),
         ("replaces", terms.replaces.map(|node| node.short())),
     ];
     with_details(Verb::Invited.of(&short(terms)), details)
@@ -376,6 +377,10 @@ fn changed_user(user: &Name, change: &UserChange) -> Action {
         UserChange::Limit(limit) => action(Verb::LimitedUser).with("limit", limit),
         UserChange::JoinGroup(group) => action(Verb::AddedToGroup).with("group", group),
         UserChange::LeaveGroup(group) => action(Verb::RemovedFromGroup).with("group", group),
+        UserChange::LogIn(account) => action(Verb::LoggedIn).with("address", &account.address),
+        UserChange::LogOut => action(Verb::LoggedOut),
+        UserChange::Link(Some(address)) => action(Verb::LinkedUser).with("address", address),
+        UserChange::Link(None) => action(Verb::UnlinkedUser),
     }
 }
 

@@ -6,8 +6,8 @@ use crate::members::PROVISIONAL_OFF;
 use crate::node::{BROADCAST_FILE, BROADCAST_ON};
 use crate::open::{ADMISSION, LIMIT};
 use policy::Comparer;
-use policy::dns;
 use policy::files::{self, RULES};
+use policy::{dns, sso};
 use wire::ChunkId;
 use wire::record::Action;
 
@@ -69,7 +69,15 @@ fn setting(name: &str, text: &str) -> Action {
         (None, None) => {}
     }
 
+    match sso::workload_of(name) {
+        Some(workload) if text.is_empty() => return Verb::RemovedWorkload.of(workload),
+        Some(workload) => return Verb::SetWorkload.of(workload),
+        None => {}
+    }
+
     match name {
+        sso::PROVIDER_FILE if text.is_empty() => Verb::RemovedProvider.of_network(),
+        sso::PROVIDER_FILE => Verb::SetProvider.of_network(),
         ADMISSION if text == "open" => Verb::Opened.of_network(),
         ADMISSION => Verb::Closed.of_network(),
         LIMIT => Verb::Limited

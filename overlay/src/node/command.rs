@@ -244,8 +244,29 @@ pub enum CommandError {
     /// This user is suspended.
     #[error("the user {0} is suspended")]
     UserSuspended(Name),
-    /// The user of this machine is suspended or removed.
-    #[error("{0} is blocked, because its user is suspended or removed")]
+    /// The login of this user has ended.
+    #[error("the user {0} is not logged in")]
+    LoggedOut(Name),
+    /// Two accounts have logged in as this user.
+    #[error("two different accounts have logged in as {0}")]
+    UserDisputed(Name),
+    /// This machine belongs to no user.
+    #[error("this machine belongs to no user, so it needs no login")]
+    NoOwner,
+    /// The network has no identity provider.
+    #[error("this network has no single sign-on")]
+    NoProvider,
+    /// No workload has this name.
+    #[error("no workload {0} in this network")]
+    NoSuchWorkload(Name),
+    /// Another user waits for the account with this address, or has it.
+    #[error("the address belongs to the user {0}")]
+    AddressLinked(Name),
+    /// The settings of single sign-on are invalid.
+    #[error(transparent)]
+    Sso(#[from] policy::sso::SsoError),
+    /// The user of this machine is suspended, logged out or removed.
+    #[error("{0} is blocked, because its user is suspended, logged out or removed")]
     Suspended(Name),
     /// This user is in the maximum number of groups.
     #[error("{0} is in {GROUPS_PER_USER_MAX} groups, which is the maximum")]
@@ -319,6 +340,8 @@ pub struct InviteRequest {
     pub uses: Option<u32>,
     /// The user to whom the joiner belongs.
     pub owner: Option<Name>,
+    /// See [`wire::invite::Terms::workload`]. Only the Node sets it.
+    pub workload: Option<Name>,
 }
 
 impl InviteRequest {
@@ -336,6 +359,7 @@ impl InviteRequest {
             is_ephemeral: false,
             uses: Some(1),
             owner: None,
+            workload: None,
         }
     }
 }

@@ -15,7 +15,7 @@
 //! * `signing` signs credentials, `epoch` replaces the network key, `successor` this machine's
 //!   keys, and `root_key` has the root key.
 //! * In an open network, `admission` admits machines with the link, `link_relay` helps them, and
-//!   `lease` keeps them members.
+//!   `lease` keeps them members. A `login` takes the same way.
 //!
 //! Membership must not call the other components: [`Context`] contains everything that it reads
 //! from them.
@@ -30,6 +30,7 @@ mod invites;
 mod issuer;
 mod lease;
 mod link_relay;
+mod login;
 mod machines;
 mod provisional;
 mod redemption;
@@ -46,6 +47,8 @@ mod upgrade;
 mod waiting;
 
 pub(super) use invites::{is_promised, taken};
+pub use login::Renewal;
+pub(super) use login::{LoginApplicant, Origin};
 pub(super) use waiting::cause_of;
 
 use super::naming::Naming;
@@ -72,6 +75,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 use wire::EntryId;
 use wire::control::Message;
+use wire::login::LoginCall;
 use wire::record::{Content, Key};
 use wire::{Candidate, InviteId, Name, NodeId, NoisePublicKey, Record};
 
@@ -112,6 +116,8 @@ pub(super) enum MembershipOutput {
     Write(StateFile),
     /// Write this state file at the latest at this time.
     WriteBy(StateFile, Instant),
+    /// Decide about this step of a login.
+    Login(Box<LoginApplicant>, LoginCall),
     /// This public member has a new lease.
     LeaseRenewed,
     /// Delete these records here, as all other nodes do.
@@ -181,6 +187,9 @@ pub(super) struct Membership {
     /// The latest first.
     link_joiners: VecDeque<link_relay::Relayed>,
     lease: lease::Lease,
+    /// Whether the policy has an identity provider or a workload.
+    accepts_logins: bool,
+    own_login: Option<Box<login::OwnLogin>>,
     wanted_name: Option<WantedName>,
     /// When the next regular review is due.
     next_review: Instant,
@@ -213,6 +222,8 @@ impl Membership {
             admissions: admission::Admissions::default(),
             link_joiners: VecDeque::new(),
             lease: lease::Lease::default(),
+            accepts_logins: false,
+            own_login: None,
             wanted_name: None,
             next_review: now + REVIEW_INTERVAL,
             outputs: VecDeque::new(),
@@ -245,7 +256,7 @@ impl Membership {
             let derive = || wire::invite::mac_key(&issued.secret);
             (issued.id, noted.copied().unwrap_or_else(derive))
         });
-        let uses_link = self.is_entry_node() || self.is_renewing();
+        let uses_link = self.is_entry_node() || self.is_renewing() || self.own_login.is_some();
         let link_key = || wire::invite::mac_key(&wire::open::link_secret(&self.members.id()));
         let link = uses_link.then(|| (wire::open::LINK_ID, link_key()));
         let invites = &self.members.ledger.verdict().invites;
@@ -291,6 +302,7 @@ impl Membership {
             self.review(context);
         }
         self.run_lease(context, now);
+        self.run_own_login(context, now);
     }
 
     /// When the next regular review is due.
@@ -328,6 +340,10 @@ impl Membership {
             (self.relay.deadline(), WaitReason::Enrolment),
             (
                 self.lease.attempt.as_ref().map(|(_, next)| *next),
+                WaitReason::Enrolment,
+            ),
+            (
+                self.own_login.as_ref().and_then(|login| login.next),
                 WaitReason::Enrolment,
             ),
             (Some(self.next_review), WaitReason::CredentialRenewal),

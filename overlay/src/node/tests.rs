@@ -26,6 +26,7 @@ mod invites;
 pub(crate) mod lab;
 mod life;
 mod log;
+mod logins;
 mod machines;
 mod names;
 mod open;

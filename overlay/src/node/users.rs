@@ -17,7 +17,7 @@ mod ssh;
 
 use std::time::Instant;
 
-use ledger::{Device, Invite, MachineState};
+use ledger::{Device, Invite, MachineState, Sso};
 use registry::ZoneGuest;
 use wire::Name;
 use wire::user::{Owner, UserMessage, UserRefusal, UserRequest};
@@ -45,8 +45,12 @@ pub struct UserQueries<'a> {
 pub struct UserView {
     /// The name.
     pub name: Name,
-    /// Whether the user's devices and invites are blocked.
+    /// Whether an admin has suspended the user.
     pub is_suspended: bool,
+    /// The user's account at the identity provider.
+    pub sso: Sso,
+    /// See [`crate::LoginQueries::seconds_left`].
+    pub login_left_s: Option<u64>,
     /// The groups, in ascending order.
     pub groups: Vec<Name>,
     /// How many devices the user may have without a command of an admin.
@@ -171,6 +175,11 @@ impl UserQueries<'_> {
         Ok(UserView {
             name: name.clone(),
             is_suspended: user.is_suspended,
+            login_left_s: user
+                .sso
+                .login()
+                .and_then(|it| self.node.logins().seconds_left(it, now)),
+            sso: user.sso,
             groups: user.groups.into_iter().collect(),
             limit: user.limit,
             machines: self.machines_of(name),

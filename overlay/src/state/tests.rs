@@ -78,6 +78,7 @@ fn invites_and_contacts_round_trip() {
         is_cancelled: None,
         entry: None,
         owner: None,
+        workload: None,
     };
     let read = decode::<IssuedInvite>(&encode(&vec![invite.clone()])).unwrap();
     assert_eq!(read[0].address(), Some(Ipv4Addr::new(10, 7, 0, 9)));

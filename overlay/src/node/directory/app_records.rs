@@ -182,6 +182,11 @@ impl Directory {
         &self.applications.current
     }
 
+    /// The value of one of our permanent records, also before the next snapshot.
+    pub(crate) fn own_app_record(&self, name: &AppRecordName) -> Option<&[u8]> {
+        self.applications.own.get(name).map(|value| &value[..])
+    }
+
     pub(crate) fn has_current_app_records(&self) -> bool {
         self.applications.next.is_none()
     }

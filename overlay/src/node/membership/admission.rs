@@ -7,7 +7,7 @@ use super::enrolment_relay::{JoinerPath, can_be_dialled, public_first};
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::{PLACES_DELAY, PLACES_UNWRITTEN_MAX};
 use crate::node::{Event, Selected};
-use crate::open::{AdminAllocation, Applicant, Places, Prefix, Settings, StoredPlaces};
+use crate::open::{AdminAllocation, Applicant, Places, Settings, StoredPlaces};
 use crate::state::StateFile;
 use ledger::Keys;
 use std::net::Ipv4Addr;
@@ -110,15 +110,28 @@ impl Membership {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
-        let share = self.share()?;
+        let share = self.share();
+        if share.is_none() && !self.serves_logins() {
+            return None;
+        }
         let (body, _nonce) = message.body.split_last_chunk::<NONCE_LENGTH>()?;
         let message = Enrolment { body, ..*message };
         if message.stage == 1 {
             return self.begin_enrolment(&message, way, context, now);
         }
         let (requester, payload) = self.read_third(&message, way, context)?;
-        let verified = self.verify(cbor::decode(&payload).ok()?, requester.noise_key, way)?;
-        let answer = match self.grant(&verified, share, context, now) {
+        let application = cbor::decode(&payload).ok()?;
+        if let Application::Login {
+            request,
+            call,
+            is_renewal,
+        } = application
+        {
+            return self.take_login(requester, request, call, is_renewal);
+        }
+
+        let verified = self.verify(application, requester.noise_key, way)?;
+        let answer = match self.grant(&verified, share?, context, now) {
             Ok(chain) => {
                 // Different contacts for each joiner, so that no member serves all of them.
                 let listed = context
@@ -142,10 +155,7 @@ impl Membership {
         noise_key: NoisePublicKey,
         way: JoinerPath,
     ) -> Option<Verified> {
-        let prefix = match way {
-            JoinerPath::Direct(remote) => Prefix::of_remote(remote),
-            JoinerPath::Through { joiner, .. } => Prefix::of_joiner_number(joiner),
-        };
+        let prefix = way.prefix();
         match application {
             Application::Join(Request {
                 node,
@@ -188,6 +198,7 @@ impl Membership {
                     serial: former.map_or(0, |it| it.serial),
                 })
             }
+            Application::Login { .. } => None,
         }
     }
 

@@ -21,6 +21,7 @@ use crate::limits::{
 };
 use crate::members::{may_admit, seconds_left};
 use crate::node::router::announced_candidates;
+use crate::open::Prefix;
 use nat::Remote;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -41,6 +42,8 @@ pub(super) enum JoinerPath {
     Direct(Remote),
     /// Through a member, which identifies the joiner by a number.
     Through { member: NodeId, joiner: u64 },
+    /// None: the admin renews the login of its own user.
+    Own,
 }
 
 impl JoinerPath {
@@ -50,6 +53,16 @@ impl JoinerPath {
         match self {
             Self::Direct(remote) => address_of(*remote).ip().to_string().into_bytes(),
             Self::Through { member, joiner } => [&member.0[..], &joiner.to_be_bytes()].concat(),
+            Self::Own => vec![],
+        }
+    }
+
+    /// The prefix of a joiner with the public link.
+    pub(super) fn prefix(&self) -> Prefix {
+        match self {
+            Self::Direct(remote) => Prefix::of_remote(*remote),
+            Self::Through { joiner, .. } => Prefix::of_joiner_number(*joiner),
+            Self::Own => Prefix::of_joiner_number(0),
         }
     }
 }
@@ -298,7 +311,7 @@ impl Membership {
     ) -> Vec<Contact> {
         let through = match way {
             JoinerPath::Through { member, .. } => Some(member),
-            JoinerPath::Direct(_) => None,
+            JoinerPath::Direct(_) | JoinerPath::Own => None,
         };
         // The contact of an ephemeral member would stay for ever, if that left before the two have
         // met.

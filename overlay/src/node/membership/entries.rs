@@ -85,6 +85,13 @@ impl Membership {
         self.sign(decision, cause, context)
     }
 
+    /// Whether the budget allows this many entries without a command.
+    pub(crate) fn may_write(&self, count: usize, now: std::time::Instant) -> bool {
+        self.entries
+            .budget
+            .has(UNASKED_ENTRY_RATE, count as u64, now)
+    }
+
     /// Signs a decision with this node's key, whatever its role.
     pub(super) fn sign(
         &mut self,

@@ -275,17 +275,7 @@ impl Membership {
         let invites = self.members.ledger.invites_with(&id);
         let uncancelled = invites.filter(|it| it.end != Some(InviteEnd::Cancelled));
         for entry in uncancelled.map(|it| it.entry).collect::<Vec<_>>() {
-            let uses_it = |lease: &wire::Chain| {
-                lease
-                    .claims()
-                    .invite
-                    .as_ref()
-                    .is_some_and(|it| it.entry == entry)
-            };
-            for admission in self.admissions_for_leases(uses_it) {
-                self.decide(admission, self.command(), context)?;
-            }
-            self.end_invite(Decision::Cancel(entry), self.command(), context)?;
+            self.cancel_entry(entry, context)?;
         }
 
         self.close_old_invite(id, context);
@@ -298,6 +288,22 @@ impl Membership {
             self.push(MembershipOutput::Write(StateFile::Invites));
         }
         Ok(view)
+    }
+
+    /// Cancels the invite in an entry. The machines that run with its leases stay.
+    pub(super) fn cancel_entry(
+        &mut self,
+        entry: EntryId,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
+        let uses_it = |lease: &wire::Chain| {
+            let invite = lease.claims().invite.as_ref();
+            invite.is_some_and(|it| it.entry == entry)
+        };
+        for admission in self.admissions_for_leases(uses_it) {
+            self.decide(admission, self.command(), context)?;
+        }
+        self.end_invite(Decision::Cancel(entry), self.command(), context)
     }
 
     /// Writes the decision that cancels or closes an invite, and the number of its leases.

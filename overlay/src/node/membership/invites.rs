@@ -67,6 +67,7 @@ impl Membership {
             is_cancelled: None,
             entry: None,
             owner: request.owner.clone(),
+            workload: request.workload.clone(),
         };
         if let Some(old) = replaces {
             self.record(old, &self.command(), context)?;
@@ -88,6 +89,8 @@ impl Membership {
             expires_s: issued.expires_s,
             role: issued.role,
             addresses: self.invite_addresses(context),
+            login_page: None,
+            former_admins: None,
             endpoints: vec![],
         })
     }
@@ -120,9 +123,15 @@ impl Membership {
             return Err(CommandError::OwnerTerms);
         }
 
+        self.must_be_active_user(name)
+    }
+
+    /// Fails unless a user exists, and is not blocked.
+    pub(crate) fn must_be_active_user(&self, name: &Name) -> Result<(), CommandError> {
         match self.members.ledger.user(name) {
             None => Err(CommandError::NoSuchUser(name.clone())),
             Some(user) if user.is_suspended => Err(CommandError::UserSuspended(name.clone())),
+            Some(user) if user.is_blocked() => Err(CommandError::LoggedOut(name.clone())),
             Some(_) => Ok(()),
         }
     }
@@ -162,6 +171,7 @@ impl Membership {
             commitment: None,
             policy_number: self.members.network.policy_number,
             owner: issued.owner.clone(),
+            workload: issued.workload.clone(),
         }
     }
 
@@ -215,7 +225,7 @@ impl Membership {
     }
 
     /// Checks the number of tags, and that they fit into a lease.
-    fn check_tags(
+    pub(super) fn check_tags(
         &self,
         request: &InviteRequest,
         context: &mut Context<'_>,

@@ -98,7 +98,7 @@ struct Waiting {
 pub(super) struct Requester {
     invite: InviteId,
     conversation: u32,
-    way: JoinerPath,
+    pub(super) way: JoinerPath,
     pub(super) noise_key: NoisePublicKey,
     keys: RawKeys,
 }
@@ -161,6 +161,11 @@ impl Membership {
                         bytes: bytes.into(),
                     },
                 );
+            }
+            JoinerPath::Own => {
+                if let Some(login) = &mut self.own_login {
+                    login.answers.push(bytes);
+                }
             }
         }
     }
@@ -302,7 +307,7 @@ impl Membership {
 
         let answer = match outcome {
             Ok(Outcome::Admit(chain)) => {
-                self.admit(requester, chain, context);
+                self.admit(requester, message.invite, chain, context);
                 return Some(());
             }
             Ok(Outcome::Offer(offer)) => Answer::Offered { offer },
@@ -366,8 +371,14 @@ impl Membership {
     }
 
     /// Answers a joiner as soon as its admission is on disk.
-    fn admit(&mut self, requester: Requester, chain: Box<Chain>, context: &mut Context<'_>) {
-        let (invite, node) = (requester.invite, chain.claims().node);
+    pub(super) fn admit(
+        &mut self,
+        requester: Requester,
+        invite: InviteId,
+        chain: Box<Chain>,
+        context: &mut Context<'_>,
+    ) {
+        let node = chain.claims().node;
         let used = &mut self.issuer_state.used;
         let earlier = used
             .extract_if(.., |it| (it.invite, it.node) == (invite, node))
@@ -406,7 +417,7 @@ impl Membership {
             } else {
                 self.issuer_state.used.retain(|used| used.node != node);
                 self.offers.release(&node);
-                let is_ours = self.issued(&requester.invite).is_some();
+                let is_ours = self.secret_of(&requester.invite).is_some();
                 let refusal = if is_ours {
                     EnrolmentRefusal::Unable
                 } else {
@@ -445,7 +456,7 @@ impl Membership {
                 noise_key: claims.noise_key,
                 candidate: match requester.way {
                     JoinerPath::Direct(remote) => remote.candidate(),
-                    JoinerPath::Through { .. } => None,
+                    JoinerPath::Through { .. } | JoinerPath::Own => None,
                 },
             });
         }

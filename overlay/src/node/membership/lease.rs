@@ -93,11 +93,9 @@ impl Membership {
             .admin()
             .map(|admin| admin.node)
             .filter(|_| !may_move && !is_void);
-        let ledger = &self.members.ledger;
-        let admins = ledger.verdict().offices.keys().copied();
-        let revoked = admins.filter(|it| ledger.is_former_admin(it)).collect();
         let link = wire::Invite {
             addresses: vec![],
+            former_admins: self.former_admins_for_link(),
             ..self.link(context)
         };
         let mut joiner = Joiner::new(
@@ -108,12 +106,12 @@ impl Membership {
             context.random.bytes(),
             now,
         );
-        joiner.handle_renewal(Renewal {
+        let renewal = Renewal {
             chain: chain.clone(),
             listing,
             admin,
-            revoked,
-        });
+        };
+        joiner.handle_renewal(renewal);
         joiner.handle_entry_nodes(self.entry_nodes(admin, context).into_iter().rev());
         self.lease.attempt = Some((Box::new(joiner), now));
         self.lease.asked = listing;
@@ -121,7 +119,11 @@ impl Membership {
     }
 
     /// The addresses of invited members and stored contacts, those of `admin` first.
-    fn entry_nodes(&self, admin: Option<NodeId>, context: &mut Context<'_>) -> Vec<Remote> {
+    pub(super) fn entry_nodes(
+        &self,
+        admin: Option<NodeId>,
+        context: &mut Context<'_>,
+    ) -> Vec<Remote> {
         let others = context
             .peers
             .keys()
@@ -149,7 +151,11 @@ impl Membership {
                 JoinOutput::Transmit { remote, bytes } => {
                     self.push(MembershipOutput::Transmit { remote, bytes })
                 }
-                JoinOutput::Group(_) | JoinOutput::Ping { .. } | JoinOutput::Dht(_) => {}
+                JoinOutput::Group(_)
+                | JoinOutput::Ping { .. }
+                | JoinOutput::Dht(_)
+                | JoinOutput::Prompt(_)
+                | JoinOutput::Renewed(_) => {}
                 JoinOutput::Wait(until) => {
                     *next = until;
                     return;

@@ -1,5 +1,5 @@
-//! Routes enrolment datagrams with the public link. Every invited member is an *entry node*: it
-//! relays them to an admin.
+//! Routes enrolment datagrams with the public link. In an open network, and in one with single
+//! sign-on, every invited member is an *entry node*: it relays them to an admin.
 //!
 //! The entry node's workers demand the proof of work, and its number for the joiner contains the
 //! joiner's prefix. An admin must therefore never accept a datagram that a public member relays.
@@ -28,7 +28,10 @@ pub(super) struct Relayed {
 impl Membership {
     /// Whether this node answers joiners with the link.
     pub(crate) fn is_entry_node(&self) -> bool {
-        self.members.own().roles.admission == Admission::Invited && !self.is_revoked
+        let is_invited = self.members.own().roles.admission == Admission::Invited;
+        let is_blocked = || self.members.is_suspended(&self.members.own_id());
+        (is_invited && !self.is_revoked)
+            || (self.accepts_logins && self.may_admit() && !is_blocked())
     }
 
     /// Handles a datagram that a worker has admitted. Returns `None` if it is dropped.
@@ -46,11 +49,11 @@ impl Membership {
         } = *message;
         let bytes = [message.covered, &message.mac].concat();
         if !matches!(stage, 1 | 3) {
-            return self
-                .lease
-                .attempt
-                .as_mut()
-                .map(|(joiner, _)| joiner.handle_datagram(&bytes, remote, now));
+            let of_lease = self.lease.attempt.as_mut().map(|(joiner, _)| &mut **joiner);
+            let of_login = self.own_login.as_mut().map(|login| &mut login.joiner);
+            return of_lease
+                .or(of_login)
+                .map(|joiner| joiner.handle_datagram(&bytes, remote, now));
         }
         if !self.is_entry_node() || !remote.is_direct() || bytes.len() > LENGTH_MAX {
             return None;
@@ -58,16 +61,19 @@ impl Membership {
         // Admins relay too, so that a link with the address of one admin leads to the places of
         // all.
         let own = context.identity.node();
-        let is_ready = |admin: &&NodeId| {
-            **admin == own || context.peers.get(admin).is_some_and(Peer::is_connected)
+        let is_ready = |admin: &NodeId| {
+            *admin == own || context.peers.get(admin).is_some_and(Peer::is_connected)
         };
-        let admins: Vec<NodeId> = self
-            .settings()
-            .pools
-            .iter()
-            .filter(is_ready)
-            .copied()
-            .collect();
+        let mut admins = if self.members.is_open() {
+            self.settings().pools.clone()
+        } else {
+            self.members.admins().collect()
+        };
+        admins.retain(is_ready);
+        if admins.is_empty() {
+            self.has_called_admins(context, now);
+        }
+
         let admin = admin_for(conversation, &admins)?;
         if admin == own {
             return self.take_application(message, JoinerPath::Direct(remote), context, now);
@@ -101,7 +107,7 @@ impl Membership {
     ) -> Option<()> {
         self.members
             .credentials(&from)
-            .filter(|claims| claims.roles.admission == Admission::Invited)?;
+            .filter(|claims| !claims.roles.is_public())?;
         if matches!(message.stage, 1 | 3) {
             context
                 .limiter

@@ -17,6 +17,7 @@ use std::time::Instant;
 use wire::address::is_private;
 use wire::datagram::Enrolment;
 use wire::enrolment::Routing;
+use wire::open::LINK_ID;
 use wire::{InviteId, NodeId, Revision};
 
 /// What we know about other responders.
@@ -111,7 +112,7 @@ impl Membership {
 
     /// Connects to admins: beyond a full mesh, few sessions are open. Returns whether they have had the
     /// time to answer.
-    fn has_called_admins(&mut self, context: &Context<'_>, now: Instant) -> bool {
+    pub(super) fn has_called_admins(&mut self, context: &Context<'_>, now: Instant) -> bool {
         let is_absent = |node: &NodeId| !context.peers.get(node).is_some_and(Peer::is_connected);
         let admins = self.members.admins();
         let absent: Vec<NodeId> = admins.filter(is_absent).take(ADMINS_CALLED_MAX).collect();
@@ -131,7 +132,13 @@ impl Membership {
     /// Whether to handle a datagram that all members on a LAN receive. If all of them relayed it,
     /// they would exhaust the responder's budget.
     pub(crate) fn answers_on_lan(&self, invite: &InviteId, context: &mut Context<'_>) -> bool {
-        if self.issued(invite).is_some() || self.members.invite(invite).is_none() {
+        let is_for_logins = *invite == LINK_ID && !self.members.is_open();
+        let has_rivals = if is_for_logins {
+            !self.is_admin()
+        } else {
+            self.issued(invite).is_none() && self.members.invite(invite).is_some()
+        };
+        if !has_rivals {
             return true;
         }
         let addresses = context

@@ -404,9 +404,12 @@ impl PeeringQueries<'_> {
     /// through the member that it is connected to, and it expects no joiner.
     #[must_use]
     pub fn saves_dht_traffic(self) -> bool {
+        // Only admins and anchors use the DHT for logins.
+        let uses_link = self.node.members().is_open() || self.node.membership.serves_logins();
+        let mut invites = self.node.membership.invite_keys();
         self.node.directory.is_metered(&self.node.identity.node())
             && !self.is_isolated()
-            && self.node.membership.invite_keys().next().is_none()
+            && !invites.any(|(id, _)| uses_link || id != wire::open::LINK_ID)
     }
 
     /// Whether a connection depends on our own search: we are alone, or a peer is missing that we

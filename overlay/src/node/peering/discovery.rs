@@ -306,7 +306,7 @@ impl Discovery {
                 }
             }
             DhtEvent::Peers(addresses) => {
-                entry_node::open_nat_for(&addresses, reachability, context);
+                self.entry_node.open_nat_for(&addresses, context);
                 if self.carriers.dht && context.transport.peers.is_alone() {
                     let addresses: Vec<SocketAddr> =
                         addresses.iter().map(Candidate::socket_address).collect();
@@ -353,10 +353,10 @@ impl Discovery {
                 .handle_timeout(reachability, topology, context, now);
             self.rendezvous_points
                 .handle_timeout(&self.dht.candidates, reachability, context, now);
-            if context.members.is_open() {
+            if context.members.is_open() || context.membership.is_entry_node() {
                 let port = self.dht.public_port(reachability, now);
                 self.entry_node
-                    .handle_timeout(port, reachability, context, now);
+                    .handle_timeout(port, reachability, topology, context, now);
             }
         }
     }

@@ -21,6 +21,8 @@ impl Node {
             if let Some(files) = &self.access.policy().files {
                 self.naming
                     .handle_route_rules(policy::routes::Rules::read(files));
+                let settings = policy::sso::Settings::read(files);
+                self.logins_mut().handle_settings(settings);
             }
             if let Some(files) = &self.access().policy().files
                 && self.members().is_open()

@@ -145,6 +145,7 @@ impl Node {
             }
             StateFile::AppRecords => self.directory.encoded_app_records(),
             StateFile::LastSeen => self.presence_mut().encode_last_seen(now),
+            StateFile::Logins => self.logins().encode_sessions(),
             StateFile::Certificates => match &self.certificates {
                 Some(certificates) => state::encode(&certificates.store.saved),
                 None => return,

@@ -67,6 +67,9 @@ impl Node {
             }
             MembershipOutput::Write(file) => self.write_file(file, now),
             MembershipOutput::WriteBy(file, at) => self.files.write_by(file, at),
+            MembershipOutput::Login(applicant, call) => {
+                self.logins_mut().serve(*applicant, call, now)
+            }
             MembershipOutput::LeaseRenewed => self.handle_new_lease(now),
             MembershipOutput::Forget(keys) => {
                 keys.iter().for_each(|key| self.directory.forget(key));
@@ -132,6 +135,7 @@ impl Node {
         self.naming.find_exhausted_budgets(now);
         self.review_open_network(now);
         self.review_ephemerals(now);
+        self.logins_mut().review(now);
         if self.membership.is_admin() {
             self.with_naming(
                 |naming, context| naming.refresh_guest_hosts(context, now),

@@ -26,6 +26,7 @@ impl StatusQueries<'_> {
         problems.extend(node.membership.lease_problem());
         problems.extend(node.ephemeral_problem());
         problems.extend(node.provisional_problem(now));
+        problems.extend(node.logins().problems(now));
         problems.extend(self.duplicates(now));
 
         // Traffic that is blocked.

@@ -387,6 +387,7 @@ impl Lab {
             remote,
             joiner,
             dht,
+            prompts: vec![],
             identity,
             deadline,
         });

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use ledger::{Decision, Device, UserChange};
+use ledger::{Decision, Device, Sso, UserChange};
 use problem::Warning;
 use registry::ZoneGuest;
 use wire::record::RemovedGuest;
@@ -100,6 +100,36 @@ impl UserCommands<'_> {
     ) -> Result<UserOutcome, CommandError> {
         let is_needed = self.decided(name)?.limit != limit;
         let changes = Vec::from_iter(is_needed.then_some(UserChange::Limit(limit)));
+        self.change(name, changes, now)
+    }
+
+    /// Forgets a user's account and login. The next account that logs in with `address` becomes the
+    /// user's; without one, the user needs no login.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn link(
+        &mut self,
+        name: &Name,
+        address: Option<&str>,
+        now: Instant,
+    ) -> Result<UserOutcome, CommandError> {
+        let present = self.decided(name)?.sso.clone();
+        let address = address.map(policy::sso::parse_address).transpose()?;
+        // The machines of two people would get the access of one.
+        if present == Sso::Disputed {
+            return Err(CommandError::UserDisputed(name.clone()));
+        }
+
+        let has_address =
+            |user: &ledger::User| address.is_some() && user.sso.address() == address.as_deref();
+        let mut users = self.node.ledger().verdict().users.iter();
+        if let Some((other, _)) = users.find(|(it, user)| *it != name && has_address(user)) {
+            return Err(CommandError::AddressLinked(other.clone()));
+        }
+
+        let is_needed = present.login().is_some() || present.address() != address.as_deref();
+        let changes = Vec::from_iter(is_needed.then_some(UserChange::Link(address)));
         self.change(name, changes, now)
     }
 

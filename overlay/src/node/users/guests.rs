@@ -115,9 +115,7 @@ impl UserCommands<'_> {
         id: GuestId,
         now: Instant,
     ) -> Result<(), CommandError> {
-        if self.node.users().view(user, now)?.is_suspended {
-            return Err(CommandError::UserSuspended(user.clone()));
-        }
+        self.node.membership.must_be_active_user(user)?;
         let members = self.node.members();
         let host = members.credentials(&id.host);
         let host = host.ok_or_else(|| CommandError::NoSuchNode(id.host.to_string()))?;

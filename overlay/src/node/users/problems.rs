@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ledger::{Device, Ownership};
+use ledger::{Device, Ownership, Sso};
 use problem::Problem;
 use wire::Name;
 
 use super::UserQueries;
 
 impl UserQueries<'_> {
-    /// The problem of this machine, if its user is suspended or removed.
+    /// The problem of this machine, if its user is blocked or removed.
     pub(in crate::node) fn own_problem(self) -> Option<Problem> {
         let (members, own) = (self.node.members(), self.node.identity.node());
         // The entry that adds the user may be on its way.
@@ -19,14 +19,16 @@ impl UserQueries<'_> {
 
         let ownership = members.ownership_of(&own)?;
         let user = ownership.user.to_string();
-        Some(if self.is_gone(&ownership) {
-            Problem::UserRemoved { user }
-        } else {
-            Problem::UserSuspended { user }
+        let present = self.node.ledger().user(&ownership.user);
+        Some(match present.filter(|_| !ownership.has_lapsed) {
+            None => Problem::UserRemoved { user },
+            Some(it) if it.is_suspended => Problem::UserSuspended { user },
+            Some(it) if it.sso == Sso::Disputed => Problem::UserDisputed { user },
+            Some(_) => Problem::LoginEnded { user },
         })
     }
 
-    /// What an admin must settle after a suspension or a removal.
+    /// The problems that an admin must settle after a suspension or a removal.
     pub(in crate::node) fn problems(self) -> Vec<Problem> {
         if !self.node.membership.is_admin() {
             return vec![];

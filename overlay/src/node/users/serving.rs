@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use ledger::{Cause, Decision};
 use wire::control::{MESSAGE_LENGTH_MAX, Message};
 use wire::limiter::TokenBucket;
-use wire::user::{UserAnswer, UserMessage, UserRefusal, UserRequest};
+use wire::user::{Confirmation, UserAnswer, UserMessage, UserRefusal, UserRequest};
 use wire::{EntryId, InviteId, Name, NodeId, cbor};
 
 use super::UserCommands;
@@ -29,6 +29,7 @@ pub(super) struct Serving {
     served: VecDeque<Served>,
     /// Those for which the caller must decide whether to host a guest.
     pub(super) hosting: VecDeque<HostingRequest>,
+    /// Only the buckets that are not full.
     budgets: BTreeMap<Name, TokenBucket>,
 }
 
@@ -62,6 +63,8 @@ impl UserCommands<'_> {
 
         let result = if let UserRequest::Consent(guest) = request {
             Some(self.consent(&asker, guest))
+        } else if let UserRequest::ConfirmLogin(confirmation) = &request {
+            Some(self.confirm_login(from, confirmation))
         } else if request.host().is_some() {
             self.serve_as_host(from, nonce, request, now)
         } else {
@@ -87,9 +90,27 @@ impl UserCommands<'_> {
             None => None,
         }?;
 
-        let budget = self.node.requests.serving.budgets.entry(asker.clone());
+        let budgets = &mut self.node.requests.serving.budgets;
+        budgets.retain(|_, bucket| !bucket.is_full(now));
+        let budget = budgets.entry(asker.clone());
         let has_budget = budget.or_default().take(USER_REQUEST_RATE, 1, now);
         has_budget.then_some(asker)
+    }
+
+    fn confirm_login(
+        &mut self,
+        from: NodeId,
+        confirmation: &Confirmation,
+    ) -> Result<UserAnswer, CommandError> {
+        let members = self.node.members();
+        let is_of_user = members
+            .user_of(&from)
+            .is_some_and(|it| it.user == confirmation.user);
+        if !is_of_user && !members.is_admin(&from) {
+            return Err(UserRefusal::NotOwned.into());
+        }
+        self.node.logins_mut().confirm_here(confirmation)?;
+        Ok(UserAnswer::Done)
     }
 
     fn serve_as_admin(
@@ -142,6 +163,7 @@ impl UserCommands<'_> {
             UserRequest::HostGuest { .. }
             | UserRequest::RenameGuest(..)
             | UserRequest::Consent(_)
+            | UserRequest::ConfirmLogin(_)
             | UserRequest::Ssh(_) => {
                 return Err(UserRefusal::Unable.into());
             }
@@ -151,7 +173,11 @@ impl UserCommands<'_> {
 
     /// Fails unless a user may add another device. An expired invite admits a joiner with a false
     /// date until it ends, so this cancels as many of these as the limit requires.
-    fn make_room(&mut self, user: &Name, now: Instant) -> Result<(), CommandError> {
+    pub(in crate::node) fn make_room(
+        &mut self,
+        user: &Name,
+        now: Instant,
+    ) -> Result<(), CommandError> {
         let view = self.node.users().view(user, now)?;
         view.must_have_room()?;
 

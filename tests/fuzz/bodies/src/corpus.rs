@@ -994,6 +994,8 @@ fn texts() -> Vec<Seed> {
         role,
         addresses,
         endpoints: vec![],
+        login_page: None,
+        former_admins: None,
     };
     let shouted = format!("  {}\n", invite(InviteRole::Admin, vec![])).to_uppercase();
     let text = |text: &str| text.as_bytes().to_vec();
@@ -1125,6 +1127,7 @@ fn states() -> Vec<Seed> {
         is_cancelled: None,
         entry: None,
         owner: None,
+        workload: None,
     };
     let published = PublishedService {
         name: name("web"),

@@ -148,6 +148,7 @@ impl Scenario {
             commitment: None,
             policy_number: None,
             owner: None,
+            workload: None,
         }
     }
 }

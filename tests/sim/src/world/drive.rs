@@ -323,7 +323,11 @@ impl World {
             JoinOutput::Transmit { remote, bytes, .. } => {
                 self.transmit(machine, remote, None, bytes)
             }
-            JoinOutput::Group(_) | JoinOutput::Dht(_) | JoinOutput::Ping { .. } => {}
+            JoinOutput::Group(_)
+            | JoinOutput::Dht(_)
+            | JoinOutput::Ping { .. }
+            | JoinOutput::Prompt(_)
+            | JoinOutput::Renewed(_) => {}
             JoinOutput::Wait(deadline) => {
                 self.deadline(machine, deadline);
                 return false;

@@ -15,7 +15,7 @@ use super::rendezvous::OPENER;
 use crate::limits::{ENTRY_NODE_ANNOUNCE_INTERVAL, ENTRY_NODES_MAX, MEETING_INTERVAL};
 use crate::node::Output;
 use crate::node::peering::{Context, Reachability};
-use nat::Remote;
+use nat::{Remote, Topology};
 use std::time::Instant;
 use wire::rendezvous::{day, days};
 use wire::{Candidate, open};
@@ -29,6 +29,8 @@ pub(super) struct EntryNode {
     /// Present while this public member needs an entry node.
     search: Option<RetrySchedule>,
     was_renewing: bool,
+    /// Whether this node is an admin that joiners may be unable to reach.
+    awaits_joiners: bool,
 }
 
 impl EntryNode {
@@ -37,12 +39,14 @@ impl EntryNode {
         &mut self,
         port: Option<u16>,
         reachability: &Reachability,
+        topology: &Topology,
         context: &mut Context<'_>,
         now: Instant,
     ) {
         let network = context.members.id();
         let today = day(context.network_s);
         let membership = context.membership;
+        self.awaits_joiners = awaits_joiners(reachability, topology, context);
         let mut requests = vec![];
         let lookups = |hash: fn(&wire::NetworkId, u64) -> [u8; 20]| {
             let lookup = move |day| DhtRequest::Lookup {
@@ -51,8 +55,11 @@ impl EntryNode {
             days(context.network_s).into_iter().map(lookup)
         };
 
+        // A company may have thousands of laptops, which no joiner could dial.
+        let is_useful = context.members.is_open() || reachability.is_anchor || self.awaits_joiners;
         if let Some(port) = port
             && membership.is_entry_node()
+            && is_useful
             && self
                 .announced
                 .is_none_or(|(last, at)| last != port || now >= at)
@@ -64,7 +71,7 @@ impl EntryNode {
             });
         }
 
-        if awaits_joiners(reachability, context) && self.next_lookup.is_none_or(|at| now >= at) {
+        if self.awaits_joiners && self.next_lookup.is_none_or(|at| now >= at) {
             self.next_lookup = Some(now + MEETING_INTERVAL);
             requests.extend(lookups(open::joiners));
         }
@@ -94,20 +101,14 @@ impl EntryNode {
             .into_iter()
             .for_each(|request| context.transport.emit(Output::Dht(request)));
     }
-}
 
-/// Sends one opener to each address from a lookup.
-pub(super) fn open_nat_for(
-    addresses: &[Candidate],
-    reachability: &Reachability,
-    context: &mut Context<'_>,
-) {
-    if awaits_joiners(reachability, context) {
-        for address in addresses
-            .iter()
-            .map(Candidate::socket_address)
-            .take(ENTRY_NODES_MAX)
-        {
+    /// Sends one opener to each address from a lookup.
+    pub(super) fn open_nat_for(&self, addresses: &[Candidate], context: &mut Context<'_>) {
+        if !self.awaits_joiners {
+            return;
+        }
+        let addresses = addresses.iter().map(Candidate::socket_address);
+        for address in addresses.take(ENTRY_NODES_MAX) {
             if !context.is_inside(address) {
                 context.transport.transmit_as(
                     "opener",
@@ -120,7 +121,9 @@ pub(super) fn open_nat_for(
     }
 }
 
-/// Whether this node is an admin that joiners may be unable to dial.
-fn awaits_joiners(reachability: &Reachability, context: &Context<'_>) -> bool {
-    !reachability.is_anchor && context.membership.settings().pools.contains(&context.own)
+/// The lookups never end, so for logins they are only the last resort.
+fn awaits_joiners(reachability: &Reachability, topology: &Topology, context: &Context<'_>) -> bool {
+    let has_pool = context.membership.settings().pools.contains(&context.own);
+    let lacks_anchor = || context.transport.peers.anchors(topology).is_empty();
+    !reachability.is_anchor && (has_pool || (context.membership.serves_logins() && lacks_anchor()))
 }

@@ -336,6 +336,8 @@ impl Lab {
                 JoinOutput::Done(network, contacts) => {
                     applicant.outcome = Some(Ok((*network, contacts)))
                 }
+                JoinOutput::Prompt(prompt) => applicant.prompts.push(prompt),
+                JoinOutput::Renewed(_) => panic!("only members renew logins"),
                 JoinOutput::Failed(error) => applicant.outcome = Some(Err(error)),
                 JoinOutput::Wait(deadline) => {
                     assert!(

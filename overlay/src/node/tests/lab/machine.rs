@@ -103,6 +103,8 @@ pub(crate) struct Applicant {
     pub(crate) joiner: Joiner,
     /// Requests to the DHT.
     pub(crate) dht: Vec<crate::DhtRequest>,
+    /// The instructions for the person who logs in.
+    pub(crate) prompts: Vec<crate::LoginPrompt>,
     pub(super) identity: Identity,
     pub(super) deadline: Instant,
 }
