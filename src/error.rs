@@ -159,6 +159,7 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::AmbiguousEntry(_)
         | CommandError::NoSuchGuest(..)
         | CommandError::NoSuchUser(_)
+        | CommandError::NoSuchWorkload(_)
         | CommandError::NoSuchRoute(..) => CallErrorKind::NotFound,
         CommandError::Expiry
         | CommandError::LoanTooLong
@@ -169,6 +170,7 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::AdminDays { .. }
         | CommandError::SingleUse
         | CommandError::OwnerTerms
+        | CommandError::Sso(_)
         | CommandError::Prefix(_) => CallErrorKind::InvalidArgument,
         CommandError::UserExists(_) => CallErrorKind::Exists,
         CommandError::NoAdminAnswers | CommandError::HostSilent(_) => CallErrorKind::Timeout,
@@ -211,6 +213,11 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::Dns(_)
         | CommandError::Recovery(_)
         | CommandError::UserSuspended(_)
+        | CommandError::LoggedOut(_)
+        | CommandError::UserDisputed(_)
+        | CommandError::NoOwner
+        | CommandError::NoProvider
+        | CommandError::AddressLinked(_)
         | CommandError::Suspended(_)
         | CommandError::TooManyGroups(_)
         | CommandError::HasTags(_)

@@ -16,10 +16,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use overlay::limits::{JOINER_DHT_AFTER, JOINER_STREAM_AFTER};
 use overlay::state::{Contact, Network};
-use overlay::{Identity, JoinError, JoinOutput, Joiner, Remote};
+use overlay::{Identity, JoinError, JoinOutput, Joiner, LoginMethod, Remote};
 use tokio::time::sleep_until;
 use wire::{Candidate, Invite, Name, StreamUrl};
 
+use super::Prompter;
 use super::progress::{Progress, Steps};
 use crate::discovery::dht;
 use crate::stream::Proxy;
@@ -80,6 +81,7 @@ pub(super) async fn enrol(
     identity: Identity,
     name: Name,
     requires_name: bool,
+    login: Option<LoginMethod>,
     on_progress: impl FnMut(&Progress),
 ) -> Result<Joined> {
     let has_only_dht = invite.addresses.is_empty() && invite.endpoints.is_empty() && lan.is_empty();
@@ -115,6 +117,11 @@ pub(super) async fn enrol(
         entropy::seed(),
         clock::now(),
     );
+    let mut prompter = Prompter::new(login.as_ref()).await?;
+    let is_login = login.is_some();
+    if let Some(method) = login {
+        joiner.handle_login(method, clock::now());
+    }
 
     loop {
         match joiner.poll_output(clock::now()) {
@@ -144,17 +151,14 @@ pub(super) async fn enrol(
                     invite_urls: tcp.into_urls(),
                 });
             }
-            JoinOutput::Failed(JoinError::NoAnswer | JoinError::NoRendezvous) => {
-                let addresses = joiner.addresses().iter().map(Candidate::socket_address);
-                bail!(silence::explain(
-                    &Vec::from_iter(addresses),
-                    &tcp.findings()
-                ))
+            JoinOutput::Prompt(prompt) => {
+                steps.repeat(&Progress::Prompt(prompter.instruction(&prompt)))
             }
-            JoinOutput::Failed(error) => return Err(error.into()),
+            JoinOutput::Renewed(_) => bail!(JoinError::Unusable),
+            JoinOutput::Failed(error) => return Err(explain(error, &joiner, &tcp, is_login)),
             JoinOutput::Wait(until) => {
                 // TCP and the DHT start only while the issuer has not answered.
-                if joiner.answered_by().is_none() {
+                if joiner.is_searching() {
                     let on_url = |url: &StreamUrl| steps.report(Progress::Dialling(url.clone()));
                     tcp.dial_if_due(joiner.addresses(), on_url, clock::now());
                     if rendezvous.begin_if_due(&mut joiner, udp, clock::now()) {
@@ -164,16 +168,10 @@ pub(super) async fn enrol(
                     }
                 }
 
-                wait(
-                    &mut joiner,
-                    udp,
-                    lan,
-                    &mut tcp,
-                    &mut rendezvous,
-                    &mut lookups,
-                    until,
-                )
-                .await?;
+                tokio::select! {
+                    waited = wait(&mut joiner, udp, lan, &mut tcp, &mut rendezvous, &mut lookups, until) => waited?,
+                    code = prompter.next_code() => joiner.handle_grant(code?, clock::now()),
+                }
                 rendezvous.receive(&mut joiner, &mut buffers);
                 receive_udp(&mut joiner, udp, SocketId::MAIN, &mut buffers);
                 receive_lan(&mut joiner, lan);
@@ -185,6 +183,19 @@ pub(super) async fn enrol(
                 }
             }
         }
+    }
+}
+
+/// The error of a failed enrolment. For silence, it names the likeliest cause.
+fn explain(error: JoinError, joiner: &Joiner, tcp: &Tcp, is_login: bool) -> anyhow::Error {
+    if !matches!(error, JoinError::NoAnswer | JoinError::NoRendezvous) {
+        return error.into();
+    }
+
+    let addresses = Vec::from_iter(joiner.addresses().iter().map(Candidate::socket_address));
+    match tcp.findings() {
+        findings if is_login => silence::explain_login(&findings),
+        findings => silence::explain(&addresses, &findings).into(),
     }
 }
 
@@ -200,7 +211,7 @@ async fn wait(
     mut deadline: Instant,
 ) -> io::Result<()> {
     let now = clock::now();
-    if joiner.answered_by().is_none() {
+    if joiner.is_searching() {
         let lan_at = (!lan.is_empty()).then(|| now + LAN_POLL_INTERVAL);
         deadline = [tcp.dial_at(), rendezvous.begin_at(), lan_at]
             .into_iter()

@@ -40,6 +40,17 @@ pub(crate) fn check_member_of(state_dir: &Path, invite: &Invite) -> anyhow::Resu
     start::check_same_network(&network, invite)
 }
 
+/// The audience of a token with which only this machine can join a network. Creates its keys if it
+/// has none.
+pub(crate) fn bound_audience(state_dir: &Path, link: &Invite) -> anyhow::Result<String> {
+    if is_member(state_dir) {
+        anyhow::bail!("this machine is a member already, and needs no token");
+    }
+    StateDirectory::take_over(state_dir)?;
+    let identity = start::identity_of(&StateDirectory::open(state_dir)?)?;
+    Ok(wire::login::audience(&link.network, Some(&identity.node())))
+}
+
 /// Gives up the membership of a node that is not running, and overwrites and removes its keys. The
 /// other nodes are not notified; an admin may revoke this one.
 ///

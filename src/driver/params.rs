@@ -61,6 +61,7 @@ pub(super) fn make_node(
     node.peering_mut()
         .force_streams(settings.stream.is_forced(), clock::now());
     node.peering_mut().handle_invite_urls(loaded.invite_urls);
+    node.logins_mut().restore(loaded.logins, clock::now());
     node.naming_mut().handle_offers(loaded.offers, clock::now());
 
     let report = MachineReport::new(&process::system_name(), env!("CARGO_PKG_VERSION"));

@@ -30,6 +30,8 @@ pub enum Progress {
     Answered(SocketAddr),
     /// There is no answer yet, this long after the start.
     StillWaiting(Duration),
+    /// A person must do this for a login. Unlike the other steps, it must be shown.
+    Prompt(super::Instruction),
 }
 
 impl fmt::Display for Progress {
@@ -44,6 +46,7 @@ impl fmt::Display for Progress {
             Self::AskingDht => f.write_str("searching the DHT for the machine that invited you …"),
             Self::Answered(remote) => write!(f, "{remote} answered"),
             Self::StillWaiting(waited) => write!(f, "no answer after {} s …", waited.as_secs()),
+            Self::Prompt(instruction) => f.write_str(&instruction.lines.join(" ")),
         }
     }
 }
@@ -73,6 +76,11 @@ impl<F: FnMut(&Progress)> Steps<F> {
         if self.reported.insert(step.clone()) {
             (self.on_progress)(&step);
         }
+    }
+
+    /// Reports a step, also if it was reported before.
+    pub(super) fn repeat(&mut self, step: &Progress) {
+        (self.on_progress)(step);
     }
 
     /// Reports the first answer.

@@ -245,7 +245,7 @@ async fn ask(
         proxy,
         dht: None,
     };
-    enrol::enrol(transports, invite, identity, name, false, |_| {}).await
+    enrol::enrol(transports, invite, identity, name, false, None, |_| {}).await
 }
 
 fn unwritten(error: StoreError) -> CallError {

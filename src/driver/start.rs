@@ -7,7 +7,8 @@ use anyhow::{Context, Result, anyhow, bail};
 use overlay::limits::OPEN_RANGE_LENGTH_MAX;
 use overlay::state::{Contact, Network, StateFile};
 use overlay::{
-    CommandError, Identity, choose_ipv4_range, choose_large_ipv4_range, found, found_open,
+    CommandError, Identity, LoginMethod, choose_ipv4_range, choose_large_ipv4_range, found,
+    found_open,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -43,6 +44,9 @@ pub enum Launch {
     /// By joining a network with an invite. A member of that network starts as with `Up`, and does
     /// not use the invite.
     Join(Box<Invite>),
+    /// Like `Join`, with the [link for logins](Invite::is_for_logins). The caller must show each
+    /// [`Progress::Prompt`].
+    Login(Box<Invite>, LoginMethod),
 }
 
 /// The parameters of a start.
@@ -65,7 +69,14 @@ impl StartParams {
     fn invite(&self) -> Option<&Invite> {
         match &self.launch {
             Launch::Up | Launch::Open => None,
-            Launch::Join(invite) => Some(invite),
+            Launch::Join(invite) | Launch::Login(invite, _) => Some(invite),
+        }
+    }
+
+    fn login(&self) -> Option<LoginMethod> {
+        match &self.launch {
+            Launch::Up | Launch::Open | Launch::Join(_) => None,
+            Launch::Login(_, method) => Some(method.clone()),
         }
     }
 }
@@ -311,6 +322,10 @@ async fn open_directory(state_dir: &Path, host: &mut dyn Host) -> Result<StateDi
 
 fn check_invite(params: &StartParams, invite: Option<&Invite>) -> Result<()> {
     let Some(invite) = invite else { return Ok(()) };
+    if invite.is_for_logins() && params.login().is_none() {
+        let message = "this is not an invite, but the link for single sign-on";
+        bail!(CallError::precondition(message, "run `hopmesh login LINK`"));
+    }
     if let Some(network) = &params.network
         && network.to_ascii_lowercase() != invite.network_name.as_str()
     {
@@ -462,7 +477,7 @@ fn node_name(params: &StartParams) -> Result<(Name, bool)> {
     }
 }
 
-fn identity_of(directory: &StateDirectory) -> Result<Identity> {
+pub(super) fn identity_of(directory: &StateDirectory) -> Result<Identity> {
     let identity =
         state::load_identity(directory)?.unwrap_or_else(|| Identity::generate(entropy::seed()));
     // Save the keys before another node sees them, so that an interrupted joiner retries as the
@@ -546,6 +561,7 @@ async fn join(
         identity.clone(),
         name,
         requires_name,
+        params.login(),
         on_progress,
     )
     .await
@@ -588,6 +604,7 @@ fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded
         leases: overlay::state::Leases::default(),
         last_seen: vec![],
         certificates: overlay::SavedCertificates::default(),
+        logins: vec![],
         offers: vec![],
         invite_urls: vec![],
         by_tcp: false,

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use overlay::state::{self, Contact, IssuedInvite, LastSeen, Leases, Network, StateError};
-use overlay::{Guest, Identity, OwnAppRecord, PublishedService, SavedCertificates};
+use overlay::{Guest, Identity, LoginSession, OwnAppRecord, PublishedService, SavedCertificates};
 use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 use wire::{Candidate, GuestKey, Invite, StreamUrl};
 use zeroize::Zeroizing;
@@ -169,6 +169,7 @@ pub(super) struct Loaded {
     pub(super) leases: Leases,
     pub(super) last_seen: Vec<LastSeen>,
     pub(super) certificates: SavedCertificates,
+    pub(super) logins: Vec<LoginSession>,
     /// Routes that this machine advertises.
     pub(super) offers: Vec<AdvertisedRoute>,
     pub(super) invite_urls: Vec<StreamUrl>,
@@ -191,6 +192,7 @@ pub(crate) fn store_file(file: state::StateFile) -> StateFile {
         state::StateFile::Leases => const { StateFile::rebuildable("leases") },
         state::StateFile::LastSeen => const { StateFile::rebuildable("last-seen") },
         state::StateFile::Certificates => const { StateFile::rebuildable("certificates") },
+        state::StateFile::Logins => const { StateFile::rebuildable("logins") },
     }
 }
 
@@ -232,6 +234,7 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         records: load_rebuildable(directory, state::StateFile::Records, state::decode_records)?,
         contacts: load_rebuildable(directory, state::StateFile::Contacts, state::decode)?,
         last_seen: load_rebuildable(directory, state::StateFile::LastSeen, state::decode)?,
+        logins: load_rebuildable(directory, state::StateFile::Logins, state::decode)?,
         offers: load_offers(directory)?,
         invite_urls: load_invite_urls(directory),
         by_tcp: false,

@@ -10,6 +10,13 @@ use problem::Problem;
 use std::sync::Arc;
 
 impl Driver {
+    /// The way to web servers, with this node's HTTP proxy.
+    #[must_use]
+    pub fn web_connector(&self) -> crate::stream::WebConnector {
+        let proxy = super::http_proxy::select(&self.settings.stream, self.files.directory());
+        crate::stream::WebConnector(proxy)
+    }
+
     /// The configuration that was applied last.
     #[must_use]
     pub fn settings(&self) -> &config::Settings {

@@ -22,6 +22,15 @@ pub fn check_member_of(state_dir: &Path, invite: &Invite) -> Result<(), CallErro
     Ok(driver::check_member_of(state_dir, invite)?)
 }
 
+/// The audience of a token with which only this machine can join the network of a link. Creates the
+/// machine's keys if it has none.
+///
+/// # Errors
+/// If it is a member, or its keys cannot be saved.
+pub fn bound_audience(state_dir: &Path, link: &Invite) -> Result<String, CallError> {
+    Ok(driver::bound_audience(state_dir, link)?)
+}
+
 /// Makes root the owner of a state directory that belongs to a service's user.
 ///
 /// # Errors

@@ -122,6 +122,16 @@ fn for_user(error: &CommandError) -> Option<String> {
             &format!("`hopmesh invite --user {user}` prints another invite")
         }
         CommandError::UserSuspended(user) => &format!("`hopmesh user resume {user}` ends that"),
+        CommandError::LoggedOut(_) => "the user must run `hopmesh login`",
+        CommandError::UserDisputed(user) => {
+            &format!("run `hopmesh user remove {user}`, and add a user for each")
+        }
+        CommandError::NoOwner => "an admin can give it to one with `hopmesh user assign`",
+        CommandError::NoProvider => "an admin sets it up with `hopmesh sso set`",
+        CommandError::NoSuchWorkload(_) => "`hopmesh sso show` lists them",
+        CommandError::AddressLinked(user) => {
+            &format!("if that person has left, run `hopmesh user remove {user}` first")
+        }
         CommandError::Suspended(machine) => {
             &format!("`hopmesh machines show {machine}` names the user")
         }

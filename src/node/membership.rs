@@ -119,6 +119,7 @@ impl InviteTerms {
             is_ephemeral: self.is_ephemeral,
             uses: self.uses,
             owner: None,
+            workload: None,
         })
     }
 }

@@ -17,6 +17,7 @@ mod proxy;
 mod server;
 mod tls;
 mod upgrade;
+mod web;
 
 use std::io;
 use std::net::IpAddr;
@@ -36,6 +37,7 @@ pub(crate) use dial::DialError;
 pub(crate) use outbound::StreamSender;
 pub(crate) use proxy::Proxy;
 pub(crate) use server::StreamServer;
+pub use web::WebConnector;
 
 /// An event on a stream. Each number has one `Opened`, then datagrams, then one `Closed`. If
 /// dialling fails, there is only `Closed`.

@@ -31,6 +31,16 @@ pub(super) fn explain(addresses: &[SocketAddr], streams: &Streams) -> Unanswered
     Unanswered(describe(addresses, streams, source_for))
 }
 
+/// Explains the silence during a login. Any member may answer its link.
+pub(super) fn explain_login(streams: &Streams) -> anyhow::Error {
+    let failure = streams.failure.as_ref().map(|it| format!(" ({it})"));
+    anyhow::anyhow!(
+        "no admin answers{}: an admin's machine must be online, and this machine must reach an \
+         address in the link. If the link is old, ask for a new one",
+        failure.unwrap_or_default()
+    )
+}
+
 /// `source_for` returns our address on the way to another, if there is a route.
 fn describe(
     addresses: &[SocketAddr],

@@ -45,6 +45,7 @@ impl Issuer {
             is_ephemeral: false,
             uses: Some(1),
             owner: None,
+            workload: None,
         };
         let invite = node.invite(&request, clock::now()).unwrap();
         let stop = Arc::new(AtomicBool::new(false));
@@ -191,6 +192,7 @@ fn a_joiner_reports_the_contacted_and_the_answering_nodes() {
         identity,
         name("b"),
         true,
+        None,
         |step| {
             reported.push(step.clone());
         },
@@ -265,9 +267,15 @@ fn an_invite_without_addresses_fails_with_a_remedy() {
         proxy: None,
         dht: None,
     };
-    let Err(error) = block_on(enrol(transports, invite, identity, name("b"), true, |_| {
-        reported += 1
-    })) else {
+    let Err(error) = block_on(enrol(
+        transports,
+        invite,
+        identity,
+        name("b"),
+        true,
+        None,
+        |_| reported += 1,
+    )) else {
         panic!("joined by nobody")
     };
     assert!(error.to_string().contains("contains no address"), "{error}");
@@ -296,6 +304,7 @@ fn a_joiner_does_not_block_other_tasks_of_its_runtime() {
                 Identity::generate([7; 32]),
                 name("b"),
                 true,
+                None,
                 |_| {},
             )
             .await
