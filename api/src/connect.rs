@@ -25,6 +25,7 @@ use crate::generated::records_client::RecordsClient;
 use crate::generated::routes_client::RoutesClient;
 use crate::generated::services_client::ServicesClient;
 use crate::generated::ssh_client::SshClient;
+use crate::generated::sso_client::SsoClient;
 use crate::generated::tunnels_client::TunnelsClient;
 use crate::generated::users_client::UsersClient;
 use crate::generated::wires_client::WiresClient;
@@ -115,6 +116,12 @@ impl Client {
     #[must_use]
     pub fn users(&self) -> UsersClient<Transport> {
         UsersClient::new(self.transport()).max_decoding_message_size(REPLY_SIZE_MAX)
+    }
+
+    /// Single sign-on.
+    #[must_use]
+    pub fn sso(&self) -> SsoClient<Transport> {
+        SsoClient::new(self.transport())
     }
 
     /// SSH by identity.

@@ -25,6 +25,7 @@ use crate::history::{self, History};
 use crate::launch::{FIRST_INVITE_LIFETIME, Started};
 use crate::local_proxy::LocalProxy;
 use crate::reload::Reload;
+use crate::sso::{self, Sso};
 use crate::supervisor::Supervisor;
 use crate::telemetry::{AddOns, Telemetry};
 use crate::vwires::Vwires;
@@ -40,6 +41,8 @@ pub(crate) struct Daemon {
     pub(crate) renaming: Renaming,
     pub(crate) new_guests: NewGuests,
     pub(crate) ssh: grpc::SshAuthority,
+    pub(crate) sso: Sso,
+    pub(crate) renewing: grpc::Renewing,
     speedtest: speedtest::Server,
     viewers: Viewers,
     supervisor: Supervisor,
@@ -58,6 +61,7 @@ pub(crate) enum Input {
     Job(Job),
     Signal(SignalRequest),
     Rego(RegoResults, RegoRequest),
+    Sso(sso::Outcome),
     /// A guest or a wire has reached its deadline.
     Deadline,
     /// The service manager expects a sign of life, which the review sends.
@@ -180,6 +184,8 @@ impl Daemon {
             renaming: Renaming::default(),
             new_guests: NewGuests::default(),
             ssh: grpc::SshAuthority::default(),
+            sso: Sso::new(driver),
+            renewing: grpc::Renewing::default(),
             speedtest: speedtest::Server::default(),
             viewers: Viewers::default(),
             supervisor: Supervisor::from_environment(),
@@ -282,6 +288,7 @@ impl Extension for Daemon {
             Some(job) = self.jobs.recv() => Input::Job(job),
             request = self.signals.next() => Input::Signal(request),
             Some(Ok((results, request))) = self.rego.join_next() => Input::Rego(results, request),
+            outcome = self.sso.next_outcome() => Input::Sso(outcome),
             () = sleep_until(deadline) => Input::Deadline,
             () = sleep_until(self.supervisor.deadline()) => Input::Heartbeat,
         }
@@ -300,6 +307,7 @@ impl Extension for Daemon {
             Input::Rego(results, request) => {
                 driver.node.access_mut().handle_rego(&request, results)
             }
+            Input::Sso(outcome) => self.sso.handle_outcome(outcome, driver),
             Input::Deadline | Input::Heartbeat => {}
         }
 
@@ -326,6 +334,8 @@ impl Extension for Daemon {
         self.new_guests.review(driver);
         let have_guests_changed = self.new_guests.deadline() != guest_deadline;
         let has_answered = grpc::host_for_users(driver) | self.ssh.review(driver);
+        let has_ended_renewal = self.renewing.review(driver);
+        self.sso.review(driver);
 
         let have_wires_changed = self.review_wires(driver);
 
@@ -346,7 +356,7 @@ impl Extension for Daemon {
                 .spawn(async { (rego::evaluate(&request).await, request) });
         }
 
-        have_guests_changed || has_answered || have_wires_changed
+        have_guests_changed || has_answered || has_ended_renewal || have_wires_changed
     }
 }
 

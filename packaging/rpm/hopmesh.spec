@@ -18,7 +18,7 @@ License: MIT OR Apache-2.0
 AutoReqProv: no
 Requires(post): systemd
 Requires(preun): coreutils, findutils
-Recommends: nftables, polkit
+Recommends: ca-certificates, nftables, polkit
 
 %description
 One invite adds a machine to the network. Machines stay connected after

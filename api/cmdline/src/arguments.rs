@@ -52,7 +52,7 @@ pub struct Global {
     pub wide: bool,
 }
 
-/// Options of `up` and `join`.
+/// Options of `up`, `join` and `login`.
 #[derive(Debug, Args)]
 pub struct StartOptions {
     /// Name of this machine when it creates or joins a network (default: the host name)
@@ -91,6 +91,26 @@ pub struct JoinArguments {
     /// Accept only the link of an open network, which gives its admins less power than an invite
     #[arg(long)]
     pub public: bool,
+    /// The options that `up` has too.
+    #[command(flatten)]
+    pub start: StartOptions,
+}
+
+/// Arguments of `login`.
+#[derive(Debug, Args)]
+pub struct LoginArguments {
+    /// Link from `hopmesh sso link`; a member needs none
+    #[arg(value_name = "LINK")]
+    pub link: Option<String>,
+    /// Enter a code on another device, instead of using a browser on this machine
+    #[arg(long)]
+    pub code: bool,
+    /// Join as a CI job or a pod, with the token in this file (-: standard input)
+    #[arg(long, value_name = "FILE", conflicts_with = "code", requires = "link")]
+    pub token_file: Option<PathBuf>,
+    /// Only print the audience of a token that no other machine can use
+    #[arg(long, conflicts_with_all = ["code", "token_file"], requires = "link")]
+    pub print_audience: bool,
     /// The options that `up` has too.
     #[command(flatten)]
     pub start: StartOptions,

@@ -4,7 +4,7 @@
 use std::env;
 use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use platform::{process, service, terminal};
@@ -13,10 +13,12 @@ use wire::invite::InviteRole;
 use zeroize::Zeroizing;
 
 use crate::Failure;
-use crate::arguments::JoinArguments;
+use crate::arguments::{JoinArguments, LoginArguments};
 
 /// Maximum size of the input, in bytes. Invites and recovery keys are shorter, even with spaces.
 const INPUT_LENGTH_MAX: u64 = 4096;
+/// Maximum size of a file with a token, keys or certificates, in bytes.
+const FILE_LENGTH_MAX: usize = 32 << 10;
 /// Lines that are pasted together arrive within this time.
 const PASTE_PAUSE: Duration = Duration::from_millis(100);
 /// The environment variable with the invite.
@@ -125,6 +127,59 @@ impl JoinArguments {
             .clone()
             .or(from_environment)
             .or_else(|| service::credential(CREDENTIAL))
+    }
+}
+
+impl LoginArguments {
+    /// The link, if one is given.
+    ///
+    /// # Errors
+    /// If the text is not the link for logins.
+    pub fn read_link(&self) -> Result<Option<Invite>, Failure> {
+        let Some(text) = &self.link else {
+            return Ok(None);
+        };
+        let message = match text.parse::<Invite>() {
+            Ok(link) if link.is_for_logins() => return Ok(Some(link)),
+            Ok(_) => "this is an invite, which needs no login: run `hopmesh join`, and paste it",
+            Err(_) => {
+                "this is not a link for single sign-on: copy the whole line that `hopmesh sso link` prints"
+            }
+        };
+        Err(Failure::Usage(message.to_owned()))
+    }
+
+    /// Whether a person logs in, and not a CI job or a pod.
+    #[must_use]
+    pub fn is_for_person(&self) -> bool {
+        self.token_file.is_none() && !self.print_audience
+    }
+}
+
+/// Reads a small text file, or standard input for `-`, without the white space around it.
+///
+/// # Errors
+/// If it cannot be read, is empty, or has more than 32 KiB.
+pub fn read_file(path: &Path) -> Result<Zeroizing<String>, Failure> {
+    let (name, source): (_, io::Result<Box<dyn Read>>) = if path == Path::new("-") {
+        ("standard input".to_owned(), Ok(Box::new(io::stdin())))
+    } else {
+        let file = File::open(path).map(|file| Box::new(file) as _);
+        (path.display().to_string(), file)
+    };
+
+    let mut text = Zeroizing::new(String::new());
+    let read = source.and_then(|it| {
+        it.take(FILE_LENGTH_MAX as u64 + 1)
+            .read_to_string(&mut text)
+    });
+    match read {
+        Err(error) => Err(Failure::Failed(format!("cannot read {name}: {error}"))),
+        Ok(length) if length > FILE_LENGTH_MAX => {
+            Err(Failure::Failed(format!("{name} is larger than 32 KiB")))
+        }
+        Ok(_) if text.trim().is_empty() => Err(Failure::Failed(format!("{name} is empty"))),
+        Ok(_) => Ok(Zeroizing::new(text.trim().to_owned())),
     }
 }
 

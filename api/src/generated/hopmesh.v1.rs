@@ -9506,12 +9506,14 @@ pub struct TagReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Pairs {
-    /// All pairs.
+    /// Not sent.
     Unspecified = 0,
     /// Those that belong to the same user.
     SameOwner = 1,
     /// All others.
     Unrelated = 2,
+    /// All pairs.
+    All = 3,
 }
 impl Pairs {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -9523,6 +9525,7 @@ impl Pairs {
             Self::Unspecified => "PAIRS_UNSPECIFIED",
             Self::SameOwner => "PAIRS_SAME_OWNER",
             Self::Unrelated => "PAIRS_UNRELATED",
+            Self::All => "PAIRS_ALL",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -9531,6 +9534,7 @@ impl Pairs {
             "PAIRS_UNSPECIFIED" => Some(Self::Unspecified),
             "PAIRS_SAME_OWNER" => Some(Self::SameOwner),
             "PAIRS_UNRELATED" => Some(Self::Unrelated),
+            "PAIRS_ALL" => Some(Self::All),
             _ => None,
         }
     }
@@ -13340,7 +13344,7 @@ pub struct CertifySshRequest {
     #[serde(serialize_with = "crate::json::base64")]
     pub public_key: ::prost::alloc::vec::Vec<u8>,
 }
-/// What ssh needs for a login.
+/// The certificate and the host key for a login.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertifySshReply {
@@ -13930,6 +13934,950 @@ pub mod ssh_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Request for the settings.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetSsoRequest {}
+/// The settings of the network.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SsoSettings {
+    /// The provider for people; absent: none.
+    #[prost(message, optional, tag = "1")]
+    pub provider: ::core::option::Option<Provider>,
+    /// The workloads, by name.
+    #[prost(message, repeated, tag = "2")]
+    pub workloads: ::prost::alloc::vec::Vec<Workload>,
+    /// The link for `hopmesh login`, which is no secret; absent without a provider and workloads.
+    #[prost(string, optional, tag = "3")]
+    pub link: ::core::option::Option<::prost::alloc::string::String>,
+    /// The audience of a workload's token for any machine of this network.
+    #[prost(string, tag = "4")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub audience: ::prost::alloc::string::String,
+    /// The redirect URI to register at the provider.
+    #[prost(string, tag = "5")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub redirect_uri: ::prost::alloc::string::String,
+    /// After a change: one sentence with the solution for each unwanted effect.
+    #[prost(string, repeated, tag = "6")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same warnings as data.
+    #[prost(message, repeated, tag = "7")]
+    pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+}
+/// An OpenID Connect provider, and the accounts that may join. They must meet all conditions, and one of `domains` and
+/// `permitted_groups` is required.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Provider {
+    /// Its issuer identifier, an HTTPS URL.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub issuer: ::prost::alloc::string::String,
+    /// The network's client ID.
+    #[prost(string, tag = "2")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub client_id: ::prost::alloc::string::String,
+    /// Root certificates in PEM; absent: those of the system.
+    #[prost(string, optional, tag = "3")]
+    pub ca: ::core::option::Option<::prost::alloc::string::String>,
+    /// The scopes to request; empty: openid and email, and those of profile, groups and offline_access that it lists.
+    #[prost(string, repeated, tag = "4")]
+    pub scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether to leave out `prompt=consent`.
+    #[prost(bool, tag = "5")]
+    pub skips_consent: bool,
+    /// An address must be in one of these domains. The first gives short user names.
+    #[prost(string, repeated, tag = "6")]
+    pub domains: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// An account must be in one of these groups of the provider.
+    #[prost(string, repeated, tag = "7")]
+    pub permitted_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The value that each of these claims must have; a final `*` stands for any text.
+    #[prost(btree_map = "string, string", tag = "8")]
+    pub claims: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The claim that marks the address as verified; empty: email_verified.
+    #[prost(string, tag = "9")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub verified_claim: ::prost::alloc::string::String,
+    /// The claim with the groups; empty: groups.
+    #[prost(string, tag = "10")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub groups_claim: ::prost::alloc::string::String,
+    /// The groups of the network that follow those of the provider.
+    #[prost(message, repeated, tag = "11")]
+    pub groups: ::prost::alloc::vec::Vec<GroupMapping>,
+    /// How long a login is good: 60 seconds to 730 days; 0: 90 days.
+    #[prost(uint64, tag = "12")]
+    pub period_s: u64,
+    /// How often admins ask the provider: 5 seconds to 50 minutes; 0: 20 minutes.
+    #[prost(uint64, tag = "13")]
+    pub check_interval_s: u64,
+    /// Whether a login needs no refresh token, so that a disabled account keeps access until the login ends.
+    #[prost(bool, tag = "14")]
+    pub skips_checks: bool,
+    /// Whether a code admits a machine without a confirmation.
+    #[prost(bool, tag = "15")]
+    pub trusts_codes: bool,
+}
+/// The members of a group at the provider are in a group of the network.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupMapping {
+    /// The group at the provider.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub provider: ::prost::alloc::string::String,
+    /// The group of the network, one DNS label.
+    #[prost(string, tag = "2")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub network: ::prost::alloc::string::String,
+}
+/// CI jobs or pods that join with a token, as ephemeral members.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Workload {
+    /// Name, one DNS label.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub name: ::prost::alloc::string::String,
+    /// The `iss` claim of the tokens.
+    #[prost(string, tag = "2")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub issuer: ::prost::alloc::string::String,
+    /// The issuer's public keys as a JSON Web Key Set; absent: admins fetch them.
+    #[prost(string, optional, tag = "3")]
+    pub keys: ::core::option::Option<::prost::alloc::string::String>,
+    /// See Provider.ca.
+    #[prost(string, optional, tag = "4")]
+    pub ca: ::core::option::Option<::prost::alloc::string::String>,
+    /// See Provider.claims. At least one is required.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub claims: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The tags of the machines. At least one is required.
+    #[prost(string, repeated, tag = "6")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Request to replace the provider.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetProviderRequest {
+    /// All its settings.
+    #[prost(message, optional, tag = "1")]
+    pub provider: ::core::option::Option<Provider>,
+    /// The client's secret, if the provider demands one. Every member can read it.
+    #[prost(string, optional, tag = "2")]
+    pub client_secret: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// Request to remove the provider.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveProviderRequest {}
+/// Request to add or replace a workload.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetWorkloadRequest {
+    /// All its settings.
+    #[prost(message, optional, tag = "1")]
+    pub workload: ::core::option::Option<Workload>,
+}
+/// Request to remove a workload.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveWorkloadRequest {
+    /// Name of the workload.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub name: ::prost::alloc::string::String,
+}
+/// The values that a waiting machine shows.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmLoginRequest {
+    /// Name of the user.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub user: ::prost::alloc::string::String,
+    /// Name of the admin that serves the login.
+    #[prost(string, tag = "2")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub admin: ::prost::alloc::string::String,
+    /// The first 16 characters of the machine's id.
+    #[prost(string, tag = "3")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub machine: ::prost::alloc::string::String,
+}
+/// The machine may join.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmLoginReply {}
+/// Request to renew a login.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewLoginRequest {
+    /// Whether the person enters a code on another device, instead of using a browser on this machine.
+    #[prost(bool, tag = "1")]
+    pub uses_code: bool,
+}
+/// An instruction for the person, or the result.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoginStep {
+    /// The instruction. Parts of it come from the network.
+    #[prost(string, repeated, tag = "1")]
+    pub lines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The page that it names.
+    #[prost(string, optional, tag = "2")]
+    pub url: ::core::option::Option<::prost::alloc::string::String>,
+    /// Name of the user whose login is renewed.
+    #[prost(string, optional, tag = "3")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// Generated client implementations.
+pub mod sso_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Manages the identity provider and the workloads. The methods that change them require an admin.
+    #[derive(Debug, Clone)]
+    pub struct SsoClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl SsoClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> SsoClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SsoClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SsoClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the settings and the link.
+        pub async fn get(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetSsoRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Sso/Get");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Sso", "Get"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces the identity provider. This node must reach it.
+        pub async fn set_provider(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetProviderRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Sso/SetProvider",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Sso", "SetProvider"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes the identity provider. Nobody can log in any more, and no login ends.
+        pub async fn remove_provider(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveProviderRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Sso/RemoveProvider",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Sso", "RemoveProvider"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Adds or replaces a workload. This node must reach its issuer, unless it has keys.
+        pub async fn set_workload(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetWorkloadRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Sso/SetWorkload",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Sso", "SetWorkload"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes a workload. Its machines stay while they run.
+        pub async fn remove_workload(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveWorkloadRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Sso/RemoveWorkload",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Sso", "RemoveWorkload"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lets a machine join that has logged in with a code. Requires a machine of that user, or an admin.
+        pub async fn confirm(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfirmLoginRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmLoginReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Sso/Confirm");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Sso", "Confirm"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Renews the login of this machine's user. The stream ends after the step with `user`.
+        pub async fn renew(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RenewLoginRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::LoginStep>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Sso/Renew");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Sso", "Renew"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod sso_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with SsoServer.
+    #[async_trait]
+    pub trait Sso: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the settings and the link.
+        async fn get(
+            &self,
+            request: tonic::Request<super::GetSsoRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status>;
+        /// Replaces the identity provider. This node must reach it.
+        async fn set_provider(
+            &self,
+            request: tonic::Request<super::SetProviderRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status>;
+        /// Removes the identity provider. Nobody can log in any more, and no login ends.
+        async fn remove_provider(
+            &self,
+            request: tonic::Request<super::RemoveProviderRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status>;
+        /// Adds or replaces a workload. This node must reach its issuer, unless it has keys.
+        async fn set_workload(
+            &self,
+            request: tonic::Request<super::SetWorkloadRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status>;
+        /// Removes a workload. Its machines stay while they run.
+        async fn remove_workload(
+            &self,
+            request: tonic::Request<super::RemoveWorkloadRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status>;
+        /// Lets a machine join that has logged in with a code. Requires a machine of that user, or an admin.
+        async fn confirm(
+            &self,
+            request: tonic::Request<super::ConfirmLoginRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmLoginReply>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the Renew method.
+        type RenewStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::LoginStep, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Renews the login of this machine's user. The stream ends after the step with `user`.
+        async fn renew(
+            &self,
+            request: tonic::Request<super::RenewLoginRequest>,
+        ) -> std::result::Result<tonic::Response<Self::RenewStream>, tonic::Status>;
+    }
+    /// Manages the identity provider and the workloads. The methods that change them require an admin.
+    #[derive(Debug)]
+    pub struct SsoServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> SsoServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for SsoServer<T>
+    where
+        T: Sso,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/hopmesh.v1.Sso/Get" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetSvc<T: Sso>(pub Arc<T>);
+                    impl<T: Sso> tonic::server::UnaryService<super::GetSsoRequest>
+                    for GetSvc<T> {
+                        type Response = super::SsoSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetSsoRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sso>::get(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Sso/SetProvider" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetProviderSvc<T: Sso>(pub Arc<T>);
+                    impl<T: Sso> tonic::server::UnaryService<super::SetProviderRequest>
+                    for SetProviderSvc<T> {
+                        type Response = super::SsoSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetProviderRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sso>::set_provider(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetProviderSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Sso/RemoveProvider" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveProviderSvc<T: Sso>(pub Arc<T>);
+                    impl<
+                        T: Sso,
+                    > tonic::server::UnaryService<super::RemoveProviderRequest>
+                    for RemoveProviderSvc<T> {
+                        type Response = super::SsoSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveProviderRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sso>::remove_provider(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveProviderSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Sso/SetWorkload" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetWorkloadSvc<T: Sso>(pub Arc<T>);
+                    impl<T: Sso> tonic::server::UnaryService<super::SetWorkloadRequest>
+                    for SetWorkloadSvc<T> {
+                        type Response = super::SsoSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetWorkloadRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sso>::set_workload(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetWorkloadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Sso/RemoveWorkload" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveWorkloadSvc<T: Sso>(pub Arc<T>);
+                    impl<
+                        T: Sso,
+                    > tonic::server::UnaryService<super::RemoveWorkloadRequest>
+                    for RemoveWorkloadSvc<T> {
+                        type Response = super::SsoSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveWorkloadRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sso>::remove_workload(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveWorkloadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Sso/Confirm" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfirmSvc<T: Sso>(pub Arc<T>);
+                    impl<T: Sso> tonic::server::UnaryService<super::ConfirmLoginRequest>
+                    for ConfirmSvc<T> {
+                        type Response = super::ConfirmLoginReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfirmLoginRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sso>::confirm(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfirmSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Sso/Renew" => {
+                    #[allow(non_camel_case_types)]
+                    struct RenewSvc<T: Sso>(pub Arc<T>);
+                    impl<
+                        T: Sso,
+                    > tonic::server::ServerStreamingService<super::RenewLoginRequest>
+                    for RenewSvc<T> {
+                        type Response = super::LoginStep;
+                        type ResponseStream = T::RenewStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RenewLoginRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sso>::renew(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RenewSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for SsoServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "hopmesh.v1.Sso";
+    impl<T> tonic::server::NamedService for SsoServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// Request to forward a local port.
 #[derive(serde::Serialize)]
 #[derive(serde::Deserialize)]
@@ -14377,7 +15325,7 @@ pub struct User {
     #[prost(string, tag = "1")]
     #[serde(serialize_with = "crate::json::text")]
     pub name: ::prost::alloc::string::String,
-    /// Whether the user's devices and invites are blocked.
+    /// Whether an admin has blocked the user's devices and invites.
     #[prost(bool, tag = "2")]
     pub is_suspended: bool,
     /// The user's groups.
@@ -14395,6 +15343,31 @@ pub struct User {
     /// How many more machines can join with the user's invites. A reusable one counts once.
     #[prost(uint32, tag = "7")]
     pub invited: u32,
+    /// The state of the user's login at the identity provider.
+    #[prost(enumeration = "LoginState", tag = "8")]
+    #[serde(serialize_with = "crate::json::name::<LoginState, _>")]
+    #[serde(deserialize_with = "crate::json::number::<LoginState, _>")]
+    pub login: i32,
+    /// The e-mail address of the latest login, or the one that is expected.
+    #[prost(string, optional, tag = "9")]
+    pub address: ::core::option::Option<::prost::alloc::string::String>,
+    /// The time until an admin ends the login; absent unless it is valid, and the network has a provider.
+    #[prost(uint64, optional, tag = "10")]
+    pub login_left_s: ::core::option::Option<u64>,
+}
+/// Request to change the account of a user.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkUserRequest {
+    /// Name of the user.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub name: ::prost::alloc::string::String,
+    /// The first account that logs in with this verified address becomes the user's; absent: the user needs no login.
+    #[prost(string, optional, tag = "2")]
+    pub address: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Request for all users.
 #[derive(serde::Serialize)]
@@ -14549,6 +15522,51 @@ pub struct ChangeGroupReply {
     /// The same warnings as data.
     #[prost(message, repeated, tag = "4")]
     pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+}
+/// The state of a user's login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum LoginState {
+    /// Not sent.
+    Unspecified = 0,
+    /// The user has no account at the provider, and needs no login.
+    Unlinked = 1,
+    /// An admin has linked the user to an address, which has not logged in yet.
+    Expected = 2,
+    /// The user is logged in.
+    Valid = 3,
+    /// The login has ended, so the user's devices and invites are blocked.
+    Ended = 4,
+    /// Two accounts have logged in as this user, whose devices and invites are blocked.
+    Disputed = 5,
+}
+impl LoginState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "LOGIN_STATE_UNSPECIFIED",
+            Self::Unlinked => "LOGIN_STATE_UNLINKED",
+            Self::Expected => "LOGIN_STATE_EXPECTED",
+            Self::Valid => "LOGIN_STATE_VALID",
+            Self::Ended => "LOGIN_STATE_ENDED",
+            Self::Disputed => "LOGIN_STATE_DISPUTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "LOGIN_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "LOGIN_STATE_UNLINKED" => Some(Self::Unlinked),
+            "LOGIN_STATE_EXPECTED" => Some(Self::Expected),
+            "LOGIN_STATE_VALID" => Some(Self::Valid),
+            "LOGIN_STATE_ENDED" => Some(Self::Ended),
+            "LOGIN_STATE_DISPUTED" => Some(Self::Disputed),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod users_client {
@@ -14762,6 +15780,25 @@ pub mod users_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "SetLimit"));
             self.inner.unary(req, path, codec).await
         }
+        /// Forgets the account and the login of a user, and says which account may take their place.
+        pub async fn link(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LinkUserRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Users/Link");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "Link"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Gives a machine or a guest to a user, or takes it away.
         pub async fn assign(
             &mut self,
@@ -14854,6 +15891,11 @@ pub mod users_server {
         async fn set_limit(
             &self,
             request: tonic::Request<super::SetUserLimitRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status>;
+        /// Forgets the account and the login of a user, and says which account may take their place.
+        async fn link(
+            &self,
+            request: tonic::Request<super::LinkUserRequest>,
         ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status>;
         /// Gives a machine or a guest to a user, or takes it away.
         async fn assign(
@@ -15194,6 +16236,49 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetLimitSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Users/Link" => {
+                    #[allow(non_camel_case_types)]
+                    struct LinkSvc<T: Users>(pub Arc<T>);
+                    impl<T: Users> tonic::server::UnaryService<super::LinkUserRequest>
+                    for LinkSvc<T> {
+                        type Response = super::UserReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LinkUserRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::link(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LinkSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -16645,6 +17730,7 @@ impl crate::Named for Pairs {
             Self::Unspecified => "unknown",
             Self::SameOwner => "same-owner",
             Self::Unrelated => "unrelated",
+            Self::All => "all",
         }
     }
 }
@@ -16711,6 +17797,18 @@ impl crate::Named for ChangeKind {
             Self::Changed => "changed",
             Self::Removed => "removed",
             Self::Present => "present",
+        }
+    }
+}
+impl crate::Named for LoginState {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unknown",
+            Self::Unlinked => "unlinked",
+            Self::Expected => "expected",
+            Self::Valid => "valid",
+            Self::Ended => "ended",
+            Self::Disputed => "disputed",
         }
     }
 }

@@ -31,6 +31,14 @@ impl<'w> ProgressLine<'w> {
     }
 
     pub(super) fn show(&mut self, step: &Progress) {
+        if let Progress::Prompt(instruction) = step {
+            self.clear();
+            for line in &instruction.lines {
+                self.write(&format!("{}\n", sdk::clean(line)));
+            }
+            return;
+        }
+
         let Some(title) = &self.title else { return };
         if self.is_terminal {
             let text = sdk::clean(&format!("{title}: {step}"));

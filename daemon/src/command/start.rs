@@ -1,4 +1,4 @@
-//! `up` and `join`: run the node in this process, or prepare its start as a service.
+//! `up`, `join` and `login`: run the node in this process, or prepare its start as a service.
 
 use std::cell::RefCell;
 use std::io::{self, IsTerminal, Write};
@@ -6,12 +6,13 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use clap::Subcommand;
-use cmdline::arguments::{JoinArguments, UpArguments};
+use cmdline::arguments::{JoinArguments, LoginArguments, StartOptions, UpArguments};
 use cmdline::configuration::ConfigFile;
 use cmdline::ready::{self, Change, Prepared};
 use cmdline::{Context, Failure, input};
 use futures_util::TryFutureExt;
 use hopmesh::engine::{Launch, offline};
+use overlay::LoginMethod;
 use platform::advice::{ROOT, WITH_PRIVILEGES};
 use platform::{file, process, service};
 use wire::Invite;
@@ -30,18 +31,31 @@ pub(super) enum Start {
     /// Join a network with an invite, and run this machine's node
     #[command(mut_arg("foreground", |flag| flag.hide(true)))]
     Join(JoinArguments),
+    /// Join a network through its identity provider, and run this machine's node
+    #[command(mut_arg("foreground", |flag| flag.hide(true)))]
+    Login(LoginArguments),
 }
 
 impl Start {
     /// Runs the node until a signal or a command stops it.
     pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
-        let (Self::Up(UpArguments { start, .. }) | Self::Join(JoinArguments { start, .. })) = &self;
-        context.prepare_start(start.userspace)?;
+        context.prepare_start(self.options().userspace)?;
         let invite = self.select_network(context, err)?;
+        if let (
+            Self::Login(LoginArguments {
+                print_audience: true,
+                ..
+            }),
+            Some(link),
+        ) = (&self, &invite)
+        {
+            return print_audience(link, context);
+        }
         let is_member = offline::is_member(&context.paths.state_dir);
 
         if is_member
-            && matches!(&self, Self::Join(join) if !join.start.foreground)
+            && self.is_joining()
+            && !self.options().foreground
             && let Some(status) = running_status(context)?
         {
             invite
@@ -56,7 +70,7 @@ impl Start {
         let params = self.params(invite, context)?;
         let level = params.settings.log.level;
         // Without a terminal, the output of `up` is the log of a supervisor.
-        let is_watched = matches!(self, Self::Join(_)) || io::stderr().is_terminal();
+        let is_watched = self.is_joining() || io::stderr().is_terminal();
         log::start(if is_watched {
             log::only_problems(level)
         } else {
@@ -75,7 +89,7 @@ impl Start {
             &mut |step| line.borrow_mut().show(step),
             |status, invite| {
                 line.borrow_mut().clear();
-                if matches!(self, Self::Join(_)) {
+                if self.is_joining() {
                     outcome = ready::require_membership(context, &status);
                 }
                 if outcome.is_err() {
@@ -140,7 +154,20 @@ impl Start {
         })
     }
 
-    /// Reads the invite of `join`, which selects the network unless the command line does. A member
+    fn options(&self) -> &StartOptions {
+        match self {
+            Self::Up(up) => &up.start,
+            Self::Join(join) => &join.start,
+            Self::Login(login) => &login.start,
+        }
+    }
+
+    /// Whether the command is for a network that exists.
+    fn is_joining(&self) -> bool {
+        !matches!(self, Self::Up(_))
+    }
+
+    /// Reads the invite of `join` or the link of `login`, which selects the network unless the command line does. A member
     /// needs no invite.
     fn select_network(
         &self,
@@ -152,18 +179,15 @@ impl Start {
             Self::Join(join) => {
                 join.read_invite(offline::is_member(&context.paths.state_dir), err)?
             }
+            Self::Login(login) => login.read_link()?,
         };
 
         match &invite {
             Some(invite) if context.global.network.is_none() => {
                 context.select_network(invite.network_name.as_str());
             }
-            None if matches!(self, Self::Join(_))
-                && !offline::is_member(&context.paths.state_dir) =>
-            {
-                let advice = "run `hopmesh invite` on an admin's machine, and paste its output \
-                    here, or set HOPMESH_INVITE";
-                return Err(Failure::Usage(format!("no invite: {advice}")));
+            None if self.is_joining() && !offline::is_member(&context.paths.state_dir) => {
+                return Err(self.lacks_invite());
             }
             Some(_) | None => context.require_network()?,
         }
@@ -177,12 +201,22 @@ impl Start {
         Ok(invite)
     }
 
+    fn lacks_invite(&self) -> Failure {
+        let message = if matches!(self, Self::Login(_)) {
+            "no link: add the one that `hopmesh sso link` prints on a member"
+        } else {
+            "no invite: run `hopmesh invite` on an admin's machine, and paste its output here, or \
+             set HOPMESH_INVITE"
+        };
+        Failure::Usage(message.to_owned())
+    }
+
     /// The title of the progress line. With `--json` there is no progress output.
     fn title(&self, context: &Context<'_>, is_member: bool) -> Option<String> {
         let title = match self {
             _ if is_member => "Starting".to_owned(),
             Self::Up(_) => format!("Creating {}", context.network()),
-            Self::Join(_) => format!("Joining {}", context.network()),
+            Self::Join(_) | Self::Login(_) => format!("Joining {}", context.network()),
         };
         (!context.json()).then_some(title)
     }
@@ -193,8 +227,7 @@ impl Start {
         invite: Option<Invite>,
         context: &Context<'_>,
     ) -> Result<LaunchParams, Failure> {
-        let (Self::Up(UpArguments { start, .. }) | Self::Join(JoinArguments { start, .. })) = self;
-
+        let start = self.options();
         let mut file = ConfigFile::of(context);
         let settings = file
             .read()
@@ -203,10 +236,13 @@ impl Start {
         // The node may run in another working directory.
         file.path = std::path::absolute(&file.path).unwrap_or(file.path);
 
-        let launch = match invite {
-            Some(invite) => Launch::Join(Box::new(invite)),
-            None if matches!(self, Self::Up(up) if up.open) => Launch::Open,
-            None => Launch::Up,
+        let launch = match (invite, self) {
+            (Some(link), Self::Login(login)) => {
+                Launch::Login(Box::new(link), method_of(login, context)?)
+            }
+            (Some(invite), _) => Launch::Join(Box::new(invite)),
+            (None, Self::Up(up)) if up.open => Launch::Open,
+            (None, _) => Launch::Up,
         };
         let network = match context.global.state_dir {
             // The directory knows the name of its network.
@@ -227,6 +263,25 @@ impl Start {
             file,
         })
     }
+}
+
+/// A member only starts, so its token may be gone.
+fn method_of(login: &LoginArguments, context: &Context<'_>) -> Result<LoginMethod, Failure> {
+    Ok(match &login.token_file {
+        Some(path) if !offline::is_member(&context.paths.state_dir) => {
+            LoginMethod::Token(input::read_file(path)?)
+        }
+        _ if login.code => LoginMethod::Code,
+        _ => LoginMethod::Browser,
+    })
+}
+
+fn print_audience(link: &Invite, context: &mut Context<'_>) -> Result<(), Failure> {
+    if context.state_dir().is_none() {
+        platform::paths::create_state_root();
+    }
+    let audience = offline::bound_audience(&context.paths.state_dir, link).map_err(failed)?;
+    context.print(&serde_json::json!({ "audience": audience }), [&audience])
 }
 
 /// If the command would create the default network, another one for which a failed `join` has left

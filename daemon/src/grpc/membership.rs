@@ -422,6 +422,7 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
         is_ephemeral,
         uses,
         owner: parse_user(request.user.as_deref())?,
+        workload: None,
     })
 }
 
@@ -609,7 +610,9 @@ mod tests {
             is_ephemeral,
             uses,
             owner,
+            workload,
         } = parse_invite(request).unwrap();
+        assert_eq!(workload, None);
         assert_eq!(owner, "ana".parse().ok());
         assert!(is_ephemeral && uses == Some(1));
         assert_eq!(

@@ -19,6 +19,7 @@ mod revocation;
 mod routes;
 mod services;
 mod ssh;
+mod sso;
 mod tunnels;
 mod users;
 mod viewers;
@@ -28,6 +29,7 @@ pub(crate) use diagnosis::{path_choice, status};
 pub(crate) use guests::{GuestNetwork, NewGuests, guest_network, guests, host_for_users};
 pub(crate) use membership::Renaming;
 pub(crate) use ssh::SshAuthority;
+pub(crate) use sso::Renewing;
 pub(crate) use viewers::Viewers;
 
 use std::future::ready;
@@ -47,6 +49,7 @@ use api::records_server::{self, RecordsServer};
 use api::routes_server::{self, RoutesServer};
 use api::services_server::{self, ServicesServer};
 use api::ssh_server::{self, SshServer};
+use api::sso_server::{self, SsoServer};
 use api::tunnels_server::{self, TunnelsServer};
 use api::users_server::{self, UsersServer};
 use api::wires_server::{self, WiresServer};
@@ -230,6 +233,7 @@ fn answer(thread: ControlThread, caller: Caller, request: Request<Body>) -> Grpc
         routes_server::SERVICE_NAME => RoutesServer::new(thread).call(request),
         services_server::SERVICE_NAME => ServicesServer::new(thread).call(request),
         ssh_server::SERVICE_NAME => SshServer::new(SshService { thread, caller }).call(request),
+        sso_server::SERVICE_NAME => SsoServer::new(thread).call(request),
         tunnels_server::SERVICE_NAME => TunnelsServer::new(TunnelService {
             thread,
             caller: caller.uid,

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use overlay::{CommandError, Granted, UserCommands, UserOutcome, UserView};
+use overlay::{CommandError, Granted, Sso, UserCommands, UserOutcome, UserView};
 use platform::clock;
 use tonic::{Request, Response, Status};
 use wire::Name;
@@ -79,6 +79,14 @@ impl api::users_server::Users for ControlThread {
         let limit = parse_limit(request.limit)?;
         self.change_user(&request.name, move |users, name, now| {
             users.set_limit(name, limit, now)
+        })
+        .await
+    }
+
+    async fn link(&self, call: Request<api::LinkUserRequest>) -> Reply<api::UserReply> {
+        let api::LinkUserRequest { name, address } = call.into_inner();
+        self.change_user(&name, move |users, name, now| {
+            users.link(name, address.as_deref(), now)
         })
         .await
     }
@@ -172,7 +180,19 @@ fn parse_limit(limit: u32) -> Result<u16, Status> {
 }
 
 fn user(view: UserView) -> api::User {
+    let login = match &view.sso {
+        Sso::Disputed => api::LoginState::Disputed,
+        sso if sso.blocks() => api::LoginState::Ended,
+        Sso::Unlinked => api::LoginState::Unlinked,
+        Sso::Expected { .. } => api::LoginState::Expected,
+        Sso::Linked(_) => api::LoginState::Valid,
+    };
     api::User {
+        login: login.into(),
+        address: view.sso.address().map(str::to_owned),
+        login_left_s: view
+            .login_left_s
+            .filter(|_| login == api::LoginState::Valid),
         name: view.name.to_string(),
         is_suspended: view.is_suspended,
         groups: texts(&view.groups),

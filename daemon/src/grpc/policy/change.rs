@@ -286,7 +286,7 @@ fn abridge(changes: Vec<AccessChange>) -> (Vec<api::AccessChange>, u32) {
 
 fn pairs(relation: Option<Relation>) -> api::Pairs {
     match relation {
-        None => api::Pairs::Unspecified,
+        None => api::Pairs::All,
         Some(Relation::SameOwner) => api::Pairs::SameOwner,
         Some(Relation::Unrelated) => api::Pairs::Unrelated,
     }
