@@ -145,11 +145,12 @@ fn redactor(inputs: &Inputs, sections: &[Section]) -> Redactor {
     Redactor::new(hosts, mesh.filter_map(|prefix| prefix.parse().ok()))
 }
 
-/// The hosts in the URLs of streams, which paths and problems mention.
+/// The hosts in the URLs of streams and identity providers, which paths and problems mention.
 fn hosts_of_urls(text: &str) -> impl Iterator<Item = String> {
     let is_in_name = |letter: &char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
-    text.split("wss://")
-        .skip(1)
+    let after = |scheme| text.split(scheme).skip(1);
+    after("wss://")
+        .chain(after("https://"))
         .map(move |rest| rest.chars().take_while(is_in_name).collect())
 }
 

@@ -38,11 +38,17 @@ const OTHERS: [Group; 10] = [
         &["guest", "route", "exit", "broadcast"],
     ),
     (
-        "Control access",
+        "Access and keys",
         &[
-            "user", "group", "policy", "can", "ssh", "approve", "dismiss",
+            "policy",
+            "can",
+            "approve",
+            "dismiss",
+            "recovery",
+            "rotate-key",
         ],
     ),
+    ("People", &["user", "group", "sso", "login", "ssh"]),
     ("Watch the network", &["peers", "top", "web", "metrics"]),
     (
         "Find faults",
@@ -55,7 +61,6 @@ const OTHERS: [Group; 10] = [
             "bug-report",
         ],
     ),
-    ("Back up and replace keys", &["recovery", "rotate-key"]),
     (
         "For your own programs",
         &["forward", "nc", "whois", "record", "dht-node"],

@@ -28,6 +28,7 @@ mod ip;
 mod lifecycle;
 mod live;
 mod log;
+mod login;
 mod machines;
 mod maintenance;
 mod membership;
@@ -51,6 +52,7 @@ mod settings;
 mod shares;
 mod speedtest;
 mod ssh;
+mod sso;
 mod status;
 mod swarm;
 #[cfg(test)]
@@ -123,6 +125,8 @@ enum Command {
     Group(group::Group),
     #[command(subcommand)]
     Ssh(ssh::Ssh),
+    #[command(subcommand)]
+    Sso(sso::Sso),
     #[command(subcommand)]
     Network(network::Network),
     #[command(subcommand)]
@@ -280,6 +284,7 @@ fn dispatch(
         Command::User(command) => command.run(context, err),
         Command::Group(command) => command.run(context),
         Command::Ssh(command) => command.run(context),
+        Command::Sso(command) => command.run(context),
         Command::Network(command) => command.run(context),
         Command::Policy(command) => command.run(context),
         Command::Access(command) => command.run(context),

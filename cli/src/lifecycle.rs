@@ -1,4 +1,4 @@
-//! `up`, `join`, `down` and `leave`: start and stop the node of this machine.
+//! `up`, `join`, `login`, `down` and `leave`: start and stop the node of this machine.
 //!
 //! If the service is installed, `hopmeshd prepare` enrols the machine, and the service then runs
 //! the node. Enrolment and the first invite need the user's terminal, and can fail because of the
@@ -11,7 +11,9 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::Subcommand;
-use cmdline::arguments::{JoinArguments, LeaveArguments, StartOptions, UpArguments};
+use cmdline::arguments::{
+    JoinArguments, LeaveArguments, LoginArguments, StartOptions, UpArguments,
+};
 use cmdline::ready::{Change, Prepared, announce, require_membership};
 use cmdline::{Context, Failure};
 use platform::advice::privileged;
@@ -19,7 +21,7 @@ use platform::{clock, process, service};
 use serde_json::json;
 
 use super::client::Daemon;
-use super::{doctor, hopmeshd, invite, shares, ssh};
+use super::{doctor, hopmeshd, invite, login, shares, ssh};
 
 /// A router that maps ports answers at once. It takes some seconds to find that none does.
 const ROUTER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,6 +50,14 @@ pub(super) enum Command {
             the node, even with a used or expired invite. With --json, `changed` shows whether it \
             has done anything.")]
     Join(JoinArguments),
+    /// Join a network through its identity provider, or renew your login
+    #[command(after_help = "Example:\n  \
+            hopmesh login LINK\n  \
+            hopmesh login LINK --code\n  \
+            hopmesh login LINK --token-file /run/secrets/hopmesh/token\n\n\
+            An admin's machine must be online. On a member whose node is stopped, the command only \
+            starts the node.")]
+    Login(LoginArguments),
     /// Stop this machine's node; the machine remains a member
     #[command(after_help = "Example:\n  hopmesh down\n\n\
         The node stays down after a reboot, until `hopmesh up`.")]
@@ -78,6 +88,13 @@ impl Command {
                 arguments.hide_invite()?;
                 start(&arguments.start, Goal::Join, command_line, context, err)
             }
+            Self::Login(arguments) if arguments.print_audience => {
+                Err(hopmeshd::replace_process(command_line))
+            }
+            Self::Login(arguments) => match login::running_member(&arguments, context)? {
+                Some(daemon) => login::renew(&daemon, arguments.code, context, err),
+                None => start(&arguments.start, Goal::Join, command_line, context, err),
+            },
             Self::Down => down(context),
             Self::Leave(arguments) => leave(arguments.force, context),
         }

@@ -154,7 +154,7 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
     };
     if !suspended.is_empty() {
         let names = text::abridged(suspended.iter().cloned(), PROVISIONAL_SHOWN_MAX);
-        lines.push(format!("Machines of suspended users: {names}.").into());
+        lines.push(format!("Machines of suspended or logged-out users: {names}.").into());
     }
 
     if omitted_members > 0 {
@@ -179,7 +179,7 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
 /// The machines of suspended users, which are no peers. Empty if the daemon knows no users.
 fn suspended_machines(context: &Context<'_>) -> Vec<String> {
     let users = super::user::list(context).map(|reply| reply.users);
-    let suspended = users.into_iter().flatten().filter(|it| it.is_suspended);
+    let suspended = users.into_iter().flatten().filter(crate::user::is_blocked);
     suspended.flat_map(|user| user.machines).collect()
 }
 

@@ -304,7 +304,7 @@ fn access_line(what: &str, change: &api::AccessChange) -> String {
     let destinations = change.destinations.join(", ");
     let colon = if change.ports.is_empty() { "" } else { ": " };
     let pairs = match change.pairs() {
-        api::Pairs::Unspecified => "",
+        api::Pairs::All | api::Pairs::Unspecified => "",
         api::Pairs::SameOwner => ", only for the same owner",
         api::Pairs::Unrelated => ", except for the same owner",
     };

@@ -52,6 +52,20 @@ pub(super) enum User {
         #[arg(value_name = "COUNT", value_parser = clap::value_parser!(u32).range(0..=1000))]
         count: u32,
     },
+    /// Let the account with this address log in as an existing user
+    #[command(after_help = "Example:\n  hopmesh user link ana ana@example.org\n\n\
+        The account gets all devices and access of the user, and its login unblocks them. So for \
+        another person, run `hopmesh user add` first.")]
+    Link {
+        #[command(flatten)]
+        user: Named,
+        /// E-mail address at the identity provider
+        #[arg(value_name = "ADDRESS")]
+        address: String,
+    },
+    /// Forget a user's account; the devices then work without a login
+    #[command(after_help = "Example:\n  hopmesh user unlink ana")]
+    Unlink(Named),
     /// Give an existing machine or guest to a user
     #[command(after_help = "Example:\n  hopmesh user assign ana laptop")]
     Assign {
@@ -111,6 +125,8 @@ impl User {
             Self::Resume(Named { name }) => resume(name, context),
             Self::Remove { user, yes } => remove(user.name, yes, context, err),
             Self::Limit { user, count } => set_limit(user.name, count, context),
+            Self::Link { user, address } => link(user.name, Some(address), context),
+            Self::Unlink(Named { name }) => link(name, None, context),
             Self::Assign { user, machine } => assign(machine, Some(user.name), context),
             Self::Unassign { machine } => assign(machine, None, context),
         }
@@ -171,14 +187,10 @@ fn table(users: &[api::User]) -> Table<6> {
 
     let cell = |names: &[String]| text::cell((!names.is_empty()).then(|| names.join(" ")));
     for user in users {
-        let (state, tone) = if user.is_suspended {
-            ("suspended", Tone::Warning)
-        } else {
-            ("active", Tone::Good)
-        };
+        let (state, tone) = state(user);
         table.row([
             user.name.clone(),
-            state.to_owned(),
+            state,
             cell(&user.groups),
             cell(&devices(user)),
             user.invited.to_string(),
@@ -187,6 +199,35 @@ fn table(users: &[api::User]) -> Table<6> {
         table.colour("STATE", tone);
     }
     table
+}
+
+fn state(user: &api::User) -> (String, Tone) {
+    use api::LoginState::{Disputed, Ended, Expected, Unlinked, Unspecified, Valid};
+
+    let (state, tone) = match (user.login(), user.login_left_s) {
+        _ if user.is_suspended => ("suspended", Tone::Warning),
+        (Ended, _) => ("logged out", Tone::Warning),
+        (Disputed, _) => ("disputed", Tone::Warning),
+        (Expected, _) => ("awaits login", Tone::Good),
+        (Valid, Some(0)) => ("login overdue", Tone::Warning),
+        (Valid, Some(left_s)) => {
+            return (
+                format!("expires in {}", wire::rough_time(left_s)),
+                Tone::Good,
+            );
+        }
+        (Valid | Unlinked | Unspecified, _) => ("active", Tone::Good),
+    };
+    (state.to_owned(), tone)
+}
+
+/// Whether a user's devices are blocked.
+pub(super) fn is_blocked(user: &api::User) -> bool {
+    user.is_suspended
+        || matches!(
+            user.login(),
+            api::LoginState::Ended | api::LoginState::Disputed
+        )
 }
 
 fn devices(user: &api::User) -> Vec<String> {
@@ -223,6 +264,8 @@ fn resume(name: String, context: &mut Context<'_>) -> Result<(), Failure> {
     let line = if reply.user.as_ref().is_some_and(|user| user.is_suspended) {
         let status = context.command_line("status");
         format!("{name} stays blocked by a void removal: `{status}` says what to do.")
+    } else if reply.user.as_ref().is_some_and(is_blocked) {
+        format!("{name} is not suspended, but stays blocked until `hopmesh login` succeeds.")
     } else if reply.is_changed {
         format!("Resumed {}.", with_devices(&reply))
     } else {
@@ -267,6 +310,16 @@ fn set_limit(name: String, limit: u32, context: &mut Context<'_>) -> Result<(), 
         client.users().set_limit(request).await
     })?;
     context.print_ok(&reply, &[line])
+}
+
+fn link(name: String, address: Option<String>, context: &mut Context<'_>) -> Result<(), Failure> {
+    let line = match &address {
+        Some(address) => format!("The next account that logs in as {address} belongs to {name}."),
+        None => format!("The devices of {name} now work without a login."),
+    };
+    let request = api::LinkUserRequest { name, address };
+    let reply = client::call(context, async |client| client.users().link(request).await)?;
+    context.print_ok(&reply, &text::with_warnings(line, &reply.warnings))
 }
 
 fn assign(machine: String, user: Option<String>, context: &mut Context<'_>) -> Result<(), Failure> {

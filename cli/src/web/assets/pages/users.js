@@ -16,6 +16,10 @@ const LIMIT = { type: "number", min: 0, max: 1000 };
 
 const devicesOf = ({ machines, guests }) => [...machines, ...guests];
 
+const BLOCKING_LOGINS = { ended: "logged out", disputed: "disputed" };
+// Why the devices of a user are blocked, if they are.
+const blockOf = (user) => (user.is_suspended ? "suspended" : BLOCKING_LOGINS[user.login]);
+
 export function Users() {
   const { canAdminister } = useNetwork();
   const [invite, setInvite] = useSecret("user's invite");
@@ -43,13 +47,14 @@ function Invite({ invite, onDone }) {
 function UserList({ users, inviteFor }) {
   const { canAdminister } = useNetwork();
   const [search, setSearch] = useParameter("search");
-  const state = ({ is_suspended }) =>
-    html`<${State} tone=${is_suspended ? "warning" : "good"} text=${is_suspended ? "suspended" : "active"} />`;
+  const name = (user) => html`<strong>${user.name}</strong>${user.address && html`<small>${user.address}</small>`}`;
+  const state = (user) =>
+    html`<${State} tone=${blockOf(user) ? "warning" : "good"} text=${blockOf(user) ?? "active"} />`;
   const devices = (user) => html`
     <a href="/machines?search=${user.name}">${abridged(devicesOf(user)) || "None"}</a>
     <small>${count(user.invited, "open invite")}, limit ${user.limit}</small>`;
   const buttons = (user) => html`
-    ${!user.is_suspended && html`<button onClick=${() => inviteDevice(user, inviteFor)}>Invite</button>`}
+    ${!blockOf(user) && html`<button onClick=${() => inviteDevice(user, inviteFor)}>Invite</button>`}
     <button onClick=${() => edit(user)}>Edit</button>
     ${
       user.is_suspended
@@ -58,7 +63,7 @@ function UserList({ users, inviteFor }) {
     }
     <button class="destructive" onClick=${() => remove(user)}>Remove</button>`;
   const columns = [
-    { title: "User", cell: (it) => html`<strong>${it.name}</strong>` },
+    { title: "User", cell: name },
     { title: "State", cell: state },
     { title: "Groups", cell: (it) => it.groups.length > 0 && html`<${Badges} of=${it.groups} tone="good" />` },
     { title: "Devices", cell: devices },
