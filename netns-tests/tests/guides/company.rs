@@ -1,5 +1,7 @@
 //! Runs the guide for companies, which starts its own network.
 
+use serde_json::json;
+
 use super::reader::Reader;
 use super::world::{Package, World, address};
 
@@ -27,6 +29,21 @@ fn an_employee_has_access_from_her_first_day_to_her_last() {
 
         reader.through("user resume");
         await_wiki(&world, "200");
+
+        let set_account = |changes| {
+            world
+                .provider()
+                .set_account(world.machine("site"), "ana", &changes)
+        };
+        set_account(json!({ "groups": ["Operations"] }));
+        reader.through("user list");
+        await_wiki(&world, "200");
+
+        // An admin checks all accounts when it starts, and otherwise every 20 minutes.
+        set_account(json!({ "is_enabled": false }));
+        world.system("nas").shell("hopmesh down && hopmesh up");
+        world.await_output("laptop", "hopmesh status", "has ended");
+        await_wiki(&world, "000");
 
         reader.through("user remove");
         await_wiki(&world, "000");

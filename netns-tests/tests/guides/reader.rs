@@ -16,7 +16,8 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 pub(super) struct Reader<'a> {
     world: &'a World,
     steps: VecDeque<Step>,
-    /// The latest invite that a command has printed. Commands also get it as `$INVITE`.
+    /// The latest invite that a command has printed. Commands also get it as `$INVITE`, and as
+    /// `$LINK`.
     invite: String,
     root_key: String,
     /// The commands that run until Ctrl-C, each with its machine.
@@ -95,6 +96,11 @@ impl<'a> Reader<'a> {
                 output.unwrap_or_else(|| panic!("it printed no link: {}", process.stderr()));
             self.running.push((step.machine.clone(), process));
             output
+        } else if step.comment.contains("open the page") {
+            let login = self.start(step);
+            let machine = self.world.machine(&step.machine);
+            self.world.provider().log_in(machine, "ana", &login);
+            login.done(PATIENCE).ok()
         } else {
             self.start(step).done(PATIENCE).ok()
         };
@@ -129,7 +135,10 @@ impl<'a> Reader<'a> {
         let input = pasted
             .map(|(_, text)| format!("exec <<< {text}"))
             .unwrap_or_default();
-        let script = format!("cd; INVITE={}; {input}\n{}", self.invite, step.command);
+        let script = format!(
+            "cd; INVITE={}; LINK=$INVITE; {input}\n{}",
+            self.invite, step.command
+        );
         let words = [
             "runuser", "-u", "ada", "--", "bash", "-eo", "pipefail", "-c", &script,
         ];

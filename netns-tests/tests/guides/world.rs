@@ -8,7 +8,8 @@ use std::net::Ipv4Addr;
 
 use netns_tests::package::build;
 use netns_tests::{
-    Booted, DEADLINE, Internet, Machine, NatKind, Plan, Process, Router, wait_until,
+    Booted, DEADLINE, IdentityProvider, Internet, Machine, NatKind, Plan, Process, ProviderKind,
+    Router, wait_until,
 };
 
 use super::reader::PATIENCE;
@@ -40,6 +41,7 @@ pub(super) enum Package {
 /// A home, an office, a café and a hotel, and some machines on the internet.
 pub(super) struct World {
     _servers: Vec<Process>,
+    provider: OnceCell<IdentityProvider>,
     /// A machine boots when it gets its first command.
     machines: BTreeMap<String, (OnceCell<Booted>, Machine)>,
     package: Package,
@@ -92,6 +94,7 @@ impl World {
             machines.map(|machine| (machine.name().to_owned(), (OnceCell::new(), machine)));
         Self {
             _servers: servers,
+            provider: OnceCell::new(),
             machines: machines.collect(),
             package,
             home,
@@ -116,7 +119,7 @@ impl World {
     fn boot(&self, machine: &Machine) -> Booted {
         let system = Booted::desktop(machine);
         let hosts = format!(
-            "127.0.0.1 localhost {}\n{} home.example.org\n{} example.org proxy.example.org\n",
+            "127.0.0.1 localhost {}\n{} home.example.org\n{} example.org id.example.org proxy.example.org\n",
             machine.name(),
             self.home.wan4(),
             address(self.machine("site"))
@@ -133,6 +136,19 @@ impl World {
             }
         }
         system
+    }
+
+    /// The provider `id.example.org`, which `nas` trusts. It starts when it is first needed.
+    pub(super) fn provider(&self) -> &IdentityProvider {
+        self.provider.get_or_init(|| {
+            let site = self.machine("site");
+            let provider =
+                IdentityProvider::start(ProviderKind::OidcProvider, site, Some("id.example.org"));
+            let nas = self.system("nas");
+            nas.put(provider.ca().as_ref(), "root/provider.crt");
+            nas.shell("cat /root/provider.crt >> /etc/ssl/certs/ca-certificates.crt");
+            provider
+        })
     }
 
     /// Gives the output of `guest add` to the phone's WireGuard.

@@ -624,7 +624,7 @@ fn a_preview_lists_what_stays_allowed_and_only_the_add_ons_in_use() {
 
     let effect = preview(&[("node:b", "node:a tcp/22")]);
     let ssh = json!({ "is_gained": true, "sources": ["b"], "destinations": ["a"], "ports": "ping tcp/22",
-                      "pairs": "unknown" });
+                      "pairs": "all" });
     assert_eq!(effect["kept"], json!([ssh]));
     let lost = effect["changes"].to_string();
     assert!(

@@ -112,6 +112,7 @@ pub(crate) const LAB: Packages = Packages {
         "caddy",
         "dnsmasq-base",
         "firewalld",
+        "glewlwyd",
         "network-manager",
         "openresolv",
         "openssh-server",
