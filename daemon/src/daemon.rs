@@ -227,9 +227,11 @@ impl Daemon {
             supervisor,
             local_proxy,
             speedtest,
+            sso,
             waiting_for_end,
             ..
         } = self;
+        sso.finish_checks(&mut driver).await;
 
         // While sessions exist, the other ends still learn that their connections are closed.
         drop((local_proxy, speedtest));

@@ -14,13 +14,14 @@ mod workloads;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use hopmesh::engine::Driver;
 use overlay::{LoginOutcome, LoginTask, LoginWork};
 use platform::clock;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
+use tokio::time::timeout;
 use wire::login::LoginRefusal;
 
 pub(crate) use self::issuers::{Issuer, Issuers, Source, check_keys};
@@ -28,6 +29,8 @@ use self::people::Flows;
 
 /// Outcomes that can wait for the control thread. Further tasks wait for a place.
 const OUTCOMES_MAX: usize = 64;
+/// How long a node that stops waits for its checks.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(8);
 /// Characters of a reason that are kept. Parts of it come from the network.
 const DETAIL_LENGTH_MAX: usize = 300;
 
@@ -37,10 +40,15 @@ pub(crate) type Outcome = (u64, LoginOutcome);
 /// The running tasks. The Node limits their number.
 pub(crate) struct Sso {
     pub(crate) issuers: Arc<Issuers>,
-    tasks: BTreeMap<u64, AbortHandle>,
+    tasks: BTreeMap<u64, Running>,
     next_review: Option<Instant>,
     sender: mpsc::Sender<Outcome>,
     outcomes: mpsc::Receiver<Outcome>,
+}
+
+struct Running {
+    handle: AbortHandle,
+    is_check: bool,
 }
 
 /// Why a task has failed.
@@ -69,8 +77,10 @@ impl Sso {
         let mut has_new = false;
         while let Some(LoginTask { ticket, work }) = driver.node.logins_mut().poll_task() {
             let source = Source::new(self.issuers.clone(), driver.web_connector());
+            let is_check = matches!(work, LoginWork::Refresh { .. });
             let task = tokio::spawn(run(ticket, work, source, self.sender.clone()));
-            self.tasks.insert(ticket, task.abort_handle());
+            let handle = task.abort_handle();
+            self.tasks.insert(ticket, Running { handle, is_check });
             has_new = true;
         }
 
@@ -93,11 +103,22 @@ impl Sso {
         self.stop_unwanted(driver);
     }
 
+    /// Waits for the running checks. The provider may have replaced their refresh tokens, and the
+    /// loss of a new one would end its user's login.
+    pub(crate) async fn finish_checks(mut self, driver: &mut Driver) {
+        let finish = async {
+            while self.tasks.values().any(|task| task.is_check) {
+                let outcome = self.next_outcome().await;
+                self.handle_outcome(outcome, driver);
+            }
+        };
+        let _too_slow = timeout(FINISH_TIMEOUT, finish).await;
+    }
+
     fn stop_unwanted(&mut self, driver: &Driver) {
-        let is_unwanted =
-            |ticket: &u64, _: &mut AbortHandle| !driver.node.logins().waits_for(*ticket);
+        let is_unwanted = |ticket: &u64, _: &mut Running| !driver.node.logins().waits_for(*ticket);
         for (_, task) in self.tasks.extract_if(.., is_unwanted) {
-            task.abort();
+            task.handle.abort();
         }
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::{DEADLINE, Machine, Process, npm};
+use crate::{DEADLINE, Machine, Process, npm, wait_until};
 
 const DRIVER: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -148,6 +148,18 @@ impl IdentityProvider {
     pub fn forge(&self, forgery: &str) {
         fs::write(self.folder.join("forgery"), forgery)
             .expect("the test's folder must be writable");
+    }
+
+    /// Waits until `oidc-provider` has replaced a refresh token, and delays the rest of that check.
+    ///
+    /// # Panics
+    /// If no admin checks an account.
+    pub fn delay_next_check(&self) {
+        let file = self.folder.join("delay");
+        fs::write(&file, "yes").expect("the test's folder must be writable");
+        wait_until("an admin checks an account", DEADLINE, || {
+            (!file.exists()).then_some(())
+        });
     }
 
     /// A token of `oidc-provider` with these claims.

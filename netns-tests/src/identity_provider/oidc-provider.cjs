@@ -1,11 +1,12 @@
 // Runs npm's oidc-provider in the present folder, with a new signing key. Arguments: the folder of the packages, the issuer.
 //
 // The accounts are files in `accounts`. While the file `forgery` exists, each ID token is forged as it says.
-// POST /sign turns claims into a token, like the issuer of a CI service.
+// The file `delay` delays one request for user info. POST /sign turns claims into a token, like the issuer of a CI service.
 
 const fs = require("node:fs");
 const https = require("node:https");
 const { json } = require("node:stream/consumers");
+const { setTimeout } = require("node:timers/promises");
 
 const [packages, issuer] = process.argv.slice(2);
 const load = (name) => import(require.resolve(name, { paths: [packages] }));
@@ -57,6 +58,10 @@ async function main() {
     if (context.path === "/sign") {
       context.body = await sign(await json(context.req), read("forgery"));
       return;
+    }
+    if (context.path === "/me" && read("delay")) {
+      fs.rmSync("delay");
+      await setTimeout(2000);
     }
     await next();
     if (context.body?.id_token && read("forgery")) {

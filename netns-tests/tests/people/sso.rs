@@ -176,6 +176,20 @@ fn a_forged_or_foreign_token_and_a_wrong_account_admit_nobody() {
 }
 
 #[test]
+fn an_admin_that_stops_during_a_check_keeps_the_new_refresh_token() {
+    let lab = Lab::new();
+    let [host, laptop] = ["provider", "laptop"].map(|it| lab.machine(it));
+    let company = Company::new(ProviderKind::OidcProvider, &host, &lab, "--group SRE=ops");
+    company.log_in(&laptop, "ana");
+
+    company.provider.delay_next_check();
+    company.admin.stop();
+    company.set_account("ana", &json!({ "groups": ["SRE"] }));
+    company.admin.up();
+    await_output(&company.admin, "user list", "ops");
+}
+
+#[test]
 fn members_outlast_the_provider_and_logins_its_new_key() {
     let lab = Lab::new();
     let [host, laptop, desk] = ["provider", "laptop", "desk"].map(|it| lab.machine(it));
