@@ -22,6 +22,8 @@ pub const CODE_LOGINS_MAX: usize = 32;
 pub const PROVIDER_REQUEST_RATE: Rate = Rate::per_second(4, 64);
 /// Those of them from one prefix, which may be a whole office.
 pub const PREFIX_REQUEST_RATE: Rate = Rate::per_second(1, 32);
+/// Those of them through one member, which can invent prefixes.
+pub const RELAY_REQUEST_RATE: Rate = Rate::per_second(2, 32);
 /// Former admins in the link for logins. Each takes 8 of its 2048 characters.
 pub const LINK_FORMER_ADMINS_MAX: usize = 64;
 

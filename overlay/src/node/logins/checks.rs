@@ -85,6 +85,9 @@ impl Checks {
 
     /// Forgets everything about the previous provider.
     pub(super) fn handle_change(&mut self) {
+        for watch in self.watches.values_mut() {
+            watch.failure = None;
+        }
         *self = Self {
             watches: std::mem::take(&mut self.watches),
             running: std::mem::take(&mut self.running),

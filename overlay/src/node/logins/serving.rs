@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 use super::{LoginCommands, LoginOutcome, LoginWork, Tokens, VerifiedToken};
 use crate::limits::{
     CODE_LOGINS_MAX, LOGIN_IDLE, LOGIN_TIMEOUT, LOGINS_MAX, PREFIX_REQUEST_RATE,
-    PROVIDER_REQUEST_RATE,
+    PROVIDER_REQUEST_RATE, RELAY_REQUEST_RATE,
 };
 use crate::node::membership::{LoginApplicant, Origin};
 
@@ -24,9 +24,11 @@ use crate::node::membership::{LoginApplicant, Origin};
 #[derive(Default)]
 pub(super) struct Serving {
     attempts: BTreeMap<NodeId, Attempt>,
-    /// The requests to the provider: in all, and of each prefix that has caused some lately.
+    /// The requests to the provider: in all, and of each prefix and relay that has caused some
+    /// lately.
     budget: TokenBucket,
-    budgets: BTreeMap<u64, TokenBucket>,
+    prefix_budgets: BTreeMap<u64, TokenBucket>,
+    relay_budgets: BTreeMap<NodeId, TokenBucket>,
 }
 
 struct Attempt {
@@ -109,11 +111,21 @@ impl Serving {
 
     /// Whether a login from an origin may turn to the provider now.
     fn take_budget(&mut self, origin: Origin, now: Instant) -> bool {
-        self.budgets.retain(|_, bucket| !bucket.is_full(now));
-        let own = self.budgets.entry(origin.prefix).or_default();
-        own.has(PREFIX_REQUEST_RATE, 1, now)
-            && self.budget.take(PROVIDER_REQUEST_RATE, 1, now)
-            && own.take(PREFIX_REQUEST_RATE, 1, now)
+        self.prefix_budgets.retain(|_, it| !it.is_full(now));
+        self.relay_budgets.retain(|_, it| !it.is_full(now));
+
+        let of_prefix = self.prefix_budgets.entry(origin.prefix).or_default();
+        let mut budgets = vec![
+            (&mut self.budget, PROVIDER_REQUEST_RATE),
+            (of_prefix, PREFIX_REQUEST_RATE),
+        ];
+        if let Some(relay) = origin.relay {
+            let of_relay = self.relay_budgets.entry(relay).or_default();
+            budgets.push((of_relay, RELAY_REQUEST_RATE));
+        }
+
+        budgets.iter().all(|(it, rate)| it.has(*rate, 1, now))
+            && budgets.iter_mut().all(|(it, rate)| it.take(*rate, 1, now))
     }
 
     /// If `count_max` logins match, evicts the oldest of those whose prefix or relay has the most.
