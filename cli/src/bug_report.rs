@@ -228,8 +228,11 @@ mod tests {
             "{written}"
         );
         assert!(
-            hosts_of_urls("wss://a.example/x and wss://b-1.example:8443")
-                .eq(["a.example", "b-1.example"])
+            hosts_of_urls("wss://a.example/x, wss://b-1.example:8443 and https://id.example").eq([
+                "a.example",
+                "b-1.example",
+                "id.example"
+            ])
         );
     }
 

@@ -366,3 +366,47 @@ fn receive(stage: Stage, part: &Part) -> Stage {
     }
     cbor::decode(&bytes).map_or(Stage::Refused(LoginRefusal::InvalidToken), Stage::Received)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Identity;
+
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "virtual time counts from any instant"
+    )]
+    fn start() -> Instant {
+        Instant::now()
+    }
+
+    /// Tries one request from each origin, all at once. Returns how many may go to the provider.
+    fn granted(
+        serving: &mut Serving,
+        origins: impl Iterator<Item = Origin>,
+        now: Instant,
+    ) -> usize {
+        origins.filter(|it| serving.take_budget(*it, now)).count()
+    }
+
+    fn direct(prefix: u64) -> Origin {
+        let relay = None;
+        Origin { relay, prefix }
+    }
+
+    #[test]
+    fn a_flood_from_one_prefix_leaves_requests_for_others() {
+        let (mut serving, now) = (Serving::default(), start());
+        assert_eq!(granted(&mut serving, (0..100).map(|_| direct(0)), now), 32);
+        assert_eq!(granted(&mut serving, (1..100).map(direct), now), 32);
+    }
+
+    #[test]
+    fn a_relay_that_invents_prefixes_leaves_requests_for_others() {
+        let (mut serving, now) = (Serving::default(), start());
+        let relay = Some(Identity::generate([1; 32]).node());
+        let relayed = (0..100).map(|prefix| Origin { relay, prefix });
+        assert_eq!(granted(&mut serving, relayed, now), 32);
+        assert_eq!(granted(&mut serving, (100..200).map(direct), now), 32);
+    }
+}

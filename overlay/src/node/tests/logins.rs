@@ -15,7 +15,7 @@ use wire::{Candidate, Invite};
 use self::provider::IdentityProvider;
 use super::lab::Lab;
 use super::service::name;
-use crate::limits::{CODE_LOGINS_MAX, LOGIN_IDLE};
+use crate::limits::{CODE_LOGINS_MAX, LOGIN_ADMIN_PATIENCE, LOGIN_IDLE};
 use crate::state::{self, StateFile};
 use crate::{CommandError, JoinError, LoginMethod, LoginPrompt, LoginWork, Renewal};
 
@@ -318,6 +318,29 @@ fn a_stolen_authorization_code_admits_no_other_machine() {
     company.next_prompt(thief);
     company.deliver(thief, code);
     assert_eq!(company.finish(thief), refused(LoginRefusal::ForeignToken));
+}
+
+#[test]
+fn an_authorization_code_goes_to_no_second_admin() {
+    let mut company = Company::new();
+    company.enter_through(C);
+    let applicant = company.begin(LoginMethod::Browser);
+    let request = company.next_prompt(applicant);
+    let code = company.provider.authorize("1", request);
+    company.deliver(applicant, code);
+
+    let lab = &mut company.lab;
+    let redeems = |lab: &mut Lab, admin: usize| {
+        let mut logins = lab.machines[admin].node.logins_mut();
+        let mut tasks = std::iter::from_fn(|| logins.poll_task());
+        tasks.any(|task| matches!(task.work, LoginWork::Redeem { .. }))
+    };
+    lab.run(2 * SECOND);
+    let first = [A, B].into_iter().find(|admin| redeems(lab, *admin));
+    lab.machines[first.unwrap()].is_up = false;
+
+    lab.run(6 * LOGIN_ADMIN_PATIENCE);
+    assert!(!redeems(lab, A) && !redeems(lab, B));
 }
 
 #[test]
