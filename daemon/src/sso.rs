@@ -77,7 +77,7 @@ impl Sso {
         let mut has_new = false;
         while let Some(LoginTask { ticket, work }) = driver.node.logins_mut().poll_task() {
             let source = Source::new(self.issuers.clone(), driver.web_connector());
-            let is_check = matches!(work, LoginWork::Refresh { .. });
+            let is_check = is_check(&work);
             let task = tokio::spawn(run(ticket, work, source, self.sender.clone()));
             let handle = task.abort_handle();
             self.tasks.insert(ticket, Running { handle, is_check });
@@ -136,7 +136,7 @@ impl Reporter {
 }
 
 async fn run(ticket: u64, work: LoginWork, source: Source, outcomes: mpsc::Sender<Outcome>) {
-    let is_check = matches!(work, LoginWork::Refresh { .. });
+    let is_check = is_check(&work);
     let reporter = Reporter { ticket, outcomes };
 
     let outcome = carry_out(work, &source, &reporter).await;
@@ -150,6 +150,11 @@ async fn run(ticket: u64, work: LoginWork, source: Source, outcomes: mpsc::Sende
         LoginOutcome::Failed { refusal, detail }
     });
     reporter.send(outcome).await;
+}
+
+/// Whether this is the regular check of an account, for which no person waits.
+fn is_check(work: &LoginWork) -> bool {
+    matches!(work, LoginWork::Refresh { .. })
 }
 
 async fn carry_out(

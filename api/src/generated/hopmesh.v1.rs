@@ -14283,7 +14283,7 @@ pub mod sso_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Sso", "SetProvider"));
             self.inner.unary(req, path, codec).await
         }
-        /// Removes the identity provider. Nobody can log in any more, and no login ends.
+        /// Removes the identity provider. Nobody can log in any more, and logins no longer expire.
         pub async fn remove_provider(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveProviderRequest>,
@@ -14418,7 +14418,7 @@ pub mod sso_server {
             &self,
             request: tonic::Request<super::SetProviderRequest>,
         ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status>;
-        /// Removes the identity provider. Nobody can log in any more, and no login ends.
+        /// Removes the identity provider. Nobody can log in any more, and logins no longer expire.
         async fn remove_provider(
             &self,
             request: tonic::Request<super::RemoveProviderRequest>,
