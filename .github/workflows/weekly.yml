@@ -10,11 +10,11 @@ permissions:
   contents: read
 
 jobs:
-  # A change of the core alone does not run these in `.ci/run`.
-  add-ons:
+  # `.ci/run` leaves out the slow parts of these groups if a record says that they have passed.
+  lints-and-add-ons:
     uses: ./.github/workflows/debian.yml
     with:
-      command: cargo xtask test hub nsm share work
+      command: cargo xtask test lint hub nsm share work
   long:
     uses: ./.github/workflows/debian.yml
     with:

@@ -14,6 +14,7 @@ pub(crate) mod add_on;
 mod documents;
 mod fingerprint;
 mod formats;
+mod lint;
 mod nextest;
 mod platforms;
 mod portable;
@@ -24,7 +25,7 @@ mod summary;
 use std::thread;
 
 use crate::privilege::Privilege;
-use crate::process::{Failure, cargo, when_idle, workspace};
+use crate::process::{Failure, when_idle, workspace};
 use crate::setup::{packages, tools};
 use fingerprint::Fingerprint;
 use nextest::Nextest;
@@ -68,7 +69,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
     }
     match prepare(&selection, root) {
         Ok(Some(nextest)) => run_tests(&selection, &nextest, root, &mut summary),
-        Ok(None) => summary.merge(lint(&selection)),
+        Ok(None) => summary.merge(lint::run(&selection)),
         Err(failure) => summary.fail("preparation", &failure),
     }
     if !selection.filters.is_empty() && summary.is_empty() {
@@ -217,48 +218,13 @@ fn compute(selection: &Selection<'_>, nextest: &Nextest<'_>) -> Summary {
         };
         summary.nextest("sim", when_idle(&sim));
     }
-    summary.merge(lint(selection));
+    summary.merge(lint::run(selection));
     if selection.has_all_of(Group::Unit) {
         summary.cargo_test(
             "doctests",
             when_idle(&workspace("test", ["--no-fail-fast", "--doc"])),
         );
     }
-    summary
-}
-
-fn lint(selection: &Selection<'_>) -> Summary {
-    let mut summary = Summary::default();
-    if !selection.has(Group::Lint) {
-        return summary;
-    }
-    summary.check("fmt", when_idle(&cargo(["fmt", "--all", "--check"])));
-    documents::check(&mut summary);
-    // The check `advisories` is left out: its result changes without a change of ours.
-    let mut deny = tools::command("cargo-deny");
-    deny.args([
-        "--workspace",
-        "--locked",
-        "check",
-        "--hide-inclusion-graph",
-        "bans",
-        "licenses",
-        "sources",
-    ]);
-    summary.check("deny", when_idle(&deny));
-    summary.check(
-        "clippy",
-        when_idle(&workspace(
-            "clippy",
-            ["--all-targets", "--", "--deny", "warnings"],
-        )),
-    );
-    summary.check(
-        "clippy portable",
-        when_idle(portable::command("clippy").args(["--", "--deny", "warnings"])),
-    );
-    let mut doc = workspace("doc", ["--no-deps"]);
-    summary.check("doc", when_idle(doc.env("RUSTDOCFLAGS", "--deny warnings")));
     summary
 }
 

@@ -1,7 +1,7 @@
 //! The group of each add-on: which tests it has, and which programs only these need. The data is in
 //! the add-on's `netns-tests/group.rs`.
 
-use super::fingerprint::Fingerprint;
+use super::fingerprint::{Comments, Fingerprint};
 use crate::privilege::Privilege;
 use crate::process::Failure;
 use crate::setup::packages::Packages;
@@ -53,7 +53,9 @@ impl AddOn {
     /// Returns the fingerprint of the add-on, its tests and the API, if its tests have not passed
     /// with it.
     pub(super) fn untested(&self) -> Option<Fingerprint> {
-        Fingerprint::untested(&self.record(), |path, _| self.depends_on(path))
+        Fingerprint::untested(&self.record(), Comments::Ignored, |path, _| {
+            self.depends_on(path)
+        })
     }
 
     /// The file that contains the fingerprint with which its tests last passed.

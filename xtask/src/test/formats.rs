@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use super::add_on;
-use super::fingerprint::Fingerprint;
+use super::fingerprint::{Comments, Fingerprint};
 use crate::process::{Failure, cargo, checkout, run};
 
 /// The test program whose long tests run the oldest supported version.
@@ -68,7 +68,7 @@ pub(super) fn build_oldest() -> Result<(), Failure> {
 /// Returns the fingerprint of the files that define formats, if the tests of mixed networks have
 /// not passed with it.
 pub(super) fn untested() -> Option<Fingerprint> {
-    Fingerprint::untested(TESTED, defines_format)
+    Fingerprint::untested(TESTED, Comments::Ignored, defines_format)
 }
 
 fn handwritten() -> impl Iterator<Item = &'static str> {
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn only_the_code_of_formats_changes_the_fingerprint() {
-        let hash = |files| fingerprint::hash(files, defines_format);
+        let hash = |files| fingerprint::hash(files, Comments::Ignored, defines_format);
         let matters = |path, text: &str| hash(vec![(path, text.into())]) != hash(vec![]);
         assert!(matters("wire/src/invite.rs", "const LENGTH: usize = 1;"));
         assert!(matters(

@@ -27,13 +27,16 @@ const GROUPS: [(&str, Group); 7] = [
 /// The groups that run if none is named: all tests of the VPN.
 const VPN: [Group; 3] = [Group::Unit, Group::Sim, Group::Netns];
 
-/// Leaves out the slow tests of the add-ons that have not changed since those passed.
+/// Leaves out the slow lints and the slow tests of add-ons, if they have passed with the present
+/// sources.
 const IF_CHANGED: &str = "--if-changed";
 
 /// The checks that the user has asked for.
 pub(super) struct Selection<'a> {
     /// Whether the user has named no group.
     pub(super) is_default: bool,
+    /// Whether the user has given [`IF_CHANGED`].
+    pub(super) skips_unchanged: bool,
     pub(super) groups: Vec<Group>,
     pub(super) add_ons: Vec<&'static AddOn>,
     /// Add-ons of which only the unit tests run, because the others have passed with the present
@@ -53,6 +56,7 @@ impl<'a> Selection<'a> {
         let is_default = names.is_empty();
         let mut selection = Self {
             is_default,
+            skips_unchanged: !options.is_empty(),
             groups: vec![],
             add_ons: vec![],
             unchanged: vec![],
@@ -78,7 +82,7 @@ impl<'a> Selection<'a> {
                 )));
             }
         }
-        if !options.is_empty() {
+        if selection.skips_unchanged {
             (selection.add_ons, selection.unchanged) = selection
                 .add_ons
                 .iter()
