@@ -27,7 +27,7 @@ Usage: cargo xtask COMMAND
                      hub, nsm, share, work: the tests of an add-on; with `--if-changed`, only its
                      unit tests if the others have passed since it or the API changed;
                      lint: formatting, licences, clippy, documentation and links; with
-                     `--if-changed`, clippy and rustdoc only if they have not passed yet;
+                     `--if-changed`, clippy and rustdoc only after a change since they passed;
                      quick: compiles everything, and tests the packages that you have changed;
                      long: thousands of simulated networks and the slow tests, for releases;
                      platforms: builds for other systems, tested in emulators and containers

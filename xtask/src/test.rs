@@ -135,10 +135,10 @@ fn run_tests(
     summary: &mut Summary,
 ) {
     // A change during the run must not count as tested.
-    let untested: Vec<_> = selection
+    let fingerprints: Vec<_> = selection
         .add_ons
         .iter()
-        .filter_map(|add_on| add_on.untested())
+        .filter_map(|add_on| add_on.fingerprint())
         .collect();
     for add_on in &selection.unchanged {
         println!(
@@ -174,7 +174,7 @@ fn run_tests(
 
     if selection.filters.is_empty()
         && summary.is_success()
-        && let Err(failure) = untested.iter().try_for_each(Fingerprint::save)
+        && let Err(failure) = fingerprints.iter().try_for_each(Fingerprint::save)
     {
         summary.fail("fingerprints", &failure);
     }

@@ -1,7 +1,7 @@
 //! The group of each add-on: which tests it has, and which programs only these need. The data is in
 //! the add-on's `netns-tests/group.rs`.
 
-use super::fingerprint::{Comments, Fingerprint};
+use super::fingerprint::{Detail, Fingerprint};
 use crate::privilege::Privilege;
 use crate::process::Failure;
 use crate::setup::packages::Packages;
@@ -50,10 +50,9 @@ impl AddOn {
         self.tools.iter().try_for_each(Tool::provide)
     }
 
-    /// Returns the fingerprint of the add-on, its tests and the API, if its tests have not passed
-    /// with it.
-    pub(super) fn untested(&self) -> Option<Fingerprint> {
-        Fingerprint::untested(&self.record(), Comments::Ignored, |path, _| {
+    /// Returns the fingerprint of the add-on, its tests and the API.
+    pub(super) fn fingerprint(&self) -> Option<Fingerprint> {
+        Fingerprint::of(&self.record(), Detail::Code, |path, _| {
             self.depends_on(path)
         })
     }

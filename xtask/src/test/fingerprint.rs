@@ -1,8 +1,8 @@
-//! Notices changes of the files that some slow tests cover. A clean checkout has no earlier commit
-//! to compare with, so a committed file records the hash with which those tests last passed.
+//! Notices changes of the files that a slow check covers. A clean checkout has no earlier commit to
+//! compare with, so a committed file records the hash with which that check last passed.
 
 use std::fs;
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::process::Command;
 
 use crate::process::{Failure, checkout, output};
@@ -14,43 +14,48 @@ pub(super) struct Fingerprint {
     record: String,
 }
 
-/// Whether comments are part of a fingerprint.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Comments {
-    Included,
-    Ignored,
+/// What of a file counts.
+#[derive(Clone, Copy)]
+pub(super) enum Detail {
+    /// Its path and every byte.
+    Everything,
+    /// Its lines without comments and indentation.
+    Code,
 }
 
 impl Fingerprint {
     /// Returns the fingerprint of the files that `is_covered` accepts by their path and their text,
-    /// unless the file `record` has it already. Outside a git checkout there are no changes, so
-    /// this returns `None`.
-    pub(super) fn untested(
+    /// or `None` outside a git checkout. Untracked files count, unless git ignores them.
+    pub(super) fn of(
         record: &str,
-        comments: Comments,
+        detail: Detail,
         is_covered: impl Fn(&str, &str) -> bool,
     ) -> Option<Self> {
         let arguments = ["ls-files", "--cached", "--others", "--exclude-standard"];
         let listed = output(Command::new("git").current_dir(checkout()).args(arguments))?;
         let read = |path| Some((path, fs::read_to_string(checkout().join(path)).ok()?));
-        let hash = hash(
-            listed.lines().filter_map(read).collect(),
-            comments,
-            is_covered,
-        );
+        let files = listed.lines().filter_map(read).collect();
 
-        let tested = fs::read_to_string(checkout().join(record)).unwrap_or_default();
-        (tested != hash).then(|| Self {
-            hash,
+        Some(Self {
+            hash: hash(files, detail, is_covered),
             record: record.to_owned(),
         })
     }
 
-    /// Records that the tests have passed.
+    /// Whether the check has passed with these files.
+    pub(super) fn has_passed(&self) -> bool {
+        fs::read_to_string(checkout().join(&self.record)).is_ok_and(|hash| hash == self.hash)
+    }
+
+    /// Records that the check has passed, unless the record says so already.
     ///
     /// # Errors
     /// If the file cannot be written.
     pub(super) fn save(&self) -> Result<(), Failure> {
+        if self.has_passed() {
+            return Ok(());
+        }
+
         let Self { hash, record } = self;
         println!(
             "Commit {record}, so that CI need not repeat the slow checks that have just passed."
@@ -64,18 +69,23 @@ impl Fingerprint {
 /// costs a run.
 pub(super) fn hash(
     mut files: Vec<(&str, String)>,
-    comments: Comments,
+    detail: Detail,
     is_covered: impl Fn(&str, &str) -> bool,
 ) -> String {
     files.retain(|(path, text)| is_covered(path, text));
     files.sort();
+
     let mut hasher = DefaultHasher::new();
-    for (_, text) in &files {
-        let code = text
-            .lines()
-            .map(str::trim)
-            .filter(|line| comments == Comments::Included || !line.starts_with("//"));
-        code.for_each(|line| hasher.write(line.as_bytes()));
+    for (path, text) in &files {
+        match detail {
+            Detail::Everything => (path, text).hash(&mut hasher),
+            Detail::Code => code_of(text).for_each(|line| hasher.write(line.as_bytes())),
+        }
     }
     format!("{:016x}\n", hasher.finish())
+}
+
+fn code_of(text: &str) -> impl Iterator<Item = &str> {
+    let lines = text.lines().map(str::trim);
+    lines.filter(|line| !line.starts_with("//"))
 }

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use super::add_on;
-use super::fingerprint::{Comments, Fingerprint};
+use super::fingerprint::{Detail, Fingerprint};
 use crate::process::{Failure, cargo, checkout, run};
 
 /// The test program whose long tests run the oldest supported version.
@@ -66,9 +66,9 @@ pub(super) fn build_oldest() -> Result<(), Failure> {
 }
 
 /// Returns the fingerprint of the files that define formats, if the tests of mixed networks have
-/// not passed with it.
+/// not passed with it. Outside a git checkout, there is neither a change nor an oldest version.
 pub(super) fn untested() -> Option<Fingerprint> {
-    Fingerprint::untested(TESTED, Comments::Ignored, defines_format)
+    Fingerprint::of(TESTED, Detail::Code, defines_format).filter(|it| !it.has_passed())
 }
 
 fn handwritten() -> impl Iterator<Item = &'static str> {
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn only_the_code_of_formats_changes_the_fingerprint() {
-        let hash = |files| fingerprint::hash(files, Comments::Ignored, defines_format);
+        let hash = |files| fingerprint::hash(files, Detail::Code, defines_format);
         let matters = |path, text: &str| hash(vec![(path, text.into())]) != hash(vec![]);
         assert!(matters("wire/src/invite.rs", "const LENGTH: usize = 1;"));
         assert!(matters(

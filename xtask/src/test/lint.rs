@@ -1,7 +1,7 @@
 //! The group `lint`: formatting, documents, licences, clippy and rustdoc.
 
 use super::documents;
-use super::fingerprint::{Comments, Fingerprint};
+use super::fingerprint::{Detail, Fingerprint};
 use super::portable;
 use super::selection::{Group, Selection};
 use super::summary::Summary;
@@ -22,15 +22,15 @@ pub(super) fn run(selection: &Selection<'_>) -> Summary {
     documents::check(&mut summary);
     check_dependencies(&mut summary);
 
-    let untested = Fingerprint::untested(RECORD, Comments::Included, |path, _| is_input(path));
-    if selection.skips_unchanged && untested.is_none() {
+    let fingerprint = Fingerprint::of(RECORD, Detail::Everything, |path, _| is_input(path));
+    if selection.skips_unchanged && fingerprint.as_ref().is_some_and(Fingerprint::has_passed) {
         println!("clippy and rustdoc do not run, because they have passed with these sources");
         return summary;
     }
 
     check_code(&mut summary);
     if summary.is_success()
-        && let Err(failure) = untested.iter().try_for_each(Fingerprint::save)
+        && let Err(failure) = fingerprint.iter().try_for_each(Fingerprint::save)
     {
         summary.fail("lint", &failure);
     }
@@ -78,16 +78,26 @@ mod tests {
     use super::*;
     use crate::test::fingerprint;
 
-    #[test]
-    fn all_but_the_book_and_the_records_changes_the_fingerprint() {
-        let hash = |files| fingerprint::hash(files, Comments::Included, |path, _| is_input(path));
-        let matters = |path, text: &str| hash(vec![(path, text.into())]) != hash(vec![]);
+    fn hash(path: &str, text: &str) -> String {
+        let files = vec![(path, text.to_owned())];
+        fingerprint::hash(files, Detail::Everything, |path, _| is_input(path))
+    }
 
-        assert!(matters("wire/src/lib.rs", "/// A [broken] link."));
-        assert!(matters("wire/PROTOCOL.md", "Part of the documentation."));
-        assert!(matters("clippy.toml", "too-many-lines-threshold = 1"));
-        assert!(!matters("docs/guide/dns.md", "# Names"));
-        assert!(!matters("tests/compatibility/tested", "0"));
-        assert!(!matters(RECORD, "0"));
+    #[test]
+    fn comments_layout_and_paths_change_the_fingerprint() {
+        let original = hash("a.rs", "/// A.\nfn a() {}");
+        assert_ne!(original, hash("a.rs", "/// [A].\nfn a() {}"));
+        assert_ne!(original, hash("a.rs", "/// A.\n\nfn a() {}"));
+        assert_ne!(original, hash("b.rs", "/// A.\nfn a() {}"));
+    }
+
+    #[test]
+    fn only_the_book_and_the_records_are_left_out() {
+        for path in ["wire/src/lib.rs", "wire/PROTOCOL.md", "clippy.toml"] {
+            assert!(is_input(path), "{path}");
+        }
+        for path in ["docs/guide/dns.md", "tests/compatibility/tested", RECORD] {
+            assert!(!is_input(path), "{path}");
+        }
     }
 }

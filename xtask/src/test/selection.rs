@@ -86,7 +86,7 @@ impl<'a> Selection<'a> {
             (selection.add_ons, selection.unchanged) = selection
                 .add_ons
                 .iter()
-                .partition(|add_on| add_on.untested().is_some());
+                .partition(|add_on| !add_on.fingerprint().is_some_and(|it| it.has_passed()));
         }
         Ok(selection)
     }

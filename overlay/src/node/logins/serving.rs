@@ -372,6 +372,9 @@ mod tests {
     use super::*;
     use crate::Identity;
 
+    /// The burst of one prefix or relay: half of that of all requests.
+    const HALF: usize = 32;
+
     #[expect(
         clippy::disallowed_methods,
         reason = "virtual time counts from any instant"
@@ -397,8 +400,11 @@ mod tests {
     #[test]
     fn a_flood_from_one_prefix_leaves_requests_for_others() {
         let (mut serving, now) = (Serving::default(), start());
-        assert_eq!(granted(&mut serving, (0..100).map(|_| direct(0)), now), 32);
-        assert_eq!(granted(&mut serving, (1..100).map(direct), now), 32);
+        assert_eq!(
+            granted(&mut serving, (0..100).map(|_| direct(0)), now),
+            HALF
+        );
+        assert_eq!(granted(&mut serving, (1..100).map(direct), now), HALF);
     }
 
     #[test]
@@ -406,7 +412,7 @@ mod tests {
         let (mut serving, now) = (Serving::default(), start());
         let relay = Some(Identity::generate([1; 32]).node());
         let relayed = (0..100).map(|prefix| Origin { relay, prefix });
-        assert_eq!(granted(&mut serving, relayed, now), 32);
-        assert_eq!(granted(&mut serving, (100..200).map(direct), now), 32);
+        assert_eq!(granted(&mut serving, relayed, now), HALF);
+        assert_eq!(granted(&mut serving, (100..200).map(direct), now), HALF);
     }
 }
