@@ -1,15 +1,13 @@
 //! Which uplink and which transport a node uses: the system's preferred route, the settings in `[uplinks]`, and
 //! networks that throttle UDP.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use netns_tests::{
     DEADLINE, Internet, LinkConditions, Machine, NatKind, Plan, Router, Wire, hashed_transfer,
     iperf_server, iperf_tcp, peer, wait_until,
 };
-
-use serde_json::json;
 
 const MEGABYTE: usize = 1 << 20;
 /// Datagrams that probes and handshakes may need, against more than 700 for a megabyte.
@@ -20,7 +18,7 @@ const CONTROL_DATAGRAMS_MAX: u64 = 150;
 struct Scene {
     internet: Internet,
     _router: Router,
-    _carrier: Machine,
+    carrier: Machine,
     modem: Wire,
     laptop: Machine,
     server: Machine,
@@ -52,7 +50,7 @@ impl Scene {
         Self {
             internet,
             _router: router,
-            _carrier: carrier,
+            carrier,
             modem,
             laptop,
             server,
@@ -84,10 +82,16 @@ impl Scene {
         let _pings = self.laptop.ping_on(address, 200);
         self.pull_cable();
         self.laptop.await_ping(address, DEADLINE);
-        wait_until("the path is not relayed", DEADLINE, || {
-            let status = self.laptop.status();
-            (peer(&status, to.name())["path"]["hops"] == json!([])).then_some(())
-        });
+        // The path over the cable was direct too, so only the address tells the two apart.
+        wait_until(
+            "both directions are direct over the modem",
+            DEADLINE,
+            || {
+                let is_direct = direct_address(&self.laptop, to).is_some();
+                let public = direct_address(to, &self.laptop)?;
+                (is_direct && self.carrier.underlay().contains(&public)).then_some(())
+            },
+        );
         assert!(self.paid_for_transfers(to, address) > 1000);
 
         self.plug_cable();
@@ -95,6 +99,15 @@ impl Scene {
             (self.paid_for_transfers(to, address) < CONTROL_DATAGRAMS_MAX).then_some(())
         });
     }
+}
+
+/// Where one machine sends the packets for another, over UDP or TCP. `None` if there is no path, or
+/// only a relayed one.
+fn direct_address(from: &Machine, to: &Machine) -> Option<IpAddr> {
+    let status = from.status();
+    let remote = peer(&status, to.name())["path"]["remote"].as_str()?;
+    let remote: SocketAddr = remote.parse().expect("a remote is an address and a port");
+    Some(remote.ip().to_canonical())
 }
 
 fn await_reason(on: &Machine, to: &str, words: &str) {
