@@ -14,7 +14,7 @@ pub(super) struct Fingerprint {
     record: String,
 }
 
-/// What of a file counts.
+/// The parts of a file that are hashed.
 #[derive(Clone, Copy)]
 pub(super) enum Detail {
     /// Its path and every byte.
