@@ -82,14 +82,14 @@ impl Scene {
         let _pings = self.laptop.ping_on(address, 200);
         self.pull_cable();
         self.laptop.await_ping(address, DEADLINE);
-        // The path over the cable was direct too, so only the address tells the two apart.
+        // `pull_cable` only removes the route, so the peer can send over the cable for a moment.
         wait_until(
             "both directions are direct over the modem",
             DEADLINE,
             || {
                 let is_direct = direct_address(&self.laptop, to).is_some();
-                let public = direct_address(to, &self.laptop)?;
-                (is_direct && self.carrier.underlay().contains(&public)).then_some(())
+                let laptop_seen_at = direct_address(to, &self.laptop)?;
+                (is_direct && self.carrier.underlay().contains(&laptop_seen_at)).then_some(())
             },
         );
         assert!(self.paid_for_transfers(to, address) > 1000);
