@@ -33,12 +33,8 @@ impl api::exits_server::Exits for ControlThread {
         self.run(move |driver| {
             let is_forced = request.force;
             let choice = parse_choice(request, &driver.node)?;
-            let requested = driver.with_host(|host, node, _| {
-                if !is_forced && let Some(choice) = &choice {
-                    host.check_incoming(choice)?;
-                }
-                host.use_exit(choice, done, node)
-            });
+            let requested =
+                driver.with_host(|host, node, _| host.use_exit(choice, is_forced, done, node));
             requested.map_err(status)
         })
         .await?;

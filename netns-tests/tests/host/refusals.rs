@@ -2,7 +2,7 @@
 //! needs it.
 
 use std::fs;
-use std::net::IpAddr;
+use std::net::{IpAddr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 
 use netns_tests::{
@@ -241,6 +241,21 @@ fn members_are_reachable_from_a_sandbox_without_routing_rules_marks_ipv6_and_off
     wait_until("the exit is known", DEADLINE, || {
         b.json(&["exit", "list"])["exits"].get(0).map(drop)
     });
+
+    // A login from outside is no reason to suggest `--force`, which would not help.
+    let sshd = (b.underlay4().unwrap(), 2222);
+    let _listener = b.enter(|| TcpListener::bind(sshd).unwrap());
+    let _login = a.enter(|| TcpStream::connect(sshd).unwrap());
     b.refused(&["exit", "use", "a"], &["SO_MARK"]);
     b.must_ping(up.v4.into());
+
+    // An exit that was chosen outside the sandbox is reported as a problem.
+    b.stop();
+    b.up();
+    wait_until("the exit is chosen", DEADLINE, || {
+        (b.hopmesh(&["exit", "use", "a", "--force"]).code == Some(0)).then_some(())
+    });
+    b.stop();
+    b.adopt(b.launch(&["env", &preload], &["up"], None));
+    b.await_problem("SO_MARK");
 }

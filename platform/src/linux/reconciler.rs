@@ -19,8 +19,8 @@ use super::nftables::Baseline;
 use super::{forwarding, kill_switch, mark, resolver};
 use crate::clock;
 use crate::host::{
-    Host, HostError, HostState, HostStatus, Interface, Journal, KillSwitch, ResolverPlan, Routing,
-    async_trait,
+    Feature, Host, HostError, HostState, HostStatus, Interface, Journal, KillSwitch, ResolverPlan,
+    Routing, async_trait,
 };
 use crate::underlay::NetworkChanges;
 use dns::HostDns;
@@ -150,6 +150,13 @@ impl Host for Reconciler {
         }
     }
 
+    fn refusal(&self, feature: Feature) -> Option<&'static str> {
+        match feature {
+            Feature::Forwarding => None,
+            Feature::KillSwitch => self.lacks_marks.then_some(NO_MARKS),
+        }
+    }
+
     async fn undo(&mut self, is_restart: bool, journal: &dyn Journal) {
         self.desired.dns = None;
         self.dns.apply(None, journal).await;
@@ -213,7 +220,7 @@ impl Reconciler {
             self.note_outcome(Part::Firewall, &outcome);
             outcome?;
         }
-        // The kill switch would block the mesh too.
+        // A saved choice bypasses `refusal`. Without marks, the kill switch also blocks the mesh.
         ensure!(!self.lacks_marks, NO_MARKS);
         Ok(())
     }

@@ -212,7 +212,7 @@ async fn the_routes_to_the_exit_return_if_the_kill_switch_cannot_open() {
     let mut node = crate::driver::enrol::tests::node(1);
     let mut manager = HostManager::new(guarded, node.claims(), params);
     let (done, outcome) = tokio::sync::oneshot::channel();
-    manager.use_exit(None, done, &node).unwrap();
+    manager.use_exit(None, false, done, &node).unwrap();
     while manager.apply(&mut node, &directory).await.is_some() {}
     outcome.await.unwrap().unwrap_err();
     let applied = applied.lock().unwrap();

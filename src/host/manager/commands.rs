@@ -56,14 +56,22 @@ impl HostManager {
     }
 
     /// Requests a change to other exits, or to none. `done` receives the outcome after the change.
+    ///
+    /// # Errors
+    /// If this machine cannot use the choice. Unless `is_forced`, also if a usable choice would cut
+    /// an incoming connection.
     pub fn use_exit(
         &mut self,
         choice: Option<Choice>,
+        is_forced: bool,
         done: oneshot::Sender<Result<(), RequestError>>,
         node: &Node,
     ) -> Result<(), RequestError> {
         if let Some(choice) = &choice {
             self.check_choice(choice, node)?;
+            if !is_forced {
+                self.check_incoming(choice)?;
+            }
         }
         self.exit_change = Some(ExitChange {
             choice,
@@ -105,7 +113,7 @@ impl HostManager {
     ///
     /// # Errors
     /// [`RequestError::CutsConnection`], which names one of them.
-    pub fn check_incoming(&self, choice: &Choice) -> Result<(), RequestError> {
+    fn check_incoming(&self, choice: &Choice) -> Result<(), RequestError> {
         if self.desired.names.is_userspace() {
             return Ok(());
         }
