@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use anyhow::Result;
 use bytes::{Buf, BufMut};
-use hub_engine::{Action, DEVICE, Grants};
+use hub_engine::{Action, DEVICE, Grants, MACHINE, USER};
 use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, socket_with,
 };
@@ -37,7 +37,7 @@ impl Subject {
     /// The owner of sessions and quotas.
     pub(crate) fn owner(&self) -> String {
         match self {
-            Self::User(uid) => format!("uid:{uid}"),
+            Self::User(uid) => format!("{USER}{uid}"),
             Self::Device { name, .. } => device_owner(name),
             Self::Machine { owner, .. } | Self::Hub(owner) => owner.clone(),
         }
@@ -74,7 +74,7 @@ impl Access {
                 .into_inner();
             let owner = match machine.guest {
                 Some(guest) => format!("guest:{guest}@{}", machine.host_id),
-                None => format!("node:{}", machine.id),
+                None => format!("{MACHINE}{}", machine.id),
             };
             return Ok(Subject::Machine { address, owner });
         }

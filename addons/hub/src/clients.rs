@@ -105,6 +105,12 @@ impl Clients {
             .await;
     }
 
+    /// Lets other hubs recognise a device that has logged in.
+    pub(crate) fn set_fingerprint(&self, device: &Subject, fingerprint: u32) {
+        let topics = &self.engines.topics;
+        topics.with(|broker, _| broker.set_fingerprint(&device.owner(), fingerprint));
+    }
+
     /// Serves a connection to the WebSocket port.
     #[expect(
         clippy::result_large_err,

@@ -19,6 +19,7 @@ use crate::limits::LINK_PORT;
 use crate::names::Claim;
 use crate::runner::Runner;
 use crate::service::Hub;
+use crate::sessions::{self, Selection};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
@@ -41,6 +42,15 @@ pub(crate) enum Request {
     },
     /// The reply is the [`Rules`] of each device, by name.
     Devices,
+    /// The reply is a list of [`hub_broker::SessionSummary`].
+    Sessions {
+        owner: Option<String>,
+    },
+    /// The reply is the same list, of the sessions that were removed.
+    RemoveSessions {
+        owner: Option<String>,
+        selection: Selection,
+    },
     /// The reply is a [`Status`].
     Status,
     /// The reply is a list of [`TopicSummary`].
@@ -109,6 +119,14 @@ pub(crate) async fn answer(hub: &Hub, request: Request, mut caller: Caller) {
                 .await;
         }
         (Request::Topics { filter }, _) => caller.reply(topics(hub, &user, &filter).await).await,
+        (Request::Sessions { owner }, _) => {
+            let listed = sessions::list(&hub.engines.topics, &caller, owner);
+            caller.reply(listed).await;
+        }
+        (Request::RemoveSessions { owner, selection }, _) => {
+            let removed = sessions::remove(&hub.engines.topics, &caller, owner, &selection);
+            caller.reply(removed).await;
+        }
         (_, refusal @ Err(_)) => caller.reply(refusal).await,
         (Request::Token { name, origins }, Ok(())) => {
             let url = |secret| format!("ws://127.0.0.1:{}/{secret}", hub.settings.websocket_port);

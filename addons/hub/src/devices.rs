@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::file;
-use crate::limits::{DEVICE_FILTERS_MAX, DEVICES_MAX, NAME_MAX, PASSWORD_ITERATIONS};
+use crate::limits::{
+    DEVICE_FILTERS_MAX, DEVICES_MAX, FINGERPRINT_ITERATIONS, NAME_MAX, PASSWORD_ITERATIONS,
+};
 
 /// The topics of a new device without rules: the layouts of ESPHome, Tasmota, Shelly and Home
 /// Assistant's discovery.
@@ -152,6 +154,21 @@ impl Device {
         } = &self.password;
         pbkdf2::verify(PBKDF2_HMAC_SHA256, *iterations, salt, password, hash).is_ok()
     }
+}
+
+/// A number that is equal on all hubs at which a device has the same name and password. Other hubs
+/// learn it, so it takes as long to compute as the check of a password.
+pub(crate) fn fingerprint(name: &str, password: &[u8]) -> u32 {
+    let salt = format!("hopmesh hub device {name}");
+    let mut bytes = [0; size_of::<u32>()];
+    pbkdf2::derive(
+        PBKDF2_HMAC_SHA256,
+        FINGERPRINT_ITERATIONS,
+        salt.as_bytes(),
+        password,
+        &mut bytes,
+    );
+    u32::from_be_bytes(bytes)
 }
 
 impl Rules {

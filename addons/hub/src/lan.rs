@@ -28,7 +28,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::access::Subject;
 use crate::clients::{self, Clients, Refusal};
-use crate::devices::{Device, Devices};
+use crate::devices::{self, Device, Devices};
 use crate::limits::{
     ADDRESS_INTERVAL, LOGIN_PENALTY, LOGIN_TIMEOUT, LOGINS_MAX, NAME_MAX, PASSWORD_CHECKS_MAX,
     SOURCE_LOGINS_MAX,
@@ -70,6 +70,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 struct Admitted {
     name: String,
     device: Device,
+    /// See [`devices::fingerprint`].
+    fingerprint: u32,
     stream: Box<dyn Stream>,
     /// The bytes that were read from the stream.
     read: BytesMut,
@@ -209,6 +211,7 @@ impl Lan {
         let Some(Admitted {
             name,
             device,
+            fingerprint,
             stream,
             read,
         }) = admitted
@@ -223,6 +226,7 @@ impl Lan {
         let Some(_permit) = self.clients.acquire(&subject) else {
             return;
         };
+        self.clients.set_fingerprint(&subject, fingerprint);
         let mut devices = self.devices.watch();
         tokio::select! {
             biased;
@@ -287,10 +291,11 @@ impl Lan {
             refusal: connack,
         } = login;
         match self.authenticate(&name, password, tls.is_some()).await {
-            Ok(device) => {
+            Ok((device, fingerprint)) => {
                 return Some(Admitted {
                     name,
                     device,
+                    fingerprint,
                     stream,
                     read,
                 });
@@ -317,12 +322,13 @@ impl Lan {
         None
     }
 
+    /// Returns the device and its fingerprint.
     async fn authenticate(
         &self,
         name: &str,
         password: Vec<u8>,
         has_tls: bool,
-    ) -> Result<Device, Refusal> {
+    ) -> Result<(Device, u32), Refusal> {
         let device = self
             .devices
             .watch()
@@ -334,9 +340,11 @@ impl Lan {
             return Err(Refusal::NeedsTls);
         }
         let permit = self.checks.clone().acquire_owned().await;
+        let name = name.to_owned();
         let check = move || {
             let _permit = permit;
-            device.has_password(&password).then_some(device)
+            let is_right = device.has_password(&password);
+            is_right.then(|| (device, devices::fingerprint(&name, &password)))
         };
         let verified = spawn_blocking(check).await;
         verified.ok().flatten().ok_or(Refusal::Password)

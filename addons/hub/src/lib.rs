@@ -18,6 +18,7 @@ mod cli {
     mod device;
     pub(crate) mod hub;
     pub(crate) mod mqtt;
+    mod session;
     pub(crate) mod topic;
 }
 mod clients;
@@ -32,6 +33,7 @@ mod names;
 mod reports;
 mod runner;
 mod service;
+mod sessions;
 mod settings;
 mod store;
 

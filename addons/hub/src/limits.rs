@@ -81,6 +81,9 @@ pub(crate) const DEVICE_FILTERS_MAX: usize = 64;
 /// restart.
 pub(crate) const PASSWORD_ITERATIONS: NonZeroU32 =
     NonZeroU32::new(10_000).expect("the number is not zero");
+/// The same for a device's fingerprint. It must never change: all hubs need the same result.
+pub(crate) const FINGERPRINT_ITERATIONS: NonZeroU32 =
+    NonZeroU32::new(10_000).expect("the number is not zero");
 /// Passwords that are checked at once. Guessing then takes at most one core.
 pub(crate) const PASSWORD_CHECKS_MAX: usize = 1;
 /// Time for a device to log in. A microcontroller takes several seconds for a TLS handshake.

@@ -12,7 +12,7 @@ use hub_engine::{ConnectionId, Output};
 use crate::context::Context;
 use crate::limits::{
     DELAY_RESET_INTERVAL, OWNER_QUEUES_SHARE, OWNER_RESERVE, QUEUE_MAX, QUEUE_PAUSE, QUEUE_RESERVE,
-    QUEUE_RESUME, QUEUE_SHARE, Time,
+    QUEUE_RESUME, QUEUE_SHARE, RECENT_QUEUES_SHARE, Time,
 };
 
 #[derive(Default)]
@@ -53,15 +53,30 @@ impl Backlog {
         size <= free && self.size <= free.saturating_mul(QUEUE_SHARE)
     }
 
-    /// Whether the queue may grow within the share of its owner.
-    pub(crate) fn fits_owner(&self, is_connected: bool, context: &Context) -> bool {
-        let owned = self
-            .owner
-            .as_ref()
-            .and_then(|owner| context.owner_queued.get(owner))
-            .unwrap_or(&0);
-        *owned <= free(context).saturating_mul(OWNER_QUEUES_SHARE)
-            || (is_connected && self.size < OWNER_RESERVE)
+    /// Whether all queues of the owner are within their share.
+    pub(crate) fn fits_owner_share(&self, context: &Context) -> bool {
+        self.owned(context) <= free(context).saturating_mul(OWNER_QUEUES_SHARE)
+    }
+
+    /// Whether they are within the larger share for sessions that were connected recently.
+    pub(crate) fn fits_recent_share(&self, context: &Context) -> bool {
+        self.owned(context) <= free(context).saturating_mul(RECENT_QUEUES_SHARE)
+    }
+
+    /// Whether the queue of a connected session may grow regardless of its owner's others.
+    pub(crate) fn fits_owner_reserve(&self) -> bool {
+        self.size < OWNER_RESERVE
+    }
+
+    /// The size of all queues of the owner.
+    fn owned(&self, context: &Context) -> usize {
+        let owner = self.owner.as_ref();
+        let owned = owner.and_then(|owner| context.owner_queued.get(owner));
+        owned.copied().unwrap_or(0)
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.size
     }
 
     /// Whether the queue takes only messages that are stored.

@@ -4,7 +4,6 @@ mod connect;
 
 use std::collections::BTreeMap;
 use std::mem::take;
-use std::time::Instant;
 
 use hub_engine::{ConnectionId, Grants};
 use mqtt_protocol_core::mqtt::packet::{FixedHeader, MqttString};
@@ -17,7 +16,7 @@ use crate::loss::{Loss, Party};
 use crate::message::{Content, Message};
 use crate::packet::{self, Dialect, Packet, Reason};
 use crate::reply::{self, SUCCESS};
-use crate::session::SessionId;
+use crate::session::{Session, SessionId};
 use crate::store::Key;
 use crate::{Broker, shared};
 
@@ -142,6 +141,7 @@ impl Broker {
             return self.handle_first_packet(client, packet);
         };
         let (session, context) = self.session(session_id);
+        session.hear(context);
         match packet {
             Packet::Connect(_) | Packet::UnknownVersion => return Err(Reason::ProtocolError),
             Packet::Publish { id, alias, content } => {
@@ -256,6 +256,7 @@ impl Broker {
         }
         self.context.close(id);
         if let Some(id) = client.session {
+            self.protect_local_will(id, reason);
             let (session, context) = self.session(id);
             session.detach(context);
             let expiry_s = session.record.expiry_s;
@@ -264,10 +265,25 @@ impl Broker {
         }
     }
 
+    /// Closes the connection of a session, if it has one.
+    pub(crate) fn disconnect_session(&mut self, id: SessionId, reason: Reason) {
+        if let Some((connection, _)) = self.sessions[&id].connection {
+            self.close_client(connection, reason);
+        }
+    }
+
     /// Publishes the will of a disconnected session when the will is due, and ends the session when
     /// it expires.
     pub(crate) fn expire_session(&mut self, id: SessionId) {
-        let Some(session) = self.sessions.get_mut(&id) else {
+        let will = self.sessions.get(&id).and_then(Session::will);
+        if !will.is_some_and(|will| self.context.defers(will)) {
+            self.expire_session_now(id);
+        }
+    }
+
+    /// Like [`Broker::expire_session`], but does not wait for other hubs.
+    fn expire_session_now(&mut self, id: SessionId) {
+        let Some(session) = self.sessions.get(&id) else {
             return;
         };
         let Some(since) = session.record.disconnected else {
@@ -275,30 +291,20 @@ impl Broker {
         };
         let mut is_due = |seconds| self.context.is_due(since + Time::from(seconds) * SECOND);
         let is_expired = is_due(session.record.expiry_s);
-        if let Some(will) = session
-            .record
-            .will
-            .take_if(|will| is_expired || is_due(will.delay_s))
-        {
-            session.store_record(&mut self.context);
-            self.publish(id, will.message.clone(), false);
-            self.cancel_will(&will);
+        let will = session.record.will.as_ref();
+        if will.is_some_and(|will| is_expired || session.has_moved || is_due(will.delay_s)) {
+            self.execute_will(id);
         }
         if is_expired {
             self.end_session(id);
         }
     }
 
-    /// Disconnects the clients of an owner, and ends its sessions. Their wills are published.
-    pub fn remove_owner(&mut self, owner: &str, now: Instant) {
-        self.set_clock(now);
-        let sessions = self
-            .owners
-            .get(owner)
-            .map(|owner| owner.sessions.clone())
-            .unwrap_or_default();
-        for client_id in sessions.keys() {
-            self.take_over(owner, client_id, true);
+    /// Ends a disconnected session before it expires, if it still exists. Its will is due at once.
+    pub(crate) fn discard_session(&mut self, id: SessionId) {
+        if self.sessions.contains_key(&id) {
+            self.execute_will(id);
+            self.end_session(id);
         }
     }
 

@@ -38,6 +38,8 @@ pub(crate) struct Context {
     pub queued_at_commit: usize,
     /// The size of the queues of each owner's sessions.
     pub owner_queued: BTreeMap<String, usize>,
+    /// The owners that have just exceeded their share of the queues.
+    pub crowded_owners: BTreeSet<String>,
     /// The size of all queues for which the disk has room, once that is known.
     pub disk_room: Option<usize>,
     pub next_disk_probe: Time,
@@ -45,6 +47,8 @@ pub(crate) struct Context {
     pub serial: u64,
     /// Whether this round has a change that must be on disk before anything more is sent.
     pub needs_sync: bool,
+    /// Whether the wills of the last run wait for other hubs.
+    pub defers_wills: bool,
     pub received: Traffic,
     pub sent: Traffic,
     /// The reports of this round, by text. Giving up a queue may repeat one a million times.

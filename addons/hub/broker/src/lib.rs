@@ -15,11 +15,13 @@
 //! whenever a message arrives or leaves.
 
 mod absence;
+mod administration;
 mod backlog;
 mod client;
 mod clock;
 mod context;
 mod delivery;
+mod eviction;
 mod filter;
 mod frame;
 mod limits;
@@ -46,6 +48,7 @@ use std::time::{Duration, Instant};
 use hub_engine::{Action, Bytes, ConnectionId, Engine, Grants, Identity, Output, Start, covers};
 use serde::{Deserialize, Serialize};
 
+pub use crate::administration::SessionSummary;
 use crate::client::{Client, Owner};
 use crate::clock::Clock;
 use crate::context::{Context, Receiver};
@@ -69,6 +72,8 @@ pub struct Broker {
     context: Context,
     clients: BTreeMap<ConnectionId, Client>,
     owners: BTreeMap<String, Owner>,
+    /// For each device that has logged in, see [`Broker::set_fingerprint`].
+    fingerprints: BTreeMap<String, u32>,
     sessions: BTreeMap<SessionId, Session>,
     peers: BTreeMap<PeerId, Peer>,
     index: Index,
@@ -124,6 +129,7 @@ impl Broker {
             context: Context::default(),
             clients: BTreeMap::new(),
             owners: BTreeMap::new(),
+            fingerprints: BTreeMap::new(),
             sessions: BTreeMap::new(),
             peers: BTreeMap::new(),
             index: Index::default(),
@@ -197,6 +203,7 @@ impl Broker {
         for id in silent.collect::<Vec<_>>() {
             self.close_client(id, Reason::KeepAliveTimeout);
         }
+        self.resume_restored_wills();
         for id in self.sessions.keys().copied().collect::<Vec<_>>() {
             let (session, context) = self.session(id);
             session.backlog.handle_timeout(context);
@@ -217,6 +224,7 @@ impl Broker {
     /// Moves messages from queues to outputs. All messages of one input share a write to each
     /// connection.
     fn flush(&mut self) {
+        self.make_room_for_queues();
         if std::mem::take(&mut self.have_groups_changed) {
             self.rebalance();
         }

@@ -33,6 +33,12 @@ pub(crate) const LOST_PEER_RETENTION: Time = 400 * 86_400 * SECOND;
 pub(crate) const SEQUENCE_BLOCK: u64 = 1 << 24;
 /// Time without a message from a hub after which the others publish the wills of its clients.
 pub(crate) const WILL_SILENCE: Time = 60 * SECOND;
+/// Time after a start for which the wills of the last run wait for other hubs, to which their
+/// clients may have moved. Those hubs dial every 3 s.
+pub(crate) const RESTART_WILL_TIMEOUT: Time = 5 * SECOND;
+/// Time without a connection after which a session's queue must make room for those of its owner's
+/// other sessions. A restart or an upgrade of a client is shorter.
+pub(crate) const LONG_ABSENCE: Time = 3600 * SECOND;
 /// Interval of heartbeats to a hub that holds our wills. Two of them may be late.
 pub(crate) const HEARTBEAT_INTERVAL: Time = WILL_SILENCE / 3;
 /// Time after which a retained message from one hub is offered to the others. Its own hub has
@@ -70,8 +76,7 @@ pub(crate) const NAME_MAX: usize = 1024;
 pub(crate) const SESSIONS_MAX: usize = 4096;
 /// Sessions of one owner, so that it cannot lock out the others.
 pub(crate) const OWNER_SESSIONS_MAX: usize = SESSIONS_MAX / 4;
-/// Sessions of one device. It needs one, but some firmware leaves another behind at each start. The
-/// oldest makes room.
+/// Sessions of one device. It needs one, but some firmware leaves another behind at each start.
 pub(crate) const DEVICE_SESSIONS_MAX: usize = 8;
 /// Subscriptions of a hub. Home Assistant has one or two for each entity.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 65_536;
@@ -101,6 +106,9 @@ pub(crate) const QUEUE_SHARE: usize = 4;
 /// The same for all queues of one owner. It is higher, so that one absent session leaves room for
 /// the owner's others.
 pub(crate) const OWNER_QUEUES_SHARE: usize = 16;
+/// The same for a session that was connected within [`LONG_ABSENCE`]. The difference holds its
+/// messages until older sessions are evicted.
+pub(crate) const RECENT_QUEUES_SHARE: usize = 2 * OWNER_QUEUES_SHARE;
 /// Size that the queue of a connected session may reach regardless of its owner's others, so that
 /// back-pressure works.
 pub(crate) const OWNER_RESERVE: usize = 2 * QUEUE_PAUSE;

@@ -354,6 +354,7 @@ impl Broker {
             link.confirmed = barrier;
             if take(&mut link.is_greeting) {
                 self.withdraw_presumed_wills(id);
+                self.resume_restored_wills();
             }
             self.answer_requests();
         }

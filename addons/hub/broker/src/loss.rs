@@ -72,8 +72,8 @@ impl Loss {
                  disk"
             }
             Self::DiskLimit => {
-                "its queue has reached the disk limit; reconnect it, free disk space, or raise \
-                 HOPMESH_HUB_DISK_LIMIT"
+                "its queue has reached the disk limit; reconnect it, free disk space, raise \
+                 HOPMESH_HUB_DISK_LIMIT, or look for abandoned queues in `hopmesh hub session list`"
             }
             Self::Expired => "the message has expired",
             Self::TooLarge => "the message is above the client's own size limit",
@@ -157,7 +157,10 @@ impl Context {
                 "the topic of its will is not allowed; see `hopmesh policy show` or \
                  `hopmesh hub device list`"
             }
-            _ => "there are too many sessions or wills; end those that are no longer needed",
+            _ => {
+                "connected clients have too many sessions or wills; see \
+                 `hopmesh hub session list`"
+            }
         };
         self.count("connections_refused");
         self.warn(format!("refused a client of {owner}: {reason}"), detail);

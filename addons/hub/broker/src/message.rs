@@ -16,6 +16,7 @@ use crate::loss::Loss;
 use crate::peer::PeerId;
 use crate::session::SessionId;
 use crate::shared::Job;
+use crate::will::Testator;
 use crate::{Broker, filter, packet, system};
 
 /// A message that is cheap to clone.
@@ -40,12 +41,16 @@ pub(crate) struct Content {
     /// For a will, its number at the client's hub.
     #[n(6)]
     pub will: Option<u64>,
+    /// For a will, its client. Hubs of version 0.2 neither send nor read it.
+    #[n(7)]
+    pub testator: Option<Testator>,
 }
 
 impl Content {
     /// The memory that the message needs, in bytes.
     pub(crate) fn size(&self) -> usize {
-        MESSAGE_OVERHEAD + self.topic.len() + self.payload.len() + self.properties.len()
+        let testator = self.testator.as_ref().map_or(0, Testator::size);
+        MESSAGE_OVERHEAD + self.topic.len() + self.payload.len() + self.properties.len() + testator
     }
 
     pub(crate) fn is_expired(&self, now: Time) -> bool {
@@ -141,7 +146,9 @@ impl Broker {
         }
         let message = message.rebase(0, self.context.now);
         let clock = if message.retain {
-            self.retained.publish(&message, record, &mut self.context)
+            let backdated = self.backdate_will(session, &message);
+            self.retained
+                .publish(&message, backdated, record, &mut self.context)
         } else {
             None
         };

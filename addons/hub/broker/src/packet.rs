@@ -364,6 +364,7 @@ fn content(topic: &str, payload: &[u8], qos: u8, retain: bool, properties: &[Pro
         retain,
         expires,
         will: None,
+        testator: None,
     }
 }
 

@@ -153,6 +153,9 @@ impl Peer {
             size += item.size();
             self.enqueue_in_batch(item, context);
         }
+        if context.defers_wills {
+            return;
+        }
         let barrier = self
             .link
             .as_mut()
@@ -242,8 +245,8 @@ impl Broker {
         version: Option<Time>,
         sent: Time,
     ) {
-        let is_repeated_will = self.note_publication(id, &message);
-        if !is_repeated_will {
+        let is_withheld = self.note_publication(id, &message);
+        if !is_withheld {
             self.route(&message, Source::Hub);
         }
         let Some(version) = version else { return };
@@ -258,7 +261,7 @@ impl Broker {
             .get(&message.topic)
             .is_some_and(|held| entry.compare(held).is_lt());
         self.merge(entry, id);
-        let Some(link) = self.peer(id).0.link.as_mut().filter(|_| !is_repeated_will) else {
+        let Some(link) = self.peer(id).0.link.as_mut().filter(|_| !is_withheld) else {
             return;
         };
         if is_outdated {

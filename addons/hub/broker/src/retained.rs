@@ -98,15 +98,20 @@ impl Retained {
         context.ready.append(&mut context.deferred);
     }
 
-    /// Retains a client's message. Returns its clock, or `None` if there is no room.
+    /// Retains a client's message. Returns its clock, or `None` if there is no room. A will
+    /// with a `backdated` clock leaves a newer value in place.
     pub(crate) fn publish(
         &mut self,
         message: &Message,
+        backdated: Option<Time>,
         client: &session::Record,
         context: &mut Context,
     ) -> Option<Time> {
         let held = self.get(&message.topic);
         let after_held = held.map_or(0, |held| held.clock + 1);
+        if backdated.is_some_and(|clock| clock < after_held) {
+            return backdated;
+        }
         // A will from the last run follows the values of that run. It must not replace any that has
         // arrived since.
         let earlier_will = message
@@ -119,7 +124,8 @@ impl Retained {
         {
             return Some(number.min(held.clock.saturating_sub(1)));
         }
-        let clock = earlier_will
+        let clock = backdated
+            .or(earlier_will)
             .unwrap_or_else(|| context.clock.tick(context.now))
             .max(after_held);
         // The will would lose against a value that other hubs have, and that a crash has taken from

@@ -10,7 +10,7 @@ use mqtt_protocol_core::mqtt::packet::FixedHeader;
 use crate::backlog::Backlog;
 use crate::context::{Context, Receiver};
 use crate::delivery::Delivery;
-use crate::limits::{EVICTION_INTERVAL, SESSION_DRAIN_TIMEOUT, Time};
+use crate::limits::{EVICTION_INTERVAL, LONG_ABSENCE, SESSION_DRAIN_TIMEOUT, Time};
 use crate::loss::{Loss, Party};
 use crate::message::Message;
 use crate::packet::{Acknowledgement, Dialect, Reason};
@@ -41,6 +41,10 @@ pub(crate) struct Session {
     pub is_persistent: bool,
     /// Whether the client has retained a message since our last acknowledgement.
     pub has_unsynced_retained: bool,
+    /// The mesh clock at the client's last packet in this run.
+    pub last_heard: Option<Time>,
+    /// Whether the client has connected to another hub since that packet.
+    pub has_moved: bool,
     /// Whether `record` is in the store.
     has_stored_record: bool,
     in_flight: BTreeMap<u16, Delivery>,
@@ -89,6 +93,21 @@ impl Session {
         }
     }
 
+    /// Notes a packet from the client.
+    pub(crate) fn hear(&mut self, context: &Context) {
+        self.last_heard = Some(context.mesh_time());
+        self.has_moved = false;
+    }
+
+    pub(crate) fn will(&self) -> Option<&Message> {
+        self.record.will.as_ref().map(|will| &will.message)
+    }
+
+    pub(crate) fn is_long_abandoned(&self, now: Time) -> bool {
+        let since = self.record.disconnected;
+        since.is_some_and(|since| now >= since + LONG_ABSENCE)
+    }
+
     /// Brings the stored record up to date.
     pub(crate) fn store_record(&mut self, context: &mut Context) {
         let is_needed = self.is_persistent || self.record.will.is_some();
@@ -119,9 +138,16 @@ impl Session {
     pub(crate) fn fits(&self, delivery: &Delivery, context: &Context) -> bool {
         let may_grow =
             !self.backlog.is_long() || (self.is_persistent && delivery.is_kept_while_offline());
-        let fits_owner = self.backlog.fits_owner(self.connection.is_some(), context);
-        (may_grow && fits_owner && self.backlog.fits(delivery.size(), context))
+        (may_grow && self.fits_owner(context) && self.backlog.fits(delivery.size(), context))
             || (self.connection.is_some() && self.backlog.is_short())
+    }
+
+    fn fits_owner(&self, context: &Context) -> bool {
+        if self.is_long_abandoned(context.now) {
+            return self.backlog.fits_owner_share(context);
+        }
+        self.backlog.fits_recent_share(context)
+            || (self.connection.is_some() && self.backlog.fits_owner_reserve())
     }
 
     pub(crate) fn enqueue(&mut self, mut delivery: Delivery, context: &mut Context) {
@@ -156,6 +182,9 @@ impl Session {
         }
         if self.connection.is_none() && delivery.message.will.is_some() {
             self.will_topics.insert(delivery.message.topic.clone());
+        }
+        if self.connection.is_none() && !self.backlog.fits_owner_share(context) {
+            context.crowded_owners.insert(self.record.owner.clone());
         }
         self.push(delivery, context);
     }

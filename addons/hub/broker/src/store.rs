@@ -80,6 +80,7 @@ impl Broker {
         for session in self.sessions.values_mut() {
             session.detach(&mut self.context);
         }
+        self.defer_restored_wills();
         self.expire();
     }
 

@@ -14,10 +14,9 @@ use mqtt_protocol_core::mqtt::result_code::{SubackReasonCode, UnsubackReasonCode
 use crate::client::Client;
 use crate::context::Receiver;
 use crate::delivery::Delivery;
+use crate::eviction::{Demand, Resource};
 use crate::frame::{Frame, Interest};
-use crate::limits::{
-    NAME_MAX, OWNER_SUBSCRIPTIONS_MAX, SUBSCRIBE_TIMEOUT, SUBSCRIPTIONS_MAX, Time,
-};
+use crate::limits::{NAME_MAX, SUBSCRIBE_TIMEOUT, SUBSCRIPTIONS_MAX, Time};
 use crate::loss::Party;
 use crate::packet::Reason;
 use crate::retained::Retained;
@@ -110,8 +109,8 @@ impl Broker {
             let earlier = self
                 .index
                 .get(filter)
-                .and_then(|subscribers| subscribers.sessions.get(&session));
-            if let Some(refusal) = self.refusal(session, filter, earlier.is_none()) {
+                .and_then(|subscribers| subscribers.sessions.get(&session).copied());
+            if let Err(refusal) = self.admit_filter(session, filter, earlier.is_none()) {
                 self.report_refusal(session, filter, refusal);
                 codes.push(refusal as u8);
                 continue;
@@ -154,16 +153,28 @@ impl Broker {
         Ok(())
     }
 
-    fn refusal(&self, session: SessionId, filter: &str, is_new: bool) -> Option<SubackReasonCode> {
+    /// Checks a filter, and makes room for it if it is new.
+    fn admit_filter(
+        &mut self,
+        session: SessionId,
+        filter: &str,
+        is_new: bool,
+    ) -> Result<(), SubackReasonCode> {
         let record = &self.sessions[&session].record;
-        let is_full = self.owners[&record.owner].subscriptions >= OWNER_SUBSCRIPTIONS_MAX
-            || self.subscriptions() >= SUBSCRIPTIONS_MAX;
+        let demand = Demand {
+            owner: &record.owner.clone(),
+            resource: Resource::Subscriptions,
+            amount: 1,
+            replaced: None,
+        };
         if !filter::is_filter(filter) {
-            Some(SubackReasonCode::TopicFilterInvalid)
+            Err(SubackReasonCode::TopicFilterInvalid)
         } else if !filter::overlaps(&record.grants, Action::Subscribe, filter) {
-            Some(SubackReasonCode::NotAuthorized)
+            Err(SubackReasonCode::NotAuthorized)
+        } else if is_new && !self.make_room(&demand) {
+            Err(SubackReasonCode::QuotaExceeded)
         } else {
-            (is_new && is_full).then_some(SubackReasonCode::QuotaExceeded)
+            Ok(())
         }
     }
 
@@ -172,7 +183,7 @@ impl Broker {
         let reason = if refusal == SubackReasonCode::NotAuthorized {
             "the access policy or the device's rules allow none of its topics"
         } else if refusal == SubackReasonCode::QuotaExceeded {
-            "there are too many subscriptions"
+            "connected clients have too many subscriptions; see `hopmesh hub session list`"
         } else {
             "the filter is not valid"
         };

@@ -6,18 +6,22 @@
 //! presumed retained messages are withdrawn. Subscribers that got a presumed will do not get the
 //! real one as well.
 
+mod restart;
+mod roaming;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
 
 use minicbor::{Decode, Encode};
 
+pub(crate) use self::roaming::Testator;
 use crate::Broker;
 use crate::context::Context;
 use crate::frame::{Frame, Item};
 use crate::limits::{
-    CLOCK_STORE_INTERVAL, HEARTBEAT_INTERVAL, OWNER_WILLS_MAX, SECOND, SESSIONS_MAX, Time,
-    WILL_SILENCE, WILLS_MAX,
+    CLOCK_STORE_INTERVAL, HEARTBEAT_INTERVAL, SECOND, SESSIONS_MAX, Time, WILL_SILENCE, WILLS_MAX,
 };
+use crate::loss::Party;
 use crate::message::{Content, Message, Source};
 use crate::peer::{Peer, PeerId};
 use crate::retained::Entry;
@@ -63,6 +67,10 @@ impl HeldWills {
         .insert(number, will);
     }
 
+    fn iter(&self) -> impl Iterator<Item = &Will> {
+        self.waiting.values().chain(self.published.values())
+    }
+
     fn has_room(&self, will: &Will) -> bool {
         self.waiting.len() + self.published.len() < SESSIONS_MAX
             && self.size + will.message.size() <= WILLS_MAX
@@ -80,32 +88,6 @@ impl HeldWills {
 
 /// The wills of our own clients.
 impl Broker {
-    pub(crate) fn fits_will(
-        &self,
-        will: &Message,
-        owner: &str,
-        replaced: Option<SessionId>,
-    ) -> bool {
-        let others = self
-            .sessions
-            .values()
-            .filter(|session| Some(session.id) != replaced);
-        let size = |session: &Session| {
-            session
-                .record
-                .will
-                .as_ref()
-                .map_or(0, |will| will.message.size())
-        };
-        let owned: usize = others
-            .clone()
-            .filter(|session| session.record.owner == owner)
-            .map(size)
-            .sum();
-        owned + will.size() <= OWNER_WILLS_MAX
-            && others.map(size).sum::<usize>() + will.size() <= WILLS_MAX
-    }
-
     /// Gives a session the will from its CONNECT, and sends that to the other hubs.
     pub(crate) fn register_will(&mut self, id: SessionId, will: Option<Will>) {
         let Some(Will { message, delay_s }) = will else {
@@ -152,6 +134,28 @@ impl Broker {
         }
     }
 
+    /// Publishes the will of a session, unless its client has moved to another hub.
+    pub(crate) fn execute_will(&mut self, id: SessionId) {
+        let is_superseded = self.is_will_superseded(id);
+        let (session, context) = self.session(id);
+        let Some(will) = session.record.will.take() else {
+            return;
+        };
+        session.store_record(context);
+        if is_superseded {
+            let record = &session.record;
+            let text = format!(
+                "dropped the will of {}, which has connected to another hub",
+                record.name()
+            );
+            context.count("wills_superseded");
+            context.inform(text, record.detail());
+        } else {
+            self.publish(id, will.message.clone(), false);
+        }
+        self.cancel_will(&will);
+    }
+
     /// Tells the other hubs that a will is cancelled or has been published.
     pub(crate) fn cancel_will(&mut self, will: &Will) {
         let Some(number) = will.message.will else {
@@ -186,9 +190,12 @@ impl Broker {
             &mut self.context,
         );
         peer.link.iter_mut().for_each(|link| link.wills.clear());
-        wills
-            .into_iter()
-            .for_each(|will| peer.send_will(will, &mut self.context));
+        for will in wills {
+            // The peer would forget that it has published a deferred will.
+            if !self.context.defers(&will.message) {
+                peer.send_will(will, &mut self.context);
+            }
+        }
     }
 }
 
@@ -223,7 +230,8 @@ impl Broker {
         if peer.record.may_publish(&will.message.topic) && peer.wills.has_room(&will) {
             context.store(Key::Will(id, number), (&will, false));
             context.wake_after(WILL_SILENCE);
-            peer.wills.insert(number, will, false);
+            peer.wills.insert(number, will.clone(), false);
+            self.note_successor(&will.message);
         }
     }
 
@@ -251,7 +259,7 @@ impl Broker {
     }
 
     /// Handles a message that a peer has published. Returns whether it is a will that our
-    /// subscribers already have.
+    /// subscribers already have, or whose client has moved.
     pub(crate) fn note_publication(&mut self, id: PeerId, message: &Message) -> bool {
         let published = &self.peers[&id].wills.published;
         let is_repeated = message
@@ -267,7 +275,7 @@ impl Broker {
         ended
             .into_iter()
             .for_each(|number| self.release_will(id, number));
-        is_repeated
+        is_repeated || self.is_superseded(id, message)
     }
 
     /// Publishes the wills of a peer that has been silent for too long.
@@ -295,7 +303,9 @@ impl Broker {
                 // TCP notices a dead machine only when it has data to send.
                 peer.send(&Frame::Heartbeat, context);
             }
-            if peer.record.may_publish(&will.message.topic) {
+            if peer.record.may_publish(&will.message.topic)
+                && !self.is_superseded(id, &will.message)
+            {
                 self.presume(id, will.message);
             }
         }

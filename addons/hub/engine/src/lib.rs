@@ -141,6 +141,10 @@ pub struct ConnectionId(pub u64);
 /// The ID of a node in base32, as the daemon's API prints it.
 pub type NodeId = String;
 
+/// The start of the [`Identity::Program`] of a user of this machine.
+pub const USER: &str = "uid:";
+/// The start of the [`Identity::Program`] of another node's users.
+pub const MACHINE: &str = "node:";
 /// The start of the [`Identity::Program`] of a device on the LAN.
 pub const DEVICE: &str = "device:";
 

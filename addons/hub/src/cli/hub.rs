@@ -9,6 +9,7 @@ use sdk::{Options, print_line};
 use serde_json::json;
 
 use super::device::DeviceAction;
+use super::session::SessionAction;
 use crate::PROGRAM;
 use crate::clients::parse_origin;
 use crate::commands::{Request, Status};
@@ -50,6 +51,9 @@ enum Action {
     /// Add, list and remove the sensors and other devices that connect from the LAN
     #[command(subcommand)]
     Device(DeviceAction),
+    /// List and remove the sessions of MQTT clients at this hub
+    #[command(subcommand)]
+    Session(SessionAction),
     /// Run the hub in the foreground
     #[command(after_help = "The service reads these variables from /etc/hopmesh/hub-NETWORK.env.")]
     Run(Settings),
@@ -81,6 +85,7 @@ impl HubCommand {
                 (json!({ "name": name, "url": url }), url)
             }
             Action::Device(action) => action.run(options).await?,
+            Action::Session(action) => action.run(options).await?,
             Action::Revoke { name } => {
                 call::<()>(options, PROGRAM, &Request::Revoke { name: name.clone() }).await?;
                 (json!({ "revoked": name }), format!("Revoked {name}."))

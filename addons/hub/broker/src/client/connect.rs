@@ -1,13 +1,12 @@
 //! CONNECT: admits a client, and gives it a new or resumed session.
 
-use hub_engine::{Action, DEVICE};
+use hub_engine::Action;
 use mqtt_protocol_core::mqtt::result_code::ConnectReasonCode;
 
-use super::{Client, Owner};
+use super::Client;
 use crate::context::Receiver;
-use crate::limits::{
-    DEVICE_SESSIONS_MAX, NAME_MAX, OWNER_SESSIONS_MAX, SECOND, SESSIONS_MAX, Time,
-};
+use crate::eviction::{Demand, Resource};
+use crate::limits::{NAME_MAX, SECOND, Time};
 use crate::packet::{Connect, Packet, Reason};
 use crate::session::{Record, Session, SessionId};
 use crate::{Broker, system};
@@ -54,8 +53,11 @@ impl Broker {
         connect
             .will
             .take_if(|will| system::is_bridge_state(&will.message.topic));
-        self.admit(client, &connect)?;
-        self.make_room_for_device(&client.owner, &connect.client_id)?;
+        let testator = self.testator(&client.owner, &connect.client_id);
+        connect.will = connect.will.map(|will| will.with_testator(testator));
+        admit(client, &connect)?;
+        self.make_room_for_client(&client.owner, &connect)?;
+
         let serial = self.context.next_serial();
         let assigned_id = connect
             .client_id
@@ -96,6 +98,7 @@ impl Broker {
         earlier.will.iter().for_each(|will| self.cancel_will(will));
         self.register_will(id, connect.will);
         let (session, context) = self.session(id);
+        session.hear(context);
         session.store_record(context);
 
         client.session = Some(id);
@@ -115,80 +118,63 @@ impl Broker {
         Ok(())
     }
 
-    /// Ends the session that a device has abandoned first, if it has too many.
-    fn make_room_for_device(
+    /// Evicts abandoned sessions if a client's session or will would exceed a limit.
+    fn make_room_for_client(
         &mut self,
         owner: &str,
-        client_id: &str,
+        connect: &Connect,
     ) -> Result<(), ConnectReasonCode> {
-        let is_full = |device: &&Owner| {
-            device.sessions.len() >= DEVICE_SESSIONS_MAX && !device.sessions.contains_key(client_id)
+        let replaced = self.find_session(owner, &connect.client_id);
+        let demand = |resource, amount| Demand {
+            owner,
+            resource,
+            amount,
+            replaced,
         };
-        let Some(device) = self
-            .owners
-            .get(owner)
-            .filter(|_| owner.starts_with(DEVICE))
-            .filter(is_full)
-        else {
-            return Ok(());
-        };
-        let abandoned = device
-            .sessions
-            .iter()
-            .filter_map(|(name, id)| Some((self.sessions[id].record.disconnected?, name)));
-        let (_, oldest) = abandoned.min().ok_or(ConnectReasonCode::QuotaExceeded)?;
-        self.take_over(owner, &oldest.clone(), true);
-        Ok(())
-    }
-
-    fn admit(&self, client: &Client, connect: &Connect) -> Result<(), ConnectReasonCode> {
-        let owned = self
-            .owners
-            .get(&client.owner)
-            .map_or(0, |owner| owner.sessions.len());
-        let is_full = owned >= OWNER_SESSIONS_MAX || self.sessions.len() >= SESSIONS_MAX;
-        let needs_id = !connect.dialect.is_v5() && !connect.is_clean;
-        let will = connect.will.as_ref().map(|will| &will.message);
-        let earlier = self.find_session(&client.owner, &connect.client_id);
-        if connect.wants_authentication {
-            Err(ConnectReasonCode::BadAuthenticationMethod)
-        } else if connect.client_id.len() > NAME_MAX || (needs_id && connect.client_id.is_empty()) {
-            Err(ConnectReasonCode::ClientIdentifierNotValid)
-        } else if will.is_some_and(|will| !will.is_valid()) {
-            Err(ConnectReasonCode::TopicNameInvalid)
-        } else if will.is_some_and(|will| {
-            system::is_system(&will.topic) || !client.grants.allows(Action::Publish, &will.topic)
-        }) {
-            Err(ConnectReasonCode::NotAuthorized)
-        } else if (is_full && earlier.is_none())
-            || will.is_some_and(|will| !self.fits_will(will, &client.owner, earlier))
-        {
-            Err(ConnectReasonCode::QuotaExceeded)
-        } else {
+        let will = connect.will.as_ref();
+        let for_will = will.map(|will| demand(Resource::WillBytes, will.message.size()));
+        let for_session = replaced.is_none().then(|| demand(Resource::Sessions, 1));
+        let mut demands = for_will.iter().chain(&for_session);
+        if demands.all(|demand| self.make_room(demand)) {
             Ok(())
+        } else {
+            Err(ConnectReasonCode::QuotaExceeded)
         }
     }
 
     /// Disconnects an earlier client with the same ID. Returns that client's session if it is
     /// resumed.
-    pub(super) fn take_over(
-        &mut self,
-        owner: &str,
-        client_id: &str,
-        is_clean: bool,
-    ) -> Option<SessionId> {
+    fn take_over(&mut self, owner: &str, client_id: &str, is_clean: bool) -> Option<SessionId> {
         let id = self.find_session(owner, client_id)?;
-        if let Some((earlier, _)) = self.sessions[&id].connection {
-            self.close_client(earlier, Reason::SessionTakenOver);
-        }
+        self.disconnect_session(id, Reason::SessionTakenOver);
         if is_clean {
-            self.sessions.get_mut(&id)?.record.expiry_s = 0;
+            self.discard_session(id);
+        } else {
+            self.expire_session_now(id);
         }
-        self.expire_session(id);
         self.find_session(owner, client_id)
     }
 
-    fn find_session(&self, owner: &str, client_id: &str) -> Option<SessionId> {
+    pub(crate) fn find_session(&self, owner: &str, client_id: &str) -> Option<SessionId> {
         self.owners.get(owner)?.sessions.get(client_id).copied()
+    }
+}
+
+/// Checks that a CONNECT is valid and allowed.
+fn admit(client: &Client, connect: &Connect) -> Result<(), ConnectReasonCode> {
+    let needs_id = !connect.dialect.is_v5() && !connect.is_clean;
+    let will = connect.will.as_ref().map(|will| &will.message);
+    if connect.wants_authentication {
+        Err(ConnectReasonCode::BadAuthenticationMethod)
+    } else if connect.client_id.len() > NAME_MAX || (needs_id && connect.client_id.is_empty()) {
+        Err(ConnectReasonCode::ClientIdentifierNotValid)
+    } else if will.is_some_and(|will| !will.is_valid()) {
+        Err(ConnectReasonCode::TopicNameInvalid)
+    } else if will.is_some_and(|will| {
+        system::is_system(&will.topic) || !client.grants.allows(Action::Publish, &will.topic)
+    }) {
+        Err(ConnectReasonCode::NotAuthorized)
+    } else {
+        Ok(())
     }
 }

@@ -1,12 +1,21 @@
-//! The add-on starts with the frozen state of version 0.1, and keeps its meaning.
+//! The add-on starts with the frozen state of old versions, and keeps its meaning.
 
 use hub_netns_tests::Hub;
-use netns_tests::frozen::{Frozen, VERSION_0_1};
+use netns_tests::frozen::{Frozen, VERSION_0_1, VERSION_0_2};
 use netns_tests::{await_output, words};
 
 #[test]
 fn retained_messages_sessions_and_tokens_of_version_0_1_stay_valid() {
-    let frozen = Frozen::restore(VERSION_0_1);
+    check_state(VERSION_0_1);
+}
+
+#[test]
+fn retained_messages_sessions_and_tokens_of_version_0_2_stay_valid() {
+    check_state(VERSION_0_2);
+}
+
+fn check_state(version: &str) {
+    let frozen = Frozen::restore(version);
     let member = frozen.start("member");
 
     let hub = Hub::start(member);

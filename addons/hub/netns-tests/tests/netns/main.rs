@@ -7,6 +7,7 @@ mod home;
 mod mosquitto;
 mod package;
 mod service;
+mod sessions;
 mod topics;
 
 use std::path::PathBuf;

@@ -9,5 +9,8 @@ mod model;
 mod old_hub;
 mod protocol;
 mod retained;
+mod roaming;
+mod sessions;
 mod shared;
+mod version_0_2;
 mod wills;

@@ -9,13 +9,18 @@ use super::client::{Client, Mesh, SECOND, fetch, mesh, reported};
 const GREETING: &[u8] = b"\x18\x64\x82\0\x81\x01\x82\x01\x82\x61t\x82\x01\0\x82\x02\x81\x01";
 
 fn link(mesh: &mut Mesh) -> ConnectionId {
+    link_with(mesh, GREETING)
+}
+
+/// Opens a link from a hub whose messages the test writes.
+pub(super) fn link_with(mesh: &mut Mesh, greeting: &'static [u8]) -> ConnectionId {
     let id = mesh.connect(0, "unused", Grants::all());
     mesh.with(0, |broker, now| {
         broker.handle_close(id, now);
         while !matches!(broker.poll_output(now), hub_engine::Output::Wait(_)) {}
         broker.handle_open(id, Identity::Hub("old".into()), Grants::all(), now);
     });
-    mesh.send(id, GREETING);
+    mesh.send(id, greeting);
     id
 }
 
