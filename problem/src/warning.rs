@@ -270,7 +270,7 @@ impl PolicyObstacle {
             Self::NoRego => {
                 format!(
                     "Hopmesh on {names} was built without Rego, so Rego documents would allow \
-                     nothing there"
+                     nothing there: install the current package hopmesh first"
                 )
             }
             Self::RegoUnknown => format!(

@@ -56,15 +56,10 @@ pub(crate) fn plain_command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Creates a cargo command for all packages with all features. Commands with the same selection
-/// share their builds.
+/// Creates a cargo command for all packages, with the features of a release. Commands with the
+/// same selection share their builds.
 pub(crate) fn workspace<const N: usize>(action: &str, arguments: [&str; N]) -> Command {
-    let mut command = cargo([
-        action,
-        "--locked",
-        "--workspace",
-        "--features=hopmesh-daemon/rego",
-    ]);
+    let mut command = cargo([action, "--locked", "--workspace"]);
     command.args(arguments);
     command
 }

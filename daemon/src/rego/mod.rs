@@ -22,7 +22,7 @@ use wire::policy::PolicyFiles;
 pub(crate) const IS_SUPPORTED: bool = cfg!(feature = "rego");
 /// The error of builds that cannot.
 pub(crate) const UNSUPPORTED: &str =
-    "this build of Hopmesh cannot evaluate Rego: build it with `--features rego`";
+    "this build of Hopmesh cannot evaluate Rego: install the current package hopmesh";
 
 /// Processor time for one input, in seconds. Unlike elapsed time, it does not depend on the
 /// machine's load.

@@ -86,6 +86,7 @@ fn the_bill_of_materials_lists_what_ships_and_nothing_of_the_tests() {
     let crates = [
         "cargo/ring",
         "cargo/redb",
+        "cargo/regorus",
         "cargo/pyo3",
         "cargo/windows-service",
     ];
@@ -95,7 +96,7 @@ fn the_bill_of_materials_lists_what_ships_and_nothing_of_the_tests() {
     {
         assert!(is_listed(name), "{name} is missing");
     }
-    for name in ["cargo/hopmesh-sim", "cargo/regorus", "npm/esbuild"] {
+    for name in ["cargo/hopmesh-sim", "npm/esbuild"] {
         assert!(!is_listed(name), "{name} does not ship");
     }
 }

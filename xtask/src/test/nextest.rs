@@ -66,21 +66,9 @@ impl<'a> Nextest<'a> {
         fs::create_dir_all(&folder).map_err(|error| unusable(&folder, &error))?;
         let create =
             |name| File::create(folder.join(name)).map_err(|error| unusable(&folder, &error));
-        run(cargo([
-            "metadata",
-            "--format-version=1",
-            "--locked",
-            "--features=hopmesh-daemon/rego",
-        ])
-        .stdout(create(PACKAGES)?))?;
+        run(cargo(["metadata", "--format-version=1", "--locked"]).stdout(create(PACKAGES)?))?;
         let mut list = tools::command("cargo-nextest");
-        list.args([
-            "nextest",
-            "list",
-            "--locked",
-            "--workspace",
-            "--features=hopmesh-daemon/rego",
-        ]);
+        list.args(["nextest", "list", "--locked", "--workspace"]);
         run(list
             .args(["--list-type=binaries-only", "--message-format=json"])
             .stdout(create(PROGRAMS)?))?;
