@@ -61,7 +61,7 @@ impl Server {
             };
             Ok((
                 NetworkServiceClient::new(channel)
-                    .request(request)
+                    .request(path::with_token(&peer, request))
                     .await?
                     .into_inner(),
                 peer,
@@ -74,7 +74,7 @@ impl Server {
         self.call(async |Dialled { channel, peer }| {
             prepare(&peer, &mut connection);
             NetworkServiceClient::new(channel)
-                .close(connection)
+                .close(path::with_token(&peer, connection))
                 .await
                 .map(drop)
         })
@@ -117,10 +117,8 @@ impl Server {
 /// the same user.
 async fn forward_events(server: Dialled, table: Rc<Table>) -> Result<()> {
     let mut monitor = MonitorConnectionClient::new(server.channel);
-    let mut events = monitor
-        .monitor_connections(MonitorScopeSelector::default())
-        .await?
-        .into_inner();
+    let request = path::with_token(&server.peer, MonitorScopeSelector::default());
+    let mut events = monitor.monitor_connections(request).await?.into_inner();
     while let Some(event) = events.message().await? {
         for connection in event.connections.values() {
             let own = connection

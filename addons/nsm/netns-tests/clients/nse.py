@@ -37,7 +37,7 @@ class Endpoint:
     async def request(self, stream):
         request, manager = await stream.recv_message(), sdk.Neighbour(stream.peer._transport)
         connection = request.connection
-        own = self.enter(connection, manager)
+        own = self.enter(connection, manager, stream.metadata)
         self.allocate(own.id, connection.context.ip_context)
         if own.id in self.timers:
             self.timers[own.id].cancel()
@@ -50,19 +50,22 @@ class Endpoint:
         await stream.send_message(connection)
 
     async def close(self, stream):
-        self.release(self.enter(await stream.recv_message(), sdk.Neighbour(stream.peer._transport)).id)
+        connection, manager = await stream.recv_message(), sdk.Neighbour(stream.peer._transport)
+        self.release(self.enter(connection, manager, stream.metadata).id)
         await stream.send_message(sdk.message("google.protobuf.Empty")())
 
     async def monitor(self, stream):
         await stream.recv_message()
+        sdk.Neighbour(stream.peer._transport).token_in(stream.metadata)
         await stream.send_message(sdk.message("connection.ConnectionEvent")())
         await asyncio.Future()
 
-    def enter(self, connection, manager):
+    def enter(self, connection, manager, headers):
         index, segments = connection.path.index, connection.path.path_segments
         assert segments[index].id == connection.id and connection.network_service == SERVICE, connection
         # Other endpoints have the SDK's element recvfd, which would wait for this descriptor.
         assert "inodeURL" not in connection.mechanism.parameters, connection
+        segments[index].token, segments[index].expires.seconds = manager.token_in(headers)
         own = segments[index + 1] if len(segments) > index + 1 else segments.add()
         if own.name != sdk.NAME:
             own.name, own.id = sdk.NAME, str(uuid.uuid4())

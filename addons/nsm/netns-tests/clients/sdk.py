@@ -97,6 +97,18 @@ class Neighbour:
         status = os.stat(path)
         return f"inode://{status.st_dev}/{status.st_ino}"
 
+    def token_in(self, headers):
+        """The token in the headers of a call, and its expiry. Ends the program where a stock one would only warn."""
+        try:
+            (token,), (expiry,) = headers.getall("nsm-client-token"), headers.getall("nsm-client-token-expires")
+            expires = int(datetime.datetime.strptime(expiry, "%Y-%m-%dT%H:%M:%S%z").timestamp())
+        except (KeyError, ValueError) as error:
+            sys.exit(f"the path is refused: the headers have no token with an expiry: {error!r}")
+        self.judge([token], 0)
+        if expires != jwt.decode(token, options={"verify_signature": False})["exp"]:
+            sys.exit(f"the path is refused: its token does not expire at {expiry}")
+        return token, expires
+
     def judge(self, tokens, index):
         """Ends the program if the path breaks a rule. A stock program would retry, which could hide the fault."""
         if broken := faults(tokens, index, self.certificate):

@@ -8,14 +8,17 @@ use std::time::SystemTime;
 
 use serde_json::json;
 use tonic::metadata::MetadataMap;
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
 use crate::connection::{Connection, PathSegment};
 use crate::limits::{SEGMENTS_MAX, TOKEN_LIFETIME};
 use crate::token::Claims;
 use crate::{Peer, denied};
 
+/// The header with the caller's token.
 const TOKEN_HEADER: &str = "nsm-client-token";
+/// The header with the expiry of that token, in the format of RFC 3339.
+const EXPIRY_HEADER: &str = "nsm-client-token-expires";
 
 /// Checks a caller's path, and makes our segment its current and last one. Returns the end of the
 /// lease.
@@ -99,6 +102,22 @@ pub fn prepare(name: &str, server: &Peer, connection: &mut Connection) {
     let own = &mut path.path_segments[0];
     own.id.clone_from(&connection.id);
     sign(own, server);
+}
+
+/// A call with our token in its headers, as NSM's programs make every call. An endpoint copies both
+/// headers to our segment of the path, and warns if one is missing. Plaintext calls have no token.
+pub fn with_token<T>(server: &Peer, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    let mut own = PathSegment::default();
+    sign(&mut own, server);
+    if server.certificate.is_some()
+        && let Ok(token) = own.token.parse()
+        && let Ok(expiry) = own.expires.unwrap_or_default().to_string().parse()
+    {
+        request.metadata_mut().insert(TOKEN_HEADER, token);
+        request.metadata_mut().insert(EXPIRY_HEADER, expiry);
+    }
+    request
 }
 
 /// Checks the path in a server's reply, and returns the end of the lease.

@@ -1,5 +1,5 @@
-//! The package `hopmesh-nsm` on a machine that boots, with the unit from addons/nsm/README.md and
-//! permanent wires.
+//! The package `hopmesh-nsm` on a machine that boots, with the first example and the unit from
+//! addons/nsm/README.md, permanent wires, and grants in Rego.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -19,6 +19,73 @@ const HANG_UP: &str = "waits() { find /run/hopmesh-wire -name '*.report' | grep 
     until waits || ! kill -0 $!; do :; done; kill -HUP $!; wait; ! waits";
 /// A label with the characters that have a meaning in a unit.
 const LABEL: &str = r#"%H $HOME " ; \"#;
+/// Lets `server` offer the service `db`, and machines with the tag `blue` connect to it.
+const GRANTS: &str = r#"package hopmesh
+grants contains "offer:db" if input.from.name == "server"
+grants contains "wire:db" if "blue" in input.from.tags"#;
+
+#[test]
+fn the_readmes_example_works_and_rego_decides_about_its_wire() {
+    let lab = Lab::new();
+    let networks = ["server", "laptop"].map(|name| lab.machine(name));
+    // Only a desktop has `ping`.
+    let [server, laptop] = networks.each_ref().map(Booted::desktop);
+    for package in ["hopmesh", "hopmesh-nsm"] {
+        let file = build(package);
+        for machine in [&server, &laptop] {
+            machine.put(&file, &format!("root/{package}.deb"));
+            install(machine, &format!("{package}.deb"));
+        }
+    }
+    server.shell("hopmesh up --node-name server");
+    let invite: Value = server.shell("hopmesh invite --json").parse().unwrap();
+    let invite = &invite["invite"];
+    laptop.shell(&format!("hopmesh join {invite} --node-name laptop"));
+
+    follow_the_first_example(&server, "server");
+    follow_the_first_example(&laptop, "laptop");
+    grant_the_wire_in_rego(&server, &laptop);
+}
+
+/// Runs the commands that the README has for this machine, before its first section.
+fn follow_the_first_example(machine: &Booted, name: &str) {
+    let (introduction, _) = PAGE.split_once("\n## ").expect("the page has sections");
+    let prompt = format!("{name}$ ");
+    for line in introduction.lines() {
+        let line = line.trim().trim_start_matches(&prompt);
+        if let Some(command) = line.strip_prefix("sudo ") {
+            await_success(machine, &command.replace(" ping ", " ping -c1 "));
+        }
+    }
+}
+
+/// Checks that the packaged nodes evaluate Rego within their units' sandbox, also after an upgrade.
+fn grant_the_wire_in_rego(server: &Booted, laptop: &Booted) {
+    let connect = "hopmesh wire connect db --netns test";
+    laptop.shell("hopmesh wire close db");
+    for (name, text) in [("db.rego", GRANTS), ("access.toml", r#"default = "deny""#)] {
+        server.shell(&format!(
+            "echo '{text}' >/root/{name} && hopmesh policy set /root/{name}"
+        ));
+    }
+    await_success(laptop, "! hopmesh can laptop wire:db");
+    wait_until("the policy refuses the wire", DEADLINE, || {
+        refusal(laptop, connect).find("wire:db")
+    });
+
+    laptop.shell("dpkg --install /root/hopmesh.deb");
+    server.shell("hopmesh tag laptop blue");
+    await_success(laptop, "hopmesh can laptop wire:db | grep db.rego");
+    await_success(laptop, connect);
+    await_success(laptop, "ip netns exec test ping -c1 10.9.0.1");
+}
+
+/// Repeats a line of shell until it succeeds.
+fn await_success(machine: &Booted, line: &str) {
+    wait_until(line, DEADLINE, || {
+        (machine.run(&["sh", "-c", line]).code == Some(0)).then_some(())
+    });
+}
 
 #[test]
 fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
