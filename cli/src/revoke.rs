@@ -6,9 +6,15 @@ use std::io::Write;
 use api::{InviteSummary, RevokeReply};
 use clap::Args;
 use cmdline::{Context, Failure};
+use serde_json::Value;
 
+use super::client::Daemon;
 use super::root_key::Lender;
 use super::{invite, question, text, value};
+
+/// In the records below this prefix, a machine's programs name the data that only it has
+/// (docs/reference/api.md).
+const LOSSES: &str = "losses/";
 
 /// Remove machines or guests from the network
 #[derive(Debug, Args)]
@@ -32,18 +38,26 @@ pub(super) struct Revoke {
 impl Revoke {
     pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
         let mut lender = Lender::reach(context)?;
+        // A machine's records end with its revocation. A failure must not prevent that.
+        let losses = losses(&lender.daemon).unwrap_or_default();
         if !self.yes && question::can_ask() {
-            self.ask(&mut lender, err)?;
+            self.ask(&mut lender, &losses, err)?;
         }
 
         // A daemon of version 0.2 can only revoke one machine.
-        let machines = match &self.machines[..] {
+        let mut machines = match &self.machines[..] {
             [node] if !self.cancel_invites => vec![lender.call(err, async |client| {
                 let request = api::RevokeRequest { node: node.clone() };
                 client.membership().revoke(request).await
             })?],
             _ => revoke_all(&self.request(), &mut lender, err)?,
         };
+        for machine in &mut machines {
+            for warning in warnings_about(machine, &losses) {
+                machine.warnings.push(warning.text.clone());
+                machine.warning_details.push(warning);
+            }
+        }
 
         let lines = lines(&machines, context);
         match &machines[..] {
@@ -61,13 +75,21 @@ impl Revoke {
     }
 
     /// Shows what the command would do, and fails unless the user agrees.
-    fn ask(&self, lender: &mut Lender, err: &mut dyn Write) -> Result<(), Failure> {
+    fn ask(
+        &self,
+        lender: &mut Lender,
+        losses: &[api::Record],
+        err: &mut dyn Write,
+    ) -> Result<(), Failure> {
         let dry_run = api::RevokeMachinesRequest {
             is_dry_run: true,
             ..self.request()
         };
         let machines = revoke_all(&dry_run, lender, err)?;
 
+        for warning in machines.iter().flat_map(|it| warnings_about(it, losses)) {
+            let _the_question_fails_too = writeln!(err, "Warning: {}", warning.text);
+        }
         if !question::confirm(&question_about(&machines, self.cancel_invites), err)? {
             return Err(Failure::Failed("nothing was changed".to_owned()));
         }
@@ -84,6 +106,33 @@ fn revoke_all(
         client.membership().revoke_machines(request.clone()).await
     })?;
     Ok(reply.machines)
+}
+
+fn losses(daemon: &Daemon) -> Result<Vec<api::Record>, tonic::Status> {
+    let request = api::ListRecordsRequest {
+        prefix: LOSSES.into(),
+    };
+    let mut parts = daemon.call(async |client| client.records().list(request).await)?;
+    let mut records = vec![];
+    while let Some(part) = daemon.next(&mut parts)? {
+        records.extend(part.records);
+    }
+    Ok(records)
+}
+
+/// A warning for each loss that a machine has announced.
+fn warnings_about(machine: &RevokeReply, losses: &[api::Record]) -> Vec<api::Notice> {
+    let warning = |record: &api::Record| {
+        let value: Value = serde_json::from_slice(&record.value).ok()?;
+        let data = sdk::printable(value["text"].as_str()?);
+        Some(api::Notice {
+            code: "data-lost".into(),
+            text: format!("with {}, the network loses {data}", machine.node),
+            fields: [("data".into(), data)].into(),
+        })
+    };
+    let own = losses.iter().filter(|record| record.owner_id == machine.id);
+    own.filter_map(warning).collect()
 }
 
 /// Example: `Revoke laptop (id a0a1a2a3a4), and cancel the invite k3vq7dma?`

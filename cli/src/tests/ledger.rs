@@ -121,6 +121,40 @@ fn the_revocation_of_an_admin_names_the_machines_that_it_has_admitted() {
 }
 
 #[test]
+fn a_revocation_names_the_data_that_only_that_machine_has() {
+    let loss = |owner_id: &str, value: &str| api::Record {
+        name: "losses/shop/0".into(),
+        owner_id: owner_id.into(),
+        value: value.into(),
+        ..<_>::default()
+    };
+    let records = vec![
+        loss("b0", r#"{"text": "the orders"}"#),
+        loss("b0", "no JSON"),
+        loss("c0", r#"{"text": "the photos"}"#),
+    ];
+    let daemon = FakeDaemon::new()
+        .on_stream(move |_: api::ListRecordsRequest| {
+            vec![Ok(api::ListRecordsReply {
+                records: records.clone(),
+                is_complete: true,
+            })]
+        })
+        .on(|request: api::RevokeRequest| {
+            Ok(api::RevokeReply {
+                node: request.node,
+                id: "b0".into(),
+                ..<_>::default()
+            })
+        });
+
+    let out = daemon.run(&["revoke", "b"]).out;
+
+    let warnings = Vec::from_iter(out.lines().skip(1));
+    assert_eq!(warnings, ["Warning: with b, the network loses the orders"]);
+}
+
+#[test]
 fn a_wrapped_root_key_travels_with_the_request() {
     let key = RecoveryKey::whole(&[7; 32].into()).to_line();
     let (daemon, keys) = borrower();
