@@ -317,7 +317,11 @@ pub(crate) const CRATES: &[Crate] = &[
         "addons/work/compose",
         &["hopmesh-work-model"],
     ),
-    above("hopmesh-work-model", "addons/work/model", &[]),
+    above(
+        "hopmesh-work-model",
+        "addons/work/model",
+        &["hopmesh-work-placement"],
+    ),
     below("hopmesh-work-placement", "addons/work/placement", &[]),
     above(
         "hopmesh-work-kube",

@@ -59,11 +59,17 @@ fn every_page_is_in_the_book() {
 fn every_cited_page_exists() {
     let mut checked = 0;
     let mut wrong = Vec::new();
-    // Frozen samples and the fuzzers' inputs cite the pages of their time.
-    let frozen = ["tests/compatibility", "tests/fuzz/corpus"].map(|folder| root().join(folder));
+    // Frozen samples and the fuzzers' inputs cite the pages of their time, and the list of
+    // applications those of other projects.
+    let exempt = [
+        "tests/compatibility",
+        "tests/fuzz/corpus",
+        "addons/work/compose/applications.txt",
+    ];
+    let exempt = exempt.map(|path| root().join(path));
     for file in files_below(root())
         .iter()
-        .filter(|file| !frozen.iter().any(|old| file.starts_with(old)))
+        .filter(|file| !exempt.iter().any(|path| file.starts_with(path)))
     {
         let Ok(content) = fs::read_to_string(file) else {
             continue;

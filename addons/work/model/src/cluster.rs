@@ -1,12 +1,12 @@
 //! The whole network, as the agent of any machine shows it to the command line and to kubectl.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::{Attach, Content, Key, Labels, Manifest, NodeId, Stream};
+use crate::{Attach, Content, Key, Labels, Manifest, NodeId, Share, Stream};
 
 /// Reads and changes objects.
 #[expect(async_fn_in_trait, reason = "everything runs on one thread")]
@@ -53,6 +53,8 @@ pub struct State {
     pub replicas: Vec<Replica>,
     /// The machines that run an agent, by name.
     pub machines: Vec<Machine>,
+    /// The domain of the names on the mesh, such as `home.internal`.
+    pub domain: String,
 }
 
 /// The current version of an object.
@@ -182,6 +184,10 @@ pub struct Offer {
     /// default.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub internet: Internet,
+    /// The parts of the machine that root has offered. The runner keeps them, and ignores this
+    /// copy.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub shares: BTreeSet<Share>,
 }
 
 /// How the replicas of a machine reach the internet.

@@ -4,7 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Key, is_default};
+use crate::{Key, Share, is_default};
+
+/// The capabilities that a container with an image can have, in its user namespace. It has all of
+/// them by default.
+pub const CAPABILITIES: [&str; 11] = [
+    "AUDIT_WRITE",
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "NET_BIND_SERVICE",
+    "SETGID",
+    "SETPCAP",
+    "SETUID",
+    "SYS_CHROOT",
+];
 
 /// One process of a replica.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -27,7 +43,7 @@ pub struct Container {
     /// The agent adds these to `environment` and `files` before a start.
     pub imports: Vec<Import>,
     /// Private directories, by absolute path as the process sees them. They never expose a
-    /// directory of the machine.
+    /// directory of the machine: only `folders` do.
     pub volumes: BTreeMap<String, Volume>,
     /// The memory limit. With 0, only the offer's limit applies.
     pub memory_bytes: u64,
@@ -88,6 +104,69 @@ pub struct Container {
     /// Whether the main process has a terminal.
     #[serde(skip_serializing_if = "is_default")]
     pub has_terminal: bool,
+    /// Whether a small init process is the parent of the main one. It passes signals on, and reaps
+    /// orphans.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_init: bool,
+    /// The number of the signal that asks the main process to end. The default is the image's.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stop_signal: Option<u8>,
+    /// Soft and hard resource limits, by their names in Docker such as `nofile`. `u64::MAX` means
+    /// unlimited. The machine lowers them to what its offer allows.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ulimits: BTreeMap<String, (u64, u64)>,
+    /// Whether the image's `HEALTHCHECK` is the readiness probe.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_image_probe: bool,
+    /// Folders and files of the machine, by absolute path as the process sees them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub folders: BTreeMap<String, Folder>,
+    /// The paths of devices on the machine, by their paths in the container. Both lie in `/dev`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub devices: BTreeMap<String, String>,
+    /// Whether the container uses the machine's network instead of the replica's.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_host_network: bool,
+}
+
+/// A folder or file of the machine.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Folder {
+    /// Its absolute path on the machine.
+    pub path: String,
+    /// Whether the container cannot change it.
+    pub is_read_only: bool,
+}
+
+impl Folder {
+    /// What its machine must offer.
+    pub fn share(&self) -> Share {
+        if self.is_read_only {
+            Share::ReadOnlyFolder(self.path.clone())
+        } else {
+            Share::Folder(self.path.clone())
+        }
+    }
+}
+
+impl Container {
+    /// What its machine must offer explicitly.
+    pub fn shares(&self) -> impl Iterator<Item = Share> {
+        let folders = self.folders.values().map(Folder::share);
+        let devices = self.devices.values().cloned().map(Share::Device);
+        let network = self.has_host_network.then_some(Share::HostNetwork);
+        folders.chain(devices).chain(network)
+    }
+
+    /// Whether it needs format 2 of manifests. These fields all need an image.
+    pub fn has_fields_of_format_2(&self) -> bool {
+        self.has_init
+            || self.stop_signal.is_some()
+            || !self.ulimits.is_empty()
+            || self.has_image_probe
+            || self.shares().next().is_some()
+    }
 }
 
 /// Values from a config map or secret.

@@ -9,14 +9,17 @@
 
 mod cluster;
 mod container;
+mod ingress;
 mod manifest;
 mod runtime;
 mod workload;
 
 pub use cluster::*;
 pub use container::*;
+pub use ingress::*;
 pub use manifest::*;
 pub use runtime::*;
+pub use work_placement::Share;
 pub use workload::*;
 
 /// Keys and values by which machines and workloads are selected.

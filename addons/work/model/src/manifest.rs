@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Labels, Workload, is_default};
+use crate::{Labels, Sites, Workload, is_default};
 
 /// The name of an object in the whole network.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -51,6 +51,10 @@ pub enum Kind {
     ClusterRole,
     /// The same as [`Kind::RoleBinding`], without a namespace.
     ClusterRoleBinding,
+    /// [`Content::Backup`], named after the claim or the workload whose volumes it copies.
+    Backup,
+    /// [`Content::Ingress`].
+    Ingress,
 }
 
 /// One version of an object. Its digest is the SHA-256 of its JSON.
@@ -68,9 +72,12 @@ pub struct Manifest {
 }
 
 impl Kind {
-    /// Whether such an object selects others by their labels, or is selected.
+    /// Whether such an object acts on others that it does not name, or is selected by its labels.
     pub fn has_reach(self) -> bool {
-        matches!(self, Self::Workload | Self::Service | Self::Policy)
+        matches!(
+            self,
+            Self::Workload | Self::Service | Self::Policy | Self::Backup
+        )
     }
 }
 
@@ -80,25 +87,25 @@ impl Manifest {
         self.reach.as_ref().is_none_or(|names| names.contains(name))
     }
 
-    /// Its JSON. A workload with later fields gets another tag, because the first agent would
-    /// ignore some of them.
+    /// Its JSON. Each format of workloads has its own tag, because an older agent would ignore some
+    /// of the later fields.
     pub fn encode(&self) -> String {
         let text = serde_json::to_string(self).expect("all our maps have text keys");
-        if self.has_later_fields() {
-            text.replacen("workload", "workload2", 1)
-        } else {
-            text
+        match self.later_tag() {
+            Some(tag) => text.replacen("workload", &tag, 1),
+            None => text,
         }
     }
 
     /// The reverse of [`Self::encode`].
     ///
     /// # Errors
-    /// Also if later fields have the first tag. The first agent stores those without checking the
+    /// Also if later fields have an earlier tag. An older agent stores those without checking the
     /// author's grants for them.
     pub fn decode(text: &str) -> serde_json::Result<Self> {
         let manifest: Self = serde_json::from_str(text)?;
-        if manifest.has_later_fields() && !text.starts_with(r#"{"content":{"workload2":"#) {
+        let has_tag = |tag| text.starts_with(&format!(r#"{{"content":{{"{tag}":"#));
+        if !manifest.later_tag().is_none_or(has_tag) {
             return Err(serde::de::Error::custom(
                 "the manifest has fields of a later format",
             ));
@@ -106,8 +113,13 @@ impl Manifest {
         Ok(manifest)
     }
 
-    fn has_later_fields(&self) -> bool {
-        matches!(&self.content, Content::Workload(workload) if workload.version() > 0)
+    /// The tag of a workload that the first agent cannot read.
+    fn later_tag(&self) -> Option<String> {
+        let Content::Workload(workload) = &self.content else {
+            return None;
+        };
+        let version = workload.version();
+        (version > 0).then(|| format!("workload{}", version + 1))
     }
 }
 
@@ -116,7 +128,7 @@ impl Manifest {
 #[serde(rename_all = "lowercase")]
 pub enum Content {
     /// Replicas of a program.
-    #[serde(alias = "workload2")]
+    #[serde(alias = "workload2", alias = "workload3")]
     Workload(Box<Workload>),
     /// Another name for the replicas of the same namespace that have all these labels.
     Service {
@@ -147,8 +159,29 @@ pub enum Content {
         /// Labels that are added to those of the machine's offer.
         labels: Labels,
     },
+    /// The copies of some volumes.
+    Backup(Backup),
+    /// Names with HTTPS for services of the same namespace.
+    Ingress(Sites),
     /// Nothing.
     Empty,
+}
+
+/// Where and when volumes are copied. It also covers the volumes that share their machine.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Backup {
+    /// The name of the machine that stores the copies.
+    pub machine: String,
+    /// The time since which that machine stores them. Earlier copies are elsewhere.
+    pub since_unix: u64,
+    /// The times of the copies, as in [`crate::Schedule::cron`]. `None` makes no new ones.
+    pub cron: Option<String>,
+    /// The IANA time zone of `cron`. The default is UTC.
+    pub time_zone: Option<String>,
+    /// Older copies are deleted, except for the latest one.
+    pub keep_s: u64,
+    /// restic's password, from which the key of the copies is derived.
+    pub password: String,
 }
 
 /// How a service is reached. The default is a headless service.
@@ -157,6 +190,10 @@ pub enum Content {
 pub struct ServiceOptions {
     /// Whether replicas reach the service at one address that never changes.
     pub has_cluster_address: bool,
+    /// Whether that address exists, and passes all ports on unchanged, like a virtual IP address
+    /// in Docker Swarm. An older agent treats such a service as headless.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_all_ports: bool,
     /// Whether replicas also count while they are not ready.
     pub includes_unready: bool,
     /// Whether the connections of one client go to the same replica.

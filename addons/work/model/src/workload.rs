@@ -1,6 +1,6 @@
 //! A workload: its replicas, and the rules for placing and replacing them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -43,6 +43,12 @@ pub struct Workload {
     /// The conditions that other workloads must meet before a replica is placed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub dependencies: Vec<Dependency>,
+    /// The names of volume claims that it does not mount, but that share a machine with its own.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub companions: BTreeSet<String>,
+    /// The images that `hopmesh work pull` has fetched for the next `up`, as `IMAGE@DIGEST`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub pulled: Vec<String>,
 }
 
 /// The definition of one replica.
@@ -235,6 +241,9 @@ pub struct Resolver {
     pub options: Vec<String>,
     /// Addresses with their names.
     pub hosts: Vec<(IpAddr, Vec<String>)>,
+    /// Names for the mesh address of the replica's machine, like Docker's `host-gateway`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub machine_names: Vec<String>,
 }
 
 impl Template {
@@ -249,7 +258,7 @@ impl Template {
 
 impl Workload {
     /// The latest result of [`Self::version`].
-    pub const VERSION: u32 = 1;
+    pub const VERSION: u32 = 2;
 
     /// The first format of manifests that can express this workload. Format 0 is that of the first
     /// agent.
@@ -265,10 +274,23 @@ impl Workload {
             has_fields(one, 11) && one.volumes.values().all(|one| has_fields(one, 2))
         };
         let template = &self.template;
-        (!(has_fields(self, 6)
-            && has_fields(template, 6)
-            && template.containers.iter().all(is_first)))
-        .into()
+        let containers = || template.containers.iter();
+        if !self.companions.is_empty()
+            || !template.resolver.machine_names.is_empty()
+            || containers().any(Container::has_fields_of_format_2)
+        {
+            2
+        } else if has_fields(self, 6) && has_fields(template, 6) && containers().all(is_first) {
+            0
+        } else {
+            1
+        }
+    }
+
+    /// The names of the claims that decide on its machine: those that it mounts, and its companions.
+    pub fn claims(&self) -> impl Iterator<Item = &str> {
+        let companions = self.companions.iter().map(String::as_str);
+        self.template.claims().chain(companions)
     }
 
     /// A hash of everything whose change replaces the replicas. All versions of the agent must get

@@ -26,6 +26,7 @@ struct LocalAllocation {
 impl Planner {
     pub(crate) fn claim(&mut self, round: &mut Round<'_>, name: &str, spec: &Spec) {
         let mut vacant = self.ordinals(round, name, spec);
+        vacant.retain(|&ordinal| spec.home_elsewhere(ordinal, &self.node).is_none());
         vacant.retain(|&ordinal| self.is_vacant(round, name, spec, ordinal));
         if vacant.is_empty() {
             return;

@@ -73,7 +73,10 @@ impl Candidate<'_> {
             self.presence == Presence::Alive
                 || (self.presence == Presence::Silent && self.slot.state != SlotState::Claimed)
         };
+        let has_its_data = self.slot.state.is_finished()
+            || spec.home_elsewhere(self.slot.ordinal, self.node).is_none();
         is_present
+            && has_its_data
             && self.slot.uid == spec.uid
             && (spec.pins() || !spec.forbidden.contains(self.node))
             && (self.slot.state != SlotState::Parked || spec.pins())

@@ -1,12 +1,13 @@
 //! Decides without a leader which machine runs which replica.
 //!
-//! Machines publish three kinds of records:
+//! Machines publish four kinds of records:
 //!
 //! 1. A [`Head`] names one version of an object. It is permanent, and [`winner`] picks the current
 //!    one.
 //! 2. An [`Offer`] is the machine's only lease. While it is renewed, the machine counts as alive.
 //! 3. A [`Slot`] claims one replica. It is permanent, so that it is known during the grace period
 //!    and can pin a volume.
+//! 4. A [`Custody`] names the machine that has the data of a volume. It outlives that machine.
 //!
 //! The agent collects them in a [`View`]. `holder.rs` gives each slot to one machine, and the
 //! [`Planner`] of each machine acts on that. Each replica that it starts has a [`Life`]. Views
@@ -16,6 +17,7 @@
 //! are never compared between machines.
 
 mod claim;
+mod custody;
 mod head;
 mod holder;
 mod job;
@@ -25,9 +27,11 @@ mod lock;
 mod planner;
 mod review;
 mod rollout;
+mod share;
 mod view;
 mod why;
 
+pub use custody::{Custody, Home};
 pub use head::{Founder, Head, winner};
 pub use holder::Presence;
 pub use job::{Concurrency, Job, Runs};
@@ -36,8 +40,9 @@ pub use lock::Lock;
 pub use planner::{Plan, Planner};
 pub use review::Hold;
 pub use rollout::Rollout;
+pub use share::Share;
 pub use view::{Machine, Mode, Offer, Resources, Slot, SlotState, Spec, View};
-pub use why::{Obstacle, Verdict, founders, why};
+pub use why::{Obstacle, Verdict, founders, obstacle_to_change, obstacle_to_move, why};
 
 /// The ID of a node. Records never name a machine by its address.
 pub type NodeId = String;

@@ -45,6 +45,8 @@ pub const REPLICAS_MAX: u32 = 1000;
 pub const SLOTS_MAX: usize = 110;
 /// Volume claims on one machine. They fill four records.
 pub const CLAIMS_MAX: usize = 100;
+/// Machines that count as holders of one volume after a partition. They fit a record.
+pub const HOLDERS_MAX: usize = 3;
 /// The highest generation. JSON clients count exactly up to here.
 pub const GENERATION_MAX: u64 = 1 << 53;
 /// A deletion skips this many generations, so that it also beats changes that were made on the

@@ -19,6 +19,8 @@ pub enum Hold {
     Outdated,
     /// The rollout must start a replica first, and no machine can take it.
     Room,
+    /// The volume with this name is being copied or replaced.
+    Volume(String),
 }
 
 impl Planner {
@@ -39,8 +41,17 @@ impl Planner {
             );
             return (!is_gone && slot.state != SlotState::Claimed).then_some(slot);
         };
+        let busy = spec.homes_of(slot.ordinal).find(|home| home.is_busy);
+        if let Some(home) = busy {
+            return Some(pause(round, spec, slot, pod, &home.volume));
+        }
+        let is_away = spec.home_elsewhere(slot.ordinal, &self.node).is_some();
+        round.plan.stop.extend(pod.filter(|_| is_away).cloned());
         if slot.uid == spec.uid && spec.job().is_some() && !slot.state.is_active() {
-            return self.review_finished(round, spec, slot, pod);
+            return self.review_finished(round, spec, slot, pod.filter(|_| !is_away));
+        }
+        if is_away {
+            return None;
         }
         if !self.is_wanted(round, spec, &slot)
             || (pod.is_none() && self.is_overtaken(round, spec, &slot))
@@ -218,6 +229,52 @@ impl Planner {
     }
 }
 
+/// Stops the pod of a slot whose volume is busy, and keeps the slot. If its dependencies pause too,
+/// it lets them start first.
+fn pause(
+    round: &mut Round<'_>,
+    spec: &Spec,
+    mut slot: Slot,
+    pod: Option<&Slot>,
+    volume: &str,
+) -> Slot {
+    round.plan.stop.extend(pod.cloned());
+    if slot.state.is_active() {
+        let hold = Hold::Volume(volume.into());
+        round.plan.holds.push((slot.clone(), hold));
+    }
+    // Only a waiting slot can return to an earlier revision while its update is stuck.
+    let has_stopped = pod.is_none() && slot.state == SlotState::Waiting;
+    if has_stopped && slot.revision == spec.revision && follows_paused(round.view, spec) {
+        slot.state = SlotState::Claimed;
+    }
+    slot
+}
+
+/// Whether a dependency pauses, and all others are met. A dependency that has ended since the first
+/// start must not keep a replica from returning.
+fn follows_paused(view: &View, spec: &Spec) -> bool {
+    let has_slot = |name: &String, is_wanted: &dyn Fn(SlotState) -> bool| {
+        let alive = view.machines.values().filter(|machine| machine.is_alive);
+        let mut slots = alive.flat_map(|machine| &machine.slots);
+        slots.any(|slot| slot.workload == *name && is_wanted(slot.state))
+    };
+    let pauses = |name: &String| {
+        let mut homes = view
+            .workloads
+            .get(name)
+            .into_iter()
+            .flat_map(|it| &it.homes);
+        homes.any(|home| home.is_busy) && has_slot(name, &SlotState::is_active)
+    };
+    let is_met = |name: &String, needed: SlotState| {
+        has_slot(name, &|state| state >= needed && state != SlotState::Failed)
+    };
+    let dependencies = || spec.dependencies.iter();
+    dependencies().any(|(name, _)| pauses(name))
+        && dependencies().all(|(name, state)| pauses(name) || is_met(name, *state))
+}
+
 fn may_move(view: &View, spec: &Spec, slot: &Slot) -> bool {
     let is_home = has_volume(spec, slot) || view.has_volume(&slot.workload, spec, slot.ordinal);
     (!is_home || spec.is_etcd()) && spec.mode != Mode::Daemon
@@ -258,6 +315,9 @@ impl fmt::Display for Hold {
             Self::Dependency(name, SlotState::Ready) => write!(f, "it starts when {name} is ready"),
             Self::Dependency(name, _) => write!(f, "it starts when {name} has started"),
             Self::Outdated => write!(f, "it starts when all outdated replicas have stopped"),
+            Self::Volume(name) => {
+                write!(f, "it pauses while the volume {name} is copied or replaced")
+            }
             Self::Room => write!(
                 f,
                 "no machine can take its successor: see `hopmesh work why`, or raise maxUnavailable"

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::holder::hash;
-use crate::{Founder, Job, Labels, NodeId, Rollout, Runs};
+use crate::{Founder, Home, Job, Labels, NodeId, Rollout, Runs, Share};
 
 /// The input of all decisions.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -75,6 +75,10 @@ pub struct Spec {
     /// The volume claims by name, each with its `uid` if it exists. All users of a claim run on the
     /// machine that has it.
     pub claims: BTreeMap<String, Option<u64>>,
+    /// Its claims and the volumes of its slots, as far as they have holders.
+    pub homes: Vec<Home>,
+    /// The parts of a machine that it needs.
+    pub shares: BTreeSet<Share>,
     /// The lowest [`Offer::version`] that understands the manifest.
     pub version: u32,
 }
@@ -138,6 +142,9 @@ pub struct Offer {
     /// The latest format of manifests that the agent reads. The first one is 0.
     #[serde(default)]
     pub version: u32,
+    /// The folders, devices and networks that replicas may use.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub shares: BTreeSet<Share>,
 }
 
 /// One machine's claim to one replica.

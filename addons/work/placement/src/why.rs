@@ -1,11 +1,12 @@
 //! Determines which machines can run a workload. The planner and `hopmesh work why` use the same
 //! rules.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::holder::hash;
 use crate::limits::{CLAIMS_MAX, SLOTS_MAX};
-use crate::{Founder, Machine, Mode, NodeId, Resources, Slot, Spec, View};
+use crate::{Founder, Machine, Mode, NodeId, Resources, Share, Slot, Spec, View};
 
 /// The relation of one machine to a workload.
 #[derive(Debug, Clone, PartialEq)]
@@ -54,8 +55,12 @@ pub enum Obstacle {
     Version,
     /// The volume claim with this name does not exist.
     NoClaim(String),
-    /// The volume claim with the first name is on the machine with the second.
+    /// The volume with the first name is on the machine with the second.
     Claim(String, String),
+    /// The volume with the first name was on the machine with the second, which is no member.
+    Lost(String, String),
+    /// The machine does not offer this.
+    Share(Share),
     /// Several machines have data of the volume claim with this name.
     Contested(String),
     /// The machine already has [`CLAIMS_MAX`] volume claims.
@@ -78,6 +83,44 @@ pub fn why(view: &View, workload: &str) -> Vec<Verdict> {
     let mut verdicts: Vec<_> = view.machines.iter().map(verdict).collect();
     verdicts.sort_by(|a, b| a.name.cmp(&b.name));
     verdicts
+}
+
+/// Why a machine could not run a new version of a workload, even after its current replicas have
+/// ended. A machine that has some keeps them through a drain, and may return if it is silent.
+pub fn obstacle_to_change(view: &View, name: &str, spec: &Spec, node: &str) -> Option<Obstacle> {
+    let mut machine = view.machines.get(node)?.clone();
+    if machine.slots.iter().any(|slot| slot.workload == name) {
+        if !machine.is_alive {
+            return None;
+        }
+        machine.slots.retain(|slot| slot.workload != name);
+        machine.is_cordoned = false;
+        machine.is_drained = false;
+    }
+    obstacle(view, name, spec, node, &machine, &machine.slots)
+}
+
+/// Why a machine could not run one replica of each of these workloads, if it had their volumes.
+pub fn obstacle_to_move(view: &View, users: &[(&str, &Spec)], node: &str) -> Option<Obstacle> {
+    let machine = view.machines.get(node)?;
+    let mut slots = machine.slots.clone();
+    // Volumes without users still need a machine that accepts work.
+    let idle = Spec::default();
+    for (name, spec) in users.iter().copied().chain([("", &idle)]) {
+        let free = Spec {
+            claims: BTreeMap::new(),
+            homes: Vec::new(),
+            ..spec.clone()
+        };
+        if let Some(obstacle) = obstacle(view, name, &free, node, machine, &slots) {
+            return Some(obstacle);
+        }
+        slots.push(Slot {
+            needs: spec.needs,
+            ..Slot::default()
+        });
+    }
+    None
 }
 
 /// The emptiest `spec.replicas` machines that can run a member of a new etcd.
@@ -141,6 +184,7 @@ pub(crate) fn obstacle(
     (!machine.is_alive)
         .then_some(Obstacle::Silent)
         .or_else(|| mismatch(view, spec, node, machine))
+        .or_else(|| lacks_all_volumes(view, spec, node))
         .or_else(|| {
             spec.missing_claim()
                 .map(|name| Obstacle::NoClaim(name.into()))
@@ -159,6 +203,14 @@ pub(crate) fn obstacle(
         })
         .or_else(|| (slots.len() >= SLOTS_MAX).then_some(Obstacle::Slots))
         .or_else(|| shortage(spec.needs, machine, Resources::reserved(slots)))
+}
+
+/// The obstacle of a machine that lacks the volume of every slot.
+fn lacks_all_volumes(view: &View, spec: &Spec, node: &str) -> Option<Obstacle> {
+    let elsewhere = |ordinal| spec.home_elsewhere(ordinal, node);
+    let first = elsewhere(0)?;
+    let lacks_all = (0..spec.replicas).all(|ordinal| elsewhere(ordinal).is_some());
+    lacks_all.then(|| first.obstacle(view))
 }
 
 /// The reason why a machine should not even keep the replicas that it has.
@@ -189,12 +241,22 @@ pub(crate) fn mismatch(
         let (_, home) = view.home((*uid)?).filter(|(home, _)| *home != node)?;
         Some(Obstacle::Claim(name.clone(), home.name.clone()))
     };
+    let claim_elsewhere = spec
+        .homes
+        .iter()
+        .find(|home| home.ordinal.is_none() && !home.holders.contains_key(node));
+    let unoffered = spec
+        .shares
+        .iter()
+        .find(|share| share.find_in(&offer.shares).is_none());
     (spec.forbidden.contains(node).then_some(Obstacle::Forbidden))
         .or_else(|| (offer.version < spec.version).then_some(Obstacle::Version))
         .or_else(|| {
             (machine.is_drained && !spec.ignores_drain(machine)).then_some(Obstacle::Drained)
         })
+        .or_else(|| claim_elsewhere.map(|home| home.obstacle(view)))
         .or_else(|| spec.claims.iter().find_map(elsewhere))
+        .or_else(|| unoffered.cloned().map(Obstacle::Share))
         .or_else(|| missing.map(|(key, value)| Obstacle::Label(key.clone(), value.clone())))
         .or_else(|| (spec.needs_images && !offer.has_images).then_some(Obstacle::Package("podman")))
         .or_else(|| (spec.is_etcd() && !offer.has_etcd).then_some(Obstacle::Package("etcd-server")))
@@ -241,6 +303,13 @@ impl fmt::Display for Obstacle {
             Self::Claim(claim, machine) => {
                 write!(f, "lacks the volume {claim}, which is on {machine}")
             }
+            Self::Lost(volume, machine) => write!(
+                f,
+                "lacks the volume {volume}, which was lost with {machine}: run \
+                 `hopmesh work restore {volume}`, or start empty with \
+                 `hopmesh work volumes abandon {volume}`"
+            ),
+            Self::Share(share) => write!(f, "needs `sudo hopmesh work offer {share}`"),
             Self::Contested(claim) => {
                 write!(
                     f,

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use rand_chacha::ChaCha8Rng;
-use work_placement::Planner;
 use work_placement::limits::RENEWAL_S;
+use work_placement::{Custody, Mode, Planner, Slot};
 
 use crate::etcd::Etcd;
 use crate::pod::Pod;
@@ -38,13 +38,13 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Renews locks and follows the plan. Returns a record to publish.
+    /// Renews locks and follows the plan. Returns the records to publish.
     pub(crate) fn step_agent(
         &mut self,
         etcd: &mut Etcd,
         random: &mut ChaCha8Rng,
         now_ms: u64,
-    ) -> Option<Record> {
+    ) -> Vec<Record> {
         self.pods.retain_mut(|pod| {
             if let Some(session) = &mut pod.session {
                 session.step(
@@ -59,16 +59,49 @@ impl Machine {
             remains
         });
         self.registry.expire(now_ms);
+        let mut records = vec![];
         if std::mem::take(&mut self.registry.has_changed) || now_ms >= self.deadline_ms {
-            self.plan(now_ms);
+            let started = self.plan(now_ms);
+            records.extend(started.iter().filter_map(|slot| self.take_custody(slot)));
         }
-        (now_ms >= self.renewal_ms).then(|| {
+        if now_ms >= self.renewal_ms {
             self.renewal_ms = now_ms + u64::from(RENEWAL_S) * 1000;
-            Record::Machine(self.index, Rc::clone(&self.own), now_ms)
-        })
+            records.push(Record::Machine(self.index, Rc::clone(&self.own), now_ms));
+        }
+        records
     }
 
-    fn plan(&mut self, now_ms: u64) {
+    /// Makes this machine the holder of a new volume. No replica may start on another's volume.
+    fn take_custody(&self, slot: &Slot) -> Option<Record> {
+        let spec = &self.registry.view.workloads[&slot.workload];
+        if !spec.is_pinned || !spec.founders.is_empty() || spec.mode != Mode::Replicated {
+            return None;
+        }
+        let node = &self.own.name;
+        let known = self
+            .registry
+            .custody
+            .get(&(slot.workload.clone(), slot.ordinal));
+        let custody = match known {
+            None => Custody::first(node, node),
+            Some(deleted) if deleted.holders.is_empty() => deleted.passed_to(node, node),
+            Some(held) => {
+                assert!(
+                    held.holders.contains_key(node),
+                    "{slot:?} must have its data"
+                );
+                return None;
+            }
+        };
+        Some(Record::Custody(
+            slot.workload.clone(),
+            slot.ordinal,
+            custody,
+        ))
+    }
+
+    /// Returns the slots that it has started.
+    fn plan(&mut self, now_ms: u64) -> Vec<Slot> {
         let view = &mut self.registry.view;
         let plan = self.planner.plan(
             view,
@@ -80,7 +113,7 @@ impl Machine {
             "the next plan must be in the future, or the agent would spin"
         );
         self.deadline_ms = plan.deadline_ms;
-        for slot in plan.start {
+        for slot in plan.start.clone() {
             assert!(
                 self.pods.iter().all(|pod| !pod.slot.is_same(&slot)),
                 "{slot:?} must not be started twice"
@@ -114,5 +147,6 @@ impl Machine {
             self.renewal_ms = now_ms;
             self.writes += 1;
         }
+        plan.start
     }
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 use work_placement::limits::LEASE_S;
-use work_placement::{Head, Machine, Spec, View, winner};
+use work_placement::{Custody, Head, Home, Machine, Spec, View, winner};
 
 #[derive(Clone)]
 pub(crate) enum Record {
@@ -14,6 +14,8 @@ pub(crate) enum Record {
     Head(String, Rc<(Head, Spec)>),
     /// The records of a machine, and the time at which it has renewed its lease.
     Machine(usize, Rc<Machine>, u64),
+    /// The custody of the volume of a slot, by workload and ordinal.
+    Custody(String, u32, Custody),
 }
 
 /// The records that one machine has.
@@ -25,6 +27,8 @@ pub(crate) struct Registry {
     /// its lease.
     machines: BTreeMap<usize, (Rc<Machine>, u64, bool)>,
     pub(crate) has_changed: bool,
+    /// By workload and ordinal. It outlasts the records of its holders.
+    pub(crate) custody: BTreeMap<(String, u32), Custody>,
 }
 
 /// A random delay. The median is 0.1 s, the 99th percentile is 1.7 s, and a few records take longer
@@ -60,7 +64,13 @@ impl Registry {
                     self.view.gone.remove(&name);
                     self.view.workloads.insert(name.clone(), new.1.clone());
                 }
+                self.update_homes(&name);
                 self.heads.insert(name, new);
+            }
+            Record::Custody(name, ordinal, new) => {
+                let known = self.custody.entry((name.clone(), ordinal)).or_default();
+                known.merge(&new);
+                self.update_homes(&name);
             }
             Record::Machine(index, new, renewed_ms) => {
                 if self
@@ -89,6 +99,23 @@ impl Registry {
         self.has_changed = true;
     }
 
+    fn update_homes(&mut self, workload: &str) {
+        let Some(spec) = self.view.workloads.get_mut(workload) else {
+            return;
+        };
+        spec.homes.clear();
+        for ((name, ordinal), custody) in &self.custody {
+            if name == workload && spec.is_pinned && !custody.holders.is_empty() {
+                spec.homes.push(Home {
+                    volume: format!("{name}-{ordinal}"),
+                    ordinal: Some(*ordinal),
+                    holders: custody.holders.clone(),
+                    is_busy: false,
+                });
+            }
+        }
+    }
+
     pub(crate) fn expire(&mut self, now_ms: u64) {
         for (machine, _, is_shown) in self
             .machines
@@ -110,7 +137,9 @@ impl Registry {
             .heads
             .iter()
             .map(|(name, head)| Record::Head(name.clone(), Rc::clone(head)));
+        let custody = self.custody.clone().into_iter();
         heads
+            .chain(custody.map(|((name, ordinal), it)| Record::Custody(name, ordinal, it)))
             .chain(
                 self.machines
                     .iter()

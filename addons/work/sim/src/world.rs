@@ -154,6 +154,13 @@ impl World {
             .for_each(|other| drop(other.registry.view.machines.remove(&name(machine))));
     }
 
+    /// Gives a machine the data of a slot's volume, as a move or a restore does.
+    pub fn pass_volume(&mut self, workload: &str, ordinal: u32, to: usize) {
+        let known = &self.machines[to].registry.custody[&(workload.to_owned(), ordinal)];
+        let custody = known.passed_to(&name(to), &name(to));
+        self.publish(to, &Record::Custody(workload.into(), ordinal, custody));
+    }
+
     /// Restarts an agent. It forgets everything that is not in its records or its runtime.
     pub fn restart_agent(&mut self, index: usize) {
         let machine = &mut self.machines[index];
@@ -269,11 +276,10 @@ impl World {
                     .iter_mut()
                     .for_each(|pod| pod.step_runtime(index, &mut self.history, self.now_ms));
             }
-            if machine.condition == Condition::Up
-                && let Some(record) =
-                    machine.step_agent(&mut self.etcd, &mut self.random, self.now_ms)
-            {
-                self.publish(index, &record);
+            if machine.condition == Condition::Up {
+                for record in machine.step_agent(&mut self.etcd, &mut self.random, self.now_ms) {
+                    self.publish(index, &record);
+                }
             }
         }
     }

@@ -173,8 +173,49 @@ fn a_volume_pins_its_slot_through_a_drain_and_an_outage() {
         world.always(300, |world| world.pods().count() == 0);
         world.set(hosts[0], Up);
         world.until(10, |world| world.ready("web") == hosts);
+    }
+}
+
+#[test]
+fn nothing_starts_in_place_of_a_lost_volume_until_it_is_restored() {
+    let pinned = Spec {
+        is_pinned: true,
+        ..spec(1)
+    };
+    for (mut world, hosts) in running(3, pinned.clone()) {
+        // Two machines have started it at once, so both have data.
+        if world.history.len() > 1 {
+            continue;
+        }
+        let [other, last] = [1, 2].map(|step| (hosts[0] + step) % 3);
         world.revoke(hosts[0]);
-        world.until(30, |world| world.has_exactly("web", 1));
+        world.always(120, |world| world.pods().count() == 0);
+        world.submit(other, "web", None);
+        world.run(10);
+        world.submit(other, "web", pinned.clone());
+        world.always(120, |world| world.pods().count() == 0);
+
+        world.pass_volume("web", 0, last);
+        world.until(30, |world| world.ready("web") == [last]);
+    }
+}
+
+#[test]
+fn a_replica_follows_its_volume_and_never_returns_to_outdated_data() {
+    let pinned = Spec {
+        is_pinned: true,
+        ..spec(1)
+    };
+    for (mut world, hosts) in running(3, pinned) {
+        let [old, new] = [hosts[0], (hosts[0] + 1) % 3];
+        world.partition(&[old]);
+        world.pass_volume("web", 0, new);
+        world.until(30, |world| world.ready("web").contains(&new));
+
+        world.partition(&[]);
+        world.until(30, |world| world.ready("web") == [new]);
+        world.set(new, Off);
+        world.always(300, |world| world.ready("web").is_empty());
     }
 }
 
