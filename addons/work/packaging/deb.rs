@@ -10,12 +10,12 @@ Package {
         "hopmesh-work-podman.service",
     ],
     depends: &["dbus-system-bus", "nftables", "systemd (>= 252)"],
-    recommends: &[],
+    recommends: &["catatonit", "restic"],
     scripts: &[
         ("prerm", include_str!("prerm")),
         ("postrm", include_str!("postrm")),
     ],
-    docs: &["README.md", "SECURITY.md", "compose.md", "postgres.toml", "services.md"],
+    docs: &["README.md", "SECURITY.md", "compose.md", "data.md", "postgres.toml", "services.md"],
     description: &[
         "workloads without a control plane in a Hopmesh network",
         "Runs programs on the machines that have room, and elsewhere when one fails.",

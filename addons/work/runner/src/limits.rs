@@ -43,6 +43,14 @@ pub(crate) const IMAGE_LOGINS_MAX: usize = 16;
 pub(crate) const LOGINS_MAX: usize = 4;
 /// Repositories whose digests are remembered for one image.
 pub(crate) const REPOSITORIES_MAX: usize = 16;
+/// Runs of tar and restic at a time. They work outside the offer.
+pub(crate) const TRANSFERS_MAX: usize = 8;
+/// Bytes of the reason for a failed run, which may quote a long path.
+pub(crate) const COMPLAINT_BYTES_MAX: u64 = 300;
+/// Device nodes of a container. Each is a mount.
+pub(crate) const NODES_MAX: usize = 64;
+/// Connections that wait at a port on the LAN while the agent plans.
+pub(crate) const LAN_BACKLOG: i32 = 1024;
 
 /// The files of all pods may use at most 1/N of the offered memory.
 pub(crate) const FILES_SHARE: u64 = 4;
@@ -127,3 +135,7 @@ pub(crate) const KILL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time for which podman keeps the exit code of a command, which costs one process. podman's
 /// default is five minutes.
 pub(crate) const EXIT_CODE_S: u64 = 15;
+/// Docker's default for the interval and the timeout of an image's health check.
+pub(crate) const IMAGE_PROBE_S: u32 = 30;
+/// Docker's default for the failures that make a container unhealthy.
+pub(crate) const IMAGE_PROBE_FAILURES: u32 = 3;

@@ -1,9 +1,9 @@
 //! `hopmesh-work-runner`: runs the pods of `hopmesh-work`, as root.
 //!
 //! ```text
-//! server ─▶ check ─▶ pods ─▶ network, fence, offer (disk), storage, volumes
-//!    └─▶ attach       └─▶ supervisor ─▶ health (the rules), probe (dialogue)
-//!                              └─ runtime ─▶ systemd (sandbox, launch), podman (specification, layer, images, registry, proxy, libpod)
+//! server ─▶ check ─▶ pods ─▶ network, fence, offer (disk), storage, volumes, shares
+//!    ├─▶ attach       └─▶ supervisor ─▶ health (the rules), probe (dialogue)
+//!    └─▶ transfer (jail)       └─ runtime ─▶ systemd (sandbox, launch), podman (specification, layer, images, registry, proxy, libpod)
 //! ```
 //!
 //! Must never: trust a request, or open a path that a pod can change.
@@ -14,6 +14,7 @@ mod disk;
 mod fence;
 mod health;
 mod images;
+mod jail;
 mod launch;
 mod layer;
 mod libpod;
@@ -32,12 +33,14 @@ mod runtime;
 mod sandbox;
 mod seed;
 mod server;
+mod shares;
 mod specification;
 mod storage;
 mod stream;
 mod supervisor;
 mod systemd;
 mod task;
+mod transfer;
 mod version_0_2;
 mod vetting;
 mod volumes;
@@ -64,6 +67,8 @@ enum Command {
     Launch { command: Option<String> },
     #[command(hide = true)]
     Probe,
+    #[command(hide = true)]
+    Jail,
 }
 
 fn main() -> ExitCode {
@@ -74,6 +79,7 @@ fn main() -> ExitCode {
             sdk::run(async { fence::guard(&name::Name::new(&network, &pod)?) })
         }
         Command::Probe => sdk::run(dialogue::run()),
+        Command::Jail => jail::run(),
         Command::Launch { command } => launch::run(command.as_deref()),
     }
 }

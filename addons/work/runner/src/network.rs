@@ -129,27 +129,16 @@ pub(crate) async fn route(name: &Name, routes: &[Route]) -> Result<()> {
     let mut zones = String::new();
     let mut translations = String::new();
     for route in routes.iter().filter(|route| !route.targets.is_empty()) {
-        let packets = format!("ip daddr {} {}", route.address, destination(route.port));
-        let entry = |(target, index): (&SocketAddrV4, u32)| {
-            format!("{index} : {} . {}", target.ip(), target.port())
-        };
-        let map = route
-            .targets
-            .iter()
-            .zip(0..)
-            .map(entry)
-            .collect::<Vec<_>>()
-            .join(", ");
-        let count = route.targets.len();
-        translations += &format!(
-            "{packets} dnat ip addr . port to numgen random mod {count} map {{ {map} }}\n"
-        );
+        let port = route.port.map(destination).unwrap_or_default();
+        let packets = format!("ip daddr {} {port}", route.address);
+        let map = random_target(route);
+        translations += &format!("{packets} {map}\n");
         // The kernel would send a busy UDP flow to a stopped replica forever. In another zone, it
         // is a new flow.
-        if route.port.is_udp {
+        if route.port.is_none_or(|port| port.is_udp) {
             let hash = ring::digest::digest(&ring::digest::SHA256, map.as_bytes());
             let zone = u16::from_be_bytes([hash.as_ref()[0], hash.as_ref()[1]]);
-            zones += &format!("{packets} ct original zone set {zone}\n");
+            zones += &format!("{packets} ip protocol udp ct original zone set {zone}\n");
         }
     }
     let (prefix, length) = CLUSTER_RANGE;
@@ -164,6 +153,18 @@ pub(crate) async fn route(name: &Name, routes: &[Route]) -> Result<()> {
     replace_table(name, "services.nft", "ip services", &chains)
         .await
         .context("cannot route cluster addresses")
+}
+
+/// The statement that sends a connection to one of the targets of a route.
+fn random_target(route: &Route) -> String {
+    let entry = |(target, index): (&SocketAddrV4, u32)| match route.port {
+        Some(_) => format!("{index} : {} . {}", target.ip(), target.port()),
+        None => format!("{index} : {}", target.ip()),
+    };
+    let map = Vec::from_iter(route.targets.iter().zip(0..).map(entry)).join(", ");
+    let count = route.targets.len();
+    let parts = route.port.map_or("", |_| "ip addr . port");
+    format!("dnat {parts} to numgen random mod {count} map {{ {map} }}")
 }
 
 pub(crate) async fn isolate(name: &Name, isolation: Option<&Isolation>) -> Result<()> {

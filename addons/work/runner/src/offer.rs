@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use rustix::fs::statfs;
 use rustix::process::{Resource, getrlimit};
 use sdk::durable;
@@ -33,7 +33,7 @@ use crate::pods::Pods;
 use crate::storage::free_bytes;
 use crate::systemd::{self, Bus};
 use crate::task::{claims, tasks, users};
-use crate::{images, storage, version_0_2};
+use crate::{images, storage, transfer, version_0_2};
 
 /// The files of a network, next to its pods: the [`Offer`] and the last [`Disk`].
 const OFFER: &str = ".offer";
@@ -244,6 +244,37 @@ impl PreviousUsage {
         }
         storage::keep_allocated(network).await
     }
+}
+
+/// Returns when staged data no longer fits into the offer.
+pub(crate) async fn until_full(network: &str) -> anyhow::Error {
+    loop {
+        let free = FreeSpace::now(network);
+        match room_for_staged(network).await {
+            Ok(0) => {
+                return anyhow!("it does not fit: raise `work offer --disk`, or free the disk");
+            }
+            Ok(room) => {
+                sleep(FREE_SPACE_INTERVAL).await;
+                while free.consumed() < room {
+                    sleep(FREE_SPACE_INTERVAL).await;
+                }
+            }
+            Err(error) => return error,
+        }
+    }
+}
+
+async fn room_for_staged(network: &str) -> Result<u64> {
+    let offer = read::<Offer>(network, OFFER).unwrap_or_default();
+    let mut directories = directories(network);
+    directories.insert(transfer::staged(network), Name::new(network, "staged")?);
+    let usage = tokio::task::spawn_blocking(move || measure(&directories)).await??;
+
+    let used = usage.values().sum::<u64>() + images::bytes(network);
+    let available = without_reserve(used + free_bytes(storage::directory(network)));
+    let limit = limit_bytes(network, &offer, used).min(available);
+    Ok(limit.saturating_sub(used))
 }
 
 /// Measures the persistent volumes of a network.

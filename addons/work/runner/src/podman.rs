@@ -17,13 +17,14 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
-use work_model::{Frame, Input, Pull};
+use work_model::{Frame, Handler, Input, Probe, Pull};
 
 use crate::launch::NOT_FOUND;
 use crate::layer::Layer;
 use crate::libpod::{SILENT, attach, call, call_slow, connect};
 use crate::limits::{
-    CALL_TIMEOUT, COMMAND_TURN, EXIT_CODE_S, KILLED, PROGRESS_INTERVAL, SETTINGS_TIMEOUT,
+    CALL_TIMEOUT, COMMAND_TURN, EXIT_CODE_S, IMAGE_PROBE_FAILURES, IMAGE_PROBE_S, KILLED,
+    PROGRESS_INTERVAL, SETTINGS_TIMEOUT,
 };
 use crate::name::{PODS, SLICE};
 use crate::rootfs::Rootfs;
@@ -31,7 +32,7 @@ use crate::runtime::{Runtime, State, wait, wait_at_most};
 use crate::specification::{replacements, specification};
 use crate::stream::{Client, Outbound};
 use crate::task::Task;
-use crate::{images, offer, vetting, volumes};
+use crate::{images, offer, shares, vetting, volumes};
 
 /// The host UID of root in a container. It lies above the range of systemd-nspawn
 /// (systemd.io/UIDS-GIDS).
@@ -39,6 +40,10 @@ pub(crate) const ROOT: u32 = 0x7000_0000;
 const GONE: &str = "podman no longer has the container or its image";
 /// The file in [`PODS`] with the last result of [`settings`].
 const SETTINGS: &str = "podman.json";
+/// The file of a container with the [`Probe`] of its image.
+const IMAGE_PROBE: &str = ".probe";
+/// The init process of containers.
+pub(crate) const INIT: &str = "/usr/bin/catatonit";
 
 pub(crate) struct Podman;
 
@@ -54,6 +59,8 @@ impl Runtime for Podman {
         vetting::image(&image, offer::require_room(&task.name.network)?)?;
         crate::seed::seed(task, &image).await?;
         volumes::prepare(task).await?;
+        shares::prepare(task)?;
+        store_image_probe(task, &image)?;
         replacements(task).try_for_each(|(path, text)| task.add_file(path, text.as_bytes()))?;
         call("POST", "containers/create", specification(task, &image)?).await?;
         let started = start_created(task).await;
@@ -359,6 +366,49 @@ pub(crate) fn require_installed() -> Result<()> {
         .all(|path| Path::new(path).exists());
     ensure!(is_installed, "images need podman and crun: install both");
     Ok(())
+}
+
+pub(crate) fn require_init() -> Result<()> {
+    ensure!(
+        Path::new(INIT).exists(),
+        "`init` needs catatonit: install it"
+    );
+    Ok(())
+}
+
+/// The `HEALTHCHECK` of a started container's image, if the container has asked for it.
+pub(crate) fn image_probe(task: &Task) -> Option<Probe> {
+    serde_json::from_slice(&fs::read(task.file(IMAGE_PROBE)).ok()?).ok()
+}
+
+fn store_image_probe(task: &Task, image: &Value) -> Result<()> {
+    if task.container.has_image_probe {
+        let json = serde_json::to_vec(&parse_health_check(&image["Healthcheck"]))?;
+        fs::write(task.file(IMAGE_PROBE), json)?;
+    }
+    Ok(())
+}
+
+fn parse_health_check(check: &Value) -> Option<Probe> {
+    let words: Vec<String> = serde_json::from_value(check["Test"].clone()).ok()?;
+    let command = match words.split_first()? {
+        (kind, command) if kind == "CMD" && !command.is_empty() => command.to_vec(),
+        (kind, line) if kind == "CMD-SHELL" => vec!["/bin/sh".into(), "-c".into(), line.join(" ")],
+        _ => return None,
+    };
+    let number = |key: &str, unit: u64| {
+        let value = check[key].as_u64().filter(|value| *value > 0)?;
+        u32::try_from(value.div_ceil(unit)).ok()
+    };
+    let seconds = |key| number(key, 1_000_000_000).unwrap_or(IMAGE_PROBE_S);
+    Some(Probe {
+        handler: Handler::Exec(command),
+        delay_s: 0,
+        period_s: seconds("Interval"),
+        timeout_s: seconds("Timeout"),
+        successes: 1,
+        failures: number("Retries", 1).unwrap_or(IMAGE_PROBE_FAILURES),
+    })
 }
 
 /// Kills a command, which may not have started yet, and its children.

@@ -23,7 +23,7 @@ use crate::name::{self, Name, PODS, PRIVATE, SLICE, entries, remove};
 use crate::runtime::Runtime;
 use crate::systemd::{self, Bus};
 use crate::task::{CONTAINERS, INSTANCE, SETTINGS, Task, claims, tasks, users};
-use crate::{fence, network, offer, podman, sandbox, storage, supervisor, volumes};
+use crate::{fence, network, offer, podman, sandbox, storage, supervisor, transfer, volumes};
 
 /// The files of a pod that last from its start to its stop.
 const RESTARTS: &str = "started/.restarts";
@@ -149,6 +149,7 @@ impl Pods {
             "this moves the volumes, so no replica may run here: first run \
              `hopmesh work offer --withdraw`, and let them stop"
         );
+        let _no_jobs = transfer::exclude_jobs()?;
         storage::reserve(network, bytes).await
     }
 
@@ -299,12 +300,25 @@ impl Pods {
     }
 
     pub(crate) async fn remove_volumes(&self, name: &Name) -> Result<()> {
+        self.while_unused(name, volumes::remove(name, true)).await
+    }
+
+    pub(crate) async fn install_staged(&self, name: &Name) -> Result<()> {
+        self.while_unused(name, transfer::install(name)).await
+    }
+
+    /// Changes persistent volumes, unless a started pod uses them.
+    async fn while_unused(
+        &self,
+        name: &Name,
+        change: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
         let _locked = self.lock(name).await;
         let _claims = self.claims.lock().await;
         if let Some(user) = users(name).first() {
             anyhow::bail!("{} still uses the volumes: stop it first", user.pod);
         }
-        volumes::remove(name, true).await
+        change.await
     }
 
     /// The state of a container of a started pod.
@@ -464,6 +478,9 @@ pub(crate) fn require_runnable(containers: &[Container]) -> Result<()> {
     containers
         .iter()
         .try_for_each(|container| match container.image {
+            Some(_) if container.has_init => {
+                podman::require_installed().and(podman::require_init())
+            }
             Some(_) => podman::require_installed(),
             None => sandbox::require_program(container),
         })
@@ -471,7 +488,13 @@ pub(crate) fn require_runnable(containers: &[Container]) -> Result<()> {
 
 fn create_files(task: &Task) -> Result<()> {
     task.create_files()?;
-    for (path, text) in crate::resolver::files(&task.pod, &network::addresses(&task.name)) {
+    let mut addresses = network::addresses(&task.name);
+    if task.container.has_host_network {
+        addresses.clear();
+        let of_machine = fs::read("/etc/resolv.conf").unwrap_or_default();
+        task.add_file("/etc/resolv.conf", &of_machine)?;
+    }
+    for (path, text) in crate::resolver::files(&task.pod, &addresses) {
         task.add_file(path, text.as_bytes())?;
     }
     if task.container.image.is_none() {

@@ -29,7 +29,7 @@ use crate::name::Name;
 use crate::pods::Pods;
 use crate::runtime::Runtime;
 use crate::task::{Task, tasks};
-use crate::{dialogue, network};
+use crate::{dialogue, network, podman};
 
 /// The pod's file with the address that probes connect to.
 const ADDRESS: &str = "probed";
@@ -52,6 +52,7 @@ pub(crate) async fn monitor(pods: &Rc<Pods>, task: &Rc<Task>) -> String {
         );
         return pending().await;
     }
+    let image_probe = podman::image_probe(task);
     let began = Instant::now();
     let checks = |probe| Checks {
         pods,
@@ -66,7 +67,7 @@ pub(crate) async fn monitor(pods: &Rc<Pods>, task: &Rc<Task>) -> String {
         return why;
     }
     let readiness = async {
-        match &container.readiness {
+        match container.readiness.as_ref().or(image_probe.as_ref()) {
             Some(probe) => follow_readiness(checks(probe)).await,
             None => await_port(pods, task).await,
         }

@@ -101,6 +101,7 @@ mod tests {
             searches: vec!["corp.example".into()],
             options: vec!["ndots:2".into()],
             hosts: vec![("192.0.2.1".parse().unwrap(), vec!["a".into(), "b".into()])],
+            ..Resolver::default()
         };
         let pod = Pod {
             hostname: "one".into(),

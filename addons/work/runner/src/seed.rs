@@ -1,8 +1,12 @@
 //! Gives an empty volume the files that the image has at its path, as Docker does.
+//!
+//! The files are first copied to a place that no pod sees. A complete copy gets the name
+//! [`complete`], and is then moved into the volume. A start finishes a move that was interrupted.
 
 use std::fs::{DirBuilder, File, set_permissions};
+use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use sdk::durable::rename_new;
@@ -22,7 +26,11 @@ use crate::{name, volumes};
 /// Fills the volumes of a container that are seeded and still empty. `image` is podman's
 /// description of it.
 pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
-    let is_new = |(_, volume, top): &(&str, &work_model::Volume, std::path::PathBuf)| {
+    for (_, _, top) in volumes::sources(task).filter(|(_, volume, _)| volume.sub_path.is_none()) {
+        publish(&top).await?;
+    }
+
+    let is_new = |(_, volume, top): &(&str, &work_model::Volume, PathBuf)| {
         volume.is_seeded
             && volume.sub_path.is_none()
             && volumes::stored(&task.name, volume).is_some()
@@ -35,6 +43,7 @@ pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
     // This container never starts, so nothing changes its files.
     let mut unmounted = specification(task, image)?;
     unmounted["mounts"] = json!([]);
+    unmounted["volumes"] = json!([]);
     call("POST", "containers/create", unmounted).await?;
     let copied = async {
         let root = Rootfs::mount(task).await?;
@@ -85,9 +94,12 @@ async fn copy(
     let is_copied = cp.wait().await?.success() && fits();
     if is_copied {
         volumes::remove_devices(&partial).await?;
-        let partial = partial.clone();
-        let top = top.to_owned();
-        tokio::task::spawn_blocking(move || publish(&partial, &top)).await??;
+        let copied = File::open(&partial)?;
+        tokio::task::spawn_blocking(move || rustix::fs::syncfs(copied)).await??;
+        if is_empty(top) {
+            let _another_pod_was_first = rename_new(&partial, &complete(top));
+        }
+        publish(top).await?;
     }
     name::remove(partial).await?;
     ensure!(
@@ -97,22 +109,57 @@ async fn copy(
     Ok(())
 }
 
-/// Moves the copy into the volume, and replaces nothing. Another pod may already have mounted the
-/// empty volume.
-fn publish(partial: &Path, top: &Path) -> Result<()> {
-    rustix::fs::syncfs(File::open(partial)?)?;
-    if rename_new(partial, top).is_err() && is_empty(top) {
-        let original = partial.metadata()?;
-        chown(top, Some(original.uid()), Some(original.gid()))?;
-        set_permissions(top, original.permissions())?;
-        for entry in partial.read_dir()? {
-            let entry = entry?;
-            let _another_pod_was_first = rename_new(&entry.path(), &top.join(entry.file_name()));
+/// Moves a complete copy into its volume, if there is one. Nothing is replaced, because another pod
+/// may already have mounted the empty volume.
+async fn publish(top: &Path) -> Result<()> {
+    let copy = complete(top);
+    if !copy.exists() || rename_new(&copy, top).is_ok() {
+        return Ok(());
+    }
+    let original = copy.metadata()?;
+    chown(top, Some(original.uid()), Some(original.gid()))?;
+    set_permissions(top, original.permissions())?;
+    for entry in copy.read_dir()? {
+        let entry = entry?;
+        match rename_new(&entry.path(), &top.join(entry.file_name())) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            moved => moved.context("cannot move the image's files into the volume")?,
         }
     }
-    Ok(())
+    name::remove(copy).await
+}
+
+/// The place of a complete copy for a volume. No volume's name begins with a dot.
+fn complete(top: &Path) -> PathBuf {
+    let name = top.file_name().unwrap_or_default().to_string_lossy();
+    top.with_file_name(format!(".seed.{name}"))
 }
 
 fn is_empty(directory: &Path) -> bool {
     directory.read_dir().into_iter().flatten().next().is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_move_that_was_interrupted_is_finished_and_replaces_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let top = directory.path().join("claim");
+        fs::create_dir(&top).unwrap();
+        fs::write(top.join("moved"), "changed").unwrap();
+        fs::create_dir(complete(&top)).unwrap();
+        for name in ["moved", "left"] {
+            fs::write(complete(&top).join(name), "original").unwrap();
+        }
+
+        publish(&top).await.unwrap();
+
+        let read = |name| fs::read_to_string(top.join(name)).unwrap();
+        assert_eq!(["moved", "left"].map(read), ["changed", "original"]);
+        assert!(!complete(&top).exists());
+    }
 }

@@ -1,5 +1,6 @@
 //! Answers requests. The permissions of the socket decide who may send them.
 
+use std::collections::BTreeSet;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::rc::Rc;
@@ -13,14 +14,16 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use work_model::Attach;
+use work_model::{Attach, Share};
+use work_runtime::channel::Channel;
 use work_runtime::{Action, Request, check, receive};
 
 use crate::limits::{CALL_TIMEOUT, PROGRESS_INTERVAL, REQUESTS_MAX, STREAMS_MAX};
 use crate::name::{self, Name, PRIVATE};
 use crate::pods::{Pods, require_runnable};
 use crate::stream::Client;
-use crate::{attach, fence, images, network, offer, probe, proxy, version_0_2};
+use crate::transfer::{self, Job};
+use crate::{attach, fence, images, network, offer, probe, proxy, shares, version_0_2};
 
 pub(crate) async fn serve() -> Result<()> {
     let input = std::io::stdin();
@@ -85,6 +88,26 @@ async fn answer(pods: &Rc<Pods>, mut stream: UnixStream) -> Result<()> {
             )
             .await
         }
+        Request::Shares => reply(stream, Ok(shares::offered(&network))).await,
+        Request::SetShares(wanted) => set_shares(pods, &network, &wanted, stream).await,
+        Request::ListenOnLan(port) => {
+            reply_with_descriptor(stream, shares::listen_on_lan(&network, &port)).await
+        }
+        Request::Transfer(transfer) => {
+            let job = Job::tar(&network, transfer).await;
+            run_job(DescriptorStream::new(stream, 0), job).await
+        }
+        Request::Restic(restic) => {
+            let stream = DescriptorStream::new(stream, 0);
+            let job = Job::restic(&network, restic).await.map(|(job, listener)| {
+                stream.descriptors().send(listener.into());
+                job
+            });
+            run_job(stream, job).await
+        }
+        Request::DiscardStaged => {
+            reply(stream, name::remove(transfer::staged(&network)).await).await
+        }
         Request::Pod(pod, action) => match Name::new(&network, &pod) {
             Ok(name) => act(pods, &name, action, stream).await,
             Err(error) => reply::<()>(stream, Err(error)).await,
@@ -127,8 +150,39 @@ async fn act(pods: &Rc<Pods>, name: &Name, action: Action, stream: UnixStream) -
         Action::Stop => pods.stop_pod(name, Duration::MAX).await,
         Action::Kill => pods.stop_pod(name, Duration::ZERO).await,
         Action::RemoveVolumes => pods.remove_volumes(name).await,
+        Action::CreateVolumes => transfer::create(name),
+        Action::InstallStaged => pods.install_staged(name).await,
     };
     reply(stream, done).await
+}
+
+async fn set_shares(
+    pods: &Rc<Pods>,
+    network: &str,
+    wanted: &BTreeSet<Share>,
+    stream: UnixStream,
+) -> Result<()> {
+    let set = async {
+        ensure!(
+            stream.peer_cred()?.uid() == 0,
+            "only root may offer parts of the machine: use sudo"
+        );
+        shares::set(pods, network, wanted).await
+    };
+    let result = set.await;
+    reply(stream, result).await
+}
+
+async fn run_job(mut stream: DescriptorStream, job: Result<Job>) -> Result<()> {
+    let job = match job {
+        Ok(job) => job,
+        Err(error) => return reply::<()>(stream, Err(error)).await,
+    };
+    reply(&mut stream, Ok(())).await?;
+    let mut client = Channel::over(stream);
+    let result = job.run(&mut client).await;
+    client.output.finish(result.map(|()| String::new())).await;
+    Ok(())
 }
 
 async fn watch(pods: &Pods, network: &str, mut stream: UnixStream) -> Result<()> {

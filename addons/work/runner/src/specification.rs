@@ -1,8 +1,8 @@
-//! Describes a container to podman. Nothing in a container's settings adds a right to those of the
-//! default container.
+//! Describes a container to podman. Only the `shares` that root has offered add rights to those of
+//! the default container.
 
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -13,7 +13,8 @@ use work_runtime::check::CAPABILITIES;
 use work_runtime::limits::IDS;
 
 use crate::limits::{OOM_SCORE, SHUTDOWN_GRACE_MAX, TASKS_MAX};
-use crate::podman::ROOT;
+use crate::podman::{INIT, ROOT};
+use crate::shares::{self, Node};
 use crate::task::Task;
 use crate::{network, offer, volumes};
 
@@ -33,10 +34,12 @@ pub(crate) fn specification(task: &Task, image: &Value) -> Result<Value> {
     let ids = json!([{"container_id": 0, "host_id": ROOT, "size": IDS}]);
     let memory = container.memory_bytes;
     let cpu = u64::from(container.millicpus);
-    let limits = offer::process_limits(&task.name.network);
-    let rlimit = |kind, value: u64| json!({"type": kind, "soft": value, "hard": value});
-    // With any list, podman would ask for more processes than the runner may have.
-    let processes = getrlimit(Resource::Nproc).maximum.unwrap_or(u64::MAX);
+    let nodes = shares::nodes(task)?;
+    let network = if container.has_host_network {
+        shares::HOST_NETWORK.into()
+    } else {
+        task.name.path(network::NAMESPACE)
+    };
     let grace = task
         .grace()
         .clamp(Duration::from_secs(1), SHUTDOWN_GRACE_MAX);
@@ -49,14 +52,18 @@ pub(crate) fn specification(task: &Task, image: &Value) -> Result<Value> {
         "work_dir": container.directory,
         "env": container.environment,
         "httpproxy": false,
-        "mounts": mounts(task),
-        "image_volume_mode": if hides_a_volume(container, image) { "ignore" } else { "anonymous" },
+        "mounts": mounts(task, &nodes),
+        "image_volume_mode": "ignore",
+        "volumes": image_volumes(container, image),
+        "init": container.has_init,
+        "init_path": INIT,
+        "stop_signal": container.stop_signal,
         "stdin": container.input != Input::Closed,
         "terminal": container.has_terminal,
         "user": user(security, image["Config"]["User"].as_str().unwrap_or_default())?,
         "groups": groups,
         "read_only_filesystem": security.is_read_only,
-        "netns": {"nsmode": "path", "value": task.name.path(network::NAMESPACE)},
+        "netns": {"nsmode": "path", "value": network},
         "use_image_resolve_conf": true,
         "use_image_hosts": true,
         "userns": {"nsmode": "private"},
@@ -72,11 +79,9 @@ pub(crate) fn specification(task: &Task, image: &Value) -> Result<Value> {
             "memory": (memory > 0).then(|| json!({"limit": memory, "swap": memory})),
             "cpu": (cpu > 0).then(|| json!({"quota": cpu * 100, "period": 100_000})),
             "pids": {"limit": TASKS_MAX},
-            // podman omits this rule in a user namespace. crun then allows null, zero and the
-            // terminals again.
-            "devices": [{"allow": false, "access": "rwm"}],
+            "devices": device_rules(&nodes),
         },
-        "r_limits": [rlimit("fsize", limits.file_bytes), rlimit("nofile", limits.open_files), rlimit("nproc", processes), rlimit("core", 0)],
+        "r_limits": process_limits(task),
         "stop_timeout": grace.as_secs(),
         // At shutdown, systemd stops the container's scope without podman.
         "annotations": {"org.systemd.property.TimeoutStopUSec": format!("uint64 {}", grace.as_micros())},
@@ -94,22 +99,101 @@ pub(crate) fn replacements(task: &Task) -> impl Iterator<Item = (&'static str, S
     files
         .into_iter()
         .filter(|(path, _)| !task.container.volumes.contains_key(*path))
+        .filter(|(path, _)| !task.container.folders.contains_key(*path))
 }
 
-/// Whether the image declares a volume inside one of the container's. Its data would end with the
-/// container.
-fn hides_a_volume(container: &Container, image: &Value) -> bool {
-    let mut declared = image["Config"]["Volumes"]
-        .as_object()
+/// The temporary volumes for the paths that the image declares. Those inside a volume of the
+/// container get none, because their data would end with the container.
+fn image_volumes(container: &Container, image: &Value) -> Vec<Value> {
+    let mounted = || container.volumes.keys().chain(container.folders.keys());
+    let is_covered = |path: &Path| {
+        let mut fixed = container.files.keys().chain(&container.directories);
+        mounted().any(|outer| path.starts_with(outer)) || fixed.any(|own| path == Path::new(own))
+    };
+    let declared = image["Config"]["Volumes"].as_object().into_iter();
+    let paths = declared.flat_map(|all| all.keys()).map(|path| clean(path));
+    let options = ["rprivate", "rw", "nodev", "exec"];
+    BTreeSet::from_iter(paths.filter(|path| !is_covered(path)))
         .into_iter()
-        .flat_map(|all| all.keys());
-    declared.any(|path| {
-        let is_mounted = |path: &Path| container.volumes.keys().any(|own| path == Path::new(own));
-        !is_mounted(path.as_ref()) && Path::new(path).ancestors().any(is_mounted)
-    })
+        .map(|path| json!({"Name": "", "Dest": path, "Options": options}))
+        .collect()
 }
 
-fn mounts(task: &Task) -> Vec<Value> {
+/// An absolute path without `.` and `..`.
+fn clean(path: &str) -> PathBuf {
+    let mut clean = PathBuf::from("/");
+    for name in path.split('/').filter(|name| !["", "."].contains(name)) {
+        if name == ".." {
+            clean.pop();
+        } else {
+            clean.push(name);
+        }
+    }
+    clean
+}
+
+/// A container may lower each limit, and raise it to what the offer or the runner has.
+fn process_limits(task: &Task) -> Vec<Value> {
+    let offered = offer::process_limits(&task.name.network);
+    let own = |resource| getrlimit(resource).maximum.unwrap_or(u64::MAX);
+    let defaults = BTreeMap::from([
+        ("fsize", offered.file_bytes),
+        ("nofile", offered.open_files),
+        // With any list, podman would ask for more processes than the runner may have.
+        ("nproc", own(Resource::Nproc)),
+        ("core", 0),
+    ]);
+    let maximum = |name: &str| match name {
+        "memlock" => own(Resource::Memlock),
+        "msgqueue" => own(Resource::Msgqueue),
+        "sigpending" => own(Resource::Sigpending),
+        "stack" => own(Resource::Stack),
+        "nice" | "rtprio" => 0,
+        _ => defaults.get(name).copied().unwrap_or(u64::MAX),
+    };
+
+    let mut limits = BTreeMap::from_iter(defaults.iter().map(|(name, it)| (*name, (*it, *it))));
+    for (name, (soft, hard)) in &task.container.ulimits {
+        let most = maximum(name);
+        limits.insert(name, (most.min(*soft), most.min(*hard)));
+    }
+    let describe = |(name, (soft, hard))| json!({"type": name, "soft": soft, "hard": hard});
+    limits.into_iter().map(describe).collect()
+}
+
+fn device_rules(nodes: &[Node]) -> Vec<Value> {
+    // podman omits this rule in a user namespace. crun then allows null, zero and the terminals
+    // again.
+    let mut rules = vec![json!({"allow": false, "access": "rwm"})];
+    rules.extend(nodes.iter().map(|node| {
+        json!({
+            "allow": true,
+            "access": "rw",
+            "type": if node.is_block { "b" } else { "c" },
+            "major": rustix::fs::major(node.number),
+            "minor": rustix::fs::minor(node.number),
+        })
+    }));
+    rules
+}
+
+/// The folders and devices of the machine.
+fn shared_mounts(task: &Task, nodes: &[Node]) -> Vec<Value> {
+    let bind = |from: &Path, to: &Path, options: &[&str]| json!({"type": "bind", "source": from, "destination": to, "options": options});
+    let mut mounts = vec![];
+    for (path, folder, source) in shares::folders(task) {
+        let access = if folder.is_read_only { "ro" } else { "rw" };
+        let mut options = vec!["bind", "nosuid", "nodev", access];
+        options.extend(shares::can_map_owners(&source).then_some("idmap"));
+        mounts.push(bind(&source, &clean(path), &options));
+    }
+    for node in nodes {
+        mounts.push(bind(&node.source, &node.target, &["bind", "nosuid", "dev"]));
+    }
+    mounts
+}
+
+fn mounts(task: &Task, nodes: &[Node]) -> Vec<Value> {
     let container = &task.container;
     let bind = |from: &Path, to: &str, access| json!({"type": "bind", "source": from, "destination": to, "options": ["bind", "nosuid", "nodev", access]});
     // A file needs no mount of its own if the innermost mount around it is a directory of files.
@@ -125,6 +209,7 @@ fn mounts(task: &Task) -> Vec<Value> {
             > container
                 .volumes
                 .keys()
+                .chain(container.folders.keys())
                 .filter_map(|outer| depth(path, outer))
                 .max()
     };
@@ -147,6 +232,7 @@ fn mounts(task: &Task) -> Vec<Value> {
             if volume.is_read_only { "ro" } else { "rw" },
         ));
     }
+    mounts.extend(shared_mounts(task, nodes));
     // Only the owner of a network namespace may mount sysfs.
     mounts.push(json!({"type": "tmpfs", "source": "tmpfs", "destination": "/sys", "options": ["notmpcopyup", "size=64k"]}));
     mounts
@@ -188,6 +274,22 @@ fn dropped(security: &Security) -> Vec<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_volume_of_the_image_inside_a_mount_does_not_disable_its_others() {
+        let container = Container {
+            volumes: [("/data".into(), work_model::Volume::default())].into(),
+            ..Container::default()
+        };
+        let image = json!({"Config": {"Volumes": {"/data/db": {}, "/cache/": {}}}});
+
+        let volumes = image_volumes(&container, &image);
+
+        assert_eq!(
+            Vec::from_iter(volumes.iter().map(|it| &it["Dest"])),
+            ["/cache"]
+        );
+    }
 
     #[test]
     fn a_container_that_refuses_root_needs_another_numeric_user() {

@@ -154,6 +154,7 @@ impl Task {
             .directories
             .iter()
             .chain(container.volumes.keys().filter(is_inside))
+            .chain(container.folders.keys().filter(is_inside))
         {
             fs::create_dir_all(self.file(path))?;
         }

@@ -20,7 +20,7 @@ use crate::podman::ROOT;
 use crate::task::{Task, claims, tasks, users};
 
 /// The only volume in the directory of a claim.
-const CLAIM: &str = "claim";
+pub(crate) const CLAIM: &str = "claim";
 
 /// The directory of a volume relative to [`PRIVATE`], unless it is in memory.
 pub(crate) fn stored(name: &Name, volume: &Volume) -> Option<String> {
@@ -116,7 +116,8 @@ pub(crate) async fn prepare(task: &Task) -> Result<()> {
             spawn_blocking(move || share(&open_name(&top)?, ROOT + group, 0)).await??;
         }
         if let Some(sub_path) = &volume.sub_path {
-            pin(&top, sub_path, &source)
+            open_beneath(open_name(&top)?, sub_path)
+                .and_then(|part| pin(&part, &source))
                 .with_context(|| format!("cannot mount {sub_path} at {path}"))?;
         }
     }
@@ -162,7 +163,7 @@ fn top(name: &Name, volume: &Volume) -> PathBuf {
 }
 
 /// It lies outside the pod's directory, which is deleted recursively.
-fn mounts(name: &Name) -> PathBuf {
+pub(crate) fn mounts(name: &Name) -> PathBuf {
     [PODS, &name.network, ".mounts", &name.pod].iter().collect()
 }
 
@@ -212,9 +213,8 @@ fn share(file: &File, group: u32, depth: usize) -> Result<()> {
     )?)
 }
 
-/// Mounts a part of a volume at `target`, where the pod cannot exchange it for a link.
-fn pin(top: &Path, sub_path: &str, target: &Path) -> Result<()> {
-    let part = open_beneath(top, sub_path)?;
+/// Mounts a part of a volume or folder at `target`, where the pod cannot exchange it for a link.
+pub(crate) fn pin(part: &File, target: &Path) -> Result<()> {
     if target.exists() {
         remove_mount(target)?;
     }
@@ -224,12 +224,12 @@ fn pin(top: &Path, sub_path: &str, target: &Path) -> Result<()> {
     } else {
         fs::write(target, "")
     }?;
-    Ok(mount_bind(reopened(&part), target)?)
+    Ok(mount_bind(reopened(part), target)?)
 }
 
 /// Opens a directory or a regular file. Missing directories are created like the top one.
-fn open_beneath(top: &Path, sub_path: &str) -> Result<File> {
-    let mut current = open_name(top)?;
+pub(crate) fn open_beneath(top: File, sub_path: &str) -> Result<File> {
+    let mut current = top;
     let model = current.metadata()?;
     for name in sub_path.split_terminator('/') {
         let path = reopened(&current).join(name);
@@ -248,7 +248,7 @@ fn open_beneath(top: &Path, sub_path: &str) -> Result<File> {
     Ok(current)
 }
 
-fn remove_mount(target: &Path) -> Result<()> {
+pub(crate) fn remove_mount(target: &Path) -> Result<()> {
     let _not_mounted = unmount(target, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
     Ok(fs::remove_dir(target).or_else(|_| fs::remove_file(target))?)
 }
@@ -278,12 +278,13 @@ mod tests {
     fn links_in_a_volume_are_never_followed() {
         let volume = tempfile::tempdir().unwrap();
         let outside = tempfile::tempdir().unwrap();
+        let top = || open_name(volume.path()).unwrap();
         let before = outside.path().metadata().unwrap();
-        open_beneath(volume.path(), "a/b").unwrap();
+        open_beneath(top(), "a/b").unwrap();
         symlink(outside.path(), volume.path().join("a/link")).unwrap();
-        open_beneath(volume.path(), "a/link").unwrap_err();
-        open_beneath(volume.path(), "a/link/new").unwrap_err();
-        share(&open_name(volume.path()).unwrap(), before.gid(), 1).unwrap();
+        open_beneath(top(), "a/link").unwrap_err();
+        open_beneath(top(), "a/link/new").unwrap_err();
+        share(&top(), before.gid(), 1).unwrap();
 
         assert_eq!(
             volume.path().join("a/b").metadata().unwrap().mode() & 0o2070,

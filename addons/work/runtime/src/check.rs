@@ -5,28 +5,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use work_model::{Container, Handler, Input, Pod, Role, Security};
+pub use work_model::CAPABILITIES;
+use work_model::{Container, Handler, Input, Pod, Role, Security, Share};
 
 use crate::limits::{
-    CONTAINERS_MAX, GROUPS_MAX, IDS, LABEL_MAX, MOUNTS_MAX, PATH_BYTES_MAX, PATHS_MAX,
-    STOP_GRACE_S_MAX,
+    CONTAINERS_MAX, DEVICES_MAX, GROUPS_MAX, IDS, LABEL_MAX, MOUNTS_MAX, PATH_BYTES_MAX, PATHS_MAX,
+    STOP_GRACE_S_MAX, ULIMITS,
 };
 
-/// The capabilities that a container with an image can have, in its user namespace. It has all of
-/// them by default.
-pub const CAPABILITIES: [&str; 11] = [
-    "AUDIT_WRITE",
-    "CHOWN",
-    "DAC_OVERRIDE",
-    "FOWNER",
-    "FSETID",
-    "KILL",
-    "NET_BIND_SERVICE",
-    "SETGID",
-    "SETPCAP",
-    "SETUID",
-    "SYS_CHROOT",
-];
 /// The files of a container that podman reads, as root and outside the offer.
 pub const ACCOUNTS: [&str; 2] = ["/etc/passwd", "/etc/group"];
 const KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];
@@ -100,9 +86,12 @@ pub fn containers(containers: &[Container]) -> Result<()> {
         .filter(|volume| volume.is_memory)
         .map(|volume| &volume.name)
         .collect();
+    let sub_paths = all().filter(|volume| volume.sub_path.is_some()).count();
+    let folders: usize = containers.iter().map(|one| one.folders.len()).sum();
     ensure!(
-        in_memory.len() + all().filter(|volume| volume.sub_path.is_some()).count() <= MOUNTS_MAX,
-        "a replica may have {MOUNTS_MAX} sub-paths and volumes in memory: mount whole volumes"
+        in_memory.len() + sub_paths + folders <= MOUNTS_MAX,
+        "a replica may have {MOUNTS_MAX} sub-paths, folders and volumes in memory: mount whole \
+         volumes"
     );
     let mut names = BTreeSet::new();
     for container in containers {
@@ -131,6 +120,8 @@ pub fn containers(containers: &[Container]) -> Result<()> {
         }
         paths(container)?;
         volumes(container)?;
+        machine_parts(container)?;
+        process(container)?;
         security(&container.security)?;
         handlers(container)
             .with_context(|| format!("a probe or hook of {} is invalid", container.name))?;
@@ -161,7 +152,7 @@ pub fn paths(container: &Container) -> Result<()> {
         .directories
         .iter()
         .map(|path| (path, Mount::Directory));
-    let volumes = container.volumes.keys().map(|path| (path, Mount::Volume));
+    let volumes = writable_paths(container).map(|path| (path, Mount::Volume));
     let own: Vec<_> = files.chain(directories).chain(volumes).collect();
     ensure!(
         own.len() <= PATHS_MAX,
@@ -243,11 +234,68 @@ fn program(container: &Container) -> Result<()> {
         container.input == Input::Closed && !container.has_terminal,
         "a program of the machine has no input or terminal: use `exec`, or an image"
     );
+    ensure!(
+        !container.has_fields_of_format_2(),
+        "a program of the machine cannot have these settings of Docker: use an image"
+    );
+    Ok(())
+}
+
+/// Checks the path of a folder or device that a machine offers, or that a container wants.
+pub fn share(share: &Share) -> Result<()> {
+    let Some(path) = share.path() else {
+        return Ok(());
+    };
+    ensure!(
+        path.strip_prefix('/').is_some_and(is_sub_path),
+        "{path:?} must be an absolute path below /, without `.` and `..`"
+    );
+    let is_device = matches!(share, Share::Device(_));
+    let is_in_dev = Path::new(path).starts_with("/dev") && Path::new(path) != Path::new("/dev");
+    ensure!(
+        is_in_dev || !is_device,
+        "{path} is not a device such as /dev/ttyUSB0 or /dev/dri"
+    );
+    Ok(())
+}
+
+/// The paths in a container whose content it may control.
+fn writable_paths(container: &Container) -> impl Iterator<Item = &String> {
+    container.volumes.keys().chain(container.folders.keys())
+}
+
+fn machine_parts(container: &Container) -> Result<()> {
+    ensure!(
+        container.devices.len() <= DEVICES_MAX,
+        "a container may have {DEVICES_MAX} devices"
+    );
+    let targets = container.devices.keys().cloned().map(Share::Device);
+    container
+        .shares()
+        .chain(targets)
+        .try_for_each(|one| share(&one))
+}
+
+fn process(container: &Container) -> Result<()> {
+    ensure!(
+        container
+            .stop_signal
+            .is_none_or(|it| (1..=64).contains(&it)),
+        "a signal is a number from 1 to 64"
+    );
+    for (name, (soft, hard)) in &container.ulimits {
+        ensure!(
+            ULIMITS.contains(&name.as_str()),
+            "{name:?} is not one of the limits {}",
+            ULIMITS.join(", ")
+        );
+        ensure!(soft <= hard, "the soft limit {name} exceeds the hard one");
+    }
     Ok(())
 }
 
 fn volumes(container: &Container) -> Result<()> {
-    for (path, volume) in &container.volumes {
+    for path in writable_paths(container) {
         // podman would read passwd and group there as root, and follow the pod's links on the
         // machine.
         ensure!(
@@ -257,6 +305,8 @@ fn volumes(container: &Container) -> Result<()> {
                 .any(|read| Path::new(read) == Path::new(path)),
             "a volume cannot replace {path}: mount it at another path, or use a config map"
         );
+    }
+    for volume in container.volumes.values() {
         label(volume.claim.as_ref().unwrap_or(&volume.name))?;
         if let Some(path) = &volume.sub_path {
             ensure!(
@@ -380,7 +430,7 @@ fn is_relative(path: &str, also: &str) -> bool {
         .all(|part| is_word(part, also) && part != "." && part != "..")
 }
 
-fn is_word(text: &str, also: &str) -> bool {
+pub(crate) fn is_word(text: &str, also: &str) -> bool {
     !text.is_empty()
         && text
             .chars()

@@ -4,10 +4,13 @@
 //! Each connection carries one request and its reply, as JSON with a 32-bit length. Pods outlive
 //! both programs.
 
+pub mod channel;
 pub mod check;
 pub mod limits;
+pub mod transfer;
 pub mod wire;
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -18,7 +21,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::{TcpListener, UnixStream};
-use work_model::{Attach, Container, Offer, Pod, PodStatus, Port, Pull, Stream};
+use work_model::{Attach, Container, Offer, Pod, PodStatus, Port, Pull, Share, Stream};
+
+use crate::channel::Channel;
+use crate::transfer::{Restic, Transfer};
 
 /// The socket of the Kubernetes API in a pod. Servers and the kernel's ephemeral ports normally lie
 /// below it.
@@ -63,26 +69,34 @@ impl Runner {
     /// Creates the pod's network namespace if necessary, and returns a TUN device in it, which
     /// replaces any earlier one.
     pub async fn connect(&self, pod: &str, link: Link) -> Result<OwnedFd> {
-        let ((), stream) = self
-            .open(Request::Pod(pod.into(), Action::Connect(link)))
-            .await?;
-        stream
-            .descriptors()
-            .take(0)
-            .context("the runner has returned no device")
+        let request = Request::Pod(pod.into(), Action::Connect(link));
+        Ok(self.open_with_descriptor(request).await?.0)
     }
 
     /// Returns a socket that listens at [`API_ADDRESS`] in the network namespace of a connected
     /// pod.
     pub async fn listen(&self, pod: &str) -> Result<TcpListener> {
-        let ((), stream) = self.open(Request::Pod(pod.into(), Action::Listen)).await?;
-        let socket = stream
-            .descriptors()
-            .take(0)
-            .context("the runner has returned no socket")?;
-        let listener = std::net::TcpListener::from(socket);
-        listener.set_nonblocking(true)?;
-        Ok(listener.try_into()?)
+        let request = Request::Pod(pod.into(), Action::Listen);
+        listener(self.open_with_descriptor(request).await?.0)
+    }
+
+    /// Returns the socket of a [`Share::LanPort`] that root has offered, in the machine's network.
+    pub async fn listen_on_lan(&self, port: Share) -> Result<OwnedFd> {
+        let request = Request::ListenOnLan(port);
+        Ok(self.open_with_descriptor(request).await?.0)
+    }
+
+    /// Starts a transfer. It is cancelled when the channel is dropped.
+    pub async fn transfer(&self, transfer: Transfer) -> Result<Channel> {
+        let ((), stream) = self.open(Request::Transfer(transfer)).await?;
+        Ok(Channel::over(stream))
+    }
+
+    /// Starts restic. The channel carries its output. Each connection to the listener must lead to
+    /// the repository.
+    pub async fn restic(&self, restic: Restic) -> Result<(Channel, TcpListener)> {
+        let (socket, stream) = self.open_with_descriptor(Request::Restic(restic)).await?;
+        Ok((Channel::over(stream), listener(socket)?))
     }
 
     /// Reads the log, or runs a command.
@@ -91,6 +105,15 @@ impl Runner {
             .open(Request::Pod(pod.into(), Action::Attach(request)))
             .await?;
         Ok(Box::new(stream))
+    }
+
+    async fn open_with_descriptor(&self, request: Request) -> Result<(OwnedFd, DescriptorStream)> {
+        let ((), stream) = self.open(request).await?;
+        let descriptor = stream.descriptors().take(0);
+        Ok((
+            descriptor.context("the runner has returned no descriptor")?,
+            stream,
+        ))
     }
 
     async fn open<T: DeserializeOwned>(&self, request: Request) -> Result<(T, DescriptorStream)> {
@@ -107,6 +130,12 @@ impl Runner {
             .context(silent)?;
         Ok((reply.map_err(|sentence| anyhow!(sentence))?, stream))
     }
+}
+
+fn listener(socket: OwnedFd) -> Result<TcpListener> {
+    let listener = std::net::TcpListener::from(socket);
+    listener.set_nonblocking(true)?;
+    Ok(listener.try_into()?)
 }
 
 /// The configuration of a pod's device. Create it from the guest's [`api::Wire`].
@@ -152,13 +181,14 @@ pub struct Isolation {
     pub clients: Vec<std::net::IpAddr>,
 }
 
-/// One port at the cluster address of a service.
+/// One port, or all ports, at the cluster address of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     /// The cluster address.
     pub address: Ipv4Addr,
-    /// The port of the service.
-    pub port: Port,
+    /// The port of the service. With `None`, a packet keeps its port, and the ports of `targets` are
+    /// ignored.
+    pub port: Option<Port>,
     /// Each connection goes to one of these, at random. Without any, it is refused.
     pub targets: Vec<SocketAddrV4>,
 }
@@ -195,6 +225,18 @@ pub enum Request {
     Volumes,
     /// Measures the same volumes, and returns a [`work_model::VolumeUse`] for each name.
     VolumeUse,
+    /// Returns the [`Share`]s that root has offered.
+    Shares,
+    /// Replaces them, and kills the pods that use another one. Only root may send this.
+    SetShares(BTreeSet<Share>),
+    /// See [`Runner::listen_on_lan`].
+    ListenOnLan(Share),
+    /// See [`Runner::transfer`].
+    Transfer(Transfer),
+    /// See [`Runner::restic`].
+    Restic(Restic),
+    /// Deletes all staged data. No transfer may run meanwhile.
+    DiscardStaged,
     /// An action for the pod with this name.
     Pod(String, Action),
 }
@@ -236,6 +278,11 @@ pub enum Action {
     /// Deletes the persistent volumes of a pod that is not started, or a claim that no started pod
     /// uses.
     RemoveVolumes,
+    /// Creates the directory of its persistent volumes, or of a claim, unless it exists.
+    CreateVolumes,
+    /// Replaces those volumes with the data that a transfer has staged, if there is any. No started
+    /// pod may use them.
+    InstallStaged,
 }
 
 /// Reads a message that [`sdk::control::write`] has written.

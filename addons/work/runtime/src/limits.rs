@@ -1,4 +1,6 @@
-//! The limits of a pod, which the agent and the runner both check.
+//! The limits of a pod and of a transfer, which the agent and the runner both apply.
+
+use std::time::Duration;
 
 /// Containers in a pod.
 pub const CONTAINERS_MAX: usize = 16;
@@ -26,3 +28,37 @@ pub const WIRES_MAX: usize = 8;
 pub const WIRE_BYTES_MAX: usize = 1024;
 /// Bytes of the name of an interface in Linux.
 pub const INTERFACE_BYTES_MAX: usize = 15;
+/// Devices of a container. A folder such as `/dev/dri` counts once.
+pub const DEVICES_MAX: usize = 16;
+/// The resource limits that a container may set, as Docker names them.
+pub const ULIMITS: [&str; 15] = [
+    "core",
+    "cpu",
+    "data",
+    "fsize",
+    "locks",
+    "memlock",
+    "msgqueue",
+    "nice",
+    "nofile",
+    "nproc",
+    "rss",
+    "rtprio",
+    "rttime",
+    "sigpending",
+    "stack",
+];
+
+/// Volumes of one transfer. Each is a mount.
+pub const VOLUMES_MAX: usize = 100;
+/// Bytes of data that are sent at a time.
+pub const CHUNK_BYTES: usize = 64 << 10;
+/// Bytes of any chunk. The longest is the report of a command.
+pub const CHUNK_BYTES_MAX: u32 = 1 << 20;
+/// Chunks that wait in each direction of a channel.
+pub const QUEUE_MAX: usize = 4;
+/// A transfer fails if its receiver reads nothing for this long, because a workload may be paused
+/// meanwhile.
+pub const STALL_MAX: Duration = Duration::from_secs(120);
+/// Time for which a sender waits for the reason why its receiver has stopped reading.
+pub const REASON_TIMEOUT: Duration = Duration::from_secs(2);
