@@ -1,97 +1,117 @@
 //! The keys of a service that describe its process.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
-use docker_compose_types::{Command, Environment, Healthcheck, HealthcheckTest, PullPolicy};
-use serde::Deserialize;
-use work_model::{Container, Handler, Input, Labels, Probe, Pull, Security};
+use docker_compose_types::Command;
+use work_model::{Container, Input, Labels, Pull};
 
 use crate::document::Document;
-use crate::keys::Keys;
-use crate::limits::{HEALTH_INTERVAL_S, HEALTH_RETRIES, HEALTH_START_INTERVAL_S};
-use crate::units;
+use crate::keys::{Item, Keys};
+use crate::{security, units};
 
-/// An item of `env_file`. The library lacks the long form.
-#[derive(Deserialize)]
-#[serde(untagged, deny_unknown_fields)]
-enum EnvFile {
-    Short(String),
-    Long {
-        path: String,
-        required: Option<bool>,
-    },
-}
+/// The names in `ulimits`.
+const ULIMITS: [&str; 15] = [
+    "core",
+    "cpu",
+    "data",
+    "fsize",
+    "locks",
+    "memlock",
+    "msgqueue",
+    "nice",
+    "nofile",
+    "nproc",
+    "rss",
+    "rtprio",
+    "rttime",
+    "sigpending",
+    "stack",
+];
+/// The keys that tune how containers share a machine.
+const TUNING: [&str; 16] = [
+    "blkio_config",
+    "cgroup_parent",
+    "cpu_count",
+    "cpu_percent",
+    "cpu_period",
+    "cpu_quota",
+    "cpu_rt_period",
+    "cpu_rt_runtime",
+    "cpu_shares",
+    "cpuset",
+    "mem_swappiness",
+    "memswap_limit",
+    "oom_kill_disable",
+    "oom_score_adj",
+    "pids_limit",
+    "storage_opt",
+];
+const OFFER_DECIDES: &str = "the machine's offer decides this";
 
 pub(crate) fn read(keys: &mut Keys<'_>, deploy: &mut Keys<'_>, document: &Document) -> Container {
-    let image = keys.text("image");
-    if !keys.has("build") && !keys.has("extends") {
-        keys.note("image", image.as_ref().context("give the name of an image"));
-    }
     let mut container = Container {
         name: "main".into(),
-        // Without an image, the later checks would add misleading problems.
-        image: image.or(Some("missing".into())),
+        image: Some(image(keys)),
+        pull: keys.scalar("pull_policy", pull).unwrap_or(Pull::Missing),
         directory: keys.text("working_dir"),
         environment: environment(keys, document),
-        pull: keys.take("pull_policy", pull).unwrap_or(Pull::Missing),
-        security: security(keys),
-        input: if keys.scalar("stdin_open", units::boolean) == Some(true) {
+        security: security::read(keys),
+        input: if keys.flag("stdin_open") {
             Input::Open
         } else {
             Input::Closed
         },
-        has_terminal: keys.scalar("tty", units::boolean).unwrap_or_default(),
+        has_terminal: keys.flag("tty"),
+        has_init: keys.flag("init"),
+        stop_signal: keys.scalar("stop_signal", units::signal),
+        ulimits: ulimits(keys.section("ulimits")),
         ..Container::default()
     };
     let entrypoint = keys.take("entrypoint", words);
-    let command = keys.take("command", words);
-    keys.note("command", set_command(&mut container, entrypoint, command));
-    keys.take("healthcheck", |check| set_probes(&mut container, check));
+    let command = keys.take("command", words).unwrap_or_default();
+    keys.check("command", set_command(&mut container, entrypoint, command));
     set_resources(&mut container, keys, deploy.section("resources"));
-    let mut logging = keys.section("logging");
-    logging.only("driver", &["json-file", "local", "journald"]);
-    // The machine's journal rotates the logs.
-    logging.ignore(&["options"]);
-    logging.finish();
+    check_logging(keys.section("logging"));
     container
 }
 
-/// The names and values of a mapping, or of a list of `NAME=VALUE`.
-pub(crate) fn pairs(written: Environment) -> Vec<(String, Option<String>)> {
-    let split = |item: String| match item.split_once('=') {
-        Some((name, value)) => (name.into(), Some(value.into())),
-        None => (item, None),
-    };
-    match written {
-        Environment::List(items) => items.into_iter().map(split).collect(),
-        Environment::KvPair(map) => map
-            .into_iter()
-            .map(|(name, value)| (name, value.map(|it| it.to_string())))
-            .collect(),
+fn image(keys: &mut Keys<'_>) -> String {
+    let image = keys.text("image");
+    match (&image, keys.has("build")) {
+        (Some(image), true) => keys.note("build", format!("nothing is built; {image} is pulled")),
+        (Some(_), false) => {}
+        (None, true) => keys.refuse(
+            "build",
+            "no machine builds images: build and push it, and name it in `image`",
+        ),
+        (None, false) => keys.refuse("image", "give the name of an image"),
+    }
+    // `develop` concerns only `docker compose watch`.
+    keys.ignore(&["build", "develop", "pull_refresh_after"]);
+    // Without an image, the later checks would add misleading problems.
+    image.unwrap_or("missing".into())
+}
+
+fn pull(policy: &str) -> Result<Pull> {
+    match policy {
+        "always" => Ok(Pull::Always),
+        "never" => Ok(Pull::Never),
+        "missing" | "if_not_present" | "build" | "" => Ok(Pull::Missing),
+        "daily" | "weekly" | "refresh" => Ok(Pull::Newer),
+        _ if policy.starts_with("every_") => Ok(Pull::Newer),
+        _ => bail!("write always, never, missing, daily, weekly or every_DURATION"),
     }
 }
 
 fn environment(keys: &mut Keys<'_>, document: &Document) -> Labels {
-    let mut values = Labels::new();
-    keys.each("env_file", |file| {
-        let (path, is_required) = match file {
-            EnvFile::Short(path) => (document.folder.join(path), true),
-            EnvFile::Long { path, required } => {
-                (document.folder.join(path), required.unwrap_or(true))
-            }
-        };
-        if is_required || path.exists() {
-            let mut known = document.variables.clone();
-            known.add_defaults(values.clone());
-            values.extend(known.read_file(&path)?);
-        }
-        Ok(())
-    });
-    for (name, value) in keys
-        .take("environment", |written| Ok(pairs(written)))
-        .unwrap_or_default()
-    {
+    let files = keys.items("env_file", |item| variable_file(item, document));
+    let files: Vec<_> = files.into_iter().flatten().collect();
+    let values = keys.check("env_file", document.variables.read_files(&files));
+    let mut values = values.unwrap_or_default();
+
+    for (name, value) in keys.pairs("environment") {
         match value.or_else(|| document.variables.get(&name).map(str::to_owned)) {
             Some(value) => values.insert(name, value),
             None => values.remove(&name),
@@ -100,45 +120,39 @@ fn environment(keys: &mut Keys<'_>, document: &Document) -> Labels {
     values
 }
 
-fn pull(policy: PullPolicy) -> Result<Pull> {
-    match policy {
-        PullPolicy::Always => Ok(Pull::Always),
-        PullPolicy::Never => Ok(Pull::Never),
-        PullPolicy::Missing => Ok(Pull::Missing),
-        PullPolicy::Build => {
-            bail!("no machine builds images: build and push it, and remove this key")
+/// The path in an item of `env_file`. `None` if the file is optional and missing.
+fn variable_file(item: Item<'_, '_>, document: &Document) -> Result<Option<PathBuf>> {
+    match item {
+        Item::Short(path) => document.path(path).map(Some),
+        Item::Long(keys) => {
+            let path = document.path(&keys.text("path").context("give a `path`")?)?;
+            let is_required = keys.scalar("required", units::boolean).unwrap_or(true);
+            Ok((is_required || path.exists()).then_some(path))
         }
     }
 }
 
-fn security(keys: &mut Keys<'_>) -> Security {
-    let mut capabilities = |key| -> BTreeSet<_> {
-        keys.each(key, |name: String| {
-            Ok(name.to_uppercase().trim_start_matches("CAP_").into())
-        })
-        .into_iter()
-        .collect()
-    };
-    let mut security = Security {
-        added: capabilities("cap_add"),
-        dropped: capabilities("cap_drop"),
-        ..Security::default()
-    };
-    security.account = keys.text("user").filter(|user| !user.is_empty());
-    security.groups = keys.each("group_add", |group: String| units::count(&group));
-    security.is_read_only = keys.scalar("read_only", units::boolean).unwrap_or_default();
-    keys.each("security_opt", |option: String| {
-        let is_default = matches!(
-            option.strip_prefix("no-new-privileges"),
-            Some("" | ":true" | "=true")
-        );
-        ensure!(
-            is_default,
-            "{option} would change the machine's sandbox: remove it"
-        );
-        Ok(())
-    });
-    security
+fn ulimits(mut keys: Keys<'_>) -> BTreeMap<String, (u64, u64)> {
+    let read = |name: &str| Some((name.to_owned(), ulimit(&mut keys, name)?));
+    let limits = ULIMITS.into_iter().filter_map(read).collect();
+    keys.finish();
+    limits
+}
+
+/// The soft and the hard limit.
+fn ulimit(keys: &mut Keys<'_>, name: &str) -> Option<(u64, u64)> {
+    if !keys.has_section(name) {
+        return keys.scalar(name, units::ulimit).map(|both| (both, both));
+    }
+    let mut pair = keys.section(name);
+    let soft = pair.scalar("soft", units::ulimit);
+    let hard = pair.scalar("hard", units::ulimit);
+    pair.finish();
+    let limits = soft.zip(hard).filter(|(soft, hard)| soft <= hard);
+    keys.check(
+        name,
+        limits.context("give `soft`, and `hard` with at least that value"),
+    )
 }
 
 fn words(command: Command) -> Result<Vec<String>> {
@@ -155,74 +169,25 @@ fn words(command: Command) -> Result<Vec<String>> {
     }
 }
 
+/// As in Docker, an empty command alone means that of the image.
 fn set_command(
     container: &mut Container,
     entrypoint: Option<Vec<String>>,
-    command: Option<Vec<String>>,
+    command: Vec<String>,
 ) -> Result<()> {
-    let is_cleared = entrypoint.is_some() || command.is_some();
-    let has_no_entrypoint = entrypoint
+    let is_cleared = entrypoint
         .as_ref()
         .is_some_and(|words| words.concat().is_empty());
-    if has_no_entrypoint {
-        container.command = command.unwrap_or_default();
+    if is_cleared {
+        ensure!(
+            !command.is_empty(),
+            "the entry point is empty: give a command"
+        );
+        container.command = command;
     } else {
         container.command = entrypoint.unwrap_or_default();
-        container.arguments = command.unwrap_or_default();
+        container.arguments = command;
     }
-    let is_empty = container.command.is_empty() && container.arguments.is_empty();
-    ensure!(
-        !is_cleared || !is_empty,
-        "it cannot be empty: give the whole command as `entrypoint`"
-    );
-    Ok(())
-}
-
-/// Docker never restarts an unhealthy container, so there is no liveness probe.
-fn set_probes(container: &mut Container, check: Healthcheck) -> Result<()> {
-    let shell = |line: &str| vec!["/bin/sh".into(), "-c".into(), line.into()];
-    let command = match check.test.filter(|_| !check.disable) {
-        None => return Ok(()),
-        Some(HealthcheckTest::Single(line)) => shell(&line),
-        Some(HealthcheckTest::Multiple(words)) => {
-            match words
-                .split_first()
-                .map(|(kind, rest)| (kind.as_str(), rest))
-            {
-                Some(("NONE", _)) => return Ok(()),
-                Some(("CMD", command)) => command.to_vec(),
-                Some(("CMD-SHELL", line)) => shell(&line.join(" ")),
-                _ => bail!("the list in `test` must start with CMD, CMD-SHELL or NONE"),
-            }
-        }
-    };
-    let seconds = |text: Option<String>, default| {
-        anyhow::Ok(
-            Some(units::seconds(&text.unwrap_or_default())?)
-                .filter(|time| *time > 0)
-                .unwrap_or(default),
-        )
-    };
-    let probe = Probe {
-        handler: Handler::Exec(command),
-        delay_s: 0,
-        period_s: seconds(check.interval, HEALTH_INTERVAL_S)?,
-        timeout_s: seconds(check.timeout, HEALTH_INTERVAL_S)?,
-        successes: 1,
-        failures: u32::try_from(check.retries)
-            .ok()
-            .filter(|retries| *retries > 0)
-            .unwrap_or(HEALTH_RETRIES),
-    };
-    if seconds(check.start_period, 0)? > 0 {
-        let period_s = seconds(check.start_interval, HEALTH_START_INTERVAL_S)?;
-        container.startup = Some(Probe {
-            period_s,
-            failures: u32::MAX,
-            ..probe.clone()
-        });
-    }
-    container.readiness = Some(probe);
     Ok(())
 }
 
@@ -241,7 +206,26 @@ fn set_resources(container: &mut Container, keys: &mut Keys<'_>, mut resources: 
         .scalar("memory", units::bytes)
         .or(keys.scalar("mem_reservation", units::bytes));
     container.millicpus_request = reserved.scalar("cpus", units::millicpus);
+
+    keys.ignore_because(&TUNING, OFFER_DECIDES);
+    limits.ignore_because(&["pids"], OFFER_DECIDES);
     [limits, reserved, resources]
         .into_iter()
         .for_each(Keys::finish);
+}
+
+fn check_logging(mut logging: Keys<'_>) {
+    let is_local = |driver: &str| ["json-file", "local", "journald"].contains(&driver);
+    if logging
+        .text("driver")
+        .is_some_and(|driver| !is_local(&driver))
+    {
+        logging.note(
+            "driver",
+            "the output goes to the machine's journal; see `hopmesh work logs`",
+        );
+    }
+    // The machine's journal rotates the logs.
+    logging.ignore(&["options"]);
+    logging.finish();
 }

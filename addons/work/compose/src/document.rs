@@ -1,4 +1,9 @@
-//! The YAML of a Compose file, after merging and interpolation.
+//! The files of a project, as one YAML tree.
+
+mod loader;
+mod merge;
+mod rebase;
+mod yaml;
 
 use std::fs::File;
 use std::io::Read;
@@ -8,61 +13,112 @@ use anyhow::{Context, Result, anyhow, ensure};
 use serde_norway::Value;
 use work_model::Labels;
 
-use crate::keys::{Problems, join};
+use crate::findings::Findings;
 use crate::limits::FILES_BYTES_MAX;
 use crate::variables::Variables;
+use loader::Loader;
 
+/// The variable that holds the project's name.
+pub(crate) const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
+/// The files that Compose looks for, in its order.
+const FILE_NAMES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yml",
+    "docker-compose.yaml",
+];
+/// The same for the file that overrides it.
+const OVERRIDE_NAMES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+];
+
+/// The Compose file of a folder, and its override file if there is one.
+///
+/// # Errors
+/// If the folder has no Compose file.
+pub fn default_files(folder: &Path) -> Result<Vec<PathBuf>> {
+    let find = |names: [&str; 4]| {
+        let mut paths = names.into_iter().map(|name| folder.join(name));
+        paths.find(|path| path.exists())
+    };
+    let main = find(FILE_NAMES).context("this folder has no compose.yaml: name the file")?;
+    Ok([main].into_iter().chain(find(OVERRIDE_NAMES)).collect())
+}
+
+/// What the paths and variables of a Compose file refer to.
+#[derive(Clone)]
 pub(crate) struct Document {
-    /// Every scalar is a text or null, because any of them may come from a variable.
-    pub(crate) tree: Value,
-    /// The canonical path of the file's folder.
+    /// The canonical path of the first file's folder.
     pub(crate) folder: PathBuf,
     pub(crate) variables: Variables,
 }
 
 impl Document {
-    pub(crate) fn read(path: &Path, shell: &Labels, problems: &Problems) -> Result<Self> {
-        let invalid = || format!("{} is not valid YAML", path.display());
-        let mut tree: Value = serde_norway::from_slice(&read(path)?).with_context(invalid)?;
-        merge(&mut tree).with_context(invalid)?;
-        let absolute = std::path::absolute(path)?;
-        let folder = absolute.parent().unwrap_or(&absolute).canonicalize()?;
-        let mut variables = Variables::new(shell.clone());
-        let defaults = folder.join(".env");
-        if defaults.is_file() {
-            let values = problems.note(".env", variables.read_file(&defaults));
-            variables.add_defaults(values.unwrap_or_default());
+    /// Also returns the merged tree. Each of its scalars is a text or null, because any of them may
+    /// come from a variable.
+    pub(crate) fn read(
+        files: &[PathBuf],
+        shell: Labels,
+        findings: &Findings,
+    ) -> Result<(Self, Value)> {
+        let document = Self::open(files, shell, findings)?;
+        if document.variables.get("COMPOSE_FILE").is_some() {
+            findings.note("COMPOSE_FILE has no effect: give the files to `up`.");
         }
+        let tree = Loader::new(findings).read_all(files, &document)?;
+        Ok((document, tree))
+    }
+
+    /// Finds only the folder and the variables, which include the project's name.
+    pub(crate) fn open(files: &[PathBuf], shell: Labels, findings: &Findings) -> Result<Self> {
+        let trees = files.iter().map(|file| yaml::parse(file));
+        let trees = trees.collect::<Result<Vec<_>>>()?;
         let mut document = Self {
-            tree,
-            folder,
-            variables,
+            folder: folder_of(files.first().context("name a Compose file")?)?,
+            variables: Variables::new(shell),
         };
-        if let Ok(name) = document.written_name() {
-            document
-                .variables
-                .add_defaults([("COMPOSE_PROJECT_NAME".into(), name)].into());
-        }
-        interpolate(&mut document.tree, "", &document.variables, problems);
+        findings.check(".env", document.read_defaults());
+
+        let written = trees.iter().rev().find_map(|tree| tree["name"].as_str());
+        let name = match written {
+            Some(name) => document.variables.interpolate(name).ok(),
+            None => document
+                .folder
+                .file_name()
+                .map(|name| name.to_string_lossy().into()),
+        };
+        let name = name.map(|name| (NAME_VARIABLE.into(), name));
+        document.variables.add_defaults(Labels::from_iter(name));
         Ok(document)
     }
 
     /// The project's name, from the same sources as in Compose.
-    pub(crate) fn name(&self, given: Option<&str>) -> Result<String> {
-        let name = given.or(self.variables.get("COMPOSE_PROJECT_NAME"));
+    pub(crate) fn name(&self) -> Result<String> {
+        let name = self.variables.get(NAME_VARIABLE);
         crate::namespace(name.context("the project has no name: give one with --project-name")?)
     }
 
-    fn written_name(&self) -> Result<String> {
-        match self.tree["name"].as_str() {
-            Some(name) => self.variables.interpolate(name),
-            None => Ok(self
-                .folder
-                .file_name()
-                .unwrap_or_default()
-                .to_string_lossy()
-                .into()),
+    /// The absolute form of a path, which may start with `~`.
+    pub(crate) fn path(&self, written: &str) -> Result<PathBuf> {
+        let Ok(in_home) = Path::new(written).strip_prefix("~") else {
+            return Ok(self.folder.join(written));
+        };
+        let home = self.variables.get("HOME");
+        let home = home.with_context(|| format!("set HOME, or write {written} without `~`"))?;
+        Ok(self.folder.join(home).join(in_home))
+    }
+
+    /// Adds the variables of `.env`, if that file exists.
+    fn read_defaults(&mut self) -> Result<()> {
+        let path = self.folder.join(".env");
+        if path.is_file() {
+            self.variables
+                .add_defaults(self.variables.read_file(&path)?);
         }
+        Ok(())
     }
 }
 
@@ -87,56 +143,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Applies the merge key `<<`. The library leaves it in a mapping that is itself merged, so inner
-/// ones come first.
-fn merge(value: &mut Value) -> Result<()> {
-    value
-        .as_sequence_mut()
-        .into_iter()
-        .flatten()
-        .try_for_each(merge)?;
-    let Some(mapping) = value.as_mapping_mut() else {
-        return Ok(());
-    };
-    mapping.values_mut().try_for_each(merge)?;
-    if mapping.contains_key("<<") {
-        value.apply_merge()?;
-    }
-    Ok(())
-}
-
-fn interpolate(value: &mut Value, place: &str, variables: &Variables, problems: &Problems) {
-    match value {
-        Value::Null => {}
-        Value::Bool(flag) => *value = flag.to_string().into(),
-        Value::Number(number) => *value = number.to_string().into(),
-        Value::String(text) => {
-            *text = problems
-                .note(place, variables.interpolate(text))
-                .unwrap_or_default()
-        }
-        Value::Sequence(items) => items
-            .iter_mut()
-            .for_each(|item| interpolate(item, place, variables, problems)),
-        Value::Mapping(mapping) => {
-            for (key, item) in mapping {
-                interpolate(
-                    item,
-                    &join(place, key.as_str().unwrap_or_default()),
-                    variables,
-                    problems,
-                );
-            }
-        }
-        Value::Tagged(tagged) => {
-            problems.add(
-                place,
-                format!(
-                    "{} merges files: use the output of `docker compose config`",
-                    tagged.tag
-                ),
-            );
-            *value = Value::Null;
-        }
-    }
+fn folder_of(file: &Path) -> Result<PathBuf> {
+    let absolute = std::path::absolute(file)?;
+    let folder = absolute.parent().unwrap_or(&absolute).canonicalize();
+    folder.with_context(|| format!("cannot read {}", file.display()))
 }

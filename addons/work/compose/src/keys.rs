@@ -1,131 +1,66 @@
-//! Takes the keys of a mapping one by one, and collects their problems.
+//! Takes the keys of a mapping one by one, and reports those that are left.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::path::Path;
 
 use anyhow::{Result, anyhow, ensure};
+use docker_compose_types::Environment;
 use serde::de::DeserializeOwned;
 use serde_norway::{Mapping, Value};
 
-/// The nested keys for which `docker-compose-types` expects a number or a boolean instead of a
-/// text.
-const TYPED: [&str; 7] = [
-    "create_host_path",
-    "disable",
-    "nocopy",
-    "read_only",
-    "required",
-    "restart",
-    "retries",
-];
+use crate::findings::Findings;
+use crate::units;
 
 /// The alternatives to keys that have no meaning here.
-const ALTERNATIVES: [(&[&str], &str); 9] = [
-    (
-        &["build", "develop"],
-        "no machine builds images: build and push it, and give only `image`",
-    ),
+const ALTERNATIVES: [(&[&str], &str); 4] = [
     (
         &[
             "privileged",
-            "devices",
             "device_cgroup_rules",
-            "gpus",
             "pid",
-            "ipc",
             "uts",
             "userns_mode",
-            "cgroup",
         ],
-        "a replica has no access to its machine: remove it, or run this service there and use \
-         `hopmesh publish`",
+        "a replica gets only what its machine offers: remove it, and list the `devices` that the \
+         service needs",
     ),
     (
-        &["network_mode"],
-        "each replica has its own address on the mesh: remove it, and use the names of services",
-    ),
-    (
-        &["extends", "include"],
-        "only one file is read: use the output of `docker compose config`",
-    ),
-    (
-        &["volumes_from"],
-        "mount the same named volume in both services",
-    ),
-    (
-        &["dns"],
-        "replicas use their machine's DNS server: remove it, and see `hopmesh dns`",
-    ),
-    (
-        &["init", "stop_signal"],
-        "remove it, and handle signals in the entry point; it receives SIGTERM",
+        &["gpus", "devices"],
+        "GPUs cannot be reserved: remove it, and list a device such as /dev/dri in the service's \
+         `devices`",
     ),
     (
         &[
-            "ulimits",
-            "pids_limit",
-            "memswap_limit",
-            "cpu_shares",
-            "sysctls",
+            "ipv4_address",
+            "ipv6_address",
+            "link_local_ips",
+            "mac_address",
         ],
-        "the machine's offer decides this: remove it",
-    ),
-    (
-        &["ipam", "ipv4_address", "ipv6_address"],
         "the mesh assigns addresses: remove it, and use names",
     ),
+    (
+        &["post_start", "pre_stop"],
+        "hooks do not run: move the command into `entrypoint`",
+    ),
 ];
-
-/// The problems of a file, each with its place.
-#[derive(Default)]
-pub(crate) struct Problems(RefCell<BTreeSet<String>>);
-
-impl Problems {
-    pub(crate) fn add(&self, place: &str, problem: impl Display) {
-        let text = format!("{problem:#}");
-        self.0.borrow_mut().extend(
-            text.lines()
-                .map(|line| format!("{place}: {}", line.trim_end())),
-        );
-    }
-
-    /// The value of a result. An error becomes a problem.
-    pub(crate) fn note<T>(&self, place: &str, result: Result<T>) -> Option<T> {
-        result.map_err(|error| self.add(place, error)).ok()
-    }
-
-    pub(crate) fn finish(&self, path: &Path) -> Result<()> {
-        let lines: String = self
-            .0
-            .borrow()
-            .iter()
-            .map(|problem| format!("\n  {problem}"))
-            .collect();
-        ensure!(
-            lines.is_empty(),
-            "cannot run {}, so nothing has changed:{lines}",
-            path.display()
-        );
-        Ok(())
-    }
-}
 
 /// The keys of a mapping that are not taken yet.
 pub(crate) struct Keys<'a> {
     place: String,
     rest: Mapping,
-    problems: &'a Problems,
+    pub(crate) findings: &'a Findings,
+}
+
+/// An item of a list that has a short and a long syntax.
+pub(crate) enum Item<'k, 'a> {
+    Short(&'k str),
+    Long(&'k mut Keys<'a>),
 }
 
 impl<'a> Keys<'a> {
-    pub(crate) fn new(place: &str, value: Value, problems: &'a Problems) -> Self {
+    pub(crate) fn new(place: &str, value: Value, findings: &'a Findings) -> Self {
         if !value.is_null() && !value.is_mapping() {
-            problems.add(
-                if place.is_empty() { "the file" } else { place },
-                "write it as keys with values",
-            );
+            let place = if place.is_empty() { "the file" } else { place };
+            findings.refuse(place, "write it as keys with values");
         }
         let rest = if let Value::Mapping(mapping) = value {
             mapping
@@ -135,7 +70,16 @@ impl<'a> Keys<'a> {
         Self {
             place: place.into(),
             rest,
-            problems,
+            findings,
+        }
+    }
+
+    /// The same keys, which report to other findings.
+    pub(crate) fn redirect(self, findings: &Findings) -> Keys<'_> {
+        Keys {
+            place: self.place,
+            rest: self.rest,
+            findings,
         }
     }
 
@@ -149,7 +93,7 @@ impl<'a> Keys<'a> {
             .rest
             .shift_remove(key)
             .filter(|value| !value.is_null())?;
-        self.note(key, parse(value).and_then(convert))
+        self.check(key, parse(value).and_then(convert))
     }
 
     /// Like [`Self::take`] for a scalar.
@@ -161,8 +105,29 @@ impl<'a> Keys<'a> {
         self.take(key, |text: String| convert(&text))
     }
 
+    /// A scalar that is not empty.
     pub(crate) fn text(&mut self, key: &str) -> Option<String> {
-        self.take(key, Ok)
+        self.take(key, Ok).filter(|text: &String| !text.is_empty())
+    }
+
+    /// A boolean whose default is false.
+    pub(crate) fn flag(&mut self, key: &str) -> bool {
+        self.scalar(key, units::boolean).unwrap_or_default()
+    }
+
+    /// The names and values of a mapping, or of a list of `NAME=VALUE`.
+    pub(crate) fn pairs(&mut self, key: &str) -> Vec<(String, Option<String>)> {
+        let split = |item: String| match item.split_once('=') {
+            Some((name, value)) => (name.into(), Some(value.into())),
+            None => (item, None),
+        };
+        match self.take(key, Ok).unwrap_or_default() {
+            Environment::List(items) => items.into_iter().map(split).collect(),
+            Environment::KvPair(map) => map
+                .into_iter()
+                .map(|(name, value)| (name, value.map(|value| value.to_string())))
+                .collect(),
+        }
     }
 
     /// Converts each item of a list, or a single text.
@@ -171,18 +136,37 @@ impl<'a> Keys<'a> {
         key: &str,
         mut convert: impl FnMut(T) -> Result<U>,
     ) -> Vec<U> {
-        let items = self.take(key, |value: Value| {
+        let as_list = |value: Value| {
             if value.is_string() {
                 Ok(vec![value])
             } else {
                 parse(value)
             }
-        });
+        };
+        let items = self.take(key, as_list).unwrap_or_default();
         items
             .into_iter()
-            .flatten()
-            .filter_map(|item| self.note(key, parse(item).and_then(&mut convert)))
+            .filter_map(|item| self.check(key, parse(item).and_then(&mut convert)))
             .collect()
+    }
+
+    /// Like [`Self::each`] for items that are texts or mappings.
+    pub(crate) fn items<U>(
+        &mut self,
+        key: &str,
+        mut convert: impl FnMut(Item<'_, 'a>) -> Result<U>,
+    ) -> Vec<U> {
+        let place = join(&self.place, key);
+        let findings = self.findings;
+        self.each(key, |value: Value| {
+            if let Some(text) = value.as_str() {
+                return convert(Item::Short(text));
+            }
+            let mut keys = Self::new(&place, value, findings);
+            let converted = convert(Item::Long(&mut keys))?;
+            keys.finish();
+            Ok(converted)
+        })
     }
 
     /// The keys below a key.
@@ -190,7 +174,7 @@ impl<'a> Keys<'a> {
         Self::new(
             &join(&self.place, key),
             self.rest.shift_remove(key).unwrap_or_default(),
-            self.problems,
+            self.findings,
         )
     }
 
@@ -203,11 +187,11 @@ impl<'a> Keys<'a> {
         let Self {
             place,
             rest,
-            problems,
+            findings,
         } = self.section(key);
         let named = |(name, value)| {
-            let name = problems.note(&place, parse::<String>(name))?;
-            let keys = Self::new(&join(&place, &name), value, problems);
+            let name = findings.check(&place, parse::<String>(name))?;
+            let keys = Self::new(&join(&place, &name), value, findings);
             (!name.starts_with("x-") || keys.rest.is_empty()).then_some((name, keys))
         };
         rest.into_iter().filter_map(named).collect()
@@ -215,9 +199,13 @@ impl<'a> Keys<'a> {
 
     /// Accepts a key only with one of these values, which describe what happens anyway.
     pub(crate) fn only(&mut self, key: &str, values: &[&str]) {
-        let refusal = || anyhow!("only {} is supported: remove it", values.join(" or "));
         self.scalar(key, |text| {
-            values.contains(&text).then_some(()).ok_or_else(refusal)
+            ensure!(
+                text.is_empty() || values.contains(&text),
+                "only {} is supported: remove it",
+                values.join(" or ")
+            );
+            Ok(())
         });
     }
 
@@ -227,26 +215,47 @@ impl<'a> Keys<'a> {
             .retain(|key, _| key.as_str().is_none_or(|key| !keys.contains(&key)));
     }
 
+    /// Takes keys whose absence is harmless or causes an obvious failure, each with a note.
+    pub(crate) fn ignore_because(&mut self, keys: &[&str], reason: &str) {
+        for key in keys {
+            if self
+                .rest
+                .shift_remove(key)
+                .is_some_and(|value| is_set(&value))
+            {
+                self.note(key, format!("it has no effect, because {reason}"));
+            }
+        }
+    }
+
     pub(crate) fn has(&self, key: &str) -> bool {
         self.rest.get(key).is_some_and(|value| !value.is_null())
     }
 
-    pub(crate) fn note<T>(&self, key: &str, result: Result<T>) -> Option<T> {
-        self.problems.note(&join(&self.place, key), result)
+    pub(crate) fn has_section(&self, key: &str) -> bool {
+        self.rest.get(key).is_some_and(Value::is_mapping)
+    }
+
+    /// The value of a result. An error becomes a problem of this key.
+    pub(crate) fn check<T>(&self, key: &str, result: Result<T>) -> Option<T> {
+        self.findings.check(&join(&self.place, key), result)
+    }
+
+    pub(crate) fn refuse(&self, key: &str, problem: impl Display) {
+        self.findings.refuse(&join(&self.place, key), problem);
+    }
+
+    pub(crate) fn note(&self, key: &str, difference: impl Display) {
+        self.findings
+            .note(format!("{}: {difference}.", join(&self.place, key)));
     }
 
     /// Reports the keys that are left, except for extensions and those that are switched off.
     pub(crate) fn finish(self) {
-        for (key, _) in self.rest.iter().filter(|(_, value)| crate::is_set(value)) {
+        for (key, value) in &self.rest {
             let key = key.as_str().unwrap_or("?");
-            let alternative = ALTERNATIVES
-                .iter()
-                .find(|(keys, _)| keys.contains(&key))
-                .map(|(_, text)| *text);
-            if !key.starts_with("x-") {
-                let problem = alternative
-                    .unwrap_or("this key is unknown or not supported: correct or remove it");
-                self.problems.add(&join(&self.place, key), problem);
+            if is_set(value) && !key.starts_with("x-") {
+                self.refuse(key, alternative(key));
             }
         }
     }
@@ -261,34 +270,26 @@ pub(crate) fn join(place: &str, key: &str) -> String {
     }
 }
 
-/// Parses a value in which every scalar is a text.
-pub(crate) fn parse<T: DeserializeOwned>(mut value: Value) -> Result<T> {
-    let as_texts = T::deserialize(&value);
-    restore_types(&mut value);
-    as_texts
-        .or_else(|_| T::deserialize(&value))
-        .map_err(|error| match error.to_string() {
-            text if text.contains("untagged") => {
-                anyhow!("Compose's reference describes no such value: correct it")
-            }
-            text => anyhow!("{text}"),
-        })
+fn parse<T: DeserializeOwned>(value: Value) -> Result<T> {
+    T::deserialize(value).map_err(|error| match error.to_string() {
+        text if text.contains("untagged") => {
+            anyhow!("Compose's reference describes no such value: correct it")
+        }
+        text => anyhow!("{text}"),
+    })
 }
 
-fn restore_types(value: &mut Value) {
-    for (key, item) in value.as_mapping_mut().into_iter().flatten() {
-        match item
-            .as_str()
-            .filter(|_| key.as_str().is_some_and(|key| TYPED.contains(&key)))
-        {
-            Some(text) => {
-                let typed = text
-                    .parse::<i64>()
-                    .map(Value::from)
-                    .or(text.parse::<bool>().map(Value::from));
-                *item = typed.unwrap_or_else(|_| text.into());
-            }
-            None => restore_types(item),
-        }
+/// Whether a value is neither empty nor false.
+fn is_set(value: &Value) -> bool {
+    !value.is_null()
+        && !matches!(value.as_str(), Some("" | "false"))
+        && value.as_sequence().is_none_or(|list| !list.is_empty())
+        && value.as_mapping().is_none_or(|keys| !keys.is_empty())
+}
+
+fn alternative(key: &str) -> &'static str {
+    match ALTERNATIVES.iter().find(|(keys, _)| keys.contains(&key)) {
+        Some((_, alternative)) => alternative,
+        None => "this key is unknown or not supported: correct or remove it",
     }
 }

@@ -1,36 +1,45 @@
-//! Turns a Compose file into the objects of `hopmesh-work`. `addons/work/compose.md` describes it
+//! Turns Compose files into the objects of `hopmesh-work`. `addons/work/compose.md` describes it
 //! for users.
 //!
-//! 1. `document` parses the YAML, and replaces its `variables`.
-//! 2. `keys` gives each key to `docker-compose-types` separately, so that one mistake hides no
-//!    other.
-//! 3. `service` builds a workload, with its `container`, `mounts` and `network`.
+//! 1. `document` parses and merges the files, and replaces their `variables`.
+//! 2. `service` reads each service, with its `container`, `deploy` and `network`. It takes the
+//!    `keys` one by one, so that one mistake hides no other.
+//! 3. `storage`, `dependency` and `group` decide what concerns several services.
 //!
-//! **Must never** ignore a key that changes how a service behaves: a key that no module takes is a
-//! problem.
+//! **Must never** silently ignore a key that changes how a service behaves: a key that no module
+//! takes is a problem, and one without effect gets a note.
 
 mod container;
+mod dependency;
+mod deploy;
 mod document;
+mod findings;
+mod group;
+mod health;
 mod keys;
 mod limits;
-mod mounts;
 mod network;
+mod ports;
+mod security;
 mod service;
+mod storage;
 mod units;
 mod variables;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
-use serde_norway::Value;
 use work_model::{Content, Key, Kind, Labels, Manifest};
 
+pub use document::default_files;
+
 use document::Document;
-use keys::{Keys, Problems};
-use mounts::Sources;
-use service::Service;
+use findings::Findings;
+use keys::Keys;
+use service::{Context, Services};
+use storage::{Declared, Storage};
 
 /// The labels of a replica, as Docker names them.
 const PROJECT_LABEL: &str = "com.docker.compose.project";
@@ -48,8 +57,8 @@ pub struct Settings {
     pub check: fn(&Key, &Content) -> Result<()>,
 }
 
-/// The objects of one Compose file.
-#[derive(Debug, Default, Serialize, Deserialize)]
+/// The objects of one Compose project.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Project {
     /// The name, which is also the namespace.
     pub name: String,
@@ -57,61 +66,63 @@ pub struct Project {
     pub objects: Vec<(Key, Content)>,
     /// The claims that must exist already.
     pub external: Vec<Key>,
+    /// The first content of the claims that replace paths in the project's folder.
+    pub seeds: Vec<Seed>,
     /// The differences from Docker that concern this file, as sentences.
     pub notes: BTreeSet<String>,
 }
 
-/// Reads a Compose file, and the files that it names.
-///
-/// # Errors
-/// All problems of the file, one in each line.
-pub fn load(path: &Path, settings: &Settings) -> Result<Project> {
-    let problems = Problems::default();
-    let mut document = Document::read(path, &settings.variables, &problems)?;
-    let name = problems
-        .note("name", document.name(settings.name.as_deref()))
-        .unwrap_or("project".into());
-    let mut project = Project {
-        name,
-        ..Project::default()
-    };
-    let mut top = Keys::new("", std::mem::take(&mut document.tree), &problems);
-    top.ignore(&["name", "version"]);
-    let sources = Sources::read(&mut top, &document, &project.name);
-    let networks = network::declared(&mut top, &mut project);
-    let mut services = BTreeMap::new();
-    for (name, mut keys) in top.sections("services") {
-        if service::is_active(&mut keys, &document) {
-            let service = Service::read(&name, &mut keys, &sources, &networks, &mut project);
-            services.insert(name, service);
-            keys.finish();
-        }
-    }
-    top.finish();
-    problems.note(
-        "services",
-        services
-            .keys()
-            .next()
-            .ok_or(anyhow!("the file has none that is active")),
-    );
-    service::connect(&mut services, &project.name, &problems);
-    for (name, service) in services {
-        let place = format!("services.{name}");
-        for (key, content) in service.into_objects(&project.name, settings.grace_s) {
-            problems.note(&place, (settings.check)(&key, &content));
-            problems.note(&place, project.add(key, content));
-        }
-    }
-    problems.finish(path).map(|()| project)
+/// A file or folder that `up` imports into a volume that has no data yet.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Seed {
+    /// The claim of the volume.
+    pub claim: Key,
+    /// An absolute path without links. A folder's content becomes the volume's content. A file
+    /// becomes the entry with its own name.
+    pub path: PathBuf,
 }
 
-/// The name of the project of a file, even if the file has problems.
+/// Reads Compose files, and the files that they name. A later file overrides the earlier ones.
 ///
 /// # Errors
-/// If the file is not YAML, or the name is invalid.
-pub fn name_of(path: &Path, variables: &Labels) -> Result<String> {
-    Document::read(path, variables, &Problems::default())?.name(None)
+/// All problems of the files, one in each line.
+pub fn load(files: &[PathBuf], settings: &Settings) -> Result<Project> {
+    let findings = Findings::default();
+    let mut shell = settings.variables.clone();
+    if let Some(name) = &settings.name {
+        shell.insert(document::NAME_VARIABLE.into(), name.clone());
+    }
+    let (document, tree) = Document::read(files, shell, &findings)?;
+    let name = findings.check("name", document.name());
+    let mut project = Project {
+        name: name.unwrap_or("project".into()),
+        ..Project::default()
+    };
+
+    let top = Keys::new("", tree, &findings);
+    let mut services = read_services(top, &document, &mut project, &findings);
+    dependency::connect(&mut services, &project.name, &findings);
+    network::assign_aliases(&mut services, &findings);
+    group::keep_together(&mut services, &project, &findings);
+
+    for service in services.into_values() {
+        let place = service.place();
+        deploy::note_missing_overlap(&service.workload, &place, &findings);
+        for (key, content) in service.into_objects(&project.name, settings.grace_s) {
+            findings.check(&place, (settings.check)(&key, &content));
+            findings.check(&place, project.add(key, content));
+        }
+    }
+    project.notes = findings.finish(files)?;
+    Ok(project)
+}
+
+/// The name of the project of these files, even if they have problems.
+///
+/// # Errors
+/// If a file is not YAML, or the name is invalid.
+pub fn name_of(files: &[PathBuf], variables: &Labels) -> Result<String> {
+    Document::open(files, variables.clone(), &Findings::default())?.name()
 }
 
 /// The namespace of a project.
@@ -140,8 +151,17 @@ pub fn owns(project: &str, key: &Key, manifest: &Manifest) -> bool {
             Content::Workload(workload) => is_labelled(&workload.template.labels),
             Content::Service { selector, .. } => is_labelled(selector),
             Content::Empty => key.kind == Kind::Claim && manifest.kubernetes.is_none(),
-            Content::Data(_) | Content::Node { .. } | Content::Policy { .. } => false,
+            Content::Data(_)
+            | Content::Node { .. }
+            | Content::Policy { .. }
+            | Content::Backup(_)
+            | Content::Ingress(_) => false,
         }
+}
+
+/// Whether a workload is a service of some Compose project.
+pub fn is_service(workload: &work_model::Workload) -> bool {
+    workload.template.labels.contains_key(PROJECT_LABEL)
 }
 
 impl Project {
@@ -162,15 +182,44 @@ impl Project {
     }
 
     fn add(&mut self, key: Key, content: Content) -> Result<()> {
-        let is_new = !self.has(&key);
-        let name = Key::split(&key.name).0;
-        ensure!(
-            is_new || key.kind == Kind::Claim,
-            "another service also has the name {name}: rename one"
-        );
-        self.objects.extend(is_new.then_some((key, content)));
+        if self.has(&key) {
+            let name = Key::split(&key.name).0;
+            ensure!(
+                key.kind == Kind::Claim,
+                "another service also has the name {name}: rename one"
+            );
+        } else if !self.external.contains(&key) {
+            self.objects.push((key, content));
+        }
         Ok(())
     }
+}
+
+/// Reads the active services with their storage. The project gets its seeds and external claims.
+fn read_services(
+    mut top: Keys<'_>,
+    document: &Document,
+    project: &mut Project,
+    findings: &Findings,
+) -> Services {
+    let context = Context {
+        project: &project.name,
+        document,
+        declared: Declared::read(&mut top, document, &project.name),
+        networks: network::declared(&mut top),
+    };
+    let (mut services, inactive_mounts) = service::read_all(&mut top, &context);
+    if services.is_empty() {
+        findings.refuse("services", "the file has none that is active");
+    }
+    top.ignore(&["name", "version"]);
+    top.finish();
+
+    let mut storage = Storage::new(&context, &services, &inactive_mounts);
+    storage.mount_all(&mut services, findings);
+    project.seeds = storage.finish(findings);
+    project.external = context.declared.external_claims(&services);
+    services
 }
 
 /// The key of an object of a project.
@@ -187,11 +236,4 @@ fn label(name: &str) -> String {
         .split(|letter: char| !letter.is_ascii_alphanumeric())
         .filter(|word| !word.is_empty());
     words.collect::<Vec<_>>().join("-").to_ascii_lowercase()
-}
-
-/// A value that is not empty or false.
-fn is_set(value: &Value) -> bool {
-    !value.is_null()
-        && !matches!(value.as_str(), Some("" | "false"))
-        && value.as_sequence().is_none_or(|list| !list.is_empty())
 }

@@ -1,264 +1,233 @@
-//! The names and ports of a service.
+//! The names of a service, and those that it can resolve.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
-use std::ops::RangeInclusive;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result, bail, ensure};
-use docker_compose_types::Environment;
-use serde::Deserialize;
-use work_model::{Content, Labels, NODE_PORTS, Port, PortOptions, Resolver, ServiceOptions};
+use anyhow::{Context, Result, bail};
+use work_model::{Content, NODE_PORTS, Port, PortOptions, Resolver, ServiceOptions, Workload};
 
+use crate::findings::Findings;
 use crate::keys::Keys;
-use crate::{Project, label};
-
-/// An item of `ports`. The library accepts neither a list with both forms, nor a variable in the
-/// long one.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum WrittenPort {
-    Short(String),
-    Long(LongPort),
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct LongPort {
-    target: String,
-    published: String,
-    host_ip: String,
-    protocol: String,
-    /// These only describe the port, or concern a swarm.
-    #[serde(rename = "name")]
-    _name: String,
-    #[serde(rename = "app_protocol")]
-    _app_protocol: String,
-    #[serde(rename = "mode")]
-    _mode: String,
-}
+use crate::service::Services;
+use crate::{deploy, label, ports, units};
 
 /// How others reach a service.
 #[derive(Default)]
 pub(crate) struct Network {
-    /// Its names, as DNS labels.
-    pub(crate) names: BTreeSet<String>,
+    /// Whether it uses the network of its machine. It then has neither names nor ports.
+    pub(crate) is_host: bool,
+    pub(crate) hostname: Option<String>,
+    /// Its other names. [`assign_aliases`] turns them into DNS labels.
+    pub(crate) aliases: BTreeSet<String>,
     /// The published ports, each with the container's port.
-    pub(crate) ports: Vec<(Port, u16)>,
+    ports: Vec<(Port, u16)>,
+    /// Whether its names resolve to the replicas instead of a stable address.
+    is_round_robin: bool,
 }
 
 /// The names of the networks that the top level declares.
-pub(crate) fn declared(top: &mut Keys<'_>, project: &mut Project) -> Vec<String> {
+pub(crate) fn declared(top: &mut Keys<'_>) -> Vec<String> {
     let mut names = vec![];
     for (name, mut keys) in top.sections("networks") {
         keys.only("driver", &["bridge", "overlay"]);
-        let refuse = |remedy: &str, text: &str| {
-            if crate::units::boolean(text)? {
-                bail!("{remedy}")
-            } else {
-                Ok(())
-            }
-        };
-        keys.scalar("internal", |text| {
-            refuse(
-                "the machine decides this: remove it, and see `hopmesh work offer --no-internet`",
-                text,
-            )
-        });
-        keys.scalar("external", |text| {
-            refuse(
-                "remove it; a service of another project has the name SERVICE.PROJECT",
-                text,
-            )
-        });
-        keys.ignore(&["name", "labels", "attachable", "enable_ipv6"]);
+        keys.ignore_because(
+            &["internal"],
+            "the machine decides this; see `hopmesh work offer --no-internet`",
+        );
+        keys.ignore_because(
+            &["external"],
+            "a service of another project has the name SERVICE.PROJECT",
+        );
+        keys.ignore_because(
+            &["ipam", "driver_opts"],
+            "the mesh assigns addresses and carries the traffic",
+        );
+        keys.ignore(&["name", "labels", "attachable", "enable_ipv4", "enable_ipv6"]);
         keys.finish();
         names.push(name);
     }
     if names.iter().any(|name| name != "default") {
-        project
-            .notes
-            .insert("Networks do not separate services here: only the access policy does.".into());
+        top.findings
+            .note("Networks do not separate services here: only the access policy does.");
     }
     names
 }
 
-impl Network {
-    pub(crate) fn read(
-        service: &str,
-        keys: &mut Keys<'_>,
-        networks: &[String],
-        project: &mut Project,
-    ) -> Self {
-        let mut network = Self::default();
-        keys.note("name", network.add_name(service));
-        keys.scalar("container_name", |name| network.add_name(name));
-        for (name, mut settings) in keys.sections("networks") {
-            let is_declared = name == "default" || networks.contains(&name);
-            keys.note(
-                "networks",
-                is_declared
-                    .then_some(())
-                    .with_context(|| format!("declare {name} in the file's `networks`")),
-            );
-            settings.each("aliases", |alias: String| network.add_name(&alias));
-            settings.finish();
+/// Gives each name to one service, and drops those that DNS cannot serve.
+pub(crate) fn assign_aliases(services: &mut Services, findings: &Findings) {
+    let mut owners: BTreeMap<_, _> = services
+        .keys()
+        .map(|name| (label(name), name.clone()))
+        .collect();
+    for (name, service) in services
+        .iter_mut()
+        .filter(|(_, service)| !service.network.is_host)
+    {
+        let wanted = std::mem::take(&mut service.network.aliases);
+        for alias in wanted.iter().chain([name]) {
+            if !is_resolvable(alias) {
+                let own = label(name);
+                findings.note(format!(
+                    "services.{name}: DNS cannot find the name {alias}; use {own}."
+                ));
+                continue;
+            }
+            let owner = owners.entry(label(alias)).or_insert(name.clone());
+            if owner != name {
+                findings.note(format!(
+                    "services.{name}: the name {alias} leads only to {owner}."
+                ));
+            } else if label(alias) != label(name) {
+                service.network.aliases.insert(label(alias));
+            }
         }
-        keys.each("ports", |port| network.publish(port, project));
+    }
+}
+
+impl Network {
+    pub(crate) fn read(keys: &mut Keys<'_>, deploy: &mut Keys<'_>, declared: &[String]) -> Self {
+        let is_round_robin = deploy.scalar("endpoint_mode", |text| {
+            units::is_second(text, ["vip", "dnsrr"])
+        });
+        let mut network = Self {
+            is_host: keys.scalar("network_mode", is_host).unwrap_or_default(),
+            hostname: keys.text("hostname"),
+            aliases: network_aliases(keys, declared),
+            is_round_robin: is_round_robin.unwrap_or_default(),
+            ..Self::default()
+        };
+        network.aliases.extend(keys.text("container_name"));
+        // A host name with dots is only the container's own.
+        network
+            .aliases
+            .extend(network.hostname.clone().filter(|name| is_resolvable(name)));
+
+        if network.is_host {
+            keys.note(
+                "network_mode",
+                "the service is reached at its machine's addresses; it cannot use ports below \
+                 1024, and reaches no other service by its name or at localhost",
+            );
+            // Docker ignores them too.
+            keys.ignore(&["ports"]);
+        }
+        network.ports = ports::read(keys);
         // Every port of a replica is open.
         keys.ignore(&["expose"]);
         network
     }
 
-    /// DNS ignores case, and reads `_` as `-` in the name of a service.
-    pub(crate) fn add_name(&mut self, name: &str) -> Result<()> {
-        let is_resolvable = label(name) == name.to_lowercase().replace('_', "-");
-        ensure!(
-            is_resolvable,
-            "{name:?} cannot be found in DNS: use a name such as {}",
-            label(name)
-        );
-        self.names.insert(label(name));
-        Ok(())
+    /// A service for each name. Only the first has the published ports.
+    pub(crate) fn services<'a>(
+        &'a self,
+        name: &'a str,
+        workload: &Workload,
+    ) -> Vec<(&'a str, Content)> {
+        if self.is_host {
+            return vec![];
+        }
+        let first = (name, self.service(workload, &self.ports));
+        let others = self
+            .aliases
+            .iter()
+            .map(|alias| (alias.as_str(), self.service(workload, &[])));
+        [first].into_iter().chain(others).collect()
     }
 
-    /// The headless service for a name. As in Docker, it does not depend on health.
-    pub(crate) fn service(&self, selector: Labels, has_ports: bool) -> Content {
-        let ports = if has_ports {
-            self.ports.clone()
-        } else {
-            vec![]
-        };
-        let options = |(port, _): &(Port, u16)| PortOptions {
+    fn service(&self, workload: &Workload, ports: &[(Port, u16)]) -> Content {
+        let port_options = |(port, _): &(Port, u16)| PortOptions {
             node_port: Some(port.number).filter(|number| NODE_PORTS.contains(number)),
             ..PortOptions::default()
         };
-        let options = ServiceOptions {
-            includes_unready: true,
-            ports: ports.iter().map(options).collect(),
-            ..ServiceOptions::default()
-        };
         Content::Service {
-            selector,
-            ports,
-            options,
+            selector: workload.template.labels.clone(),
+            ports: ports.to_vec(),
+            options: ServiceOptions {
+                has_all_ports: !self.is_round_robin,
+                // As in Docker, a name does not depend on health, unless updates overlap.
+                includes_unready: !deploy::starts_first(workload),
+                ports: ports.iter().map(port_options).collect(),
+                ..ServiceOptions::default()
+            },
         }
-    }
-
-    fn publish(&mut self, written: WrittenPort, project: &mut Project) -> Result<()> {
-        let text = match written {
-            WrittenPort::Short(text) => text,
-            WrittenPort::Long(LongPort {
-                target,
-                published,
-                host_ip,
-                protocol,
-                ..
-            }) => {
-                format!("{host_ip}:{published}:{target}/{protocol}")
-            }
-        };
-        let (numbers, protocol) = text.split_once('/').unwrap_or((&text, ""));
-        let protocol = protocol.to_lowercase();
-        ensure!(
-            ["", "tcp", "udp"].contains(&protocol.as_str()),
-            "{text}: only TCP and UDP are supported"
-        );
-        let mut parts = numbers.rsplitn(3, ':');
-        let targets = range(parts.next().unwrap_or_default())?;
-        let published = parts
-            .next()
-            .filter(|part| !part.is_empty())
-            .map_or(Ok(targets.clone()), range)?;
-        ensure!(
-            targets.len() == 1 || targets.len() == published.len(),
-            "{text}: the two ranges differ in length"
-        );
-        if parts
-            .next()
-            .is_some_and(|address| !["", "0.0.0.0", "::", "[::]"].contains(&address))
-        {
-            project.notes.insert(
-                "The address before a port has no effect: the access policy decides who can \
-                 connect."
-                    .into(),
-            );
-        }
-        for (number, target) in published.zip(targets) {
-            self.add_port(
-                Port {
-                    number,
-                    is_udp: protocol == "udp",
-                },
-                target,
-            )?;
-        }
-        Ok(())
-    }
-
-    /// Published ports and the container's own share one address, so a number cannot mean both.
-    fn add_port(&mut self, port: Port, target: u16) -> Result<()> {
-        let hides = |(from, to): (Port, u16), (other, own): (Port, u16)| {
-            from.is_udp == other.is_udp && from.number == own && from.number != to
-        };
-        for &known in self.ports.iter().filter(|known| **known != (port, target)) {
-            let collides =
-                known.0 == port || hides(known, (port, target)) || hides((port, target), known);
-            ensure!(
-                !collides,
-                "{}:{target} collides with {}:{}: publish another number",
-                port.number,
-                known.0.number,
-                known.1
-            );
-        }
-        ensure!(
-            self.ports.len() < crate::limits::PORTS_MAX,
-            "every port is open without this key: list fewer"
-        );
-        if !self.ports.contains(&(port, target)) {
-            self.ports.push((port, target));
-        }
-        Ok(())
     }
 }
 
 pub(crate) fn resolver(keys: &mut Keys<'_>) -> Resolver {
-    let host = |(written, value): (String, Option<String>)| {
-        let text = value.map_or(written.clone(), |value| format!("{written}:{value}"));
-        let (name, address) = text
-            .split_once(':')
-            .with_context(|| format!("{text} is not NAME=ADDRESS"))?;
-        ensure!(
-            address != "host-gateway",
-            "a replica reaches its machine only through the mesh: use `hopmesh publish` there"
-        );
-        let address: IpAddr = address
-            .trim_matches(['[', ']'])
-            .parse()
-            .with_context(|| text.clone())?;
-        Ok((address, vec![name.to_owned()]))
-    };
-    let hosts = |written: Environment| {
-        crate::container::pairs(written)
-            .into_iter()
-            .map(host)
-            .collect()
-    };
-    Resolver {
+    let mut resolver = Resolver {
         searches: keys.each("dns_search", Ok),
         options: keys.each("dns_opt", Ok),
-        hosts: keys.take("extra_hosts", hosts).unwrap_or_default(),
+        ..Resolver::default()
+    };
+    for (name, address) in keys.pairs("extra_hosts") {
+        keys.check(
+            "extra_hosts",
+            add_host(&mut resolver, &name, address.as_deref()),
+        );
+    }
+    for name in &resolver.machine_names {
+        keys.note(
+            "extra_hosts",
+            format!("{name} is the mesh address of the replica's machine"),
+        );
+    }
+    keys.ignore_because(
+        &["dns"],
+        "replicas use their machine's DNS server; see `hopmesh dns`",
+    );
+    keys.ignore_because(&["domainname"], "the mesh has its own domain");
+    keys.ignore_because(
+        &["external_links"],
+        "a service of another project has the name SERVICE.PROJECT",
+    );
+    resolver
+}
+
+/// Without an address, the name is `NAME:ADDRESS`.
+fn add_host(resolver: &mut Resolver, name: &str, address: Option<&str>) -> Result<()> {
+    let (name, address) = match address {
+        Some(address) => (name, address),
+        None => name
+            .split_once(':')
+            .with_context(|| format!("{name} is not NAME=ADDRESS"))?,
+    };
+    if address == "host-gateway" {
+        resolver.machine_names.push(name.into());
+    } else {
+        let parsed = address.trim_matches(['[', ']']).parse();
+        let parsed = parsed.with_context(|| format!("{name}={address}"))?;
+        resolver.hosts.push((parsed, vec![name.into()]));
+    }
+    Ok(())
+}
+
+fn is_host(mode: &str) -> Result<bool> {
+    match mode {
+        "host" => Ok(true),
+        "bridge" | "default" | "" => Ok(false),
+        _ => bail!(
+            "each replica has its own address on the mesh: remove it, and use the names of services"
+        ),
     }
 }
 
-fn range(text: &str) -> Result<RangeInclusive<u16>> {
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let range = first
-        .parse()
-        .ok()
-        .zip(last.parse().ok())
-        .map(|(first, last)| first..=last);
-    range
-        .filter(|range| *range.start() > 0 && !range.is_empty())
-        .with_context(|| format!("{text:?} is not a port"))
+fn network_aliases(keys: &mut Keys<'_>, declared: &[String]) -> BTreeSet<String> {
+    let mut aliases = BTreeSet::new();
+    for (name, mut settings) in keys.sections("networks") {
+        if name != "default" && !declared.contains(&name) {
+            keys.refuse(
+                "networks",
+                format!("declare {name} in the file's `networks`"),
+            );
+        }
+        aliases.extend(settings.each::<String, _>("aliases", Ok));
+        // These choose between several networks.
+        settings.ignore(&["priority", "gw_priority"]);
+        settings.finish();
+    }
+    aliases
+}
+
+/// DNS ignores case, and reads `_` as `-` in the name of a service.
+fn is_resolvable(name: &str) -> bool {
+    label(name) == name.to_lowercase().replace('_', "-")
 }

@@ -1,6 +1,6 @@
 //! Parses the scalars of Compose.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 pub(crate) fn boolean(text: &str) -> Result<bool> {
     match text.to_lowercase().as_str() {
@@ -8,6 +8,12 @@ pub(crate) fn boolean(text: &str) -> Result<bool> {
         "false" | "no" | "n" | "off" => Ok(false),
         _ => bail!("{text:?} is neither true nor false"),
     }
+}
+
+/// Parses a choice between two words.
+pub(crate) fn is_second(text: &str, [first, second]: [&str; 2]) -> Result<bool> {
+    ensure!(text == first || text == second, "write {first} or {second}");
+    Ok(text == second)
 }
 
 pub(crate) fn count(text: &str) -> Result<u32> {
@@ -69,6 +75,40 @@ pub(crate) fn mode(text: &str) -> Result<u32> {
     u32::from_str_radix(text.trim_start_matches("0o"), radix)
         .ok()
         .with_context(|| format!("{text:?} is not a mode such as 0440"))
+}
+
+/// The number of a signal in Linux, from a text such as `SIGINT`, `int` or `2`.
+pub(crate) fn signal(text: &str) -> Result<u8> {
+    const NAMES: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM \
+        STKFLT CHLD CONT STOP TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
+    const RTMIN: u8 = 34;
+    const RTMAX: u8 = 64;
+    let upper = text.to_uppercase();
+    let name = upper.trim_start_matches("SIG");
+    let number = match name.strip_prefix("RTMIN") {
+        Some("") => Some(RTMIN),
+        Some(offset) => offset
+            .parse()
+            .ok()
+            .map(|offset| RTMIN.saturating_add(offset)),
+        None => {
+            let known = NAMES.split(' ').zip(1..).find(|(known, _)| *known == name);
+            known.map(|(_, number)| number).or(name.parse().ok())
+        }
+    };
+    number
+        .filter(|number| (1..=RTMAX).contains(number))
+        .with_context(|| format!("{text:?} is not a signal such as SIGINT"))
+}
+
+/// The value of a ulimit, where -1 means unlimited.
+pub(crate) fn ulimit(text: &str) -> Result<u64> {
+    if text == "-1" {
+        return Ok(u64::MAX);
+    }
+    text.parse()
+        .ok()
+        .with_context(|| format!("{text:?} is neither a whole number nor -1"))
 }
 
 fn split_number(text: &str) -> (Option<f64>, &str) {

@@ -1,7 +1,7 @@
 //! Interpolation, and files such as `.env`. Both follow Compose's rules, which differ from those of
 //! a shell.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use work_model::Labels;
@@ -29,6 +29,17 @@ impl Variables {
     /// Replaces `$NAME`, `${NAME…}` and `$$`. A variable that is not set is empty.
     pub(crate) fn interpolate(&self, text: &str) -> Result<String> {
         self.expand(text, 0)
+    }
+
+    /// The assignments of several files. A later file can use and override the earlier ones.
+    pub(crate) fn read_files(&self, paths: &[PathBuf]) -> Result<Labels> {
+        let mut values = Labels::new();
+        for path in paths {
+            let mut known = self.clone();
+            known.add_defaults(values.clone());
+            values.extend(known.read_file(path)?);
+        }
+        Ok(values)
     }
 
     /// The assignments of a file. A value can use these variables, and the earlier lines.

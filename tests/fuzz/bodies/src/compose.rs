@@ -39,7 +39,7 @@ pub(crate) fn file(bytes: &[u8]) -> bool {
         grace_s: 30,
         check: |_, _| Ok(()),
     };
-    let Ok(project) = work_compose::load(&folder.path().join("compose.yaml"), &settings) else {
+    let Ok(project) = work_compose::load(&[folder.path().join("compose.yaml")], &settings) else {
         return false;
     };
 
