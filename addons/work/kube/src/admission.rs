@@ -82,7 +82,12 @@ pub(crate) fn allocate_node_ports(
     taken.extend(service.at("spec.ports").items().iter().filter_map(number));
     // Two machines may allocate at the same time, so each name starts its search elsewhere.
     let start = cluster_address(&key.name).to_bits() as usize % NODE_PORTS.len();
+    let had_node_ports = content::has_node_ports(&current["spec"]);
     for port in items_mut(service, "spec.ports") {
+        // A service of Compose can have node ports for only some of its ports.
+        if is_needed && had_node_ports && current.at("spec.ports").items().contains(port) {
+            continue;
+        }
         let earlier = current
             .at("spec.ports")
             .items()
@@ -188,10 +193,12 @@ pub(crate) fn keep_hidden(
         Content::Node {
             is_cordoned: false,
             ..
-        } | Content::Service { .. }
-    ) || key.kind == Kind::Policy
+        }
+    ) || [Kind::Ingress, Kind::Policy].contains(&key.kind)
     {
         return new;
+    } else if key.kind == Kind::Service {
+        return keep_all_ports(&previous.content, new);
     }
     let mut kept = report
         .take(patch::rebase_content(&previous.content, &old, &new))
@@ -210,6 +217,14 @@ pub(crate) fn keep_hidden(
         if probes[0] != probes[1] {
             kept.template.health.clear();
         }
+        for container in &mut kept.template.containers {
+            container.has_image_probe &= container.readiness.is_none();
+        }
+        // An edit that empties the rest of the resolver would remove these too.
+        if let Content::Workload(previous) = &previous.content {
+            let names = &previous.template.resolver.machine_names;
+            kept.template.resolver.machine_names.clone_from(names);
+        }
         kept.template.annotations.remove(content::FILES);
         history::restore_files(&id, object, previous, kept);
         // The first agent stored applied files without these settings. They arrive when the
@@ -224,6 +239,20 @@ pub(crate) fn keep_hidden(
         }
     }
     kept
+}
+
+/// A service of Compose passes on all ports, which no field shows. That lasts until an edit removes
+/// its cluster address.
+fn keep_all_ports(previous: &Content, mut new: Content) -> Content {
+    if let (Content::Service { options: old, .. }, Content::Service { options, .. }) =
+        (previous, &mut new)
+        && old.has_all_ports
+        && options.has_cluster_address
+    {
+        options.has_all_ports = true;
+        options.has_cluster_address = old.has_cluster_address;
+    }
+    new
 }
 
 /// Applies the settings of a workload's service account that its pods do not set themselves.

@@ -4,6 +4,7 @@
 
 mod container;
 mod environment;
+mod ingress;
 mod mount;
 mod pod;
 mod policy;
@@ -17,6 +18,7 @@ use serde_json::Value;
 use work_model::{Content, Port};
 
 pub(crate) use self::environment::escape;
+pub(crate) use self::ingress::name_sites;
 pub(crate) use self::pod::{
     HOSTNAME_LABEL, POD_INDEX_LABEL, POD_NAME_LABEL, avoids, has_token, pull_secrets,
 };
@@ -40,6 +42,7 @@ pub(crate) fn convert(id: &Id, object: &Value, report: &mut Report) -> Content {
         | Resource::ReplicationController
         | Resource::StatefulSet => Content::Workload(workload::convert(id, object, report).into()),
         Resource::Service => service::convert(&object["spec"], report),
+        Resource::Ingress => ingress::convert(id, object, report),
         Resource::NetworkPolicy => policy::convert(&object["spec"], report),
         Resource::ConfigMap => data(&object["binaryData"], &object["data"], report),
         Resource::Secret => {

@@ -84,6 +84,7 @@ fn defaults(id: &Id, sent: &Value) -> Value {
         | Resource::Endpoints
         | Resource::EndpointSlice
         | Resource::Event
+        | Resource::Ingress
         | Resource::Namespace
         | Resource::NetworkPolicy
         | Resource::Node

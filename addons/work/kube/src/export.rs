@@ -5,7 +5,9 @@ mod pod;
 use data_encoding::BASE64;
 use json_patch::merge;
 use serde_json::{Value, json};
-use work_model::{Content, Key, Kind, Manifest, Mode, Port, ServiceOptions, Workload};
+use work_model::{
+    BackendPort, Content, Key, Kind, Manifest, Mode, Port, ServiceOptions, Site, Workload,
+};
 
 use crate::content::{self, ETCD_MEMBERS, EXCLUSIVE, GRACE, TOPIC};
 use crate::defaults::normalise;
@@ -68,6 +70,11 @@ pub(crate) fn amounts(memory_bytes: u64, millicpus: u32) -> Value {
         .compact()
 }
 
+/// Whether a service has a cluster address. Compose asks for one with `has_all_ports`.
+pub(crate) fn has_address(options: &ServiceOptions) -> bool {
+    options.has_cluster_address || options.has_all_ports
+}
+
 /// `sent` is the kind that kubectl has sent.
 fn resource(kind: Kind, content: &Content, sent: &str) -> Resource {
     let Content::Workload(workload) = content else {
@@ -75,7 +82,7 @@ fn resource(kind: Kind, content: &Content, sent: &str) -> Resource {
         return Resource::ALL
             .into_iter()
             .find(is_stored_as)
-            .expect("each kind has a resource");
+            .expect("backups are not exported, and each other kind has a resource");
     };
     match (&workload.mode, sent) {
         (Mode::Replicated | Mode::Job(_), "Pod") if workload.replicas == 1 => Resource::Pod,
@@ -121,6 +128,10 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
                 json!({"podSelector": {"matchLabels": selector}, "ingress": rules}),
             );
         }
+        Content::Ingress(sites) => {
+            let rules: Value = sites.iter().map(ingress_rule).collect();
+            object.set("spec", json!({"rules": rules}));
+        }
         Content::Data(values) => {
             let mut data = json!({"data": null, "binaryData": null, "stringData": null});
             merge(object, &data);
@@ -137,6 +148,7 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
             is_cordoned,
             is_drained,
             labels,
+            ..
         } => {
             object.set(
                 "spec.unschedulable",
@@ -147,7 +159,7 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
         Content::Empty if id.resource == Resource::NetworkPolicy => {
             object.set("spec", json!({"policyTypes": ["Egress"], "egress": [{}]}));
         }
-        Content::Empty => {}
+        Content::Backup(_) | Content::Empty => {}
     }
 }
 
@@ -198,7 +210,7 @@ fn service_spec(ports: &[(Port, u16)], options: &ServiceOptions) -> Value {
             ..
         } => ("ExternalName", false),
         _ if options.ports.iter().any(|port| port.node_port.is_some()) => ("NodePort", false),
-        _ => ("ClusterIP", !options.has_cluster_address),
+        _ => ("ClusterIP", !has_address(options)),
     };
     json!({
         "type": kind, "clusterIP": is_headless.then_some("None"), "externalName": options.external_name,
@@ -206,6 +218,16 @@ fn service_spec(ports: &[(Port, u16)], options: &ServiceOptions) -> Value {
         "publishNotReadyAddresses": options.includes_unready.then_some(true),
         "sessionAffinity": options.has_affinity.then_some("ClientIP"),
     })
+}
+
+fn ingress_rule((host, Site { backend, .. }): (&String, &Site)) -> Value {
+    let port = match &backend.port {
+        BackendPort::Number(number) => json!({"number": number}),
+        BackendPort::Name(name) => json!({"name": name}),
+    };
+    let service = json!({"name": Key::split(&backend.service).0, "port": port});
+    let path = json!({"path": "/", "pathType": "Prefix", "backend": {"service": service}});
+    json!({"host": host, "http": {"paths": [path]}}).compact()
 }
 
 fn protocol(port: &Port) -> &'static str {

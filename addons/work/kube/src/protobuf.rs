@@ -12,8 +12,8 @@ use crate::schema;
 pub(crate) const MAGIC: &[u8] = b"k8s\0";
 /// Go encodes these fields even if they are 0 or false, and omits them from JSON then.
 const OMITTED_IF_ZERO: &str = "failureThreshold hostIPC hostNetwork hostPID hostPort \
-    initialDelaySeconds minReadySeconds nodePort paused periodSeconds publishNotReadyAddresses \
-    readOnly stdin stdinOnce successThreshold timeoutSeconds tty";
+    initialDelaySeconds minReadySeconds nodePort number paused periodSeconds \
+    publishNotReadyAddresses readOnly stdin stdinOnce successThreshold timeoutSeconds tty";
 const MALFORMED: &str = "the protobuf body is malformed";
 
 /// The value of a field. Kubernetes uses no other wire types.

@@ -28,6 +28,7 @@ pub(crate) enum Resource {
     Endpoints,
     EndpointSlice,
     Event,
+    Ingress,
     Job,
     Namespace,
     NetworkPolicy,
@@ -46,7 +47,7 @@ pub(crate) enum Resource {
 }
 
 impl Resource {
-    pub(crate) const ALL: [Self; 25] = [
+    pub(crate) const ALL: [Self; 26] = [
         Self::ClusterRole,
         Self::ClusterRoleBinding,
         Self::ConfigMap,
@@ -57,6 +58,7 @@ impl Resource {
         Self::Endpoints,
         Self::EndpointSlice,
         Self::Event,
+        Self::Ingress,
         Self::Job,
         Self::Namespace,
         Self::NetworkPolicy,
@@ -87,6 +89,7 @@ impl Resource {
             Self::Endpoints => ("", Some("ep"), None),
             Self::EndpointSlice => ("discovery.k8s.io", None, None),
             Self::Event => ("", Some("ev"), None),
+            Self::Ingress => ("networking.k8s.io", Some("ing"), Some(Kind::Ingress)),
             Self::Job => ("batch", None, Some(Kind::Workload)),
             Self::Namespace => ("", Some("ns"), Some(Kind::Namespace)),
             Self::NetworkPolicy => ("networking.k8s.io", Some("netpol"), Some(Kind::Policy)),

@@ -69,6 +69,10 @@ fn cells(resource: Resource, entry: Option<&Entry>) -> Vec<(&'static str, String
         Resource::ClusterRole | Resource::Role | Resource::ServiceAccount => vec![],
         Resource::ClusterRoleBinding | Resource::RoleBinding => fields(&[("Role", "roleRef.name")]),
         Resource::NetworkPolicy => fields(&[("Pod-selector", "spec.podSelector.matchLabels")]),
+        Resource::Ingress => vec![
+            ("Hosts", each("spec.rules", "host")),
+            ("Address", each("status.loadBalancer.ingress", "hostname")),
+        ],
         Resource::ControllerRevision => fields(&[("Revision", "revision")]),
         Resource::Event => fields(&[
             ("Reason", "reason"),

@@ -12,16 +12,15 @@ pub(crate) struct Unsupported {
     alternative: &'static str,
 }
 
-const INGRESS: &str = "use the Service's name on the mesh, a NodePort, or `hopmesh share`";
+const EXPOSURE: &str = "use the Service's name on the mesh, an Ingress, or a NodePort";
 const SCALER: &str = "set spec.replicas, or use `kubectl scale`";
 pub(crate) const POLICY: &str = "write rules for work:NAME with `hopmesh policy edit` instead";
 const STORAGE: &str = "a PersistentVolumeClaim alone gets a directory on a machine";
 const QUOTA: &str = "set resources on the containers, and limit machines with `hopmesh work offer`";
 const OPERATOR: &str = "operators cannot run here, so deploy the workloads that they would create";
 const ADMISSION: &str = "apis/admissionregistration.k8s.io/v1";
-const NETWORKING: &str = "apis/networking.k8s.io/v1";
 
-pub(crate) static KINDS: [Unsupported; 14] = [
+pub(crate) static KINDS: [Unsupported; 13] = [
     namespaced("api/v1", "LimitRange", QUOTA),
     global("api/v1", "PersistentVolume", STORAGE),
     namespaced("api/v1", "ResourceQuota", QUOTA),
@@ -35,8 +34,11 @@ pub(crate) static KINDS: [Unsupported; 14] = [
     global("apis/apiregistration.k8s.io/v1", "APIService", OPERATOR),
     namespaced("apis/autoscaling/v1", "HorizontalPodAutoscaler", SCALER),
     namespaced("apis/autoscaling/v2", "HorizontalPodAutoscaler", SCALER),
-    namespaced(NETWORKING, "Ingress", INGRESS),
-    global(NETWORKING, "IngressClass", INGRESS),
+    global(
+        "apis/networking.k8s.io/v1",
+        "IngressClass",
+        "omit it, because an Ingress needs no controller",
+    ),
     global(
         "apis/scheduling.k8s.io/v1",
         "PriorityClass",
@@ -63,7 +65,7 @@ impl Unsupported {
 pub(crate) fn alternative(path: &str) -> &'static str {
     match path.rsplit('.').next().unwrap_or_default() {
         "hostPath" | "nfs" | "csi" | "ephemeral" => "use a PersistentVolumeClaim or an emptyDir",
-        "hostPort" | "hostNetwork" | "externalIPs" | "loadBalancerIP" => INGRESS,
+        "hostPort" | "hostNetwork" | "externalIPs" | "loadBalancerIP" => EXPOSURE,
         "privileged" | "hostPID" | "hostIPC" => "run such a program as a service of the machine",
         "serviceAccountToken" => "use automountServiceAccountToken",
         "aggregationRule" => "list the rules in the role",

@@ -119,10 +119,11 @@ pub(crate) fn entries(state: &State) -> BTreeMap<Id, Entry> {
         .map(|machine| node(machine, state))
         .collect();
     let mut derived = Vec::new();
+    // Kubernetes has no kind for a backup, whose manifest also contains a password.
     for (key, object) in state
         .objects
         .iter()
-        .filter(|(key, _)| key.kind != Kind::Node)
+        .filter(|(key, _)| ![Kind::Backup, Kind::Node].contains(&key.kind))
     {
         let mut entry = stored(key, object, state);
         if let Content::Workload(content) = &object.manifest.content {
@@ -192,7 +193,7 @@ pub(crate) fn own_labels(machine: &Machine, state: &State) -> Labels {
 
 /// Adds the addresses that follow from a service's name.
 pub(crate) fn add_addresses(service: &mut Value, key: &Key, content: &Content) {
-    if matches!(content, Content::Service { options, .. } if options.has_cluster_address) {
+    if matches!(content, Content::Service { options, .. } if export::has_address(options)) {
         service.set("spec.clusterIP", cluster_address(&key.name).to_string());
         if service.at("spec.type") == "LoadBalancer" {
             service.set(
@@ -218,6 +219,12 @@ fn stored(key: &Key, object: &Object, state: &State) -> Entry {
         (key.kind == Kind::Namespace).then_some("Active"),
     );
     add_addresses(&mut declared, key, &object.manifest.content);
+    if let Content::Ingress(sites) = &object.manifest.content {
+        let names: BTreeSet<_> = sites.values().map(|site| &site.name).collect();
+        let address = |name| json!({"hostname": format!("{name}.{}", state.domain)});
+        let addresses: Value = names.into_iter().map(address).collect();
+        declared.set("status.loadBalancer.ingress", addresses);
+    }
     if key.kind == Kind::Claim {
         let machine = state
             .machines

@@ -250,6 +250,7 @@ impl<C: Cluster> Api<C> {
         if let Some(previous) = previous {
             content = admission::keep_hidden(key, previous, &object, content, report);
         }
+        content::name_sites(id, &mut content, &state.domain, report);
         admission::inherit_from_account(id, &object, &mut content, &state);
         admission::check_anti_affinity(id, &object, &content, &state, report);
         if let Some(previous) = previous {

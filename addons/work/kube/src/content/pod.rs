@@ -141,6 +141,7 @@ impl<'a> Pod<'a> {
                 .iter()
                 .filter_map(host)
                 .collect(),
+            machine_names: Vec::new(),
         }
     }
 

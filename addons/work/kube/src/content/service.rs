@@ -39,6 +39,7 @@ pub(super) fn convert(spec: &Value, report: &mut Report) -> Content {
     let (ports, details) = converted.unzip();
     let options = ServiceOptions {
         has_cluster_address: !is_headless && !is_alias,
+        has_all_ports: false,
         includes_unready: spec["publishNotReadyAddresses"] == true,
         has_affinity: spec["sessionAffinity"] == "ClientIP",
         external_name,

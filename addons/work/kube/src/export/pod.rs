@@ -74,12 +74,9 @@ fn claimed(volume: &Volume, claim: &str) -> Value {
     json!({"name": volume_name(volume), "persistentVolumeClaim": {"claimName": claim}})
 }
 
+/// The volumes of different claims may have the same name, or none.
 fn volume_name(volume: &Volume) -> &str {
-    volume
-        .claim
-        .as_ref()
-        .filter(|_| volume.name.is_empty())
-        .unwrap_or(&volume.name)
+    volume.claim.as_ref().unwrap_or(&volume.name)
 }
 
 fn metadata(id: &Id, template: &Template) -> Value {

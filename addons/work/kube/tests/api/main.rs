@@ -2,7 +2,9 @@
 //! `addons/work/netns-tests/tests/netns/kubectl.rs` has the others.
 #![cfg(test)]
 
+mod compose;
 mod content;
+mod ingress;
 mod memory;
 mod status;
 

@@ -24,6 +24,7 @@ pub(crate) async fn with_cluster(test: impl AsyncFnOnce(&Memory)) {
             name: "a".into(),
             ..Machine::default()
         }],
+        domain: "home.internal".into(),
         ..State::default()
     };
     let memory = Rc::new(Memory {
@@ -53,6 +54,24 @@ pub(crate) fn key(kind: Kind, name: &str) -> Key {
 impl Memory {
     /// Returns the status code and each line of the body.
     pub(crate) async fn raw(&self, line: &str, headers: &str, body: &[u8]) -> (u16, Vec<Value>) {
+        let reply = self.exchange(line, headers, body).await;
+        let (head, body) = reply.split_once("\r\n\r\n").unwrap();
+        (
+            head[9..12].parse().unwrap(),
+            body.lines().map(|line| line.parse().unwrap()).collect(),
+        )
+    }
+
+    /// Creates an object, and returns the warnings that kubectl would print.
+    pub(crate) async fn warnings(&self, path: &str, object: &Value) -> Vec<String> {
+        let (line, body) = (format!("POST /secret/{path}"), object.to_string());
+        let reply = self.exchange(&line, "Host: localhost", body.as_bytes());
+        let reply = reply.await;
+        let warnings = reply.lines().filter(|line| line.starts_with("warning:"));
+        warnings.map(Into::into).collect()
+    }
+
+    async fn exchange(&self, line: &str, headers: &str, body: &[u8]) -> String {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).await.unwrap();
         let head = format!(
             "{line} HTTP/1.0\r\n{headers}\r\nContent-Length: {}\r\n\r\n",
@@ -64,11 +83,7 @@ impl Memory {
             .unwrap();
         let mut reply = String::new();
         stream.read_to_string(&mut reply).await.unwrap();
-        let (head, body) = reply.split_once("\r\n\r\n").unwrap();
-        (
-            head[9..12].parse().unwrap(),
-            body.lines().map(|line| line.parse().unwrap()).collect(),
-        )
+        reply
     }
 
     /// `verb` is a method, or the media type of a patch.
