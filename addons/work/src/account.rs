@@ -66,6 +66,7 @@ pub(crate) fn mount(container: &mut Container, credentials: &Credentials) {
 pub(crate) fn routes() -> Vec<Route> {
     Service::api()
         .routes()
+        .into_iter()
         .map(|route| Route {
             targets: vec![API_ADDRESS],
             ..route

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use anyhow::{Context, Result};
 use data_encoding::HEXLOWER;
@@ -19,9 +19,11 @@ use work_model::{Key, Kind, NodeId, Offer, State};
 use work_runtime::Runner;
 
 use crate::access::Access;
+use crate::backups::{self, Backups};
 use crate::calls::{self, LINK};
 use crate::fallback::Fallbacks;
 use crate::images::Prefetch;
+use crate::ingress::{self, Ingresses};
 use crate::limits::{FETCHES_MAX, LINK_PORT, VWIRE_CALLS_MAX};
 use crate::mirror::{self, Mirror};
 use crate::offer::{self, Survey};
@@ -30,12 +32,15 @@ use crate::reconcile::Reconciler;
 use crate::services::{self, Services};
 use crate::store::{self, Store};
 use crate::view::Network;
-use crate::{PROGRAM, commands};
+use crate::volumes::access::Users;
+use crate::volumes::register::Register;
+use crate::{PROGRAM, commands, report, volumes};
 
 const SETTINGS: &str = "settings.json";
 
 /// The parts that all tasks share.
 pub(crate) struct Agent {
+    this: Weak<Self>,
     pub(crate) options: Options,
     pub(crate) directory: PathBuf,
     pub(crate) settings: watch::Sender<Settings>,
@@ -43,15 +48,22 @@ pub(crate) struct Agent {
     pub(crate) records: watch::Receiver<Records>,
     /// The records in the namespace `replicas`, which the nodes read.
     pub(crate) replica_records: watch::Receiver<Records>,
+    /// The records in the namespaces `volumes` and `losses`.
+    pub(crate) volume_records: watch::Receiver<Records>,
+    pub(crate) loss_records: watch::Receiver<Records>,
     pub(crate) mirror: watch::Sender<Mirror>,
     pub(crate) access: Access,
     pub(crate) links: Links,
     pub(crate) runner: Runner,
     pub(crate) services: Services,
+    pub(crate) ingresses: Ingresses,
     pub(crate) store: watch::Sender<Store>,
     pub(crate) survey: watch::Sender<Survey>,
     pub(crate) pods: RefCell<BTreeMap<String, Rc<Pod>>>,
     pub(crate) fallbacks: RefCell<Fallbacks>,
+    /// The volumes that operations use, by label.
+    pub(crate) locks: RefCell<BTreeMap<String, Users>>,
+    pub(crate) backups: Backups,
     /// The pulls of new revisions, by workload.
     pub(crate) prefetches: RefCell<BTreeMap<String, Prefetch>>,
     /// The input of the last plan.
@@ -83,13 +95,17 @@ pub(crate) struct Settings {
     /// The services and workloads that existed when this machine was upgraded from version 0.2.0.
     /// `None` only in the file of that version.
     pub(crate) names_at_upgrade: Option<BTreeSet<Key>>,
+    #[serde(default)]
+    pub(crate) register: Register,
+    /// The disk space for the copies of other machines.
+    pub(crate) backup_bytes: Option<u64>,
 }
 
 pub(crate) async fn run(options: &Options) -> Result<()> {
     let socket = Socket::bind(&options.socket(PROGRAM))?;
     // The socket queues connections until the node runs, which may be much later.
     Notifier::from_environment().ready("listening");
-    let agent = Rc::new(Agent::open(options).await?);
+    let agent = Agent::open(options).await?;
     let kubectl = agent.listen_for_kubectl()?;
     let secret = agent.settings.borrow().kube_secret.clone();
     spawn_local(mirror::follow_daemon(agent.clone()));
@@ -97,6 +113,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     let reconciler = Reconciler::start(agent.clone()).await?;
     let for_links = agent.clone();
     let for_commands = agent.clone();
+    let for_reports = agent.clone();
     let serve_link = async move |socket| calls::serve(for_links.clone(), socket).await;
     spawn_local(sdk::listen_on_mesh(
         agent.node.clone(),
@@ -112,11 +129,14 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     spawn_local(mirror::follow_runner(agent.clone()));
     spawn_local(crate::internet::follow_offer(agent.clone()));
     spawn_local(offer::survey(agent.clone()));
-    spawn_local(crate::volumes::sweep(agent.clone()));
+    spawn_local(volumes::sweep(agent.clone()));
+    spawn_local(volumes::transfer::complete_interrupted(agent.clone()));
+    spawn_local(backups::copy::follow_schedules(agent.clone()));
     spawn_local(crate::schedule::delete_expired(agent.clone()));
     spawn_local(crate::authors::take_over_after_rotation(agent.clone()));
     spawn_local(offer::renew(agent.clone()));
     spawn_local(reconciler.run());
+    spawn_local(ingress::serve(agent.clone()));
     tracing::info!("the agent is ready");
     let answer =
         async move |request, caller| commands::answer(&for_commands, request, caller).await;
@@ -124,11 +144,12 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
         failure = agent.node.replaced() => failure,
         never = agent.links.peers().announce() => never,
         never = control::serve(&socket, answer) => never,
+        never = sdk::report::serve(options, PROGRAM, move || report::report(&for_reports)) => never,
     }
 }
 
 impl Agent {
-    async fn open(options: &Options) -> Result<Self> {
+    async fn open(options: &Options) -> Result<Rc<Self>> {
         let directory = options.create_directory(PROGRAM)?;
         let node = Node::connect(options).await?;
         let store = Store::open(&directory)?;
@@ -136,11 +157,14 @@ impl Agent {
         let state = watch::Sender::default();
         let kube_store = Rc::new(work_kube::Store::new(state.subscribe()));
 
-        Ok(Self {
+        let agent = Self {
+            this: Weak::new(),
             options: options.clone(),
             settings: watch::Sender::new(settings),
             records: node.records(&format!("{PROGRAM}/")).await?,
             replica_records: node.records("replicas/").await?,
+            volume_records: node.records("volumes/").await?,
+            loss_records: node.records("losses/").await?,
             mirror: watch::Sender::default(),
             access: Access::new(node.clone()),
             links: Links::new(Peers::new(node.clone(), PROGRAM).await?, LINK),
@@ -148,10 +172,13 @@ impl Agent {
                 network: options.network.clone(),
             },
             services: Services::new(),
+            ingresses: Ingresses::new(),
             store: watch::Sender::new(store),
             survey: watch::Sender::default(),
             pods: RefCell::default(),
             fallbacks: Fallbacks::open(&directory)?.into(),
+            locks: RefCell::default(),
+            backups: Backups::default(),
             prefetches: RefCell::default(),
             network: watch::Sender::default(),
             pod_api: PodApi::new(state.subscribe(), kube_store.clone()),
@@ -162,7 +189,16 @@ impl Agent {
             fetches: Semaphore::new(FETCHES_MAX),
             directory,
             node,
-        })
+        };
+        Ok(Rc::new_cyclic(|this| Self {
+            this: this.clone(),
+            ..agent
+        }))
+    }
+
+    /// A handle for a new task.
+    pub(crate) fn handle(&self) -> Rc<Self> {
+        self.this.upgrade().expect("the caller has a reference")
     }
 
     /// A program that has taken our port may have received the secret, so a new port gets a new

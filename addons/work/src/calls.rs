@@ -19,16 +19,18 @@ use work_consensus::owner;
 use work_model::{Attach, Cluster, Content, Error, Key, Manifest, Replica, State, Stream};
 use work_placement::{Head, Rollout};
 
-use crate::access::{DEPLOY, HOST, scope};
+use crate::access::{ALL, DEPLOY, HOST, scope};
 use crate::agent::Agent;
+use crate::backups::repository;
 use crate::limits::{
     CALL_MAX, CALL_TIMEOUT, DIAL_TIMEOUT, LINK_IDLE, LINK_PORT, LINK_STREAMS_MAX, REPLY_MAX,
     STREAM_WINDOW,
 };
 use crate::objects::{Change, workload_key};
-use crate::pod;
+use crate::operation::{self, Operation};
 use crate::store::Store;
-use crate::validation;
+use crate::volumes::transfer;
+use crate::{pod, validation};
 
 const PROTOCOL: &str = "work:1";
 pub(crate) const LINK: LinkOptions = LinkOptions {
@@ -66,6 +68,12 @@ pub(crate) enum Call {
     Volumes,
     /// Deletes the volume with this label.
     DeleteVolume(String),
+    /// Starts an operation. Its chunks follow the reply.
+    Operate(Operation),
+    /// Returns the result of the move with this ID and these labels.
+    Arrival(u64, Vec<String>),
+    /// Connects to an open repository. HTTP follows the reply.
+    Repository(String),
 }
 
 /// The reply, and the stream for frames.
@@ -82,7 +90,8 @@ impl Cluster for Agent {
             self.access.require(&self.node.id, DEPLOY, scope(key))?;
         }
         let checked = content.map_or(Ok(()), |content| validation::check_submitted(key, content));
-        checked.map_err(|error| Error::Invalid(error.to_string()))
+        checked.map_err(|error| Error::Invalid(error.to_string()))?;
+        content.map_or(Ok(()), |content| self.require_feasible(key, content))
     }
 
     async fn put(&self, key: &Key, manifest: Option<Manifest>) -> Result<(), Error> {
@@ -220,24 +229,28 @@ impl Agent {
                     .and_then(|check| check.problem.clone());
                 reply = problem.unwrap_or_default();
             }
-            Call::Restart(workload, ordinal) => {
-                find(&workload, ordinal)?.give(pod::Order::Stop);
-                // Deleting a pod is the way to push a StatefulSet past a stuck update.
-                let rollout = self
-                    .network
-                    .borrow()
-                    .view
-                    .workloads
-                    .get(&workload)
-                    .map(|spec| spec.rollout);
-                if rollout == Some(Rollout::Descending) {
-                    self.fallbacks.borrow_mut().forget(&workload);
-                }
-            }
+            Call::Restart(workload, ordinal) => self.replace(&*find(&workload, ordinal)?),
             Call::Volumes => {
                 reply = serde_json::json!(self.local_volumes(caller).await?).to_string()
             }
-            Call::DeleteVolume(label) => self.delete_local_volume(caller, &label).await?,
+            Call::DeleteVolume(label) => {
+                let deleted = self.delete_local_volume(caller, &label).await;
+                deleted.map_err(unavailable)?;
+            }
+            Call::Operate(operation) => {
+                // A machine without any grant must not take the places of the others.
+                if !self.access.has_any(caller, &[DEPLOY, HOST]) {
+                    self.access.require(caller, DEPLOY, ALL)?;
+                }
+                stream = Some(operation::serve(self.handle(), caller.into(), operation));
+            }
+            Call::Arrival(id, labels) => {
+                reply = transfer::arrival(self, id, &labels).map_err(unavailable)?;
+            }
+            Call::Repository(id) => {
+                let connected = repository::connect(self.handle(), caller, &id);
+                stream = Some(connected.map_err(unavailable)?);
+            }
             Call::Attach(workload, ordinal, request) => {
                 let pod = find(&workload, ordinal)?;
                 stream = Some(
@@ -249,6 +262,18 @@ impl Agent {
             }
         }
         Ok((reply, stream))
+    }
+
+    fn replace(&self, pod: &pod::Pod) {
+        pod.give(pod::Order::Stop);
+
+        // Deleting a pod is the way to push a StatefulSet past a stuck update.
+        let workload = &pod.context.slot.workload;
+        let view = &self.network.borrow().view;
+        let rollout = view.workloads.get(workload).map(|spec| spec.rollout);
+        if rollout == Some(Rollout::Descending) {
+            self.fallbacks.borrow_mut().forget(workload);
+        }
     }
 
     /// A host may read a secret only once a workload imports it, so its copy of the workload

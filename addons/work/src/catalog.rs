@@ -121,7 +121,8 @@ impl Service {
         else {
             return None;
         };
-        let has_address = options.has_cluster_address && options.external_name.is_none();
+        let has_address = (options.has_cluster_address || options.has_all_ports)
+            && options.external_name.is_none();
         Some(Self {
             name: key.name.clone(),
             selector: selector.clone(),
@@ -170,15 +171,25 @@ impl Service {
         self.endpoints.iter().filter_map(target).collect()
     }
 
-    pub(crate) fn routes(&self) -> impl Iterator<Item = Route> {
-        let ports = self.ports.iter().enumerate();
-        ports.filter_map(|(index, (port, _))| {
-            Some(Route {
-                address: self.address?,
-                port: *port,
-                targets: self.targets(index),
-            })
-        })
+    pub(crate) fn routes(&self) -> Vec<Route> {
+        let Some(address) = self.address else {
+            return vec![];
+        };
+        if self.options.has_all_ports {
+            let target = |endpoint: &Endpoint| SocketAddrV4::new(endpoint.address, 0);
+            let targets = self.endpoints.iter().map(target).collect();
+            return vec![Route {
+                address,
+                port: None,
+                targets,
+            }];
+        }
+        let route = |(index, (port, _)): (usize, &(Port, u16))| Route {
+            address,
+            port: Some(*port),
+            targets: self.targets(index),
+        };
+        self.ports.iter().enumerate().map(route).collect()
     }
 
     /// Its node ports, each with the index of its port.

@@ -1,17 +1,22 @@
 //! The command line. Each command is a request to the agent of this machine.
 
 mod attach;
+mod backup;
 mod definition;
 mod offer;
+mod operation;
+mod project;
 mod quantity;
+mod volumes;
 
 use anyhow::Result;
 use sdk::{Options, control, print_line};
 
-use crate::commands::{Report, Request};
-use crate::project::{Selection, Volumes};
+use crate::commands::{Report, Request, Task};
+use crate::project::Volumes;
 use crate::{PROGRAM, agent};
 use definition::Definition;
+use project::Selection;
 
 /// Run programs on the machines of the network
 #[derive(Debug, clap::Parser)]
@@ -44,6 +49,8 @@ enum Command {
     },
     /// Start or update the services of a Compose file
     Up(Selection),
+    /// Fetch the current images of a Compose file, for the next `up`
+    Pull(Selection),
     /// Delete the services of a Compose file
     Down {
         #[command(flatten)]
@@ -70,27 +77,27 @@ enum Command {
         /// The workload
         name: String,
     },
-    /// Show the volumes of all machines, or delete one
-    Volumes {
-        /// Delete this volume, with its data
-        #[arg(long, value_name = "VOLUME")]
-        delete: Option<String>,
-        /// The machine of that volume, if several have one
-        #[arg(long, value_name = "NAME", requires = "delete")]
-        machine: Option<String>,
-    },
+    /// Show, export, import, move or delete volumes
+    Volumes(volumes::Arguments),
+    /// Copy volumes to another machine on a schedule, or show their copies
+    Backup(backup::Backup),
+    /// Bring volumes back from their copies
+    Restore(backup::Restore),
     /// Delete a workload; its volumes remain
     Stop {
         /// The workload
         name: String,
     },
-    /// Move the replicas of a machine to others
+    /// Move the replicas and volumes of a machine to others
     Drain {
         /// Name of the machine
         node: String,
         /// Let it take replicas again
         #[arg(long)]
         undo: bool,
+        /// Leave its volumes there, with their replicas
+        #[arg(long, conflicts_with = "undo")]
+        keep_volumes: bool,
     },
     /// Show which machines run a workload, and why the others do not
     Why {
@@ -108,12 +115,14 @@ enum Command {
 impl WorkCommand {
     pub(crate) async fn run(self) -> Result<()> {
         let options = &self.options;
-        let request = match self.command {
+        let ask = |request| call(options, request);
+        let follow = |task| operation::run(options, task);
+        let Report { text, json } = match self.command {
             Command::Agent => return sdk::serve(agent::run(options)).await,
             Command::Logs(logs) => return logs.run(options).await,
             Command::Exec(exec) => return exec.run(options).await,
             Command::Run { name, definition } => {
-                Request::Run(name, definition.into_workload(None)?.into())
+                ask(Request::Run(name, definition.into_workload(None)?.into())).await
             }
             Command::On {
                 topic,
@@ -121,38 +130,53 @@ impl WorkCommand {
                 definition,
             } => {
                 let name = name.unwrap_or_else(|| name_for(&topic));
-                Request::Run(name, definition.into_workload(Some(topic))?.into())
+                let workload = definition.into_workload(Some(topic))?;
+                ask(Request::Run(name, workload.into())).await
             }
-            Command::Up(project) => project.up()?,
-            Command::Down { project, volumes } => project.down(if volumes {
-                Volumes::Delete
-            } else {
-                Volumes::Keep
-            })?,
-            Command::List => Request::List(options.screen()),
-            Command::Scale { name, replicas } => Request::Scale(name, replicas),
-            Command::Restart { name } => Request::Restart(name),
-            Command::Volumes { delete: None, .. } => Request::Volumes(options.screen()),
-            Command::Volumes {
-                delete: Some(name),
-                machine,
-            } => Request::DeleteVolume { name, machine },
-            Command::Stop { name } => Request::Stop(name),
-            Command::Drain { node, undo } => Request::Drain {
-                node,
-                is_drained: !undo,
-            },
-            Command::Why { name } => Request::Why(name, options.screen()),
-            Command::Offer(arguments) => Request::Offer(arguments.terms()),
-            Command::Kubeconfig => Request::Kubeconfig,
-        };
-        let (Report { text, json }, _) = control::call(options, PROGRAM, &request).await?;
+            Command::Up(project) => project.up(options).await,
+            Command::Pull(project) => follow(Task::Pull(project.load()?)).await,
+            Command::Down { project, volumes } => {
+                let volumes = if volumes {
+                    Volumes::Delete
+                } else {
+                    Volumes::Keep
+                };
+                ask(project.down(volumes)?).await
+            }
+            Command::List => ask(Request::List(options.screen())).await,
+            Command::Scale { name, replicas } => ask(Request::Scale(name, replicas)).await,
+            Command::Restart { name } => follow(Task::Restart(name)).await,
+            Command::Volumes(arguments) => arguments.run(options).await,
+            Command::Backup(arguments) => follow(arguments.task()?).await,
+            Command::Restore(arguments) => follow(arguments.task()).await,
+            Command::Stop { name } => ask(Request::Stop(name)).await,
+            Command::Drain {
+                node, undo: true, ..
+            } => ask(Request::Undrain(node)).await,
+            Command::Drain {
+                node, keep_volumes, ..
+            } => {
+                let moves_volumes = !keep_volumes;
+                follow(Task::Drain {
+                    node,
+                    moves_volumes,
+                })
+                .await
+            }
+            Command::Why { name } => ask(Request::Why(name, options.screen())).await,
+            Command::Offer(arguments) => arguments.run(options).await,
+            Command::Kubeconfig => ask(Request::Kubeconfig).await,
+        }?;
         print_line(if options.json {
             json.to_string()
         } else {
             text.trim_end().into()
         })
     }
+}
+
+async fn call(options: &Options, request: Request) -> Result<Report> {
+    Ok(control::call(options, PROGRAM, &request).await?.0)
 }
 
 fn name_for(topic: &str) -> String {

@@ -9,49 +9,78 @@ use sdk::Screen;
 use sdk::control::{Caller, error_text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use work_compose::Project;
 use work_consensus::owner;
 use work_model::{
     Attach, Cluster, Content, Internet, Key, Kind, Labels, Machine, Manifest, Mode, Offer, Phase,
     Replica, State, Workload,
 };
 use work_placement::{Head, Obstacle, Verdict};
+use work_runtime::channel::{Channel, Output};
 
 use crate::access::{DEPLOY, HOST};
 use crate::agent::Agent;
 use crate::authors::unprotected_workloads;
+use crate::backups::{self, Coverage};
 use crate::calls::{self, Call};
 use crate::objects::{Change, workload_key};
+use crate::operation::{self, while_attended};
 use crate::terms::Terms;
-use crate::{project, volumes};
+use crate::{project, pull, volumes};
 
 /// The annotation of `kubectl rollout restart`.
-const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
+pub(crate) const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
     Run(String, Box<Workload>),
-    Up(work_compose::Project),
+    /// Creates the claims that need a first content. Returns each seed with its machine.
+    Prepare(Project),
     Down(String, project::Volumes),
     List(Screen),
     Scale(String, u32),
-    Restart(String),
     Stop(String),
     Volumes(Screen),
     DeleteVolume {
         name: String,
         machine: Option<String>,
     },
-    Drain {
-        node: String,
-        is_drained: bool,
-    },
+    Abandon(String),
+    Undrain(String),
     Why(String, Screen),
     Offer(Option<Terms>),
+    /// Sets the bytes for the copies of other machines.
+    OfferBackups(Option<u64>),
     Kubeconfig,
     /// Lists the reachable replicas of `WORKLOAD` or `ORDINAL.WORKLOAD`.
     Find(String),
     /// Attaches to a replica. Frames follow the reply.
     Attach(Replica, Attach),
+    /// Chunks follow the reply. The last one has the report.
+    Start(Task),
+}
+
+/// A command that may take long.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Task {
+    Up(Project),
+    Pull(Project),
+    Restart(String),
+    Drain {
+        node: String,
+        moves_volumes: bool,
+    },
+    Export {
+        name: String,
+        machine: Option<String>,
+    },
+    Import(volumes::commands::Import),
+    Move {
+        name: String,
+        to: String,
+    },
+    Backup(String, backups::commands::Action),
+    Restore(backups::commands::Restore),
 }
 
 /// The result of a command, for people and for programs.
@@ -67,19 +96,22 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
     }
     let report = match request {
         Request::Run(name, workload) => run(agent, &name, workload).await,
-        Request::Up(objects) => project::up(agent, objects).await,
+        Request::Prepare(objects) => project::prepare(agent, objects).await,
         Request::Down(name, volumes) => project::down(agent, &name, volumes).await,
         Request::List(screen) => Ok(list(agent, screen)),
         Request::Scale(name, replicas) => scale(agent, &name, replicas).await,
-        Request::Restart(name) => restart(agent, &name).await,
         Request::Stop(name) => stop(agent, &name).await,
-        Request::Volumes(screen) => Ok(volumes::list(agent, screen).await),
+        Request::Volumes(screen) => Ok(volumes::listing::list(agent, screen).await),
         Request::DeleteVolume { name, machine } => {
-            volumes::delete(agent, &name, machine.as_deref()).await
+            volumes::listing::delete(agent, &name, machine.as_deref()).await
         }
-        Request::Drain { node, is_drained } => drain(agent, &node, is_drained).await,
+        Request::Abandon(name) => volumes::commands::abandon(agent, &name).await,
+        Request::Undrain(node) => {
+            set_drained(agent, &node, false, format!("{node} takes replicas again.")).await
+        }
         Request::Why(name, screen) => why(agent, &name, screen).await,
         Request::Offer(terms) => offer(agent, terms).await,
+        Request::OfferBackups(bytes) => offer_backups(agent, bytes),
         Request::Kubeconfig => Ok(kubeconfig(agent)),
         Request::Find(name) => find(agent, &name),
         Request::Attach(replica, request) => match agent.attach(&replica, request).await {
@@ -89,8 +121,50 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
             }
             Err(error) => Err(error.into()),
         },
+        Request::Start(task) => {
+            let agent = agent.clone();
+            let stream = operation::spawn(async move |client| {
+                Ok(serde_json::to_string(
+                    &perform(&agent, task, client).await?,
+                )?)
+            });
+            caller.reply(Ok(Report::default())).await;
+            return calls::splice(Box::new(caller.stream), stream).await;
+        }
     };
     caller.reply(report).await;
+}
+
+/// Moves and copies end when the user leaves. The other tasks complete their changes.
+async fn perform(agent: &Agent, task: Task, client: &mut Channel) -> Result<Report> {
+    let Channel { input, output } = client;
+    match task {
+        Task::Up(objects) => project::up(agent, objects, output).await,
+        Task::Pull(objects) => pull::pull(agent, &objects, output).await,
+        Task::Restart(name) => restart(agent, &name, output).await,
+        Task::Import(import) => volumes::commands::import(agent, import, client).await,
+        Task::Drain {
+            node,
+            moves_volumes,
+        } => while_attended(input, drain(agent, &node, moves_volumes, output)).await,
+        Task::Export { name, machine } => {
+            let export = volumes::commands::export(agent, &name, machine.as_deref(), output);
+            while_attended(input, export).await
+        }
+        Task::Move { name, to } => {
+            while_attended(input, volumes::commands::move_to(agent, &name, &to, output)).await
+        }
+        Task::Backup(name, action) => {
+            while_attended(
+                input,
+                backups::commands::backup(agent, &name, action, output),
+            )
+            .await
+        }
+        Task::Restore(request) => {
+            while_attended(input, backups::commands::restore(agent, request, output)).await
+        }
+    }
 }
 
 async fn run(agent: &Agent, name: &str, mut workload: Box<Workload>) -> Result<Report> {
@@ -141,14 +215,15 @@ async fn scale(agent: &Agent, name: &str, replicas: u32) -> Result<Report> {
     .await
 }
 
-async fn restart(agent: &Agent, name: &str) -> Result<Report> {
-    let (key, manifest) = edit(agent, name, |workload| {
+async fn restart(agent: &Agent, name: &str, client: &Output) -> Result<Report> {
+    let (key, mut manifest) = edit(agent, name, |workload| {
         workload
             .template
             .annotations
             .insert(RESTARTED_AT.into(), jiff::Timestamp::now().to_string());
         Ok(())
     })?;
+    pull::refresh(agent, name, &mut manifest, client).await;
     submit(
         agent,
         key,
@@ -186,7 +261,20 @@ async fn stop(agent: &Agent, name: &str) -> Result<Report> {
     .await
 }
 
-async fn drain(agent: &Agent, node: &str, is_drained: bool) -> Result<Report> {
+async fn drain(agent: &Agent, node: &str, moves_volumes: bool, client: &Output) -> Result<Report> {
+    let text = format!("Draining {node} until `hopmesh work drain {node} --undo`.");
+    let mut report = set_drained(agent, node, true, text).await?;
+    let lines = match moves_volumes {
+        true => volumes::commands::evacuate(agent, node, client).await?,
+        false => vec!["Replicas with volumes stay.".into()],
+    };
+    report
+        .text
+        .extend(lines.iter().map(|line| format!("\n{line}")));
+    Ok(report)
+}
+
+async fn set_drained(agent: &Agent, node: &str, is_drained: bool, text: String) -> Result<Report> {
     let key = Key {
         kind: Kind::Node,
         name: node.into(),
@@ -210,13 +298,6 @@ async fn drain(agent: &Agent, node: &str, is_drained: bool) -> Result<Report> {
         is_cordoned: is_drained,
         is_drained,
         labels,
-    };
-    let text = if is_drained {
-        format!(
-            "Draining {node} until `hopmesh work drain {node} --undo`. Replicas with volumes stay."
-        )
-    } else {
-        format!("{node} takes replicas again.")
     };
     submit(
         agent,
@@ -258,6 +339,17 @@ async fn offer(agent: &Agent, terms: Option<Terms>) -> Result<Report> {
         });
     };
 
+    if !terms.is_whole() && agent.settings.borrow().offer.is_none() {
+        ensure!(
+            terms == Terms::default(),
+            "a new offer needs --memory and --cpus"
+        );
+        return Ok(Report {
+            text: "This machine runs no replicas until you offer --memory and --cpus.".into(),
+            json: json!({"offer": null}),
+        });
+    }
+
     let offer = agent.make_offer(terms).await?;
     let mut text = format!("This machine offers {}.", share(Some(&offer)));
     if !agent.access.has_any(&agent.node.id, &[HOST]) {
@@ -276,6 +368,18 @@ async fn offer(agent: &Agent, terms: Option<Terms>) -> Result<Report> {
     Ok(Report {
         text,
         json: json!({"offer": offer}),
+    })
+}
+
+fn offer_backups(agent: &Agent, bytes: Option<u64>) -> Result<Report> {
+    agent.change_settings(|settings| settings.backup_bytes = bytes)?;
+    let text = match bytes {
+        Some(bytes) => format!("This machine stores up to {} MiB of backups.", bytes >> 20),
+        None => "This machine takes no further backups. Those that it has remain.".into(),
+    };
+    Ok(Report {
+        text,
+        json: json!({"backup_bytes": bytes}),
     })
 }
 
@@ -365,9 +469,43 @@ fn list(agent: &Agent, screen: Screen) -> Report {
         .map(|(name, text)| [name.clone(), text.clone()]);
     let details = table(screen, ["WORKLOAD", "PROBLEM"], problem_rows.collect())
         + &replica_table(screen, &state.replicas);
+    let volumes = volume_table(agent, screen);
+    let workload_table = table(screen, ["WORKLOAD", "READY", "AUTHOR"], rows);
     Report {
-        text: table(screen, ["WORKLOAD", "READY", "AUTHOR"], rows) + hint + &details + &machines,
-        json: json!({"workloads": workloads, "problems": problems, "replicas": state.replicas, "machines": state.machines}),
+        text: workload_table + hint + &details + &volumes.text + &machines,
+        json: json!({
+            "workloads": workloads,
+            "problems": problems,
+            "replicas": state.replicas,
+            "volumes": volumes.json,
+            "machines": state.machines,
+        }),
+    }
+}
+
+/// The volumes with their last copies. Unlike `hopmesh work volumes`, this asks no other machine.
+fn volume_table(agent: &Agent, screen: Screen) -> Report {
+    let view = &agent.network.borrow().view;
+    let coverage = Coverage::of(agent);
+    let mut rows = vec![];
+    let mut volumes = vec![];
+    for entry in agent.visible_volumes() {
+        let name = entry.volume.name.clone();
+        let machine = entry.machines(view);
+        let is_lost = entry.is_lost(view);
+        volumes.push(json!({
+            "name": name, "machine": machine, "is_lost": is_lost, "copied_unix": coverage.copied_unix(&entry),
+        }));
+        let place = if is_lost {
+            format!("lost with {machine}")
+        } else {
+            machine
+        };
+        rows.push([name, place, coverage.last_copy(&entry)]);
+    }
+    Report {
+        text: table(screen, ["VOLUME", "MACHINE", "LAST COPY"], rows),
+        json: volumes.into(),
     }
 }
 
@@ -451,9 +589,14 @@ fn share(offer: Option<&Offer>) -> String {
         Internet::Denied => amounts += ", no internet",
         Internet::ThroughExit => {}
     }
-    offer.labels.iter().fold(amounts, |text, (key, value)| {
-        format!("{text}, {key}={value}")
-    })
+    amounts.extend(
+        offer
+            .labels
+            .iter()
+            .map(|(key, value)| format!(", {key}={value}")),
+    );
+    amounts.extend(offer.shares.iter().map(|share| format!(", {share}")));
+    amounts
 }
 
 async fn why(agent: &Agent, name: &str, screen: Screen) -> Result<Report> {

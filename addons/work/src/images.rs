@@ -120,7 +120,18 @@ pub(crate) fn resolved<'a>(
     let first = claims
         .filter(is_related)
         .min_by_key(|claim| (claim.started_unix, &claim.digests));
-    first.map(|claim| claim.digests.clone()).unwrap_or_default()
+    first.map_or_else(
+        || pinned(&program.workload.template),
+        |it| it.digests.clone(),
+    )
+}
+
+fn pinned(template: &Template) -> Digests {
+    let mut digests = Digests::default();
+    for image in template.containers.iter().flat_map(|one| &one.image) {
+        digests.push(crate::pull::pinned(template, image));
+    }
+    digests
 }
 
 impl Agent {

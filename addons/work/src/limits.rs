@@ -129,6 +129,14 @@ pub(crate) const NODE_PORT_BACKLOG: i32 = 1024;
 pub(crate) const NODE_PORT_DIAL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Endpoints that are tried for one connection, because a machine may have just failed.
 pub(crate) const NODE_PORT_TRIES: usize = 3;
+/// Hosts of an Ingress. A node proxies no more services.
+pub(crate) const SITES_MAX: usize = 32;
+/// Time until the name of an Ingress leaves a dead machine, and for which clients cache it. The node
+/// renews each name every 4 s.
+pub(crate) const INGRESS_TTL_S: u32 = 10;
+/// Names of Ingresses that are published at a time. Each call may wait 20 s for a certificate, and
+/// the daemon serves 16.
+pub(crate) const INGRESS_CALLS_MAX: usize = 4;
 
 /// The TCP port of links, at the mesh addresses.
 pub(crate) const LINK_PORT: u16 = 7885;
@@ -154,3 +162,55 @@ pub(crate) const FETCH_STAGGER: Duration = Duration::from_millis(400);
 pub(crate) const COPY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time for which a change waits for each further copy. It is short, because some machines are off.
 pub(crate) const COPY_LINGER: Duration = Duration::from_millis(500);
+
+/// Operations that a machine runs at a time, for all callers.
+pub(crate) const OPERATIONS_MAX: usize = 64;
+/// Interval of progress reports.
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval of progress reports that go into a log.
+pub(crate) const LOGGED_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for which a copy waits until its replicas have stopped: their longest grace period, and a
+/// margin.
+pub(crate) const PAUSE_TIMEOUT: Duration =
+    Duration::from_secs(work_runtime::limits::STOP_GRACE_S_MAX as u64 + 60);
+/// Volumes that a machine remembers besides those of current workloads and claims.
+pub(crate) const ENTRIES_MAX: usize = 4096;
+/// Volumes that a machine publishes. They fit the daemon's 256 records of a namespace.
+pub(crate) const PUBLISHED_ENTRIES_MAX: usize = 250;
+/// Completed moves that their receiver remembers. A sender that asks later keeps an outdated copy.
+pub(crate) const ARRIVALS_MAX: usize = 256;
+/// Volumes in one record about losses. The longest names fit.
+pub(crate) const LOSSES_PER_RECORD: usize = 5;
+
+/// A backup runs at night, because its replicas pause.
+pub(crate) const BACKUP_CRON_DEFAULT: &str = "0 3 * * *";
+/// Time for which a copy is kept. Damage may go unnoticed during a long holiday.
+pub(crate) const BACKUP_KEEP_DEFAULT_S: u64 = 30 * 86_400;
+/// Interval for finding copies that are due. The first check also lets a restarted machine learn
+/// that its data is outdated.
+pub(crate) const BACKUP_CHECK_INTERVAL: Duration = Duration::from_secs(20);
+/// Pause after a failed copy. Each attempt may pause the replicas.
+pub(crate) const BACKUP_RETRY: Duration = Duration::from_secs(600);
+/// A copy that has not started this long after its time is a problem.
+pub(crate) const OVERDUE_S: u64 = 3600;
+/// The same for a copy that has started. A first one can take many hours.
+pub(crate) const OVERDUE_WHILE_RUNNING_S: u64 = 86_400;
+/// Time for which a copy waits until its repository is free.
+pub(crate) const REPOSITORY_WAIT: Duration = Duration::from_secs(300);
+/// A run of restic fails if its repository is silent for this long. Even an idle restic renews its
+/// lock every five minutes.
+pub(crate) const REPOSITORY_SILENCE_MAX: Duration = Duration::from_secs(900);
+/// Bytes of a backup's password.
+pub(crate) const PASSWORD_MAX: usize = 256;
+/// Characters of the reason for a failed copy, which shares a record with its volume.
+pub(crate) const FAILURE_MAX: usize = 200;
+/// Bytes of restic's list of snapshots: a copy every hour for some years.
+pub(crate) const SNAPSHOTS_BYTES_MAX: usize = 32 << 20;
+/// Bytes of a file in a repository, which passes through memory. restic aims at 16 MiB.
+pub(crate) const BACKUP_FILE_MAX: usize = 64 << 20;
+/// Free disk space that the copies of other machines leave.
+pub(crate) const BACKUP_DISK_RESERVE: u64 = 1 << 30;
+/// Repositories that are open at a time. Further machines wait.
+pub(crate) const REPOSITORY_SESSIONS_MAX: usize = 2;
+/// Connections to an open repository. restic uses five, and one for its lock.
+pub(crate) const REPOSITORY_CONNECTIONS_MAX: usize = 16;

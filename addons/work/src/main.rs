@@ -10,19 +10,23 @@
 //!    `volumes`, and `guest` keeps it on the mesh.
 //! 6. `services` turns the `names` of all replicas into a `catalog` for DNS, cluster addresses and
 //!    `node_ports`.
+//! 7. Moves of `volumes` and `backups` take long, so each is an `operation` with progress.
 
 mod access;
 mod account;
 mod agent;
 mod authors;
+mod backups;
 mod calls;
 mod catalog;
 mod cli;
 mod commands;
 mod fallback;
+mod feasibility;
 mod guest;
 mod images;
 mod imports;
+mod ingress;
 mod internet;
 mod jobs;
 mod limits;
@@ -31,12 +35,15 @@ mod names;
 mod node_ports;
 mod objects;
 mod offer;
+mod operation;
 mod pod;
 mod program;
 mod project;
+mod pull;
 mod reach;
 mod reconcile;
 mod records;
+mod report;
 mod schedule;
 mod services;
 mod state;

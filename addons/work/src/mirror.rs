@@ -20,6 +20,8 @@ pub(crate) struct Mirror {
     /// Counts the connections to the daemon.
     pub(crate) epoch: u64,
     pub(crate) node_name: String,
+    /// The domain of the names on the mesh.
+    pub(crate) domain: String,
     /// The name of the mesh interface.
     pub(crate) interface: Option<String>,
     /// The wires, by ID.
@@ -50,6 +52,7 @@ async fn copy_daemon(agent: &Agent) -> Result<()> {
         .interface
         .map(|interface| interface.name)
         .filter(|name| !name.is_empty());
+    let usual_domain = || format!("{}.internal", agent.options.network);
     let mut vwire_changes = client
         .wires()
         .watch(api::WatchWiresRequest {})
@@ -63,6 +66,7 @@ async fn copy_daemon(agent: &Agent) -> Result<()> {
     let mut first = Mirror {
         epoch: agent.mirror.borrow().epoch + 1,
         node_name: node.name,
+        domain: status.dns.map_or_else(usual_domain, |dns| dns.domain),
         interface,
         ..Mirror::default()
     };

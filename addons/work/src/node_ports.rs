@@ -1,8 +1,11 @@
-//! Relays the node ports of services to their endpoints, on a machine with an offer.
+//! Relays ports of a machine with an offer to the endpoints of services.
 //!
-//! The sockets are bound to the mesh addresses and to the mesh interface, because Linux accepts
-//! packets for any of its addresses on any interface. The node has applied the access policy to all
-//! packets from there.
+//! The sockets of node ports are bound to the mesh addresses and to the mesh interface, because
+//! Linux accepts packets for any of its addresses on any interface. The node has applied the access
+//! policy to all packets from there.
+//!
+//! A LAN port, which root has offered, is open at all IPv4 addresses, but only to clients with
+//! private addresses. The machine may also face the internet.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,15 +13,17 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::rc::Rc;
 
 use anyhow::{Context, Result};
+use sdk::report::Problem;
 use socket2::{Domain, Socket, Type};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
-use work_model::Port;
+use work_model::{Port, Share};
 
 use crate::agent::Agent;
+use crate::catalog::Service;
 use crate::guest::pod_of;
 use crate::limits::{
     NODE_PORT_BACKLOG, NODE_PORT_CLIENTS_MAX, NODE_PORT_DIAL_TIMEOUT, NODE_PORT_TRIES,
@@ -28,12 +33,24 @@ use crate::limits::{
 /// The connections and UDP clients of all node ports.
 static CLIENTS: Semaphore = Semaphore::const_new(NODE_PORT_CLIENTS_MAX);
 
-/// One socket. A restarted daemon has a new interface, so the epoch is part of its identity.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// One socket.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Listener {
-    address: SocketAddr,
+    number: u16,
     is_udp: bool,
-    epoch: u64,
+    place: Place,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    /// A restarted daemon has a new interface, so its epoch is part of the identity.
+    Mesh {
+        address: IpAddr,
+        epoch: u64,
+    },
+    Lan {
+        service: String,
+    },
 }
 
 /// A client of a UDP port.
@@ -62,7 +79,7 @@ pub(crate) async fn serve(agent: &Rc<Agent>) {
             task.shutdown().await;
         }
         for listener in wanted {
-            let task = tasks.entry(listener).or_default();
+            let task = tasks.entry(listener.clone()).or_default();
             if task.is_empty() {
                 task.spawn_local(listener.run(agent.clone()));
             }
@@ -85,29 +102,107 @@ async fn listeners(agent: &Agent) -> Vec<Listener> {
         .flat_map(|it| it.node_ports())
         .take(NODE_PORTS_MAX)
     {
-        listeners.extend(addresses.iter().map(|ip| Listener {
-            address: (*ip, number).into(),
+        listeners.extend(addresses.iter().map(|&address| Listener {
+            number,
             is_udp,
-            epoch,
+            place: Place::Mesh { address, epoch },
         }));
     }
+
+    // A LAN port takes its number at all IPv4 addresses, and so also serves the mesh.
+    for lan in lan_listeners(agent) {
+        listeners.retain(|other| {
+            let is_ipv4 = matches!(other.place, Place::Mesh { address, .. } if address.is_ipv4());
+            !is_ipv4 || (other.number, other.is_udp) != (lan.number, lan.is_udp)
+        });
+        listeners.push(lan);
+    }
     listeners
+}
+
+fn lan_listeners(agent: &Agent) -> Vec<Listener> {
+    let offer = agent.settings.borrow().offer.clone().unwrap_or_default();
+    let listener = |share| match share {
+        Share::LanPort {
+            service,
+            number,
+            is_udp,
+        } => Some(Listener {
+            number,
+            is_udp,
+            place: Place::Lan { service },
+        }),
+        Share::Folder(_) | Share::ReadOnlyFolder(_) | Share::Device(_) | Share::HostNetwork => None,
+    };
+    offer.shares.into_iter().filter_map(listener).collect()
+}
+
+/// The offered LAN ports that lead nowhere.
+pub(crate) fn problems(agent: &Agent) -> Vec<Problem> {
+    let services = agent
+        .services
+        .changes()
+        .borrow()
+        .clone()
+        .unwrap_or_default();
+    let failures = agent.services.port_failures.borrow();
+    let problem = |listener: Listener| {
+        let reason = match listener.find_in(&services) {
+            None => {
+                "no such service has this port, so deploy it, or repeat the offer with --remove"
+            }
+            Some(_) => failures.get(&(listener.number, listener.is_udp))?,
+        };
+        let text = format!("`{}` does not work: {reason}.", listener.share()?);
+        Some(Problem::new("lan-port-closed", text))
+    };
+    lan_listeners(agent)
+        .into_iter()
+        .filter_map(problem)
+        .collect()
 }
 
 impl Listener {
     async fn run(self, agent: Rc<Agent>) {
         let mut pause = RETRY;
         while let Err(error) = self.listen(&agent).await {
+            let reason = format!("{error:#}; see `ss -tulnp`");
             if pause == RETRY {
-                let address = self.address;
-                tracing::warn!("cannot serve the node port {address}: {error:#}; see `ss -tulnp`");
+                tracing::warn!("cannot serve the port {}: {reason}", self.number);
+            }
+            if self.share().is_some() {
+                let mut failures = agent.services.port_failures.borrow_mut();
+                failures.insert((self.number, self.is_udp), reason);
             }
             sleep(pause).await;
             pause = RETRY_MAX.min(pause * 2);
         }
     }
 
-    async fn listen(self, agent: &Rc<Agent>) -> Result<()> {
+    /// The offer of a LAN port.
+    fn share(&self) -> Option<Share> {
+        let Place::Lan { service } = &self.place else {
+            return None;
+        };
+        Some(Share::LanPort {
+            service: service.clone(),
+            number: self.number,
+            is_udp: self.is_udp,
+        })
+    }
+
+    async fn bind(&self, agent: &Agent) -> Result<Socket> {
+        let Place::Mesh { address, .. } = self.place else {
+            let share = self.share().context("it is no LAN port")?;
+            let socket = agent.runner.listen_on_lan(share).await?;
+            agent
+                .services
+                .port_failures
+                .borrow_mut()
+                .remove(&(self.number, self.is_udp));
+            return Ok(socket.into());
+        };
+        let address = SocketAddr::from((address, self.number));
         let interface = agent
             .mirror
             .borrow()
@@ -119,19 +214,34 @@ impl Listener {
         } else {
             Type::STREAM
         };
-        let socket = Socket::new(Domain::for_address(self.address), kind.nonblocking(), None)?;
+        let socket = Socket::new(Domain::for_address(address), kind.nonblocking(), None)?;
         socket.bind_device(Some(interface.as_bytes()))?;
         socket.set_reuse_address(!self.is_udp)?;
-        socket.bind(&self.address.into())?;
+        socket.bind(&address.into())?;
+        if !self.is_udp {
+            socket.listen(NODE_PORT_BACKLOG)?;
+        }
+        Ok(socket)
+    }
+
+    fn admits(&self, client: IpAddr) -> bool {
+        let is_local = |ip: Ipv4Addr| ip.is_private() || ip.is_link_local() || ip.is_loopback();
+        self.share().is_none() || matches!(client, IpAddr::V4(ip) if is_local(ip))
+    }
+
+    async fn listen(&self, agent: &Rc<Agent>) -> Result<()> {
+        let socket = self.bind(agent).await?;
         if self.is_udp {
             return Ok(self
                 .relay_datagrams(agent, Rc::new(UdpSocket::from_std(socket.into())?))
                 .await?);
         }
-        socket.listen(NODE_PORT_BACKLOG)?;
         let listener = TcpListener::from_std(socket.into())?;
         loop {
             let (client, source) = listener.accept().await?;
+            if !self.admits(source.ip()) {
+                continue;
+            }
             let Ok(permit) = CLIENTS.try_acquire() else {
                 continue;
             };
@@ -143,12 +253,15 @@ impl Listener {
         }
     }
 
-    async fn relay_datagrams(self, agent: &Agent, socket: Rc<UdpSocket>) -> io::Result<()> {
+    async fn relay_datagrams(&self, agent: &Agent, socket: Rc<UdpSocket>) -> io::Result<()> {
         let mut clients = BTreeMap::<SocketAddr, Association>::new();
         let mut services = agent.services.changes();
         let mut policies = agent.store.subscribe();
         loop {
             let (datagram, source) = receive(&socket).await?;
+            if !self.admits(source.ip()) {
+                continue;
+            }
             let now = Instant::now();
 
             if services.borrow_and_update().has_changed()
@@ -181,7 +294,7 @@ impl Listener {
     /// Keeps the `known` association if the client may still use its endpoint, or else chooses an
     /// endpoint.
     async fn check_or_associate(
-        self,
+        &self,
         agent: &Agent,
         socket: &Rc<UdpSocket>,
         source: SocketAddr,
@@ -197,26 +310,36 @@ impl Listener {
         }
     }
 
-    /// The endpoints for a client, starting at a random one. Of two services with the same port,
-    /// the first has it.
-    async fn targets(self, agent: &Agent, client: IpAddr) -> Vec<SocketAddrV4> {
+    /// The endpoints for a client, starting at a random one.
+    async fn targets(&self, agent: &Agent, client: IpAddr) -> Vec<SocketAddrV4> {
+        let services = agent.services.current().await;
+        let Some((service, index)) = self.find_in(&services) else {
+            return vec![];
+        };
+        let all = service.targets(index);
+        let mut targets = agent.services.choose(&client.to_string(), service, &all);
+        targets.retain(|target| !is_isolated(agent, *target, self.is_udp));
+
+        let start = usize::from_ne_bytes(sdk::random()) % targets.len().max(1);
+        targets.rotate_left(start);
+        targets
+    }
+
+    /// Its service, and the index of its port there. Of two services with the same node port, the
+    /// first has it.
+    fn find_in<'a>(&self, services: &'a [Service]) -> Option<(&'a Service, usize)> {
         let own = Port {
-            number: self.address.port(),
+            number: self.number,
             is_udp: self.is_udp,
         };
-        for service in agent.services.current().await.iter() {
-            if let Some((_, index)) = service.node_ports().find(|(port, _)| *port == own) {
-                let mut targets =
-                    agent
-                        .services
-                        .choose(&client.to_string(), service, &service.targets(index));
-                targets.retain(|target| !is_isolated(agent, *target, self.is_udp));
-                let start = usize::from_ne_bytes(sdk::random()) % targets.len().max(1);
-                targets.rotate_left(start);
-                return targets;
+        let index_in = |service: &Service| match &self.place {
+            Place::Mesh { .. } => Some(service.node_ports().find(|(port, _)| *port == own)?.1),
+            Place::Lan { service: name } if *name == service.name => {
+                service.ports.iter().position(|(port, _)| *port == own)
             }
-        }
-        vec![]
+            Place::Lan { .. } => None,
+        };
+        services.iter().find_map(|it| Some((it, index_in(it)?)))
     }
 }
 

@@ -22,6 +22,7 @@ use crate::limits::{
 };
 use crate::reach::Reach;
 use crate::store::{self, Version, digest};
+use crate::volumes::register;
 use crate::{records, validation};
 
 /// The nodes that publish each head, and may deploy its object.
@@ -82,6 +83,10 @@ impl Agent {
         if manifest.is_some() && !self.store.borrow().exists(key) {
             self.require_free_names(key).await?;
         }
+        if let Some(manifest) = &manifest {
+            self.require_free_sites(key, &manifest.content).await?;
+            self.require_feasible(key, &manifest.content)?;
+        }
         manifest
             .iter()
             .try_for_each(|manifest| self.require_free_ports(key, &manifest.content))?;
@@ -99,7 +104,7 @@ impl Agent {
 
     /// Checks that no node has the name of the object or of its etcd. Such a node would receive
     /// their clients.
-    async fn require_free_names(&self, key: &Key) -> Result<(), Error> {
+    pub(crate) async fn require_free_names(&self, key: &Key) -> Result<(), Error> {
         if ![Kind::Workload, Kind::Service].contains(&key.kind) {
             return Ok(());
         }
@@ -243,6 +248,8 @@ impl Agent {
             .chain([&self.node.id])
             .cloned()
             .collect();
+        let volume_records = self.volume_records.borrow().clone();
+        owners.extend(volume_records.into_keys().map(|(_, owner)| owner));
         // An author that is switched off may have no records.
         for version in self.store.borrow().versions.values() {
             if !version.is_unconfirmed && version.lasting_grants().next().is_some() {
@@ -523,6 +530,7 @@ impl Agent {
         let is_imported = || self.store.borrow().versions.iter().any(is_needed);
         match key.kind {
             Kind::Service
+            | Kind::Ingress
             | Kind::Policy
             | Kind::Namespace
             | Kind::Node
@@ -538,7 +546,21 @@ impl Agent {
             | Kind::Budget => {
                 hosts(key) || self.access.allows(node, DEPLOY, &key.name) || is_imported()
             }
+            Kind::Backup => {
+                let is_deployer = self.access.allows(node, DEPLOY, &key.name);
+                hosts(key) || is_deployer || self.hosts_volumes_of(node, &key.name)
+            }
         }
+    }
+
+    /// Whether a node may run a workload that needs volumes of this name.
+    fn hosts_volumes_of(&self, node: &str, name: &str) -> bool {
+        let network = self.network.borrow();
+        let entries = network.groups(name).concat();
+        let users = network.users(&entries).into_iter().map(|(user, _)| user);
+        // A stopped workload still has its volumes.
+        let mut names = users.chain(entries.iter().map(|it| register::scope(&it.volume)));
+        names.any(|name| self.access.allows(node, HOST, name))
     }
 
     pub(crate) fn manifest(&self, key: &Key) -> Option<Manifest> {

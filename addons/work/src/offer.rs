@@ -1,6 +1,6 @@
 //! This machine's offer: its lease, and the workloads that it can run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use sdk::control::error_text;
 use tokio::time::{Instant, sleep, timeout_at};
-use work_model::Workload;
+use work_model::{Share, Workload};
 use work_placement::limits::{LEASE_S, RENEWAL_S};
 use work_placement::{Offer, Resources};
 use work_runtime::Request;
@@ -39,7 +39,25 @@ impl Agent {
     pub(crate) fn lease(&self) -> Lease {
         let settings = self.settings.borrow();
         let survey = self.survey.borrow();
-        let offer = settings.offer.clone().map(|offer| Offer {
+        let unable = survey
+            .checks
+            .iter()
+            .filter(|(_, check)| check.problem.is_some());
+        let unable = unable.map(|(name, _)| name.clone()).collect();
+        let mut lease = Lease {
+            unable,
+            ..self.lease_of(settings.offer.clone())
+        };
+        while !lease.unable.is_empty() && !records::fits(&lease) {
+            lease.unable.pop_last();
+        }
+        lease
+    }
+
+    /// The lease of an offer, without the results of checks.
+    pub(crate) fn lease_of(&self, offer: Option<work_model::Offer>) -> Lease {
+        let is_needed_by_replicas = |share: &Share| !matches!(share, Share::LanPort { .. });
+        let offer = offer.map(|offer| Offer {
             capacity: Resources {
                 memory_bytes: offer.memory_bytes,
                 millicpus: offer.millicpus,
@@ -47,23 +65,19 @@ impl Agent {
             labels: offer.labels,
             has_images: Path::new(PODMAN).exists(),
             has_etcd: work_consensus::is_installed(),
-            disk: settings.disk,
+            disk: self.settings.borrow().disk,
             version: Workload::VERSION,
+            shares: offer
+                .shares
+                .into_iter()
+                .filter(is_needed_by_replicas)
+                .collect(),
         });
-        let unable = survey
-            .checks
-            .iter()
-            .filter(|(_, check)| check.problem.is_some());
-        let unable = unable.map(|(name, _)| name.clone()).collect();
-        let mut lease = Lease {
+        Lease {
             offer,
-            unable,
+            unable: BTreeSet::new(),
             architecture: Some(architecture().into()),
-        };
-        while !lease.unable.is_empty() && !records::fits(&lease) {
-            lease.unable.pop_last();
         }
-        lease
     }
 }
 

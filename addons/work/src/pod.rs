@@ -58,6 +58,9 @@ pub(crate) struct Context {
     /// Whether it is the replica of a job.
     #[serde(default)]
     pub(crate) ends: bool,
+    /// The names of the volume claims that it mounts.
+    #[serde(default)]
+    pub(crate) claims: Vec<String>,
     #[serde(default)]
     failures_max: u32,
     /// Only the copy in the runtime has them, because the images are pulled after the pod's
@@ -123,6 +126,7 @@ pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>, starte
         guest: matches!(workload.mode, Mode::Scheduled(..))
             .then(|| free_guest(agent, &slot.workload)),
         ends: workload.job().is_some(),
+        claims: template.claims().map(Into::into).collect(),
         failures_max: workload.job().map_or(0, |job| job.failures_max),
         digests: Digests::default(),
         head: program.head.clone(),

@@ -1,10 +1,16 @@
 //! Translates a workload into the terms of the planner.
 
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
 use work_consensus::owner;
 use work_model::{Amount, Condition, Container, Mode, Role, Strategy, Workload};
 use work_placement::{Head, Resources, Rollout, SlotState, Spec};
 
 use crate::limits::{MEMORY_DEFAULT, MILLICPUS_DEFAULT, SURGE_DEFAULT};
+
+/// By the name of the workload.
+pub(crate) type Programs = BTreeMap<String, Rc<Program>>;
 
 /// The current version of a workload, or of the members of its etcd.
 pub(crate) struct Program {
@@ -33,6 +39,12 @@ impl Program {
             .iter()
             .flat_map(|one| one.volumes.values());
         volumes.any(|volume| volume.is_persistent && volume.claim.is_none())
+    }
+
+    /// Whether its slots have volumes that follow their ordinals. The replicas of a daemon and the
+    /// runs of a schedule have no lasting ordinals.
+    pub(crate) fn has_slot_volumes(&self) -> bool {
+        self.is_pinned() && matches!(self.workload.mode, Mode::Replicated | Mode::Job(_))
     }
 
     pub(crate) fn needs_images(&self) -> bool {
@@ -79,6 +91,12 @@ impl Program {
             starts_in_order: workload.starts_in_order,
             is_one_per_machine: workload.is_one_per_machine,
             dependencies: dependencies.collect(),
+            shares: workload
+                .template
+                .containers
+                .iter()
+                .flat_map(Container::shares)
+                .collect(),
             version: self.version,
             ..Spec::default()
         }

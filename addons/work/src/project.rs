@@ -1,36 +1,20 @@
 //! `hopmesh work up` and `down`: the objects of a Compose project, changed together.
 
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
 use serde_json::json;
-use work_compose::{Project, Settings, owns};
-use work_model::{Cluster, Content, Key, Kind, Labels, Manifest, Phase};
+use work_compose::{Project, owns};
+use work_model::{Cluster, Content, Key, Kind, Manifest, NodeId, Phase, Workload};
+use work_runtime::channel::Output;
 
 use crate::agent::Agent;
-use crate::commands::{Report, Request};
-use crate::limits::GRACE_DEFAULT_S;
+use crate::commands::Report;
 use crate::objects::Change;
-use crate::validation::check_submitted;
-
-/// The files that Compose looks for, in its order.
-const FILE_NAMES: [&str; 4] = [
-    "compose.yaml",
-    "compose.yml",
-    "docker-compose.yml",
-    "docker-compose.yaml",
-];
-
-/// Selects a project.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Selection {
-    /// The Compose file [default: compose.yaml]
-    file: Option<PathBuf>,
-    /// Name of the project [default: the file's `name`, or its folder]
-    #[arg(short, long, value_name = "NAME")]
-    project_name: Option<String>,
-}
+use crate::operation::FIRST_VERSION;
+use crate::pull;
+use crate::volumes::groups::takers;
 
 /// What `down` does with the volumes.
 #[derive(Clone, Copy, PartialEq, serde::Serialize, serde::Deserialize)]
@@ -39,56 +23,106 @@ pub(crate) enum Volumes {
     Delete,
 }
 
-impl Selection {
-    pub(crate) fn up(self) -> Result<Request> {
-        let file = self.file()?;
-        let settings = Settings {
-            name: self.project_name,
-            variables: variables(),
-            grace_s: GRACE_DEFAULT_S,
-            check: check_submitted,
-        };
-        Ok(Request::Up(work_compose::load(&file, &settings)?))
+/// Creates the claims of a project, and chooses a machine for each seed whose volume has no data.
+pub(crate) async fn prepare(agent: &Agent, mut project: Project) -> Result<Report> {
+    drop_impossible_companions(agent, &mut project);
+    require_permitted(agent, &project, &[]).await?;
+
+    let mut holders = holders(agent, &project);
+    let mut seeds = project.seeds.clone();
+    seeds.retain(|seed| !holders.contains_key(seed.claim.name.as_str()));
+    let mut placed = vec![];
+    for seed in &seeds {
+        let claim = seed.claim.name.as_str();
+        let node = machine_for(agent, &project, claim, &holders)
+            .with_context(|| format!("no machine can take a copy of {}", seed.path.display()))?;
+        placed.push((seed, agent.network.borrow().name_of(&node)));
+        holders.insert(claim, node);
     }
 
-    pub(crate) fn down(self, volumes: Volumes) -> Result<Request> {
-        let name = match &self.project_name {
-            Some(name) => work_compose::namespace(name)?,
-            None => work_compose::name_of(&self.file()?, &variables())?,
-        };
-        Ok(Request::Down(name, volumes))
-    }
-
-    fn file(&self) -> Result<PathBuf> {
-        if let Some(file) = &self.file {
-            return Ok(file.clone());
-        }
-        let file = FILE_NAMES
-            .into_iter()
-            .map(PathBuf::from)
-            .find(|file| file.exists());
-        let file = file.context("this folder has no compose.yaml: name the file")?;
-        let mut overrides = ["override.yaml", "override.yml"]
-            .map(|end| file.with_extension(end))
-            .into_iter();
-        let found = overrides.find(|other| other.exists());
-        found.map_or(Ok(file), |other| {
-            Err(anyhow!(
-                "{} would be ignored: name one file, such as the output of `docker compose config`",
-                other.display()
-            ))
-        })
-    }
+    let is_new_claim = |key: &Key| key.kind == Kind::Claim && agent.manifest(key).is_none();
+    let claims = project.objects.iter().filter(|(key, _)| is_new_claim(key));
+    submit(agent, claims.map(|(key, content)| (key, Some(content)))).await?;
+    Ok(Report {
+        text: String::new(),
+        json: json!(placed),
+    })
 }
 
-fn variables() -> Labels {
-    std::env::vars_os()
-        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
-        .collect()
+fn workloads(project: &Project) -> impl Iterator<Item = (&str, &Workload)> {
+    project.objects.iter().filter_map(|(key, content)| {
+        let Content::Workload(workload) = content else {
+            return None;
+        };
+        Some((key.name.as_str(), &**workload))
+    })
+}
+
+/// The machine of each claim that the project uses and that has data.
+fn holders<'a>(agent: &Agent, project: &'a Project) -> BTreeMap<&'a str, NodeId> {
+    let holder = |claim: &'a str| {
+        let entry = agent.entry(&agent.claim_volume(claim)?);
+        Some((claim, entry.custody.holders.into_keys().next()?))
+    };
+    let claims = workloads(project).flat_map(|(_, workload)| workload.claims());
+    claims.filter_map(holder).collect()
+}
+
+/// The best machine for a new claim, and for all that must be with it.
+fn machine_for(
+    agent: &Agent,
+    project: &Project,
+    claim: &str,
+    holders: &BTreeMap<&str, NodeId>,
+) -> Result<NodeId> {
+    let mut claims = BTreeSet::from([claim]);
+    let mut users = BTreeMap::new();
+    while let Some((name, user)) = workloads(project).find(|(name, workload)| {
+        !users.contains_key(name) && workload.claims().any(|it| claims.contains(it))
+    }) {
+        claims.extend(user.claims());
+        users.insert(name, agent.preview(name, user));
+    }
+    if let Some(holder) = claims.iter().find_map(|claim| holders.get(claim)) {
+        return Ok(holder.clone());
+    }
+    let users = Vec::from_iter(users.iter().map(|(name, spec)| (*name, spec)));
+    Ok(takers(&agent.network.borrow().view, &users, |_| true)?.remove(0))
+}
+
+/// A project from version 0.2 may have its volumes on several machines, and the agents of that
+/// version cannot keep volumes together.
+fn drop_impossible_companions(agent: &Agent, project: &mut Project) {
+    let machines = BTreeSet::from_iter(holders(agent, project).into_values());
+    let network = agent.network.borrow();
+    let mut offers = network.view.machines.values().flat_map(|it| &it.offer);
+    let reason = if machines.len() > 1 {
+        "`hopmesh work volumes move` brings them together"
+    } else if offers.any(|offer| offer.version < FIRST_VERSION) {
+        "upgrade hopmesh-work on all machines"
+    } else {
+        return;
+    };
+
+    for (_, content) in &mut project.objects {
+        if let Content::Workload(workload) = content
+            && !std::mem::take(&mut workload.companions).is_empty()
+        {
+            let note = format!("The volumes are not kept on one machine: {reason}.");
+            project.notes.insert(note);
+        }
+    }
 }
 
 /// Changes nothing unless this machine may make all changes.
-pub(crate) async fn up(agent: &Agent, project: Project) -> Result<Report> {
+pub(crate) async fn up(agent: &Agent, mut project: Project, client: &Output) -> Result<Report> {
+    drop_impossible_companions(agent, &mut project);
+    for (key, content) in &mut project.objects {
+        if let Content::Workload(workload) = content {
+            pull::carry_over(agent, &key.name, workload, &mut project.notes, client).await;
+        }
+    }
+
     let name = &project.name;
     let is_dropped = |key: &Key| {
         agent
@@ -162,9 +196,23 @@ fn report(agent: &Agent, project: &Project, orphans: &[&str]) -> Report {
             "{orphan} is not in the file, and remains: `hopmesh work stop {orphan}` deletes it.\n"
         );
     }
+    text.extend(missing_offer(agent, project));
     text.extend(project.notes.iter().map(|note| format!("{note}\n")));
     let json = json!({"name": project.name, "workloads": submitted, "orphans": orphans, "notes": project.notes});
     Report { text, json }
+}
+
+/// The command with which a machine gives a project the folders and devices that none offers yet.
+fn missing_offer(agent: &Agent, project: &Project) -> Option<String> {
+    let containers = workloads(project).flat_map(|(_, it)| &it.template.containers);
+    let mut missing = BTreeSet::from_iter(containers.flat_map(|it| it.shares()));
+    let network = agent.network.borrow();
+    for offer in network.view.machines.values().flat_map(|it| &it.offer) {
+        missing.retain(|share| share.find_in(&offer.shares).is_none());
+    }
+    let options = Vec::from_iter(missing.iter().map(ToString::to_string)).join(" ");
+    (!missing.is_empty())
+        .then(|| format!("It waits until a machine runs `sudo hopmesh work offer {options}`.\n"))
 }
 
 pub(crate) async fn down(agent: &Agent, name: &str, volumes: Volumes) -> Result<Report> {

@@ -18,9 +18,10 @@ use work_runtime::{Action, Request};
 use crate::agent::{Agent, update};
 use crate::limits::{PLAN_PAUSE, RETRY};
 use crate::pod::Order;
-use crate::records::{self, Bindings, Claim};
-use crate::records::{Leased, Reservation};
-use crate::{guest, images, pod, state};
+use crate::records::{self, Bindings, Claim, Leased, Reservation, Row};
+use crate::report::{self, Loss};
+use crate::volumes::register::Published;
+use crate::{guest, images, pod, state, volumes};
 
 pub(crate) struct Reconciler {
     agent: Rc<Agent>,
@@ -32,6 +33,8 @@ pub(crate) struct Reconciler {
     reservations: watch::Sender<Vec<Reservation>>,
     leased: watch::Sender<Vec<Leased>>,
     bindings: watch::Sender<Vec<Bindings>>,
+    entries: watch::Sender<Vec<Published>>,
+    losses: watch::Sender<Vec<Loss>>,
     /// Each set holds one fetch task. Dropping the set cancels the task.
     fetches: BTreeMap<(Key, Head), JoinSet<()>>,
     /// The same for the manifests that wait to be erased.
@@ -52,6 +55,9 @@ impl Reconciler {
             sleep(RETRY).await;
         }
         adopt_pods(&agent).await?;
+        if let Err(error) = volumes::transfer::recover(&agent).await {
+            tracing::warn!("cannot check the volumes of this machine: {error:#}");
+        }
         let claims: Vec<_> = records::rows(&agent.records.borrow(), |record| {
             record.owner_id == agent.node.id
         })
@@ -72,41 +78,37 @@ impl Reconciler {
             reservations,
             leased,
             bindings,
+            entries: watch::Sender::default(),
+            losses: watch::Sender::default(),
             fetches: BTreeMap::new(),
             erasures: BTreeMap::new(),
         };
         this.plan(true);
-        spawn_local(records::publish(
-            this.agent.clone(),
-            this.agent.records.clone(),
-            this.claims.subscribe(),
-        ));
-        spawn_local(records::publish(
-            this.agent.clone(),
-            this.agent.records.clone(),
-            this.heads.subscribe(),
-        ));
-        spawn_local(records::publish(
-            this.agent.clone(),
-            this.agent.replica_records.clone(),
-            this.reservations.subscribe(),
-        ));
-        spawn_local(records::publish(
-            this.agent.clone(),
-            this.agent.replica_records.clone(),
-            this.leased.subscribe(),
-        ));
-        spawn_local(records::publish(
-            this.agent.clone(),
-            this.agent.records.clone(),
-            this.bindings.subscribe(),
-        ));
+        let agent = &this.agent;
+        this.publish(&agent.records, &this.claims);
+        this.publish(&agent.records, &this.heads);
+        this.publish(&agent.records, &this.bindings);
+        this.publish(&agent.replica_records, &this.reservations);
+        this.publish(&agent.replica_records, &this.leased);
+        this.publish(&agent.volume_records, &this.entries);
+        this.publish(&agent.loss_records, &this.losses);
         Ok(this)
+    }
+
+    /// Starts the task that keeps our rows among `records` equal to `wanted`.
+    fn publish<T: Row + 'static>(
+        &self,
+        records: &watch::Receiver<sdk::Records>,
+        wanted: &watch::Sender<Vec<T>>,
+    ) {
+        let agent = self.agent.clone();
+        spawn_local(records::publish(agent, records.clone(), wanted.subscribe()));
     }
 
     pub(crate) async fn run(mut self) {
         let agent = self.agent.clone();
         let mut records = agent.records.clone();
+        let mut volume_records = agent.volume_records.clone();
         let mut grants = agent.node.changes();
         let mut mirror = agent.mirror.subscribe();
         let mut has_changed = true;
@@ -123,11 +125,13 @@ impl Reconciler {
                 biased;
                 () = agent.wake.notified() => true,
                 _ = records.changed() => true,
+                _ = volume_records.changed() => true,
                 _ = grants.changed() => true,
                 _ = mirror.changed() => true,
                 () = sleep(Duration::from_millis(deadline_ms.saturating_sub(now_ms()))) => self.follows_clock(),
             };
             records.mark_unchanged();
+            volume_records.mark_unchanged();
             mirror.mark_unchanged();
         }
     }
@@ -150,6 +154,9 @@ impl Reconciler {
             self.apply_heads();
             let network = agent.read_network(&self.claims.borrow());
             agent.network.send_replace(network);
+            agent.stop_users_of_abandoned_data();
+            update(&self.entries, agent.entries_to_publish());
+            update(&self.losses, report::losses(agent));
         }
         // A restarted daemon briefly lacks the records of other nodes. A new planner waits for
         // them.
@@ -185,6 +192,7 @@ impl Reconciler {
                     objects,
                     replicas,
                     machines: state::machines(agent),
+                    domain: agent.mirror.borrow().domain.clone(),
                 },
             );
         }

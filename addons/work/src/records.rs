@@ -166,7 +166,7 @@ pub(crate) struct Reservation {
 
 impl Reservation {
     /// There is at least one, even without any workloads.
-    fn pages(key: &Key, head: &Head, sets: &[&str]) -> Vec<Self> {
+    pub(crate) fn pages(key: &Key, head: &Head, sets: &[&str]) -> Vec<Self> {
         let page = |page| Self {
             name: key.name.clone(),
             has_replicas: key.kind == Kind::Workload,
@@ -214,6 +214,11 @@ impl Agent {
                 }
             }
         }
+        // An Ingress may have the name of a deleted service.
+        let for_sites = self.site_reservations(&store, &published);
+        requests.retain(|request| !for_sites.iter().any(|other| other.is_same(request)));
+        requests.extend(for_sites);
+
         // Keep the first page of as many names as possible.
         requests.sort_by_key(|request| request.page);
         requests.truncate(RESERVATIONS_MAX);

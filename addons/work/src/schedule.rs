@@ -26,6 +26,14 @@ pub(crate) fn check(schedule: &Schedule) -> Result<()> {
         .with_context(|| format!("the schedule {:?} names no date that exists", schedule.cron))
 }
 
+/// The first time of a schedule after this one.
+pub(crate) fn next_after(schedule: &Schedule, time_unix: u64) -> Option<u64> {
+    let (cron, zone) = parse(schedule).ok()?;
+    let time = Timestamp::from_second(time_unix.try_into().ok()?).ok()?;
+    let next = cron.find_next_occurrence(&time.to_zoned_datetime(zone), false);
+    next.ok()?.timestamp().as_second().try_into().ok()
+}
+
 /// The planner's mode at this time. `claims` are those of the workload.
 pub(crate) fn mode(program: &Program, claims: &[&Claim], now_unix: u64) -> work_placement::Mode {
     let has_passed = |since_unix: u64, duration_s: Option<u32>| {

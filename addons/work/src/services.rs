@@ -33,6 +33,8 @@ pub(crate) struct Services {
     /// The endpoint of each client and service with affinity.
     affinities: RefCell<BTreeMap<(String, String), Ipv4Addr>>,
     firewall_calls: Semaphore,
+    /// Why a LAN port is closed, by its number and whether it is UDP.
+    pub(crate) port_failures: RefCell<BTreeMap<(u16, bool), String>>,
 }
 
 impl Services {
@@ -41,6 +43,7 @@ impl Services {
             instances: watch::Sender::default(),
             catalog: watch::Sender::default(),
             affinities: RefCell::default(),
+            port_failures: RefCell::default(),
             firewall_calls: Semaphore::new(FIREWALL_CALLS_MAX),
         }
     }

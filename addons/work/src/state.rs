@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use work_consensus::owner;
-use work_model::{Key, Machine, Object, Offer, Phase, Replica};
-use work_placement::{Head, Mode, Planner, Presence, Slot, SlotState, Spec, Verdict, View};
+use work_model::{Key, Kind, Machine, Object, Offer, Phase, Replica};
+use work_placement::{
+    Head, Mode, Obstacle, Planner, Presence, Slot, SlotState, Spec, Verdict, View,
+};
 
 use crate::agent::Agent;
 use crate::authors;
@@ -20,7 +22,9 @@ pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
         .values()
         .map(|record| (&record.owner_id, &record.owner))
         .collect();
-    for (key, version) in &agent.store.borrow().versions {
+    let store = agent.store.borrow();
+    // A backup has its password, and no place in the Kubernetes API.
+    for (key, version) in store.versions.iter().filter(|it| it.0.kind != Kind::Backup) {
         let Head {
             generation,
             uid,
@@ -59,6 +63,7 @@ pub(crate) fn machines(agent: &Agent) -> Vec<Machine> {
             memory_bytes: offer.capacity.memory_bytes,
             millicpus: offer.capacity.millicpus,
             labels: offer.labels,
+            shares: &offer.shares | &unpublished.shares,
             ..unpublished
         });
         let architecture = offer
@@ -166,15 +171,39 @@ fn pending(view: &View, name: &str, spec: &Spec, placed: &[&Replica]) -> Vec<Rep
         .into_iter()
         .map(|ordinal| Replica {
             ordinal,
+            problem: absent_volume(view, spec, ordinal).or(replica.problem.clone()),
             ..replica.clone()
         })
         .collect()
+}
+
+/// The problem of a slot whose volume no running machine has.
+fn absent_volume(view: &View, spec: &Spec, ordinal: u32) -> Option<String> {
+    let is_alive = |node| {
+        view.machines
+            .get(node)
+            .is_some_and(|it: &work_placement::Machine| it.is_alive)
+    };
+    let mut homes = spec.homes_of(ordinal);
+    let absent = homes.find(|home| !home.holders.keys().any(is_alive))?;
+    let obstacle = absent.obstacle(view);
+    if let Obstacle::Claim(volume, machine) = &obstacle {
+        return Some(format!(
+            "the volume {volume} is on {machine}, which does not answer"
+        ));
+    }
+    Some(format!("it {obstacle}"))
 }
 
 fn replica(view: &View, planner: &Planner, node: &str, claim: &Claim) -> Option<Replica> {
     let slot = &claim.slot;
     let machine = view.machines.get(node)?;
     let spec = view.workloads.get(&slot.workload);
+    // The slot of a silent machine outlasts the restoration of its volume on another one.
+    let has_lost_its_volume = |spec: &Spec| spec.home_elsewhere(slot.ordinal, node).is_some();
+    if !slot.state.is_finished() && spec.is_some_and(has_lost_its_volume) {
+        return None;
+    }
     let is_wanted =
         !view.gone.contains(&slot.workload) && spec.is_none_or(|spec| is_wanted(spec, slot));
     let is_kept = is_wanted

@@ -111,7 +111,7 @@ impl Version {
         let claims = self
             .workload()
             .into_iter()
-            .flat_map(|workload| workload.template.claims());
+            .flat_map(|workload| workload.claims());
         let account = self
             .workload()
             .and_then(|workload| workload.template.account.as_deref());
@@ -122,7 +122,11 @@ impl Version {
             .map(|import| import.name.as_str())
             .chain(claims)
             .chain(account);
-        let imports = names.map(|name| (DEPLOY, name));
+        // An Ingress takes its names, and opens its services to their clients.
+        let sites = self
+            .sites()
+            .flat_map(|site| [site.name.as_str(), &site.backend.service]);
+        let imports = names.chain(sites).map(|name| (DEPLOY, name));
         let annotations = self
             .workload()
             .map(|workload| &workload.template.annotations);

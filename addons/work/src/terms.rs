@@ -8,17 +8,17 @@ use work_runtime::Request;
 
 use crate::agent::Agent;
 use crate::limits::DISK_DEFAULT;
-use crate::validation;
+use crate::{records, validation};
 
 /// Held during a change, which can take minutes, so that a later one wins.
 static CHANGING: Mutex<()> = Mutex::const_new(());
 
 /// An [`Offer`] as its owner states it. An omitted limit stays as it was, so that a change of the
 /// memory does not open the internet.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Terms {
-    pub(crate) memory_bytes: u64,
-    pub(crate) millicpus: u32,
+    pub(crate) memory_bytes: Option<u64>,
+    pub(crate) millicpus: Option<u32>,
     pub(crate) labels: Labels,
     pub(crate) disk_bytes: Option<u64>,
     pub(crate) is_disk_reserved: Option<bool>,
@@ -26,7 +26,19 @@ pub(crate) struct Terms {
 }
 
 impl Terms {
-    fn complete(self, last: &Offer) -> Offer {
+    /// Whether they can start an offer. Other terms only change one.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.memory_bytes.is_some() && self.millicpus.is_some()
+    }
+
+    fn complete(self, last: Offer) -> Offer {
+        let mut labels = if self.is_whole() {
+            Labels::new()
+        } else {
+            last.labels
+        };
+        labels.extend(self.labels);
+
         let disk_bytes = match last.disk_bytes {
             0 => DISK_DEFAULT,
             bytes => bytes,
@@ -36,12 +48,13 @@ impl Terms {
             Internet::Direct | Internet::ThroughExit => Internet::Direct,
         };
         Offer {
-            memory_bytes: self.memory_bytes,
-            millicpus: self.millicpus,
-            labels: self.labels,
+            memory_bytes: self.memory_bytes.unwrap_or(last.memory_bytes),
+            millicpus: self.millicpus.unwrap_or(last.millicpus),
+            labels,
             disk_bytes: self.disk_bytes.unwrap_or(disk_bytes),
             is_disk_reserved: self.is_disk_reserved.unwrap_or(last.is_disk_reserved),
             internet: self.internet.unwrap_or(internet),
+            shares: last.shares,
         }
     }
 }
@@ -53,12 +66,17 @@ impl Agent {
             !terms.labels.contains_key("node"),
             "the label `node` is always the machine's name: choose another"
         );
-        validation::check_labels(&terms.labels)?;
 
         let _changing = CHANGING.lock().await;
         let settings = self.settings.borrow().clone();
         let last = settings.offer.or(settings.withdrawn_offer);
-        let offer = terms.complete(&last.unwrap_or_default());
+        let mut offer = terms.complete(last.unwrap_or_default());
+        validation::check_labels(&offer.labels)?;
+        offer.shares = self.runner.call(Request::Shares).await?;
+        ensure!(
+            records::fits(&self.lease_of(Some(offer.clone()))),
+            "the labels and paths of the offer are too long together: offer a common parent folder"
+        );
 
         let reserved = offer.is_disk_reserved.then_some(offer.disk_bytes);
         self.runner.call::<()>(Request::Reserve(reserved)).await?;

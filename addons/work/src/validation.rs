@@ -2,13 +2,13 @@
 
 use anyhow::{Result, bail, ensure};
 use data_encoding::BASE64;
-use work_model::{Container, Content, Key, Kind, Labels, Mode, Role, Workload};
+use work_model::{Container, Content, Key, Kind, Labels, Mode, Role, Sites, Workload};
 use work_placement::limits::REPLICAS_MAX;
 use work_runtime::limits::{LABEL_MAX, STOP_GRACE_S_MAX};
 
 use crate::limits::{
     COMPLETIONS_MAX, CONTAINERS_MAX, GRACE_MAX_S, IMPORTS_MAX, LABELS_BYTES_MAX, NAME_MAX,
-    PORTS_MAX, SCHEDULED_NAME_MAX, WORKLOAD_NAME_MAX,
+    PORTS_MAX, SCHEDULED_NAME_MAX, SITES_MAX, WORKLOAD_NAME_MAX,
 };
 use crate::{schedule, volumes};
 
@@ -80,6 +80,8 @@ pub(crate) fn check(key: &Key, content: &Content) -> Result<()> {
             );
             check_labels(selector)
         }
+        (Kind::Backup, Content::Backup(backup)) => crate::backups::check(backup),
+        (Kind::Ingress, Content::Ingress(sites)) => check_sites(&key.name, sites),
         (Kind::ConfigMap | Kind::Secret, Content::Data(data)) => check_base64(data),
         (Kind::Node, Content::Node { labels, .. }) => check_labels(labels),
         (
@@ -99,6 +101,26 @@ pub(crate) fn check_labels(labels: &Labels) -> Result<()> {
         serde_json::to_vec(labels)?.len() <= LABELS_BYTES_MAX,
         "the labels exceed {LABELS_BYTES_MAX} bytes: use fewer"
     );
+    Ok(())
+}
+
+fn check_sites(ingress: &str, sites: &Sites) -> Result<()> {
+    ensure!(
+        sites.len() <= SITES_MAX,
+        "an Ingress has up to {SITES_MAX} hosts"
+    );
+    for site in sites.values() {
+        check_name(&site.name, LABEL_MAX)?;
+        check_name(&site.backend.service, LABEL_MAX)?;
+        ensure!(
+            !site.name.ends_with("-etcd"),
+            "names that end in -etcd are reserved: choose another host"
+        );
+        ensure!(
+            Key::split(&site.backend.service).1 == Key::split(ingress).1,
+            "a backend must be in the namespace of its Ingress"
+        );
+    }
     Ok(())
 }
 

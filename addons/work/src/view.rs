@@ -5,14 +5,15 @@ use std::rc::Rc;
 
 use sdk::Records;
 use work_consensus::owner;
-use work_model::{Content, Key, Kind, Manifest, NodeId};
+use work_model::{Content, Key, Kind, Manifest, NodeId, Workload};
 use work_placement::{Head, Machine, Slot, SlotState, Spec, View};
 
 use crate::access::HOST;
 use crate::agent::Agent;
-use crate::program::Program;
+use crate::program::{Program, Programs};
 use crate::records::{self, Bindings, Claim, LEASE, Lease};
 use crate::schedule;
+use crate::volumes::register::{Entries, Published};
 
 /// Selectors see the processor of a machine under this label.
 pub(crate) const ARCHITECTURE_LABEL: &str = "kubernetes.io/arch";
@@ -24,9 +25,13 @@ type Pins = BTreeSet<(NodeId, u64, u32)>;
 pub(crate) struct Network {
     pub(crate) view: View,
     /// Has the same keys as the workloads of `view`.
-    pub(crate) programs: BTreeMap<String, Rc<Program>>,
+    pub(crate) programs: Programs,
     /// The claims of the other machines.
     pub(crate) claims: Vec<(NodeId, Claim)>,
+    /// All volumes, including unused ones.
+    pub(crate) volumes: Entries,
+    /// The machines that have data of a claim, even if it is outdated, each with the claim's `uid`.
+    pub(crate) bindings: Vec<(NodeId, u64)>,
     own: Vec<Claim>,
 }
 
@@ -84,15 +89,18 @@ impl Agent {
                 ..machine
             },
         );
+        let bindings = bindings(&view);
+        let volumes = self.apply_custody(&programs, &mut view);
         for (name, program) in &programs {
             let all = claims.iter().map(|(_, claim)| claim).chain(own);
-            let mut spec = self.spec(name, program, &view, all);
+            let mut spec = self.spec(name, program, &view, &volumes, all);
             let others = unable
                 .iter()
                 .filter(|(node, names)| **node != us && names.contains(name));
             spec.unable.extend(others.map(|(node, _)| (*node).clone()));
             view.workloads.insert(name.clone(), spec);
         }
+        pool_shares(&mut view.workloads);
         let slots = view
             .machines
             .values()
@@ -112,8 +120,60 @@ impl Agent {
             view,
             programs,
             claims,
+            volumes,
+            bindings,
             own: own.into(),
         }
+    }
+
+    /// Updates the register, and hides outdated data from the planner. Returns all volumes.
+    fn apply_custody(&self, programs: &Programs, view: &mut View) -> Entries {
+        // A holder that is switched off may have no other records.
+        let records = self.volume_records.borrow().clone();
+        for (record, row) in records::rows::<Published>(&records, |_| true) {
+            if row.entry.is_held_by(&record.owner_id) {
+                let machine = view.machines.entry(record.owner_id.clone());
+                machine.or_insert_with(|| self.machine(&record.owner, None));
+            }
+        }
+
+        let volumes = self.update_register(programs, view);
+        let claims = self.claim_labels();
+        for (label, entry) in &volumes {
+            let is_held = entry.is_held_by(&self.node.id);
+            if entry.is_outdated_on(&self.node.id) {
+                view.volumes.remove(label);
+            } else if is_held && !entry.volume.is_claim {
+                view.volumes.insert(label.clone());
+            }
+
+            let others = view.machines.iter_mut();
+            for (_, machine) in others.filter(|(node, _)| entry.is_outdated_on(node)) {
+                if let Some((_, uid)) = claims.get(label) {
+                    machine.claims.remove(uid);
+                } else if !machine.is_alive {
+                    let is_other = |it: &Slot| crate::pod::name(&it.workload, it.ordinal) != *label;
+                    machine
+                        .slots
+                        .retain(|slot| is_other(slot) || slot.state.is_finished());
+                }
+            }
+        }
+        volumes
+    }
+
+    /// What the planner would see of a workload that has not been submitted. No runtime has checked
+    /// it, and its missing claims may still be created.
+    pub(crate) fn preview(&self, name: &str, workload: &Workload) -> Spec {
+        let Network { view, volumes, .. } = &*self.network.borrow();
+        let key = crate::objects::workload_key(name);
+        let head = self.store.borrow().heads.get(&key).cloned();
+        let program = Program::new(&head.unwrap_or_default(), workload);
+
+        let mut spec = self.spec(name, &program, view, volumes, [].iter());
+        spec.unable.clear();
+        spec.claims.retain(|_, uid| uid.is_some());
+        spec
     }
 
     /// `unable` lacks the other machines.
@@ -122,6 +182,7 @@ impl Agent {
         name: &str,
         program: &Program,
         view: &View,
+        volumes: &Entries,
         all: impl Iterator<Item = &'a Claim>,
     ) -> Spec {
         let claims: Vec<_> = all
@@ -134,7 +195,7 @@ impl Agent {
             .count();
         let can_run = self.can_run(name, program);
         let has_images = matches!(self.prefetched(name, program.revision), Some(Ok(_)));
-        let volumes = program.workload.template.claims();
+        let needed = self.needed_claims(&program.workload);
         Spec {
             forbidden: self.forbidden(view, owner(name)),
             unable: (can_run != Some(true))
@@ -149,7 +210,9 @@ impl Agent {
                 .get(name, program.head.uid)
                 .map(|old| old.revision),
             lacks_images: program.needs_images() && !has_images,
-            claims: volumes
+            homes: self.homes(name, program, volumes),
+            claims: needed
+                .into_iter()
                 .map(|claim| (claim.into(), self.claim_uid(claim)))
                 .collect(),
             ..program.spec(name, hosts.try_into().unwrap_or(u32::MAX))
@@ -210,14 +273,13 @@ impl Agent {
     fn valid_bindings<'a>(
         &self,
         records: &'a Records,
-        programs: &BTreeMap<String, Rc<Program>>,
+        programs: &Programs,
         pins: &mut Pins,
     ) -> Vec<(&'a api::Record, (u64, u64))> {
         let mut users = BTreeMap::<_, Vec<_>>::new();
         for (name, program) in programs {
             let uids = program
                 .workload
-                .template
                 .claims()
                 .filter_map(|claim| self.claim_uid(claim));
             uids.for_each(|uid| users.entry(uid).or_default().push(name));
@@ -245,7 +307,7 @@ impl Agent {
     fn valid_claims<'a>(
         &self,
         records: &'a Records,
-        programs: &BTreeMap<String, Rc<Program>>,
+        programs: &Programs,
         pins: &mut Pins,
     ) -> Vec<(&'a api::Record, Claim)> {
         let earlier = &self.settings.borrow().pins;
@@ -328,7 +390,7 @@ impl Agent {
         machine
     }
 
-    fn programs(&self) -> BTreeMap<String, Rc<Program>> {
+    pub(crate) fn programs(&self) -> Programs {
         let store = self.store.borrow();
         let earlier = self.network.borrow();
         let mut programs = BTreeMap::new();
@@ -358,5 +420,31 @@ impl Agent {
             }
         }
         programs
+    }
+}
+
+fn bindings(view: &View) -> Vec<(NodeId, u64)> {
+    let mut bindings = vec![];
+    for (node, machine) in &view.machines {
+        bindings.extend(machine.claims.keys().map(|uid| (node.clone(), *uid)));
+    }
+    bindings
+}
+
+/// The first user of a claim decides the machine of all others. So until the claim has a holder,
+/// each user also needs the folders and devices of the others.
+fn pool_shares(workloads: &mut BTreeMap<String, Spec>) {
+    let mut needed = BTreeMap::<String, BTreeSet<_>>::new();
+    for spec in workloads.values() {
+        for claim in spec.claims.keys() {
+            needed
+                .entry(claim.clone())
+                .or_default()
+                .extend(spec.shares.clone());
+        }
+    }
+    for spec in workloads.values_mut().filter(|spec| spec.homes.is_empty()) {
+        let of_others = spec.claims.keys().flat_map(|claim| &needed[claim]);
+        spec.shares.extend(of_others.cloned());
     }
 }

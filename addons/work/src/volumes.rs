@@ -1,39 +1,37 @@
-//! Persistent volumes: binds claims to this machine, lists and deletes volumes, and sweeps those of
-//! deleted objects.
+//! Persistent volumes.
+//!
+//! The `register` says which machine has the data of each, and `access` lets either replicas or an
+//! operation use it. `transfer` moves it, in `groups`. Users have `commands` and a `listing`.
 //!
 //! The runner stores a volume under a label: `NAME-ORDINAL` for a slot, or `NAME-cDIGESTUID` for a
 //! claim. So a claim that is created again starts empty.
 
+pub(crate) mod access;
+pub(crate) mod commands;
+pub(crate) mod groups;
+pub(crate) mod listing;
+pub(crate) mod register;
+pub(crate) mod transfer;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use anyhow::{Context, Result, bail, ensure};
-use futures_util::future::join_all;
-use sdk::Screen;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use anyhow::{Context, Result};
 use tokio::time::sleep;
 use work_consensus::owner;
-use work_model::{Container, Error, Key, Kind, Machine, VolumeUse, claim_id};
+use work_model::{Container, Key, Kind, Workload, claim_id};
+use work_runtime::transfer::Volume;
 use work_runtime::{Action, Request};
 
-use crate::access::DEPLOY;
 use crate::agent::Agent;
-use crate::calls::{Call, unavailable};
-use crate::commands::{Report, table};
 use crate::limits::{CLAIM_PREFIX_MAX, RETRY_MAX};
-use crate::objects::{Change, workload_key};
+use crate::objects::workload_key;
 use crate::store::digest;
+use register::Entry;
 
-/// A volume on one machine.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Volume {
-    /// The name of its claim, or else its label.
-    name: String,
-    label: String,
-    is_claim: bool,
-    bytes: u64,
-    is_used: bool,
+/// The names of volumes, for a sentence.
+pub(crate) fn names<'a>(volumes: impl IntoIterator<Item = &'a Volume>) -> String {
+    Vec::from_iter(volumes.into_iter().map(|volume| volume.name.as_str())).join(", ")
 }
 
 pub(crate) fn claim_key(name: &str) -> Key {
@@ -95,36 +93,27 @@ impl Agent {
             .map(|head| claim_id(name, head.uid))
     }
 
-    /// Records that the claims of these containers are on this machine, and replaces their names
-    /// with labels.
-    pub(crate) async fn bind_claims(&self, containers: &mut [Container]) -> Result<()> {
-        let has_claims = containers
-            .iter()
-            .flat_map(|one| one.volumes.values())
-            .any(|one| one.claim.is_some());
-        let mut orphans: Vec<String> = if has_claims {
-            self.runner.call(Request::Volumes).await?
-        } else {
-            vec![]
-        };
-        let known = self.claim_labels();
-        orphans.retain(|label| !known.contains_key(label));
+    /// The volume of a claim that exists.
+    pub(crate) fn claim_volume(&self, name: &str) -> Option<Volume> {
+        Some(Volume {
+            name: name.into(),
+            label: label(name, self.claim_uid(name)?),
+            is_claim: true,
+        })
+    }
+
+    /// The claims that a workload mounts, and its companions unless they have been deleted.
+    pub(crate) fn needed_claims<'a>(&self, workload: &'a Workload) -> BTreeSet<&'a str> {
+        let companions = workload.companions.iter().map(String::as_str);
+        let existing = companions.filter(|claim| self.claim_uid(claim).is_some());
+        workload.template.claims().chain(existing).collect()
+    }
+
+    /// Replaces the names of claims with the labels that they have now.
+    pub(crate) fn label_claims(&self, containers: &mut [Container]) -> Result<()> {
         use_labels(containers, |claim| {
-            let uid = self.claim_uid(claim);
-            let uid =
-                uid.with_context(|| format!("the volume claim {claim} does not exist: create it"))?;
-            if !self.settings.borrow().claims.contains_key(&uid) {
-                if let Some(orphan) = orphans.iter().find(|orphan| is_claim_of(orphan, claim)) {
-                    bail!(
-                        "{orphan} has the data of an earlier claim {claim}: save that, and run \
-                         `hopmesh work volumes --delete {orphan}`"
-                    );
-                }
-                self.change_settings(|settings| {
-                    settings.claims.extend([(uid, sdk::unix_time().as_secs())])
-                })?;
-            }
-            Ok(uid)
+            let missing = || format!("the volume claim {claim} does not exist: create it");
+            self.claim_uid(claim).with_context(missing)
         })
     }
 
@@ -141,171 +130,19 @@ impl Agent {
             .collect()
     }
 
-    /// The volumes of this machine that belong to names which `caller` may deploy.
-    pub(crate) async fn local_volumes(&self, caller: &str) -> Result<Vec<Volume>, Error> {
-        let mut measured = match self.runner.call::<Vec<VolumeUse>>(Request::VolumeUse).await {
-            // A machine that only submits needs no runner.
-            Err(_) if self.settings.borrow().offer.is_none() => vec![],
-            measured => measured.map_err(unavailable)?,
+    /// The volumes with data that this machine may deploy or host.
+    pub(crate) fn visible_volumes(&self) -> Vec<Entry> {
+        let network = self.network.borrow();
+        let is_visible = |entry: &&Entry| {
+            entry.has_data() && self.may_hold(&network.programs, &self.node.id, &entry.volume)
         };
-        let claims = self.claim_labels();
-        // A claim is bound before its directory exists.
-        for (label, _) in claims
-            .iter()
-            .filter(|(_, (_, uid))| self.settings.borrow().claims.contains_key(uid))
-        {
-            if measured.iter().all(|volume| volume.name != *label) {
-                measured.push(VolumeUse {
-                    name: label.clone(),
-                    ..VolumeUse::default()
-                });
-            }
-        }
-        let describe = |VolumeUse {
-                            name,
-                            bytes,
-                            is_used,
-                        }| {
-            let claim = claims.get(&name).map(|(claim, _)| claim.clone());
-            let scope = claim
-                .as_deref()
-                .unwrap_or_else(|| owner(name.rsplit_once('-').unwrap_or_default().0));
-            self.access.allows(caller, DEPLOY, scope).then(|| Volume {
-                is_claim: claim.is_some(),
-                name: claim.clone().unwrap_or_else(|| name.clone()),
-                label: name.clone(),
-                bytes,
-                is_used,
-            })
-        };
-        Ok(measured.into_iter().filter_map(describe).collect())
+        network
+            .volumes
+            .values()
+            .filter(is_visible)
+            .cloned()
+            .collect()
     }
-
-    pub(crate) async fn delete_local_volume(&self, caller: &str, label: &str) -> Result<(), Error> {
-        if self
-            .local_volumes(caller)
-            .await?
-            .iter()
-            .any(|volume| volume.label == label)
-        {
-            self.runner
-                .act(label, Action::RemoveVolumes)
-                .await
-                .map_err(unavailable)?;
-            self.survey
-                .send_modify(|survey| survey.volumes.retain(|other| other != label));
-            if let Some((_, uid)) = self.claim_labels().get(label) {
-                self.change_settings(|settings| settings.claims.retain(|other, _| other != uid))
-                    .map_err(unavailable)?;
-            }
-        }
-        Ok(())
-    }
-}
-
-pub(crate) async fn list(agent: &Agent, screen: Screen) -> Report {
-    let (volumes, problems) = collect(agent).await;
-    let row = |(machine, volume): &(Machine, Volume)| {
-        let kind = if volume.is_claim { "claim" } else { "replica" };
-        let state = if volume.is_used { "in use" } else { "unused" };
-        let size = format!("{} MiB", volume.bytes.div_ceil(1 << 20));
-        [
-            volume.name.clone(),
-            kind.into(),
-            machine.name.clone(),
-            size,
-            state.into(),
-        ]
-    };
-    let entry = |(machine, volume): &(Machine, Volume)| {
-        let Volume {
-            name,
-            is_claim,
-            bytes,
-            is_used,
-            ..
-        } = volume;
-        json!({"name": name, "machine": machine.name, "is_claim": is_claim, "bytes": bytes, "is_used": is_used})
-    };
-    let rows = table(
-        screen,
-        ["VOLUME", "OWNER", "MACHINE", "SIZE", "STATE"],
-        volumes.iter().map(row).collect(),
-    );
-    let text = if volumes.is_empty() {
-        "No volumes.\n".into()
-    } else {
-        rows
-    };
-    let json =
-        json!({"volumes": volumes.iter().map(entry).collect::<Vec<_>>(), "problems": problems});
-    Report {
-        text: text + &problems.join("\n"),
-        json,
-    }
-}
-
-pub(crate) async fn delete(agent: &Agent, name: &str, machine: Option<&str>) -> Result<Report> {
-    let (mut volumes, problems) = collect(agent).await;
-    volumes.retain(|(host, volume)| {
-        volume.name == name && machine.is_none_or(|wanted| host.name == wanted)
-    });
-    let (host, volume) = match &volumes[..] {
-        [] => bail!(
-            "there is no volume {name}: `hopmesh work volumes` shows all\n{}",
-            problems.join("\n")
-        ),
-        [one] => one,
-        _ => bail!("several machines have a volume {name}: choose one with --machine"),
-    };
-    ensure!(
-        !volume.is_used,
-        "a replica uses {name}: stop its workload first"
-    );
-    agent
-        .call(&host.id, Call::DeleteVolume(volume.label.clone()))
-        .await?;
-    let is_elsewhere = |other: &Machine| {
-        other.id != host.id
-            && agent
-                .claim_uid(name)
-                .is_some_and(|uid| other.claims.contains(&uid))
-    };
-    if volume.is_claim && !agent.state.borrow().machines.iter().any(is_elsewhere) {
-        agent.submit(&claim_key(name), None, Change::Whole).await?;
-    }
-    let text = format!("Deleted {name} on {}, with its data.", host.name);
-    Ok(Report {
-        text,
-        json: json!({"name": name, "machine": host.name}),
-    })
-}
-
-/// The volumes of all machines, and a sentence for each machine that does not answer.
-async fn collect(agent: &Agent) -> (Vec<(Machine, Volume)>, Vec<String>) {
-    let machines = agent.state.borrow().machines.clone();
-    let ask = async |machine: &Machine| -> Result<Vec<Volume>> {
-        ensure!(machine.is_alive, "it does not answer");
-        Ok(serde_json::from_str(
-            &agent.call(&machine.id, Call::Volumes).await?.0,
-        )?)
-    };
-    let mut volumes = vec![];
-    let mut problems = vec![];
-    for (machine, answer) in machines
-        .iter()
-        .zip(join_all(machines.iter().map(ask)).await)
-    {
-        match answer {
-            Ok(found) => volumes.extend(found.into_iter().map(|volume| (machine.clone(), volume))),
-            Err(error) => problems.push(format!(
-                "The volumes of {} are unknown: {error}",
-                machine.name
-            )),
-        }
-    }
-    volumes.sort_by(|a, b| a.1.name.cmp(&b.1.name));
-    (volumes, problems)
 }
 
 /// Deletes the data of deleted claims, and of etcd members whose workload is gone, when their pods

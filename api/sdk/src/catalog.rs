@@ -46,7 +46,7 @@ pub const ADD_ONS: [AddOn; 4] = [
         package: "hopmesh-work",
         commands: &["work"],
         helpers: &["work-runner"],
-        reporter: None,
+        reporter: Some("work"),
         purpose: "Run programs on the machines of the network",
     },
 ];

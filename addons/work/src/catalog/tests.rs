@@ -146,6 +146,7 @@ fn a_cluster_address_exists_without_endpoints_and_never_changes() {
     assert_eq!(
         services[0]
             .routes()
+            .into_iter()
             .map(|route| route.targets.len())
             .collect::<Vec<_>>(),
         [0]

@@ -26,6 +26,31 @@ pub(super) fn millicpus(text: &str) -> Result<u32> {
     Ok(thousandths as u32)
 }
 
+pub(super) fn seconds(text: &str) -> Result<u64> {
+    let units = [
+        ('s', 1),
+        ('m', 60),
+        ('h', 3600),
+        ('d', 86_400),
+        ('w', 604_800),
+    ];
+    let parse = |(unit, length_s)| {
+        text.strip_suffix(unit)?
+            .parse::<u64>()
+            .ok()?
+            .checked_mul(length_s)
+    };
+    let seconds = units.into_iter().find_map(parse);
+    seconds.with_context(|| format!("{text} is not a time such as 36h or 90d"))
+}
+
+/// Parses a time with its offset (RFC 3339).
+pub(super) fn unix_time(text: &str) -> Result<u64> {
+    let time = text.parse::<jiff::Timestamp>().ok();
+    let seconds = time.and_then(|time| time.as_second().try_into().ok());
+    seconds.with_context(|| format!("{text} is not a time such as 2027-03-01T12:00Z"))
+}
+
 pub(super) fn port(text: &str) -> Result<Port> {
     let udp = text.strip_prefix("udp/");
     let number = udp

@@ -9,7 +9,7 @@ use sdk::control::error_text;
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard, mpsc};
 use tokio::time::{sleep, timeout};
 use work_consensus::{Assignment, Guard};
-use work_model::{Container, Fact, Key, Restart, pod_uid};
+use work_model::{Container, Fact, Key, Resolver, Restart, pod_uid};
 use work_placement::{Founder, Step};
 use work_runtime::Action;
 
@@ -17,6 +17,7 @@ use super::{Context, Pod};
 use crate::agent::Agent;
 use crate::images::Digests;
 use crate::limits::{DAEMON_TIMEOUT, SUBSCRIBED_AFTER, WITHDRAWAL_GRACE};
+use crate::names::selecting;
 use crate::program::Program;
 use crate::{account, guest, imports, jobs, wires};
 
@@ -94,7 +95,8 @@ impl Steps {
             .context("an adopted pod cannot start again")?;
         let waiting = |reason| self.send(Step::Admit, Event::Waiting(reason));
         let vwire = guest::attached(&self.agent, &self.pod.name).await?;
-        let mut pod = self.describe(program, vwire)?;
+        let resolver = self.resolver(program, &vwire).await;
+        let mut pod = self.describe(program, vwire, resolver)?;
         if program.needs_images() {
             waiting("pulling its images".into());
         }
@@ -113,7 +115,8 @@ impl Steps {
                 waiting(format!("waiting for etcd: {reason}"))
             })
             .await;
-        self.agent.bind_claims(&mut pod.containers).await?;
+        self.agent.provide_volumes(&self.pod, program).await?;
+        self.agent.label_claims(&mut pod.containers)?;
         self.send(Step::Admit, Event::Admitted(pod.into()));
         Ok(())
     }
@@ -218,7 +221,37 @@ impl Steps {
         }))
     }
 
-    fn describe(&self, program: &Program, vwire: api::Wire) -> Result<work_model::Pod> {
+    /// As in Docker, the names of a Compose service lead a replica to itself, so that it can listen
+    /// there.
+    async fn resolver(&self, program: &Program, vwire: &api::Wire) -> Resolver {
+        let mut resolver = program.workload.template.resolver.clone();
+        let services = self.agent.services.current().await;
+        let own_names = selecting(&self.pod.context, &services)
+            .filter(|service| service.options.has_all_ports)
+            .map(|service| Key::split(&service.name).0.to_owned());
+        let machine_names = std::mem::take(&mut resolver.machine_names);
+
+        let own = vwire.addresses.first().and_then(|text| text.parse().ok());
+        let machine = self
+            .agent
+            .access
+            .addresses(&self.agent.node.id)
+            .first()
+            .copied();
+        for (address, names) in [(own, own_names.collect()), (machine, machine_names)] {
+            if let Some(address) = address.filter(|_| !names.is_empty()) {
+                resolver.hosts.push((address, names));
+            }
+        }
+        resolver
+    }
+
+    fn describe(
+        &self,
+        program: &Program,
+        vwire: api::Wire,
+        resolver: Resolver,
+    ) -> Result<work_model::Pod> {
         let context = &self.pod.context;
         let template = &program.workload.template;
         let mut containers = template.containers.clone();
@@ -240,7 +273,7 @@ impl Steps {
             hostname: context.hostname.clone(),
             subdomain: context.subdomain.clone(),
             namespace: Key::split(&context.slot.workload).1.into(),
-            resolver: template.resolver.clone(),
+            resolver,
             restart: program
                 .workload
                 .job()
